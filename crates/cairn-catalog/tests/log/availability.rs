@@ -20,8 +20,8 @@ use cairn_catalog::embedded::log::keeper::ZonePhase;
 use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZonePlace};
 use cairn_catalog::embedded::log::sequencer::{Context, Machine, Unavailable};
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
-use cairn_catalog::embedded::state::{Query, StateMachine};
-use cairn_catalog::{Catalog, CatalogError, CatalogResult, CreateTenant, Limits, ListAfter};
+use cairn_catalog::embedded::state::{Command, Query, StateMachine};
+use cairn_catalog::{Catalog, CatalogError, CatalogResult, CreateTenant, Limits, ListAfter, Reap};
 use cairn_disk::zone_directory::Identity;
 use cairn_disk::{Disk, Environment};
 use cairn_testkit::sim_disk::Operation;
@@ -48,6 +48,8 @@ struct Trouble {
     walks_hang: AtomicBool,
     /// Walks that hang now: each holds a thread.
     walks_held: AtomicUsize,
+    /// Walks compute, and come to no row.
+    walks_toil: AtomicBool,
     applies_hang: AtomicBool,
     applies_fail: AtomicBool,
     /// It says that it holds another batch than it does.
@@ -58,7 +60,8 @@ struct Troubled(Arc<dyn KeyValue>, Arc<Trouble>, u64);
 
 fn wait_while(switch: &AtomicBool) {
     while switch.load(Ordering::Acquire) {
-        std::thread::sleep(Duration::from_millis(5));
+        // Seldom: a thread that waits for a disk does not wake at all.
+        std::thread::sleep(Duration::from_millis(100));
     }
 }
 
@@ -102,6 +105,9 @@ impl Snapshot for TroubledView {
     }
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Rows<'_> {
         let trouble = &self.1;
+        while trouble.walks_toil.load(Ordering::Acquire) {
+            std::hint::spin_loop();
+        }
         Box::new(self.0.range(table, from, to).inspect(move |_| {
             trouble.walks_held.fetch_add(1, Ordering::SeqCst);
             wait_while(&trouble.walks_hang);
@@ -186,18 +192,8 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_leave_a_zone_that_hangs_while_nothing_is_written() {
     let directory = tempfile::tempdir().unwrap();
-    let places = ZONES.map(|zone| ZonePlace { name: zone.parse().unwrap(), path: directory.path().join(zone) });
-    let troubles: Vec<_> = places.iter().map(|place| (place.path.clone(), Arc::<Trouble>::default())).collect();
-    let engine = Arc::new(TroubleIn(ModelEngine::new(), troubles.clone()));
-    let own = Settings { sequencer: Settings::default().sequencer, ..settings() };
-    let own_idle = own.sequencer.idle_mark_after;
-    let environment = Environment::real();
-    let executor = environment.executor.clone();
-    let machine = CatalogMachine::new(Limits::default());
-    let log = Arc::new(Replicated::open(environment, places, own, engine, machine).await.unwrap());
-    let catalog =
-        Arc::new(LogMachine::new(log.clone(), Limits::default(), WAIT_MAX, ReadSettings::default(), executor).await.unwrap());
-    all_vote(&log).await;
+    let (catalog, troubles) = troubled_catalog(directory.path()).await;
+    let (log, own_idle) = (catalog.log(), Settings::default().sequencer.idle_mark_after);
     let primary = log.reader().unwrap().statistics().table_files as usize;
     // The log's own last word about what was written.
     tokio::time::sleep(own_idle * 2).await;
@@ -229,6 +225,47 @@ async fn reads_leave_a_zone_that_hangs_while_nothing_is_written() {
     assert_eq!(log.zones()[primary].borrow().phase, ZonePhase::Voting);
     troubles[primary].1.reads_hang.store(false, Ordering::Release);
     log.stop().await;
+}
+
+/// A catalog that is as patient as the service's, and the switches of its zones.
+async fn troubled_catalog(directory: &Path) -> (Arc<LogMachine>, Vec<(PathBuf, Arc<Trouble>)>) {
+    let places = ZONES.map(|zone| ZonePlace { name: zone.parse().unwrap(), path: directory.join(zone) });
+    let troubles: Vec<_> = places.iter().map(|place| (place.path.clone(), Arc::<Trouble>::default())).collect();
+    let engine = Arc::new(TroubleIn(ModelEngine::new(), troubles.clone()));
+    let own = Settings { sequencer: Settings::default().sequencer, ..settings() };
+    let environment = Environment::real();
+    let executor = environment.executor.clone();
+    let machine = CatalogMachine::new(Limits::default());
+    let log = Arc::new(Replicated::open(environment, places, own, engine, machine).await.unwrap());
+    let catalog =
+        Arc::new(LogMachine::new(log.clone(), Limits::default(), WAIT_MAX, ReadSettings::default(), executor).await.unwrap());
+    all_vote(&log).await;
+    (catalog, troubles)
+}
+
+/// A walk over very many dead rows takes as long in every zone: a listing and a command are waited for where they are.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_is_at_work_does_not_hang() {
+    for is_command in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let (catalog, troubles) = troubled_catalog(directory.path()).await;
+        let zone_read = || catalog.log().reader().unwrap().statistics().table_files as usize;
+        let before = zone_read();
+        let toil = &troubles[before].1.walks_toil;
+        toil.store(true, Ordering::Release);
+        let mut asking = std::pin::pin!(async {
+            if is_command {
+                catalog.submit(Command::Reap(Reap { limit: 1 })).await.map(drop)
+            } else {
+                catalog.ask(Query::Sessions(())).await.map(drop)
+            }
+        });
+        let early = tokio::time::timeout(Duration::from_millis(2_500), &mut asking).await;
+        toil.store(false, Ordering::Release);
+        assert!(early.is_err(), "it was begun again in another zone; a command: {is_command}");
+        assert_eq!((asking.await, zone_read()), (Ok(()), before));
+        catalog.log().stop().await;
+    }
 }
 
 /// All tenants, page by page.

@@ -2,7 +2,7 @@
 //!
 //! A disk that hangs holds up the thread that reads from it, for as long as it likes. So the sequencer makes such a call only after it has put
 //! itself into a [`Slot`]; when the call comes back in time, it takes itself out again and goes on, which costs one lock. When it does
-//! not, the watch takes it out instead, and it goes on in another thread with another zone. What the late call brings is thrown
+//! not, and is not at work either ([`Effort`]), the watch takes it out instead, and it goes on in another thread with another zone. What the late call brings is thrown
 //! away: an evaluation has changed nothing, and a batch that is applied late was committed before and is applied from the zone's log as well
 //! (the store refuses what does not come after what it holds).
 
@@ -18,6 +18,7 @@ use super::batch::PAYLOAD_LENGTH_MAX;
 use super::events::{Context, Machine};
 use super::sequencer::Sequencer;
 use super::writes;
+use crate::embedded::effort::Effort;
 use crate::embedded::keyvalue::{Applied, KeyValue, KeyValueError, MAXIMUM_KEY_LENGTH, MAXIMUM_VALUE_LENGTH, Snapshot, Write};
 
 /// What is done on a zone's store.
@@ -139,7 +140,16 @@ pub(super) struct Slot<M: Machine> {
 struct Waits<M: Machine> {
     /// Rises with each call.
     ticket: u64,
-    waiting: Option<(Box<Sequencer<M>>, Instant)>,
+    waiting: Option<(Box<Sequencer<M>>, Call)>,
+}
+
+/// A call that is under way.
+#[derive(Clone, Copy)]
+struct Call {
+    began: Instant,
+    /// When it was last seen to be at work.
+    worked: Instant,
+    effort: Effort,
 }
 
 impl<M: Machine> Slot<M> {
@@ -149,9 +159,11 @@ impl<M: Machine> Slot<M> {
 
     /// Leaves the sequencer here until [`Slot::take_back`].
     pub(super) fn park(&self, sequencer: Box<Sequencer<M>>) -> u64 {
+        let now = Instant::now();
+        let call = Call { began: now, worked: now, effort: Effort::of_this_thread() };
         let mut inner = self.inner.lock();
         inner.ticket += 1;
-        inner.waiting = Some((sequencer, Instant::now()));
+        inner.waiting = Some((sequencer, call));
         inner.ticket
     }
 
@@ -164,10 +176,21 @@ impl<M: Machine> Slot<M> {
         inner.waiting.take().map(|(sequencer, _)| sequencer)
     }
 
-    /// The sequencer, if its call has taken longer than this.
+    /// The sequencer, if its call has been idle for longer than this.
     fn take_hung(&self, after: Duration) -> Option<Box<Sequencer<M>>> {
+        let (ticket, mut call) = {
+            let inner = self.inner.lock();
+            (inner.ticket, inner.waiting.as_ref()?.1)
+        };
+        if call.effort.goes_on(call.began.elapsed(), after) {
+            call.worked = Instant::now();
+        }
         let mut inner = self.inner.lock();
-        let (sequencer, _) = inner.waiting.take_if(|(_, since)| since.elapsed() >= after)?;
+        if inner.ticket != ticket {
+            return None;
+        }
+        inner.waiting.as_mut()?.1 = call;
+        let (sequencer, _) = inner.waiting.take_if(|_| call.worked.elapsed() >= after)?;
         inner.ticket += 1;
         Some(sequencer)
     }

@@ -13,13 +13,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 use tokio::time::error::Elapsed;
 
+use crate::embedded::effort::Effort;
 use crate::embedded::keyvalue::KeyValue;
 use crate::{CatalogError, CatalogResult};
 
 /// How reads of zones' stores are bounded. What lies outside a range given here is taken for its nearest end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadSettings {
-    /// A read that makes no step for so long hangs, and reads move to another zone. Default 1 s, as long as the log itself waits for a zone's
+    /// A read that neither makes a step nor computes for so long hangs, and reads move to another zone. Default 1 s, as long as the log itself waits for a zone's
     /// store; from 10 ms to 1 min.
     pub hangs_after: Duration,
     /// Most walks over rows (listings) at one time in one zone's store. Each occupies a thread for as long as its page takes; more of them than
@@ -62,8 +63,8 @@ impl ReadSettings {
 /// The turns of one store.
 pub(super) struct StoreTurns {
     pub(super) free: Arc<Semaphore>,
-    /// Rises with each read that has ended.
-    ended: AtomicU64,
+    /// Rises with each read that has ended, or was seen to be at work.
+    moved: AtomicU64,
 }
 
 /// A store, for as long as anybody has it, and its turns.
@@ -89,7 +90,7 @@ impl Turns {
         if let Some((_, turns)) = stores.iter().find(|(store, _)| store.as_ptr().addr() == address) {
             return turns.clone();
         }
-        let turns = Arc::new(StoreTurns { free: Arc::new(Semaphore::new(self.count)), ended: AtomicU64::new(0) });
+        let turns = Arc::new(StoreTurns { free: Arc::new(Semaphore::new(self.count)), moved: AtomicU64::new(0) });
         stores.push((Arc::downgrade(state), turns.clone()));
         turns
     }
@@ -98,7 +99,7 @@ impl Turns {
 /// How far a read has come.
 #[derive(Default)]
 pub(super) struct Progress {
-    begun: OnceLock<Instant>,
+    begun: OnceLock<(Instant, Effort)>,
     steps: AtomicU64,
 }
 
@@ -122,21 +123,28 @@ pub(super) struct Watch {
     hangs_after: Duration,
     /// What was seen to have moved, and when.
     seen: Option<((bool, u64), Instant)>,
+    effort: Option<Effort>,
 }
 
 impl Watch {
     /// Of a read; without one, of those whose turns are waited for.
     pub(super) fn new(progress: Option<Arc<Progress>>, turns: Arc<StoreTurns>, hangs_after: Duration) -> Self {
-        Self { progress, turns, hangs_after, seen: None }
+        Self { progress, turns, hangs_after, seen: None, effort: None }
     }
 
     /// Whether the store has been at it for too long without a step. Where the read only waits for its turn: whether no read of those that
-    /// hold them ends.
+    /// hold them ends, or is at work.
     pub(super) fn hangs(&mut self) -> bool {
         let begun = self.progress.as_ref().and_then(|progress| progress.begun.get().map(|begun| (progress, *begun)));
         let (mark, since) = match begun {
-            Some((progress, begun)) => ((true, progress.steps.load(Ordering::Relaxed)), begun),
-            None => ((false, self.turns.ended.load(Ordering::Relaxed)), Instant::now()),
+            Some((progress, (begun, effort))) => {
+                if self.effort.get_or_insert(effort).goes_on(begun.elapsed(), self.hangs_after) {
+                    progress.step();
+                    self.turns.moved.fetch_add(1, Ordering::Relaxed);
+                }
+                ((true, progress.steps.load(Ordering::Relaxed)), begun)
+            }
+            None => ((false, self.turns.moved.load(Ordering::Relaxed)), Instant::now()),
         };
         match self.seen {
             Some((seen, since)) if seen == mark => since.elapsed() >= self.hangs_after,
@@ -190,9 +198,9 @@ impl<T> Begin<T> {
     /// not begun.
     pub(super) fn run(self, read: impl FnOnce() -> T, room: OwnedSemaphorePermit) {
         if !self.reply.is_closed() {
-            self.progress.begun.get_or_init(Instant::now);
+            self.progress.begun.get_or_init(|| (Instant::now(), Effort::of_this_thread()));
             let answer = read();
-            self.turns.ended.fetch_add(1, Ordering::Relaxed);
+            self.turns.moved.fetch_add(1, Ordering::Relaxed);
             drop(room);
             let _ = self.reply.send(answer);
         }
