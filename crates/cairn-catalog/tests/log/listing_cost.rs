@@ -31,11 +31,13 @@ struct Counted {
     seeks: Cell<usize>,
     /// Those of the seeks that walk over what is dead until they find a row.
     walks: Cell<usize>,
+    /// Those of the walks for which the store may remember what is dead.
+    skips: Cell<usize>,
 }
 
 impl Counted {
     fn new(snapshot: Box<dyn Snapshot>) -> Self {
-        Self { snapshot, rows: Cell::new(0), seeks: Cell::new(0), walks: Cell::new(0) }
+        Self { snapshot, rows: Cell::new(0), seeks: Cell::new(0), walks: Cell::new(0), skips: Cell::new(0) }
     }
 }
 
@@ -49,6 +51,11 @@ impl StateReader for Counted {
         self.seeks.set(self.seeks.get() + 1);
         self.walks.set(self.walks.get() + 1);
         Box::new(StateReader::range(&self.snapshot, table, from, to).inspect(|_| self.rows.set(self.rows.get() + 1)))
+    }
+
+    fn skip_to(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> RowIterator<'_> {
+        self.skips.set(self.skips.get() + 1);
+        self.range(table, Bound::Included(from), to)
     }
 }
 
@@ -260,7 +267,7 @@ async fn a_page_costs_what_it_shows() {
     // Nothing of what is dead is shown or walked over.
     let (page, rows, _) = filled.objects(filled.scope("dead/", None, 1000), None);
     assert_eq!((page.entries.len(), page.is_truncated), (0, false));
-    assert!(rows <= 1, "{rows} rows");
+    assert_eq!(rows, 0, "it looked behind the prefix, where any number of rows may be dead");
     // All versions: 1,000 of one hundred thousand.
     let (page, rows, seeks) = filled.versions(filled.scope("", None, 1000), None);
     assert_eq!((page.entries.len(), page.is_truncated), (1000, true));
@@ -438,11 +445,20 @@ async fn the_versions_of_a_key_are_deleted_with_one_look_for_what_is_left() {
         let sequenced =
             sequence(&counted, &Overlay::default(), &Limits::default(), now, Command::DeleteVersions(request.clone()));
         sequenced.result.expect("deleted");
-        assert_eq!(counted.walks.get(), 1, "{name}");
+        assert_eq!((counted.walks.get(), counted.skips.get()), (1, 1), "{name}");
         let outcomes = subject.0.delete_versions(request).await.expect("deleted");
         assert!(outcomes.iter().all(|outcome| outcome.as_ref().is_ok_and(|deleted| deleted.changed)));
         assert_eq!(world.get(name, None).await.expect("the oldest").version.summary.id, ids[0]);
     }
+}
+
+/// The reaper takes from the front of its two queues, and all writes wait while it looks for that.
+#[tokio::test(start_paused = true)]
+async fn the_reaper_lets_the_store_remember_what_it_has_reaped() {
+    let counted = Counted::new(Filled::new().await.store.snapshot());
+    let (now, reap) = (Now { catalog: CatalogTime(1), wall: WallTime(1) }, Command::Reap(cairn_catalog::Reap { limit: 10 }));
+    sequence(&counted, &Overlay::default(), &Limits::default(), now, reap).result.expect("reaped");
+    assert_eq!((counted.walks.get(), counted.skips.get()), (2, 2));
 }
 
 /// On disk a deletion leaves a row, which hides another, and a listing visits both. After a hundred thousand deletions there are few left, so that no
@@ -477,7 +493,7 @@ async fn what_was_deleted_is_not_walked_over() {
     assert_eq!((page.entries.len(), page.is_truncated), (0, false));
 }
 
-/// On disk a seek looks into every run of files, so it costs more the more runs there are. A listing by delimiter that was asked before seeks once,
+/// On disk a seek looks into every run of files, so it costs more the more runs there are. A listing by delimiter that was asked before does not seek,
 /// however many folders it steps over, and whatever is written into these or compacted; and it misses nothing that comes or goes between them.
 #[tokio::test(start_paused = true)]
 async fn a_folder_that_was_stepped_over_is_not_looked_for_again() {
@@ -505,16 +521,16 @@ async fn a_folder_that_was_stepped_over_is_not_looked_for_again() {
     };
     let (folders, seeks) = list(&filled);
     assert_eq!((folders.len(), seeks), (50, 51));
-    assert_eq!(list(&filled), (folders.clone(), 1));
+    assert_eq!(list(&filled), (folders.clone(), 0));
     for part in 5..8 {
         filled.put(in_all(part));
         filled.store.persist().expect("persisted");
-        assert_eq!(list(&filled), (folders.clone(), 1));
+        assert_eq!(list(&filled), (folders.clone(), 0));
     }
     // A folder between two others, and one that loses its first row, then all.
     filled.put(std::iter::once("f010-new/1".to_owned()));
     let (with_new, seeks) = list(&filled);
-    assert_eq!((with_new.len(), with_new[10].as_str(), seeks), (51, "f010-new/...", 3));
+    assert_eq!((with_new.len(), with_new[10].as_str(), seeks), (51, "f010-new/...", 2));
     delete(&mut filled, &["f010-new/1".to_owned()]);
     delete(&mut filled, &["f020/000-0".to_owned()]);
     let (same, seeks) = list(&filled);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+pub use cairn_catalog::embedded::keyvalue::lsm_tree::LEFT_FOR_DELETIONS_BYTES;
 use cairn_catalog::embedded::log::keeper::{ZonePhase, ZoneStatus};
 use cairn_catalog::embedded::log::replicated::ZonePlace;
 use cairn_disk::Environment;
@@ -14,9 +15,6 @@ use cairn_types::ids::ZONE_COUNT;
 use tokio::sync::watch;
 
 use super::blocking;
-
-/// What is left for deletions, on the disk of each zone, bytes: what three zones hold in memory until it is in files, and some merging.
-pub const LEFT_FOR_DELETIONS_BYTES: u64 = 256 << 20;
 
 /// How often it is looked.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

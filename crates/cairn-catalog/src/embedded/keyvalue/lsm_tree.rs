@@ -4,8 +4,8 @@
 //! two batches, and written to new files, which one atomic replacement of the list of files adds to the store.
 //! So a crash finds a prefix of the batches. Before sealing, the position of the last batch is written as
 //! a row of its own, so `apply` costs nothing for it. Compaction runs in a background thread, and rids the store of what deletions leave
-//! behind ([`tombstones`]). Once a store is quiet, it brings together what lies in many places ([`settling`]). Where listings land when they step
-//! over folders is remembered ([`gaps`]).
+//! behind ([`tombstones`]). Once a store is quiet, it brings together what lies in many places ([`settling`]). Where reads have found
+//! no rows is remembered ([`gaps`]). What work that broke off has written is removed ([`leftovers`]).
 //!
 //! Values of [`LsmTreeOptions::separation_bytes`] or more are kept apart in blob files, so compactions and
 //! scans of other tables do not touch them.
@@ -28,7 +28,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread::JoinHandle,
     time::Duration,
@@ -49,6 +49,7 @@ use super::{
 };
 
 mod gaps;
+mod leftovers;
 mod settling;
 mod tombstones;
 
@@ -64,6 +65,10 @@ const WAIT: Duration = Duration::from_millis(50);
 
 /// How long the background thread waits after an error before it tries again.
 const RETRY: Duration = Duration::from_secs(1);
+
+/// What is left for deletions on the disk of each zone, bytes: what three zones hold in memory until it is in files, and some merging. Neither what
+/// clients send nor merges that only make reads cheaper may take it.
+pub const LEFT_FOR_DELETIONS_BYTES: u64 = 256 << 20;
 
 /// Values below this length are copied out of the cache, so that a small value does not hold a whole block.
 const COPY_BELOW: usize = 1024;
@@ -178,6 +183,8 @@ struct Inner {
     gaps: Mutex<Gaps>,
     /// How often rows were looked for in all runs.
     seeks: AtomicU64,
+    /// Whether a flush or a compaction broke off since files that nothing names were looked for.
+    has_leftovers: AtomicBool,
     background: Mutex<Background>,
     changed: Condvar,
     /// Held locked as long as anything uses the files.
@@ -242,6 +249,7 @@ impl LsmTreeStore {
             views: Mutex::new(Views { visible, applied, open: BTreeMap::new() }),
             gaps: Mutex::default(),
             seeks: AtomicU64::new(0),
+            has_leftovers: AtomicBool::new(false),
             background: Mutex::new(Background { wanted: true, ..Background::default() }),
             changed: Condvar::new(),
             _lock: lock,
@@ -385,7 +393,7 @@ impl Inner {
 
     /// Writes all sealed memtables to files and adds these to the store.
     fn flush(&self) -> Result<(), KeyValueError> {
-        let flushed = guarded(&self.directory, || {
+        let flushed = self.writing_files(|| {
             let lock = self.tree.get_flush_lock();
             self.tree.flush(&lock, self.released())
         })?;
@@ -447,6 +455,7 @@ impl Inner {
             };
             is_settled = is_quiet;
             let worked = if is_quiet { self.settle(&strategies) } else { self.work_off(&strategies) };
+            self.remove_leftovers();
             let failure = worked.err();
             let mut background = self.background.lock();
             background.failure = failure.as_ref().map(ToString::to_string);
@@ -487,7 +496,7 @@ impl Inner {
         strategy: &Arc<Strategy>,
     ) -> Result<bool, KeyValueError> {
         // The library does not say whether it found anything to compact; a new list of files does.
-        let compacted = guarded(&self.directory, || {
+        let compacted = self.writing_files(|| {
             let before = self.tree.current_version().id();
             self.tree.compact(strategy.clone(), self.released())?;
             Ok(self.tree.current_version().id() != before)
@@ -552,8 +561,9 @@ impl KeyValue for LsmTreeStore {
             inner.seal(&mut writer)?;
             writer.applied
         };
-        inner.flush()?;
+        let flushed = inner.flush();
         inner.wake_background();
+        flushed?;
         // What was promised is durable; the caller only learns later if there is no room for more.
         if let Err(error) = inner.wait_for_room() {
             tracing::warn!(directory = %inner.directory.display(), %error, "compaction is behind");
@@ -640,6 +650,23 @@ impl LsmTreeSnapshot {
             Err(error) => Box::new(std::iter::once(Err(error))),
         }
     }
+
+    /// The same, and it is remembered how far there was nothing.
+    fn forward_remembering(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> ForwardRows<'_> {
+        let search = self.inner.gaps.lock().begin(table, from, self.visible);
+        let mut rows = self.forward(table, from, to);
+        let Some(search) = search else { return rows };
+        let first = rows.next();
+        let found = match (&first, to) {
+            (Some(Ok((key, value))), _) => Some((key.clone(), Some(value))),
+            (Some(Err(_)), _) => None,
+            (None, Bound::Included(to) | Bound::Excluded(to)) => Some((Bytes::copy_from_slice(to), None)),
+            // It is true of any key, and hardly any row is behind this one.
+            (None, Bound::Unbounded) => Some((Bytes::from_static(&[u8::MAX; 8]), None)),
+        };
+        self.inner.gaps.lock().end(search, found);
+        Box::new(first.into_iter().chain(rows))
+    }
 }
 
 impl Snapshot for LsmTreeSnapshot {
@@ -670,14 +697,11 @@ impl Snapshot for LsmTreeSnapshot {
     }
 
     fn skip_to(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> ForwardRows<'_> {
-        let known = self.inner.gaps.lock().first_row(table, from, self.visible);
-        let Some((key, value)) = known else {
-            let mut rows = self.forward(table, from, to);
-            let Some(first) = rows.next() else { return Box::new(std::iter::empty()) };
-            if let Ok(row) = &first {
-                self.inner.gaps.lock().remember(table, from, self.visible, row);
-            }
-            return Box::new(std::iter::once(first).chain(rows));
+        let known = self.inner.gaps.lock().end_of(table, from, self.visible);
+        let (key, value) = match known {
+            Some((key, Some(value))) => (key, value),
+            Some((end, None)) => return self.forward_remembering(table, &end, to),
+            None => return self.forward_remembering(table, from, to),
         };
         if is_empty_range(Bound::Included(&key), to) {
             return Box::new(std::iter::empty());

@@ -1,10 +1,11 @@
-//! Checks the files of an `lsm-tree` directory from outside, to say which of them is damaged.
+//! Checks the files of an `lsm-tree` directory from outside, to say which of them is damaged, and which are not needed.
 //!
 //! The library reports a bad checksum without the file, does not check the checksum of its list of files
 //! when it opens, and takes a directory without the file `current` for a new one. Here the list is read and
 //! checked again, in format version 3 of the library, whose exact release is pinned for this reason.
 
 use std::{
+    collections::BTreeSet,
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
@@ -80,7 +81,38 @@ fn checksum(file: &Path) -> io::Result<u128> {
     }
 }
 
+/// The files of rows and values that no list names: neither the one of this number, which the open store works with, nor an older one that is
+/// kept for readers. Nobody may write in the directory meanwhile.
+pub(super) fn unlisted(directory: &Path, newest: u64) -> Result<BTreeSet<PathBuf>, KeyValueError> {
+    // What broke off may have come as far as to put its list in force: a crash would find that one, and need its files.
+    if current_list(directory)? != Some(directory.join(format!("v{newest}"))) {
+        return Err(io_error(&directory.join(CURRENT), io::Error::other("it names another list than the store works with")));
+    }
+    let there = [numbered(&directory.join(TABLES), "")?, numbered(&directory.join(BLOBS), "")?];
+    let mut files: BTreeSet<_> = there.into_iter().flatten().map(|(_, file)| file).collect();
+    for (_, list) in numbered(directory, "v")?.into_iter().filter(|(number, _)| *number <= newest) {
+        for entry in entries_in(directory, &list)? {
+            files.remove(&entry.file);
+        }
+    }
+    Ok(files)
+}
+
+/// What is called by a number behind this prefix.
+fn numbered(directory: &Path, prefix: &str) -> Result<Vec<(u64, PathBuf)>, KeyValueError> {
+    let all: Vec<_> = std::fs::read_dir(directory).and_then(Iterator::collect).map_err(|error| io_error(directory, error))?;
+    Ok(all
+        .iter()
+        .filter_map(|entry| Some((entry.file_name().to_str()?.strip_prefix(prefix)?.parse().ok()?, entry.path())))
+        .collect())
+}
+
 fn entries(directory: &Path) -> Result<Vec<Entry>, KeyValueError> {
+    current_list(directory)?.map_or_else(|| Ok(Vec::new()), |list| entries_in(directory, &list))
+}
+
+/// The list that is in force, checked; none in a directory without a store.
+fn current_list(directory: &Path) -> Result<Option<PathBuf>, KeyValueError> {
     let current = directory.join(CURRENT);
     let content = match std::fs::read(&current) {
         Ok(content) => content,
@@ -89,7 +121,7 @@ fn entries(directory: &Path) -> Result<Vec<Entry>, KeyValueError> {
             if has_files(&directory.join(TABLES))? {
                 return Err(damaged(&current, "the file is missing"));
             }
-            return Ok(Vec::new());
+            return Ok(None);
         }
         Err(error) => return Err(io_error(&current, error)),
     };
@@ -105,10 +137,13 @@ fn entries(directory: &Path) -> Result<Vec<Entry>, KeyValueError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(damaged(&list, "the file is missing")),
         Err(error) => return Err(io_error(&list, error)),
     }
+    Ok(Some(list))
+}
 
+fn entries_in(directory: &Path, list: &Path) -> Result<Vec<Entry>, KeyValueError> {
     let mut entries = Vec::new();
-    let tables = section(&list, b"tables")?;
-    let mut cursor = Cursor { file: &list, bytes: &tables };
+    let tables = section(list, b"tables")?;
+    let mut cursor = Cursor { file: list, bytes: &tables };
     let [levels] = cursor.take()?;
     for _ in 0..levels {
         let [runs] = cursor.take()?;
@@ -119,8 +154,8 @@ fn entries(directory: &Path) -> Result<Vec<Entry>, KeyValueError> {
             }
         }
     }
-    let blobs = section(&list, b"blob_files")?;
-    let mut cursor = Cursor { file: &list, bytes: &blobs };
+    let blobs = section(list, b"blob_files")?;
+    let mut cursor = Cursor { file: list, bytes: &blobs };
     for _ in 0..u32::from_le_bytes(cursor.take()?) {
         entries.push(cursor.entry(&directory.join(BLOBS))?);
     }

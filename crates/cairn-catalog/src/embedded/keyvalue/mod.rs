@@ -258,7 +258,7 @@ pub trait Snapshot: Send {
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Rows<'_>;
 
     /// The same rows as those of [`Snapshot::range`] from `from` on, for whoever steps over many rows to get there, wants the first one at least,
-    /// and comes the same way again: an engine may remember which row that is.
+    /// and comes the same way again: an engine may remember which row that is, and that there is none before it when it is gone.
     fn skip_to(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> ForwardRows<'_> {
         self.range(table, Bound::Included(from), to)
     }

@@ -10,7 +10,7 @@ use cairn_types::records::{
 };
 use cairn_types::{AccountId, BucketId, BucketName, CatalogTime, TenantId};
 
-use super::reader::{StateReader, Table, record, rows_beginning};
+use super::reader::{StateReader, Table, queue_beginning, record, rows_beginning};
 use super::tables::{
     ACCESS_KEYS, ACCOUNT_BUCKETS, ACCOUNT_KEYS, ACCOUNTS, BUCKET_CORS, BUCKET_NAMES, BUCKET_TAGS, BUCKETS, CURRENT, Key,
     NONCURRENT, RETAINED, TENANT_ACCOUNTS, TENANT_NAMES, TENANTS, UPLOADS, USAGE, account_key, behind_all, bucket_key,
@@ -39,7 +39,7 @@ fn check_text(text: &str) -> CatalogResult<()> {
 }
 
 fn any(reader: &(impl StateReader + ?Sized), table: Table, prefix: &[u8]) -> CatalogResult<bool> {
-    rows_beginning(reader, table, prefix).next().transpose().map(|row| row.is_some())
+    queue_beginning(reader, table, prefix).next().transpose().map(|row| row.is_some())
 }
 
 /// Rows behind a key, of those that begin so; `map` makes entries of at most `limit` of them.

@@ -12,9 +12,9 @@ use cairn_types::records::{UploadRecord, VersionRow, VersionSummary};
 use cairn_types::{BucketId, ObjectKey, VersionId};
 
 use super::directory::bucket_record;
-use super::reader::{RowIterator, StateReader};
+use super::reader::{RowIterator, StateReader, skip_within};
 use super::tables::{
-    CURRENT, NONCURRENT, UPLOADS, behind_all, bucket_key, current_key, noncurrent_key, read_current_key, read_noncurrent_key,
+    CURRENT, NONCURRENT, UPLOADS, behind_all, current_key, noncurrent_key, read_current_key, read_noncurrent_key,
     read_upload_key, rows_from_key, rows_of_key, upload_key,
 };
 use super::uploads::{found, read_upload_id};
@@ -108,31 +108,17 @@ fn map_rows<'a, Row: 'a>(
     }))
 }
 
-/// Where a bucket's rows end.
-fn bucket_end(bucket: BucketId) -> Option<Vec<u8>> {
-    behind_all(&bucket_key(bucket))
-}
-
-/// The rows of a bucket at or behind a key. Whoever lists the same again steps over the same folders, so the reader may remember where that leads.
-fn rows_to_bucket_end<'a>(
-    reader: &'a (impl StateReader + ?Sized),
-    table: super::reader::Table,
-    bucket: BucketId,
-    from: &[u8],
-) -> RowIterator<'a> {
-    let end = bucket_end(bucket);
-    reader.skip_to(table, from, end.as_deref().map_or(Bound::Unbounded, Bound::Excluded))
+/// The current versions of a scope at or behind a key. They end with its prefix, as the other rows of listings do: behind that there may be any number of
+/// dead ones.
+fn current_rows<'a>(reader: &'a (impl StateReader + ?Sized), scope: &ListScope, from: &[u8]) -> Keyed<'a, Bytes> {
+    let (prefix, from) = (current_key(scope.bucket, scope.prefix.as_bytes()), current_key(scope.bucket, from));
+    map_rows(skip_within(reader, CURRENT, &prefix, &from), |key, value| Ok((read_current_key(key)?.1.to_vec(), value)))
 }
 
 pub(super) fn objects(reader: &(impl StateReader + ?Sized), limit_max: u32, request: &ListObjects) -> CatalogResult<ObjectPage> {
     let scope = &request.scope;
     bucket_record(reader, scope.bucket)?;
-    let rows = |from: &[u8]| {
-        let from = current_key(scope.bucket, from);
-        map_rows(rows_to_bucket_end(reader, CURRENT, scope.bucket, &from), |key, value| {
-            Ok((read_current_key(key)?.1.to_vec(), value))
-        })
-    };
+    let rows = |from: &[u8]| current_rows(reader, scope, from);
     let first = first_key(scope, request.after.as_ref()).map(|from| rows(&from));
     page(scope, limit_max, first, rows, |key, row| match VersionRow::decode_summary(&row)? {
         VersionRow::Version(version) => Ok(ListedObject { key: object_key(key)?, version }),
@@ -175,15 +161,11 @@ impl Iterator for BothTables<'_> {
     }
 }
 
-fn both_tables<'a>(reader: &'a (impl StateReader + ?Sized), bucket: BucketId, from: &[u8]) -> Keyed<'a, VersionRowOfKey> {
-    let current_from = current_key(bucket, from);
-    let noncurrent_from = rows_from_key(bucket, from);
+fn both_tables<'a>(reader: &'a (impl StateReader + ?Sized), scope: &ListScope, from: &[u8]) -> Keyed<'a, VersionRowOfKey> {
+    let prefix = rows_from_key(scope.bucket, scope.prefix.as_bytes());
     Box::new(BothTables {
-        current: map_rows(rows_to_bucket_end(reader, CURRENT, bucket, &current_from), |key, value| {
-            Ok((read_current_key(key)?.1.to_vec(), value))
-        })
-        .peekable(),
-        noncurrent: map_rows(rows_to_bucket_end(reader, NONCURRENT, bucket, &noncurrent_from), |key, value| {
+        current: current_rows(reader, scope, from).peekable(),
+        noncurrent: map_rows(skip_within(reader, NONCURRENT, &prefix, &rows_from_key(scope.bucket, from)), |key, value| {
             Ok((read_noncurrent_key(key)?.1, value))
         })
         .peekable(),
@@ -235,7 +217,7 @@ pub(super) fn versions(
     let scope = &request.scope;
     let bucket = scope.bucket;
     bucket_record(reader, bucket)?;
-    let rows = |from: &[u8]| both_tables(reader, bucket, from);
+    let rows = |from: &[u8]| both_tables(reader, scope, from);
     let by_name = |after: Option<&ListPosition>| first_key(scope, after).map(|from| rows(&from));
     let first = match &request.after {
         None => by_name(None),
@@ -279,8 +261,9 @@ pub(super) fn uploads(reader: &(impl StateReader + ?Sized), limit_max: u32, requ
     let scope = &request.scope;
     let bucket = scope.bucket;
     bucket_record(reader, bucket)?;
+    let prefix = rows_from_key(bucket, scope.prefix.as_bytes());
     let rows_from = |from: &[u8]| {
-        map_rows(rows_to_bucket_end(reader, UPLOADS, bucket, from), |key, value| {
+        map_rows(skip_within(reader, UPLOADS, &prefix, from), |key, value| {
             let (_, object, upload) = read_upload_key(key)?;
             Ok((object, (upload, value)))
         })

@@ -240,7 +240,7 @@ fn indexed_blobs<Position>(
 ) -> CatalogResult<BlobPage<Position>> {
     let mut page = BlobPage { blobs: Vec::new(), next: None };
     for (start, end) in index_spans(zones, from) {
-        for row in reader.range(table, Bound::Included(&start), Bound::Excluded(&end)) {
+        for row in reader.skip_to(table, &start, Bound::Excluded(&end)) {
             let (id, position) = read(&row?.0)?;
             if !wanted(&position) {
                 break;

@@ -81,6 +81,17 @@ pub fn rows_beginning<'a>(reader: &'a (impl StateReader + ?Sized), table: Table,
     reader.range(table, Bound::Included(prefix), to)
 }
 
+/// The same for whoever takes the first of them away, and comes back for the next.
+pub fn queue_beginning<'a>(reader: &'a (impl StateReader + ?Sized), table: Table, prefix: &[u8]) -> RowIterator<'a> {
+    skip_within(reader, table, prefix, prefix)
+}
+
+/// The rows from a key on, as long as they begin so ([`StateReader::skip_to`]).
+pub fn skip_within<'a>(reader: &'a (impl StateReader + ?Sized), table: Table, prefix: &[u8], from: &[u8]) -> RowIterator<'a> {
+    let behind = super::tables::behind_all(prefix);
+    reader.skip_to(table, from, behind.as_deref().map_or(Bound::Unbounded, Bound::Excluded))
+}
+
 /// Writes that are not in the reader below yet: of one command, or of batches on their way through the log.
 #[derive(Debug, Default)]
 pub struct Overlay {

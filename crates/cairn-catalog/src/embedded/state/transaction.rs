@@ -95,6 +95,21 @@ impl<'a> Transaction<'a> {
         Ok(())
     }
 
+    /// The reader's rows between two bounds, with what is written over them.
+    fn over<'rows>(
+        &'rows self,
+        below: RowIterator<'rows>,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+    ) -> RowIterator<'rows> {
+        Box::new(Merged {
+            own: self.own.range(table, from, to).peekable(),
+            pending: self.pending.range(table, from, to).peekable(),
+            below: below.peekable(),
+        })
+    }
+
     /// What the command has written, each row once.
     #[must_use]
     pub fn into_writes(mut self) -> Vec<Write> {
@@ -121,11 +136,11 @@ impl StateReader for Transaction<'_> {
     }
 
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> RowIterator<'_> {
-        Box::new(Merged {
-            own: self.own.range(table, from, to).peekable(),
-            pending: self.pending.range(table, from, to).peekable(),
-            below: self.reader.range(table, from, to).peekable(),
-        })
+        self.over(self.reader.range(table, from, to), table, from, to)
+    }
+
+    fn skip_to(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> RowIterator<'_> {
+        self.over(self.reader.skip_to(table, from, to), table, Bound::Included(from), to)
     }
 }
 

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::WRITES_SOFT_MAX;
 use super::blobs::{Content, commit_content, release, release_now, share_range};
 use super::directory::bucket_record;
-use super::reader::{StateReader, record, rows_beginning};
+use super::reader::{StateReader, queue_beginning, record, rows_beginning};
 use super::sessions::check_open;
 use super::tables::{
     ABANDONED, COMPLETED, COMPLETED_DUE, MANIFESTS, PARTS, UPLOADS, due_key, owner_key, part_key, read_due_key, read_part_key,
@@ -414,7 +414,7 @@ pub(super) fn reap(transaction: &mut Transaction<'_>, request: Reap) -> CatalogR
 }
 
 fn due_rows(transaction: &Transaction<'_>, table: super::reader::Table, limit: u32) -> CatalogResult<Vec<(Bytes, Bytes)>> {
-    rows_beginning(transaction, table, &[]).take(limit as usize + 1).collect()
+    queue_beginning(transaction, table, &[]).take(limit as usize + 1).collect()
 }
 
 /// Lets go of a part's bytes, or of some of them where they are in many pieces; says whether the part is gone.

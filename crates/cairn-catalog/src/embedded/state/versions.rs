@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::blobs::{Content, commit_content, release, share};
 use super::directory::bucket_record;
-use super::reader::{StateReader, record, rows_beginning};
+use super::reader::{StateReader, queue_beginning, record, rows_beginning};
 use super::sessions::check_open;
 use super::tables::{
     ABANDONED, CURRENT, MANIFESTS, NONCURRENT, NULL_VERSIONS, RETAINED, USAGE, bucket_key, current_key, due_key, noncurrent_key,
@@ -347,14 +347,14 @@ impl Beheaded {
 
 /// After the newest row went: the next one becomes current, unless it is a delete marker.
 fn promote(transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8]) -> CatalogResult<()> {
-    let Some((sequence, row)) = newest_noncurrent(transaction, bucket, key)? else {
+    let Some((row_key, row)) = queue_beginning(transaction, NONCURRENT, &rows_of_key(bucket, key)).next().transpose()? else {
         return Ok(());
     };
     let VersionRow::Version(version) = VersionRow::decode(&row)? else {
         return Ok(());
     };
     let length = version.summary.length;
-    transaction.delete(NONCURRENT, noncurrent_key(bucket, key, sequence));
+    transaction.delete(NONCURRENT, row_key);
     transaction.put(CURRENT, current_key(bucket, key), row);
     if version.summary.id == VersionId::Null {
         transaction.delete(NULL_VERSIONS, current_key(bucket, key));

@@ -14,15 +14,12 @@ use ::lsm_tree::{
     compaction::{MoveDown, PullDown},
 };
 
-use super::{Inner, guarded, tombstones::Strategies};
+use super::{Inner, LEFT_FOR_DELETIONS_BYTES, guarded, tombstones::Strategies};
 use crate::embedded::keyvalue::KeyValueError;
 
 /// What is above the last level is merged into it when it is at least this share of it. So settling writes at most one more than this many
 /// bytes for each byte that came.
 const SHARE: u64 = 16;
-
-/// What such merges leave free on the disk, bytes.
-const KEPT_FREE_BYTES: u64 = 256 << 20;
 
 impl Inner {
     /// Merges what lies in many runs into one, if that is worth it, as long as nothing else is wanted.
@@ -64,10 +61,9 @@ impl Inner {
         }
     }
 
-    /// Whether the disk has room for everything a second time, which it may take until a merge is done. What only makes reads cheaper must not fill it: what a
-    /// merge has written when it breaks off for want of space stays until the store is opened again.
+    /// Whether the disk has room for everything a second time, which it may take until a merge is done. What only makes reads cheaper must not fill it.
     fn has_room_for_all(&self) -> bool {
-        let needed = self.tree.disk_space().saturating_add(KEPT_FREE_BYTES);
+        let needed = self.tree.disk_space().saturating_add(LEFT_FOR_DELETIONS_BYTES);
         let free = rustix::fs::statvfs(&self.directory).map(|found| found.f_bavail.saturating_mul(found.f_frsize));
         free.is_ok_and(|free| free >= needed)
     }

@@ -382,12 +382,7 @@ fn a_skip_ends_before_what_is_dead_behind_its_end() {
     store.apply(&[put(1, 10), put(2, 10)].into_iter().chain(dead).collect::<Vec<_>>(), at(1)).unwrap();
     store.persist().unwrap();
     drop(store);
-    let tables = files(&directory.path().join("tree").join("tables"));
-    let [table] = tables.as_slice() else { panic!("one file was expected: {tables:?}") };
-    let mut content = std::fs::read(table).unwrap();
-    let middle = content.len() / 2;
-    content[middle] ^= 0x40;
-    std::fs::write(table, content).unwrap();
+    spoil_the_middle(directory.path());
 
     let store = LsmTreeStore::open(&small(), directory.path()).unwrap();
     let snapshot = store.snapshot();
@@ -436,4 +431,78 @@ fn a_store_that_was_closed_holds_no_file_open() {
     let open = std::fs::read_dir("/proc/self/fd").unwrap().filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok());
     let held: Vec<_> = open.filter(|file| file.starts_with(directory.path())).collect();
     assert!(held.is_empty(), "{held:?}");
+}
+
+/// What is taken from the front leaves tombstones there. They are walked over once: afterwards here they cannot be read any more.
+#[test]
+fn what_is_dead_before_a_queue_is_walked_over_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine =
+        LsmTreeEngine::new(LsmTreeOptions { cache_bytes: 0, quiet_after: Duration::from_secs(100_000), ..small().options });
+    let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
+    store.apply(&(0..3_000).map(delete).chain([put(3_000, 10), put(3_001, 10)]).collect::<Vec<_>>(), at(1)).unwrap();
+    store.persist().unwrap();
+    let head = || {
+        let row = store.snapshot().skip_to(Table::new(1), &[], Bound::Unbounded).next();
+        row.map(|row| u32::from_be_bytes(row.unwrap().0[..].try_into().unwrap()))
+    };
+    assert_eq!(head(), Some(3_000));
+    spoil_the_middle(directory.path());
+    assert!(store.snapshot().range(Table::new(1), Bound::Unbounded, Bound::Unbounded).next().unwrap().is_err());
+    let steps = [(delete(3_000), Some(3_001)), (delete(3_001), None), (delete(7), None), (put(3_002, 2_000), Some(3_002))];
+    for (index, (write, expected)) in (2..).zip(steps) {
+        store.apply(&[write], at(index)).unwrap();
+        assert_eq!((head(), head()), (expected, expected));
+    }
+}
+
+/// Flips a bit in the only file of rows.
+fn spoil_the_middle(directory: &Path) {
+    let tables = files(&directory.join("tree").join("tables"));
+    let [table] = tables.as_slice() else { panic!("one file was expected: {tables:?}") };
+    let mut content = std::fs::read(table).unwrap();
+    let middle = content.len() / 2;
+    content[middle] ^= 0x40;
+    std::fs::write(table, content).unwrap();
+}
+
+/// A flush that breaks off leaves nothing, and nothing goes with it that the store needs, or a reader of what it was.
+#[test]
+fn what_broke_off_leaves_no_files() {
+    let (directory, store, strategies) = scattered(Duration::from_secs(100_000));
+    let (inner, tree) = (&store.inner, directory.path().join("tree"));
+    let reader = store.snapshot();
+    for index in 91..100 {
+        store.apply(&[put(index, 2_000)], at(index.into())).unwrap();
+        store.persist().unwrap();
+    }
+    inner.work_off(&strategies).unwrap();
+    let all = || [files(&tree.join("tables")), files(&tree.join("blobs"))];
+    let before = all();
+    assert!(before[0].len() > inner.tree.table_count(), "no file is kept for the reader alone");
+
+    let next_list = tree.join(format!("v{}", inner.tree.current_version().id() + 1));
+    std::fs::create_dir(&next_list).unwrap();
+    store.apply(&[put(100, 2_000)], at(100)).unwrap();
+    assert!(matches!(store.persist(), Err(KeyValueError::Io { .. })));
+    let is_as_before = (0..600).any(|_| {
+        std::thread::sleep(WAIT);
+        all() == before
+    });
+    assert!(is_as_before, "{:?}", all());
+    for open in files("/proc/self/fd".as_ref()) {
+        let is_removed = || open.read_link().is_ok_and(|file| file.starts_with(&tree) && !file.exists());
+        assert!(
+            !is_removed() || open.metadata().map_or(0, |found| found.len()) == 0 || !is_removed(),
+            "it is open, and takes space"
+        );
+    }
+    assert_eq!(reader.range(Table::new(1), Bound::Unbounded, Bound::Unbounded).flatten().count(), 90 * 200);
+
+    std::fs::remove_dir(&next_list).unwrap();
+    assert_eq!(store.persist().unwrap(), Some(at(100)));
+    let newest = inner.tree.current_version().id();
+    assert!(manifest::unlisted(&tree, newest - 1).is_err(), "the files of a list that is in force were called unlisted");
+    drop((reader, store));
+    assert_eq!(read_all(&small(), directory.path()).unwrap(), 90 * 200 + 10);
 }
