@@ -580,9 +580,16 @@ impl Store {
 
     /// Buckets in the trash that can be had back. `after` is the name that the last one has there.
     pub async fn trash(&self, after: Option<String>, limit: u32) -> AdministrationResult<Page<TrashedBucket>> {
-        let request = catalog::ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit };
-        let page = self.core.ask(|catalog| catalog.list_buckets(request.clone())).await.map_err(ask_error)?;
-        Ok(Page { entries: page.entries.into_iter().filter_map(trashed).collect(), is_truncated: page.is_truncated })
+        let mut request = catalog::ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit };
+        loop {
+            let page = self.core.ask(|catalog| catalog.list_buckets(request.clone())).await.map_err(ask_error)?;
+            request.after = page.entries.last().map(|last| last.record.name.to_string());
+            let entries: Vec<_> = page.entries.into_iter().filter_map(trashed).collect();
+            // A page of nothing but buckets whose days are over would not say where to go on (R2).
+            if !entries.is_empty() || !page.is_truncated || request.after.is_none() {
+                return Ok(Page { entries, is_truncated: page.is_truncated });
+            }
+        }
     }
 
     /// What a bucket holds. Errors: [`StoreError::NoSuchBucket`].

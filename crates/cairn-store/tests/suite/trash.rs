@@ -113,3 +113,15 @@ async fn a_bucket_that_cannot_be_removed_holds_up_none_behind_it() {
     pass(&world, Duration::ZERO).await;
     assert!(!is_there(&world, stuck).await, "the next round takes it up again");
 }
+
+#[tokio::test(start_paused = true)]
+async fn buckets_whose_days_are_over_hide_none_behind_them() {
+    let world = World::new().await;
+    let buckets = [make_bucket(&world, "one", None).await, make_bucket(&world, "other", None).await];
+    for bucket in buckets {
+        world.store.trash_bucket(bucket).await.unwrap();
+    }
+    let both = world.store.trash(None, 2).await.unwrap().entries;
+    world.catalog.give_up_bucket(both[0].id).await.unwrap();
+    assert_eq!(world.store.trash(None, 1).await.unwrap().entries.first().map(|found| found.id), Some(both[1].id));
+}

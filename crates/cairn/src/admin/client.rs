@@ -73,12 +73,13 @@ impl Client {
     pub async fn list<T: DeserializeOwned>(&self, path: &str) -> ClientResult<Vec<T>> {
         let mut items = Vec::new();
         let mut after = String::new();
+        let separator = if path.contains('?') { '&' } else { '?' };
         loop {
             let mut page: List<T> = self.get(&format!("{path}{after}")).await?;
             items.append(&mut page.items);
             match page.next {
                 None => return Ok(items),
-                Some(next) => after = format!("&after={}", encode(&next)),
+                Some(next) => after = format!("{separator}after={}", encode(&next)),
             }
         }
     }

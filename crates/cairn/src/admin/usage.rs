@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::api::{Bucket, Tenant, Usage};
+use super::api::{Bucket, Tenant, TrashedBucket, Usage};
 use super::client::{Client, ClientResult, encode};
 use super::render::{bytes, count, number, row, table, unknown};
 
@@ -26,10 +26,14 @@ pub struct UsageReport {
     pub usage: Usage,
     /// Each tenant.
     pub tenants: Vec<TenantUsage>,
+    /// Buckets in the trash: they take space, and are in none of the sums.
+    pub trash: Vec<TrashedBucket>,
 }
 
 /// Asks the service for the usage of one tenant, or of all.
 pub async fn ask(client: &Client, tenant: Option<String>) -> ClientResult<UsageReport> {
+    let mut trash: Vec<TrashedBucket> = client.list("/v1/trash").await?;
+    trash.retain(|bucket| tenant.as_ref().is_none_or(|name| *name == bucket.tenant));
     let names = match tenant {
         Some(name) => vec![name],
         None => client.list::<Tenant>("/v1/tenants?").await?.into_iter().map(|tenant| tenant.name).collect(),
@@ -39,7 +43,7 @@ pub async fn ask(client: &Client, tenant: Option<String>) -> ClientResult<UsageR
         let buckets: Vec<Bucket> = client.list(&format!("/v1/buckets?tenant={}", encode(&tenant))).await?;
         tenants.push(TenantUsage { usage: sum(buckets.iter().map(|bucket| &bucket.usage)), tenant, buckets });
     }
-    Ok(UsageReport { usage: sum(tenants.iter().map(|tenant| &tenant.usage)), tenants })
+    Ok(UsageReport { usage: sum(tenants.iter().map(|tenant| &tenant.usage)), tenants, trash })
 }
 
 fn sum<'a>(all: impl Iterator<Item = &'a Usage>) -> Usage {
@@ -77,9 +81,17 @@ pub fn text(report: &UsageReport) -> String {
         }
     }
     let unknown = unknown(report.tenants.iter().flat_map(|tenant| &tenant.buckets));
+    let trash = match report.trash.len() {
+        0 => String::new(),
+        buckets => format!(
+            "{} more in the trash, in {}: see `cairn admin bucket trash`.\n",
+            bytes(report.trash.iter().map(|bucket| bucket.total_bytes).sum()),
+            count(buckets as u64, "bucket", "buckets")
+        ),
+    };
     format!(
         "{}{unknown}\n{} in all: every version, and the parts of uploads that are not completed, each byte counted once although it stands in \
-         three zones.\n",
+         three zones.\n{trash}",
         table(&rows),
         bytes(report.usage.total_bytes)
     )
@@ -126,7 +138,7 @@ mod tests {
             TenantUsage { tenant: "default".to_owned(), usage: both, buckets },
         ];
         assert_eq!(
-            text(&UsageReport { usage: both, tenants }),
+            text(&UsageReport { usage: both, tenants, trash: Vec::new() }),
             "\
 TENANT   BUCKET       OBJECTS  SIZE     OTHER VERSIONS  UPLOADS UNDER WAY  TOTAL
 acme     (0 buckets)  0        0 B      none            none               0 B

@@ -32,4 +32,21 @@ async fn usage_counts_versions_and_open_uploads() {
     assert!(line("photos").ends_with("14 B") && line("(2 buckets)").ends_with("1014 B"), "{text}");
     assert!(!text.contains("acme") && text.contains("1014 B in all"), "{text}");
     assert_ne!(service.run("usage --tenant nobody").code, 0);
+
+    service.text("bucket delete films");
+    let text = service.text("usage");
+    assert!(text.contains("\n14 B in all") && text.contains("1000 B more in the trash, in 1 bucket:"), "{text}");
+    assert!(!service.text("usage --tenant acme").contains("trash"));
+}
+
+#[tokio::test]
+async fn a_trash_of_more_than_a_page_is_listed_whole() {
+    let service = Service::start();
+    for name in (0..1001).map(|number| format!("bucket-{number}")) {
+        assert_eq!(status(&service.root, &S3Request::new("PUT", path(&name, ""))).await, 200);
+        let head = "host: cairn\r\ncontent-type: application/json\r\ncontent-length: 2\r\nconnection: close";
+        crate::exchange(&service, &format!("POST /v1/buckets/{name}/trash HTTP/1.1\r\n{head}\r\n\r\n{{}}"));
+    }
+    assert_eq!(service.json("bucket trash")["items"].as_array().map(Vec::len), Some(1001));
+    assert!(service.text("usage").contains("in 1,001 buckets"));
 }
