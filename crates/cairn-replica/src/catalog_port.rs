@@ -173,6 +173,11 @@ pub trait BlobCatalog: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
 
+    /// The blob behind which the scrub goes on, whoever has brought it there; `None` where it begins anew.
+    fn scrub_bookmark(&self) -> BoxFuture<'_, PortResult<Option<BlobId>>>;
+    /// Moves that; `false` where it is not at `from` any more, and stays where another has put it.
+    fn move_scrub_bookmark(&self, from: Option<BlobId>, to: Option<BlobId>) -> BoxFuture<'_, PortResult<bool>>;
+
     // -- sessions -----------------------------------------------------------------------------------------------------------------
 
     /// Opens a session with an id above all before it, in every database, durably on return (S1).

@@ -3,6 +3,8 @@
 //! A walk over all blobs; of each the stored frames of each chunk in each zone are read and verified, at a pace that leaves the zones to the
 //! clients. What is found goes to the repair worker. Copies whose zone did not answer are looked at soon after it does again, and not only by
 //! the next walk.
+//!
+//! A walk may take weeks, so how far it has come is noted in the catalog: it goes on from there after a restart, and in another gateway.
 
 mod skipped;
 #[cfg(test)]
@@ -65,6 +67,8 @@ const OPENING_MAX: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// How often it looks, between walks, whether a zone is back whose copies were skipped.
 const LOOK_FOR_SKIPPED_EVERY: Duration = Duration::from_secs(10);
+/// How often it is noted how far a walk has come.
+const NOTE_EVERY: Duration = Duration::from_secs(60);
 
 /// Scrubs.
 pub struct ScrubWorker {
@@ -72,22 +76,25 @@ pub struct ScrubWorker {
     config: ScrubConfig,
     pace: Mutex<Pace>,
     skipped: Mutex<Skipped>,
+    /// The bookmark, and when it was last read or written; `None` while the walk is not this worker's.
+    noted: Mutex<Option<(Option<BlobId>, Duration)>>,
     stop: Stop,
     progress: Mutex<ScrubProgress>,
 }
 
 impl ScrubWorker {
-    /// A worker that begins after this blob: where an earlier one got to.
+    /// A worker that goes on where an earlier one got to.
     #[must_use]
-    pub fn new(replicator: Arc<Replicator>, config: ScrubConfig, after: Option<BlobId>) -> Self {
+    pub fn new(replicator: Arc<Replicator>, config: ScrubConfig) -> Self {
         let pace = Pace::new(config.bytes_per_second, config.bytes_per_second);
         Self {
             replicator,
             config,
             pace: Mutex::new(pace),
             skipped: Mutex::default(),
+            noted: Mutex::default(),
             stop: Stop::default(),
-            progress: Mutex::new(ScrubProgress { after, ..ScrubProgress::default() }),
+            progress: Mutex::default(),
         }
     }
 
@@ -124,8 +131,11 @@ impl ScrubWorker {
                         }
                         Duration::ZERO
                     }),
-                    // Another gateway walks. Should it be gone, this one begins.
-                    Ok(false) => Ok(LOOK_FOR_SKIPPED_EVERY),
+                    // Another gateway walks. Should it be gone, this one goes on.
+                    Ok(false) => {
+                        *self.noted.lock() = None;
+                        Ok(LOOK_FOR_SKIPPED_EVERY)
+                    }
                     Err(error) => Err(error),
                 },
                 Err(error) => Err(error),
@@ -173,6 +183,11 @@ impl ScrubWorker {
     /// Scrubs one page; says whether the walk goes on.
     pub async fn tick(&self) -> PortResult<bool> {
         self.replicator.refresh_incarnations().await?;
+        if self.noted.lock().is_none() {
+            let after = self.replicator.catalog.scrub_bookmark().await?;
+            self.progress.lock().after = after;
+            *self.noted.lock() = Some((after, self.replicator.zones.now()));
+        }
         let after = self.progress.lock().after;
         let page = self.replicator.catalog.blobs(after, self.config.page).await?;
         let mut before = after;
@@ -182,17 +197,43 @@ impl ScrubWorker {
                 return Ok(true);
             }
             before = Some(blob.id);
-            let mut progress = self.progress.lock();
-            progress.blobs += 1;
-            progress.after = Some(blob.id);
+            if !self.passed(blob.id).await {
+                return Ok(true);
+            }
         }
         if page.next.is_some() && !page.blobs.is_empty() {
+            return Ok(true);
+        }
+        let from = self.noted.lock().take().and_then(|(bookmark, _)| bookmark);
+        if !self.replicator.catalog.move_scrub_bookmark(from, None).await? {
             return Ok(true);
         }
         let mut progress = self.progress.lock();
         progress.walks += 1;
         progress.after = None;
         Ok(false)
+    }
+
+    /// The walk has this blob behind it. Says whether it is still this worker's.
+    async fn passed(&self, blob: BlobId) -> bool {
+        {
+            let mut progress = self.progress.lock();
+            progress.blobs += 1;
+            progress.after = Some(blob);
+        }
+        let now = self.replicator.zones.now();
+        let Some((from, _)) = self.noted.lock().filter(|(_, at)| now >= *at + NOTE_EVERY) else { return true };
+        // What was skipped is known to this worker alone.
+        let to = self.skipped.lock().before_all(blob);
+        let noted = match self.replicator.catalog.move_scrub_bookmark(from, to).await {
+            Ok(is_moved) => is_moved.then_some((to, now)),
+            Err(error) => {
+                tracing::warn!(%error, "the scrub cannot note how far it has come, and goes on");
+                Some((from, now))
+            }
+        };
+        *self.noted.lock() = noted;
+        noted.is_some()
     }
 
     /// Scrubs a blob's copies in these zones; `before` is the blob before it.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cairn_catalog::{
     AddLocatorsBatch, AdvanceRebuild, Catalog, CatalogError, CatalogFuture, CatalogResult, ChunkPlace, ClearLocatorsBatch,
     CloseSilentSessions, CondemnedPosition, ConfirmDeletions, IncompletePosition, ListBlobs, ListCondemned, ListIncomplete,
-    MoveLocatorsBatch, OpenSession, ReleaseLease, TakeLease,
+    MoveLocatorsBatch, OpenSession, ReleaseLease, SaveNote, TakeLease,
 };
 use cairn_replica::catalog_port::{
     AddLocators, AddOutcome, Blob, BlobCatalog, BlobPage, ClearLocators, Incarnations, MoveLocator, PortError, PortResult,
@@ -18,6 +18,14 @@ use cairn_types::{BlobId, CatalogTime, ChunkId, SessionId, ZoneIndex};
 use futures::future::BoxFuture;
 
 use crate::config::StoreConfig;
+
+/// The note that says how far the scrub has come, in its first format: a blob's session and counter in decimal. Anything else is the beginning.
+const SCRUB_NOTE: &str = "scrub-1";
+
+fn bookmark_in(text: &[u8]) -> Option<BlobId> {
+    let (session, counter) = std::str::from_utf8(text).ok()?.split_once(' ')?;
+    Some(BlobId { session: SessionId(session.parse().ok()?), counter: counter.parse().ok()? })
+}
 
 /// See the module's documentation.
 pub(crate) struct CatalogAdapter {
@@ -166,6 +174,25 @@ impl BlobCatalog for CatalogAdapter {
 
     fn leave_work(&self, lease: String, session: SessionId) -> BoxFuture<'_, PortResult<()>> {
         Box::pin(async move { self.call(self.catalog.release_lease(ReleaseLease { name: lease, session })).await })
+    }
+
+    fn scrub_bookmark(&self) -> BoxFuture<'_, PortResult<Option<BlobId>>> {
+        Box::pin(async {
+            let found = self.call(self.catalog.note(SCRUB_NOTE.to_owned())).await?;
+            Ok(found.and_then(|found| bookmark_in(&found.text)))
+        })
+    }
+
+    fn move_scrub_bookmark(&self, from: Option<BlobId>, to: Option<BlobId>) -> BoxFuture<'_, PortResult<bool>> {
+        Box::pin(async move {
+            let found = self.call(self.catalog.note(SCRUB_NOTE.to_owned())).await?;
+            let (revision, bookmark) = found.map(|found| (found.revision, bookmark_in(&found.text))).unwrap_or_default();
+            if bookmark != from || from == to {
+                return Ok(bookmark == from);
+            }
+            let text = to.map_or_else(Bytes::new, |blob| format!("{} {}", blob.session.0, blob.counter).into());
+            self.call(self.catalog.save_note(SaveNote { name: SCRUB_NOTE.to_owned(), revision, text })).await
+        })
     }
 
     fn open_session(&self) -> BoxFuture<'_, PortResult<SessionId>> {

@@ -163,7 +163,7 @@ impl Store {
             condemned: CondemnedWorker::new(Arc::clone(&replicator), config.condemned.clone()),
             collector: Collector::new(Arc::clone(&replicator), config.collector.clone()),
             compaction: CompactionWorker::new(Arc::clone(&replicator), config.compaction.clone()),
-            scrub: ScrubWorker::new(Arc::clone(&replicator), config.scrub.clone(), None),
+            scrub: ScrubWorker::new(Arc::clone(&replicator), config.scrub.clone()),
             suspects: SuspectsWorker::new(Arc::clone(&replicator), config.suspects.clone()),
             reaper: Reaper::new(Arc::clone(&catalog), &config),
             trash: Trash::new(Arc::clone(&catalog), Arc::clone(&replicator), &config),

@@ -59,6 +59,7 @@ pub(super) struct Tables {
     pub may_lack: bool,
     /// Who has which background work.
     pub leases: BTreeMap<String, SessionId>,
+    pub scrub_bookmark: Option<BlobId>,
 }
 
 pub(super) struct Shared {
@@ -291,6 +292,20 @@ impl SimCatalog {
 impl BlobCatalog for SimCatalog {
     fn incarnations(&self) -> BoxFuture<'_, PortResult<Incarnations>> {
         Box::pin(self.ask(|tables| tables.incarnations))
+    }
+
+    fn scrub_bookmark(&self) -> BoxFuture<'_, PortResult<Option<BlobId>>> {
+        Box::pin(self.ask(|tables| tables.scrub_bookmark))
+    }
+
+    fn move_scrub_bookmark(&self, from: Option<BlobId>, to: Option<BlobId>) -> BoxFuture<'_, PortResult<bool>> {
+        Box::pin(self.ask(move |tables| {
+            let is_there = tables.scrub_bookmark == from;
+            if is_there {
+                tables.scrub_bookmark = to;
+            }
+            is_there
+        }))
     }
 
     fn open_session(&self) -> BoxFuture<'_, PortResult<SessionId>> {

@@ -96,7 +96,7 @@ async fn a_scrub_with_an_old_page_takes_nothing_for_damage() {
     }
     // A page of four blobs, read at a pace at which everything is moved, and gone where it was, before the second one's turn.
     let config = ScrubConfig { bytes_per_second: 100, page: 8, pause: Duration::from_secs(3) };
-    let scrub = Arc::new(ScrubWorker::new(Arc::clone(&bench.replicator), config, None));
+    let scrub = Arc::new(ScrubWorker::new(Arc::clone(&bench.replicator), config));
     let walk = {
         let scrub = Arc::clone(&scrub);
         tokio::spawn(async move { while scrub.tick().await.unwrap() {} })

@@ -392,7 +392,7 @@ async fn scrub_finds_what_nobody_reads_and_a_lost_chunk_is_left_as_it_is() {
     for zone in ZoneIndex::ALL {
         bench.rot(zone);
     }
-    let scrub = ScrubWorker::new(Arc::clone(&bench.replicator), ScrubConfig::default(), None);
+    let scrub = ScrubWorker::new(Arc::clone(&bench.replicator), ScrubConfig::default());
     while scrub.tick().await.unwrap() {}
     let damaged = scrub.progress().copies_damaged;
     assert!(damaged >= 12);
@@ -425,7 +425,7 @@ async fn scrub_finds_what_nobody_reads_and_a_lost_chunk_is_left_as_it_is() {
 fn start_scrub(bench: &Bench) -> (Arc<ScrubWorker>, tokio::sync::watch::Sender<bool>) {
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let config = ScrubConfig { page: 2, ..ScrubConfig::default() };
-    let scrub = Arc::new(ScrubWorker::new(Arc::clone(&bench.replicator), config, None));
+    let scrub = Arc::new(ScrubWorker::new(Arc::clone(&bench.replicator), config));
     let running = Arc::clone(&scrub);
     tokio::spawn(async move { running.run(stopped).await });
     (scrub, stop)
@@ -443,6 +443,31 @@ async fn scrub_waits_for_zones_that_are_being_opened() {
     bench.zones[1].set_mood(Mood::Well);
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!((scrub.progress().walks, scrub.progress().copies_skipped), (1, 0));
+}
+
+/// A walk takes ten minutes here, and no worker lives longer than four.
+#[tokio::test(start_paused = true)]
+async fn scrub_comes_to_its_end_however_often_it_is_started() {
+    let bench = Bench::new(configuration()).await;
+    for object in 0..30 {
+        bench.put(object, 7_000).await.unwrap();
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let live = async |minutes: u64| {
+        let config = ScrubConfig { bytes_per_second: 1_050, ..ScrubConfig::default() };
+        let scrub = ScrubWorker::new(Arc::clone(&bench.replicator), config);
+        let (_stop, stopped) = tokio::sync::watch::channel(false);
+        let _ = tokio::time::timeout(Duration::from_secs(60 * minutes), scrub.run(stopped)).await;
+        scrub.progress()
+    };
+    let mut lives = vec![live(4).await];
+    while lives.iter().all(|life| life.walks == 0) {
+        assert!(lives.len() < 5, "{lives:?}");
+        lives.push(live(4).await);
+    }
+    let whole = live(20).await;
+    assert!(whole.walks == 1 && whole.blobs >= 30, "the next walk is of everything: {whole:?}");
+    assert!(lives.len() > 1 && lives.iter().map(|life| life.blobs).sum::<u64>() >= whole.blobs, "{lives:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -110,6 +110,14 @@ impl BlobCatalog for FarCatalog {
     fn generation(&self) -> BoxFuture<'_, PortResult<u64>> {
         Box::pin(self.1.through(self.0.generation()))
     }
+    fn scrub_bookmark(&self) -> BoxFuture<'_, PortResult<Option<BlobId>>> {
+        Box::pin(self.1.through(self.0.scrub_bookmark()))
+    }
+
+    fn move_scrub_bookmark(&self, from: Option<BlobId>, to: Option<BlobId>) -> BoxFuture<'_, PortResult<bool>> {
+        Box::pin(self.1.through(self.0.move_scrub_bookmark(from, to)))
+    }
+
     fn open_session(&self) -> BoxFuture<'_, PortResult<SessionId>> {
         Box::pin(self.1.through(self.0.open_session()))
     }
@@ -225,7 +233,6 @@ impl Gateway {
         let scrub = ScrubWorker::new(
             Arc::clone(&replicator),
             ScrubConfig { bytes_per_second: 400_000, page: 8, pause: Duration::from_secs(3) },
-            None,
         );
         let collector = Collector::new(
             Arc::clone(&replicator),

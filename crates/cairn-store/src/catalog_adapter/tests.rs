@@ -231,3 +231,20 @@ fn foreign_cursors_are_refused() {
         }
     });
 }
+
+#[test]
+fn the_bookmark_of_the_scrub_is_kept_in_the_catalog() {
+    simulate(async {
+        let World { catalog, port, .. } = world().await;
+        let other = CatalogAdapter::new(catalog.clone(), &StoreConfig::default());
+        assert_eq!(other.scrub_bookmark().await.unwrap(), None);
+        let blob = BlobId { session: SessionId(7), counter: 12 };
+        for (before, after, text) in [(None, Some(blob), "7 12"), (Some(blob), None, "")] {
+            assert!(port.move_scrub_bookmark(before, after).await.unwrap());
+            let late = Some(BlobId { counter: 99, ..blob });
+            assert!(!other.move_scrub_bookmark(before, late).await.unwrap(), "who has slept moves nothing");
+            assert_eq!(other.scrub_bookmark().await.unwrap(), after);
+            assert_eq!(catalog.note("scrub-1".to_owned()).await.unwrap().unwrap().text, text);
+        }
+    });
+}
