@@ -14,7 +14,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -50,8 +49,8 @@ pub struct Admission {
 pub struct Admitted {
     admission: Arc<Admission>,
     source: Source,
-    /// Changed under the lock of [`Admission::state`] only.
-    bytes: AtomicU64,
+    /// `None` while it has no room, having asked for more.
+    bytes: Mutex<Option<u64>>,
 }
 
 /// There is no room, and there was none in time.
@@ -295,7 +294,7 @@ impl Admission {
 
 impl Admitted {
     fn new(admission: &Arc<Admission>, source: Source, bytes: u64) -> Self {
-        Self { admission: admission.clone(), source, bytes: AtomicU64::new(bytes) }
+        Self { admission: admission.clone(), source, bytes: Mutex::new(Some(bytes)) }
     }
 
     /// Where it came from.
@@ -304,30 +303,46 @@ impl Admitted {
         self.source
     }
 
-    /// Has the body of this request hold so many bytes in all, or refuses at once: who waited here would keep what others wait for.
-    pub fn hold(&self, bytes: u64) -> Result<(), Refused> {
-        let limits = &self.admission.limits;
-        let mut state = self.admission.state.lock();
-        let more = bytes.min(limits.bytes_max).saturating_sub(self.bytes.load(Ordering::Relaxed));
-        let held = state.held.get(&self.source).copied().unwrap_or_default();
-        if more == 0 {
-            return Ok(());
+    /// Has the body of this request, of which nothing was read yet, hold so many bytes in all. Where they are not free it gives back what it has, and
+    /// waits as one that has just come: else it would keep what others wait for, who keep what it waits for. Refused, it has no room any more.
+    pub async fn hold(&self, bytes: u64) -> Result<(), Refused> {
+        if !self.grow(bytes.min(self.admission.limits.bytes_max)) {
+            self.give_back();
+            let mut again = self.admission.admit(self.source, bytes).await?;
+            std::mem::swap(&mut *self.bytes.lock(), again.bytes.get_mut());
         }
+        Ok(())
+    }
+
+    /// Says whether it has so much now.
+    fn grow(&self, bytes: u64) -> bool {
+        let Some(own) = &mut *self.bytes.lock() else { return false };
+        let more = bytes.saturating_sub(*own);
+        if more == 0 {
+            return true;
+        }
+        let (limits, mut state) = (&self.admission.limits, self.admission.state.lock());
+        let held = state.held.get(&self.source).copied().unwrap_or_default();
         if !state.has_memory(limits, more) || !state.may_have_more_memory(limits, held) {
-            return Err(Refused);
+            return false;
         }
         state.bytes += more;
         state.held.entry(self.source).or_default().bytes += more;
-        self.bytes.fetch_add(more, Ordering::Relaxed);
-        Ok(())
+        *own = bytes;
+        true
+    }
+
+    fn give_back(&self) {
+        let Some(bytes) = self.bytes.lock().take() else { return };
+        let mut state = self.admission.state.lock();
+        state.give_back(self.source, bytes);
+        state.let_in(&self.admission.limits);
     }
 }
 
 impl Drop for Admitted {
     fn drop(&mut self) {
-        let mut state = self.admission.state.lock();
-        state.give_back(self.source, self.bytes.load(Ordering::Relaxed));
-        state.let_in(&self.admission.limits);
+        self.give_back();
     }
 }
 

@@ -334,7 +334,7 @@ impl Call<'_> {
     /// bytes of objects do.
     async fn read_document(&mut self, length: u64, promised: Promised, bytes_max: usize) -> S3Result<Bytes> {
         if length <= bytes_max as u64 {
-            self.permit.hold(length).map_err(|refused| self.shared.slow_down(refused))?;
+            self.permit.hold(length).await.map_err(|refused| self.shared.slow_down(refused))?;
         }
         self.body(length, promised, false, None).read_all(bytes_max).await
     }

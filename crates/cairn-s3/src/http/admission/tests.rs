@@ -162,21 +162,34 @@ async fn who_comes_after_one_who_gives_up_is_let_in() {
     drop(admitted(look(&mut small)));
 }
 
-/// Slow clients of one address, however many they are, leave something for others.
 #[tokio::test(start_paused = true)]
-async fn who_turns_out_to_need_more_memory_gets_it_at_once_or_not() {
+async fn who_turns_out_to_need_more_memory_gets_what_is_free() {
     let admission = admission(10, 100, 10);
     let (one, other) = (admitted(ask(&admission, 1, 10).1), admitted(ask(&admission, 2, 10).1));
-    assert_eq!((one.hold(60), admission.bytes()), (Ok(()), 70));
-    assert_eq!((one.hold(20), admission.bytes()), (Ok(()), 70), "it has that already");
-    assert_eq!((other.hold(41), admission.bytes()), (Err(Refused), 70));
-    assert_eq!((other.hold(40), admission.bytes()), (Ok(()), 100));
+    assert_eq!((one.hold(60).await, admission.bytes()), (Ok(()), 70));
+    assert_eq!((one.hold(20).await, admission.bytes()), (Ok(()), 70), "it has that already");
+    assert_eq!((other.hold(41).await, admission.bytes()), (Err(Refused), 60));
+    assert_eq!((other.hold(40).await, admission.bytes()), (Ok(()), 100));
     drop(one);
-    assert_eq!((other.hold(1000), admission.bytes()), (Ok(()), 100), "alone it may have all there is");
+    assert_eq!((other.hold(1000).await, admission.bytes()), (Ok(()), 100), "alone it may have all there is");
     drop(other);
-    assert_eq!(admission.bytes(), 0);
+    assert_eq!((admission.running(), admission.bytes()), (0, 0));
 }
 
+/// Each has what the other needs.
+#[tokio::test(start_paused = true)]
+async fn two_who_need_more_memory_get_it_one_after_the_other() {
+    let admission = &admission(10, 100, 10);
+    let [one, other] = [1, 2].map(|source| admitted(ask(admission, source, 40).1)).map(|request| async move {
+        let held = request.hold(90).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        (held, admission.bytes())
+    });
+    assert_eq!(tokio::join!(one, other), ((Ok(()), 90), (Ok(()), 90)));
+    assert_eq!((admission.running(), admission.bytes()), (0, 0));
+}
+
+/// Slow clients of one address, however many they are, leave something for others.
 #[tokio::test(start_paused = true)]
 async fn one_source_never_has_all_places_nor_all_memory() {
     let admission = admission(90, 9000, 1000);
