@@ -68,6 +68,14 @@ impl Histogram {
 }
 
 impl HistogramSnapshot {
+    /// Counts the values of another with the same bounds, too.
+    pub fn add(&mut self, other: &Self) {
+        for (count, more) in self.counts.iter_mut().zip(&other.counts) {
+            *count += more;
+        }
+        self.sum += other.sum;
+    }
+
     /// How many values there were.
     #[must_use]
     pub fn count(&self) -> u64 {

@@ -139,8 +139,10 @@ pub mod ports {
     pub const SEAWEEDFS_S3: u16 = 8333;
     /// A gateway's S3, and that of the one address.
     pub const S3: u16 = 9000;
-    /// A gateway's `/readyz`, `/metrics` and admin API.
+    /// A gateway's `/readyz` and admin API.
     pub const ADMIN: u16 = 9001;
+    /// A gateway's `/metrics`, for its own datacentre.
+    pub const METRICS: u16 = 9100;
     /// What SeaweedFS adds to a port for gRPC.
     pub const GRPC: u16 = 10_000;
     /// How many volume servers a datacentre may have.

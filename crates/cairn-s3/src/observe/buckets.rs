@@ -1,14 +1,15 @@
 //! Numbers by bucket, for a bounded number of buckets; the others share one.
 //!
-//! A bucket has a place from its first request on until the process ends: a place is never given to another bucket, so that whoever counts
+//! A bucket's name has a place from its first request on until the process ends: a place is never given to another name, so that whoever counts
 //! needs no lock. Where all places are taken, further buckets are counted together.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use cairn_metrics::Counter;
 use cairn_store::api::Bucket;
 use cairn_types::{BucketName, TenantId};
+use xxhash_rust::xxh64::xxh64;
 
 use super::StatusCounts;
 
@@ -25,8 +26,6 @@ pub struct BucketCounts {
 
 #[derive(Debug, Default)]
 struct Place {
-    /// The bucket's id and 1; 0 while nobody has the place.
-    id: AtomicU64,
     name: OnceLock<(TenantId, BucketName)>,
     counts: BucketCounts,
 }
@@ -65,29 +64,19 @@ impl BucketTable {
     /// Where a bucket is counted; it gets a place where one is left.
     pub fn slot(&self, bucket: &Bucket) -> BucketSlot {
         let mask = self.places.len().wrapping_sub(1);
-        let wanted = bucket.id.0.wrapping_add(1);
-        // Ids are given out in sequence, so that they spread by themselves.
-        let start = usize::try_from(bucket.id.0 & mask as u64).unwrap_or(0);
+        let start = xxh64(bucket.name.as_str().as_bytes(), bucket.tenant.0) as usize & mask;
         for step in 0..self.places.len() {
             let index = (start + step) & mask;
             let Some(place) = self.places.get(index) else { break };
-            let mut id = place.id.load(Ordering::Acquire);
-            if id == 0 {
+            if place.name.get().is_none() {
                 if !self.may_take() {
                     break;
                 }
-                match place.id.compare_exchange(0, wanted, Ordering::AcqRel, Ordering::Acquire) {
-                    Ok(_) => {
-                        let _ = place.name.set((bucket.tenant, bucket.name.clone()));
-                        return BucketSlot::Own(index as u32);
-                    }
-                    Err(other) => {
-                        self.taken.fetch_sub(1, Ordering::Relaxed);
-                        id = other;
-                    }
+                if place.name.set((bucket.tenant, bucket.name.clone())).is_err() {
+                    self.taken.fetch_sub(1, Ordering::Relaxed);
                 }
             }
-            if id == wanted {
+            if place.name.get().is_some_and(|(tenant, name)| *tenant == bucket.tenant && *name == bucket.name) {
                 return BucketSlot::Own(index as u32);
             }
         }
@@ -155,7 +144,6 @@ mod tests {
     #[test]
     fn so_many_buckets_have_numbers_of_their_own_and_the_rest_share() {
         let table = BucketTable::new(3);
-        // These three begin their search at the same place.
         let ids = [8, 16, 24];
         let slots = ids.map(|id| table.slot(&bucket(id)));
         assert!(slots.iter().all(|slot| matches!(slot, BucketSlot::Own(_))), "{slots:?}");
@@ -171,6 +159,19 @@ mod tests {
         assert_eq!(named.len(), 3);
         assert!(named.contains(&("bucket-16".to_owned(), 1)), "{named:?}");
         assert_eq!(table.other().outcomes.each().nth(2), Some(("4xx", 1)));
+    }
+
+    #[test]
+    fn numbers_go_by_the_name_that_a_bucket_has_now() {
+        let table = BucketTable::new(64);
+        let first = table.slot(&bucket(1));
+        assert_eq!(table.slot(&Bucket { id: BucketId(9), ..bucket(1) }), first, "made again, it takes no other place");
+        assert_ne!(table.slot(&Bucket { tenant: TenantId(2), ..bucket(1) }), first);
+        // Had back from the trash under other names: so many that some begin their search at the same place.
+        for name in 2..=63 {
+            table.slot(&Bucket { id: BucketId(1), ..bucket(name) });
+        }
+        assert_eq!(table.each().count(), 64);
     }
 
     #[test]

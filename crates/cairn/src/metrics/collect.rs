@@ -7,6 +7,7 @@ use std::time::Duration;
 use cairn_metrics::Exposition;
 use cairn_s3::S3Service;
 use cairn_s3::observe::BucketCounts;
+use cairn_store::StoreStatus;
 use cairn_types::records::UsageRecord;
 use cairn_types::{BucketName, TenantId, ZoneIndex};
 use futures::StreamExt as _;
@@ -53,9 +54,10 @@ pub async fn collect(
             buckets(&mut text, service, open).await;
         }
         if let Ok(status) = zone_status(admin).await {
-            zones(&mut text, open, &status);
+            let stores: Vec<_> = open.databases().map(|database| database.store.status()).collect();
+            zones(&mut text, open, &status, &stores);
             catalog(&mut text, open);
-            store(&mut text, open, &status.repair);
+            store(&mut text, &stores, &status.repair);
         }
     }
     if let Some(process) = Process::look() {
@@ -122,7 +124,7 @@ fn tls(text: &mut Exposition, certificates: &[Arc<Certificates>]) {
 async fn buckets(text: &mut Exposition, service: &S3Service, open: &Open) {
     let table = &service.metrics().buckets;
     let mut names = TenantNames::default();
-    // A name may have been given to another bucket meanwhile: the two are told as one, as each series stands once in the text.
+    // A name may have been given to another tenant meanwhile: buckets of one name in the two are told as one, as each series stands once in the text.
     let mut counted: BTreeMap<(String, String), Vec<&BucketCounts>> = BTreeMap::new();
     let mut asked = BTreeMap::new();
     let until = Instant::now() + USAGE_PATIENCE;
@@ -201,7 +203,7 @@ fn state(phase: &ZonePhase) -> &'static str {
     }
 }
 
-fn zones(text: &mut Exposition, open: &Open, status: &api::StoreStatus) {
+fn zones(text: &mut Exposition, open: &Open, status: &api::StoreStatus, stores: &[StoreStatus]) {
     let zones = &status.zones;
     let mut samples = text.family(&ZONE_STATE);
     for zone in zones {
@@ -224,7 +226,15 @@ fn zones(text: &mut Exposition, open: &Open, status: &api::StoreStatus) {
     each(&ZONE_STORED, &|zone| zone.chunks.map(|chunks| chunks.bytes));
     each(&ZONE_FREE, &|zone| zone.chunks.and_then(|chunks| chunks.free_bytes));
 
-    let operations = open.store.zone_operations();
+    let mut operations = open.store.zone_operations();
+    for further in &open.further {
+        for (all, counts) in operations.as_flattened_mut().iter_mut().zip(further.store.zone_operations().as_flattened()) {
+            all.times.add(&counts.times);
+            all.bytes += counts.bytes;
+            all.failed += counts.failed;
+            all.abandoned += counts.abandoned;
+        }
+    }
     let counted = || {
         zones.iter().zip(&operations).flat_map(|(zone, counts)| {
             ["write", "read"].into_iter().zip(counts).map(move |(operation, counts)| (zone.name.as_str(), operation, counts))
@@ -242,10 +252,9 @@ fn zones(text: &mut Exposition, open: &Open, status: &api::StoreStatus) {
     for (zone, operation, counts) in counted() {
         samples.sample(&[zone, operation, "failed"], counts.failed).sample(&[zone, operation, "abandoned"], counts.abandoned);
     }
-    let health = open.store.status().zones;
     let mut samples = text.family(&ZONE_UNANSWERED);
-    for (zone, health) in zones.iter().zip(&health) {
-        samples.sample(&[&zone.name], health.write_bytes);
+    for (index, zone) in zones.iter().enumerate() {
+        samples.sample(&[&zone.name], total(stores, |status| status.zones[index].write_bytes));
     }
     let Some(log) = open.below.log() else { return };
     let statistics = log.statistics();
@@ -260,10 +269,10 @@ fn zones(text: &mut Exposition, open: &Open, status: &api::StoreStatus) {
 }
 
 fn catalog(text: &mut Exposition, open: &Open) {
-    let has_primary = match &open.below.form {
+    let has_primary = open.databases().all(|database| match &database.below.form {
         Form::Directories(_) => true,
         Form::Clusters { catalog, .. } => catalog.machine().believed_primary().is_some(),
-    };
+    });
     text.single(&CATALOG_PRIMARY, u8::from(has_primary));
     let Some(log) = open.below.log() else { return };
     let statistics = log.statistics();
@@ -275,7 +284,12 @@ fn catalog(text: &mut Exposition, open: &Open) {
     text.single(&CATALOG_EPOCH, log.epoch());
 }
 
-fn store(text: &mut Exposition, open: &Open, repair: &api::Repair) {
+/// A number of all catalog databases together.
+fn total<Number: std::iter::Sum>(stores: &[StoreStatus], of: impl Fn(&StoreStatus) -> Number) -> Number {
+    stores.iter().map(of).sum()
+}
+
+fn store(text: &mut Exposition, stores: &[StoreStatus], repair: &api::Repair) {
     text.single(&REPAIR_KNOWN, u8::from(repair.known));
     if repair.known {
         text.single(&REPAIR_REBUILDING, u8::from(repair.rebuilding));
@@ -287,24 +301,25 @@ fn store(text: &mut Exposition, open: &Open, repair: &api::Repair) {
     text.single(&DAMAGE_FOUND, repair.damage_found);
     text.single(&DAMAGE_WAITING, repair.damage_waiting);
     text.single(&DAMAGE_CLEARED, repair.damage_cleared);
-    let status = open.store.status();
-    let compaction = &status.compaction;
     text.family(&COMPACTION_CHUNKS)
-        .sample(&["moved"], compaction.moved)
-        .sample(&["refused"], compaction.refused)
-        .sample(&["failed"], compaction.failed);
-    text.single(&COMPACTION_BYTES, compaction.bytes_moved);
-    text.single(&COMPACTION_WAITING, compaction.waiting);
-    text.single(&SCRUB_BYTES, status.scrub.bytes);
-    text.single(&SCRUB_WALKS, status.scrub.walks);
-    text.single(&ORPHANS_DELETED, status.collector.deleted);
-    let counts = &status.counts;
-    text.family(&CHUNKS_WRITTEN).sample(&["safe"], counts.chunks_written).sample(&["failed"], counts.chunks_failed);
-    text.single(&READS_HEDGED, counts.reads_hedged);
-    text.family(&CHUNK_READS).sample(&["cache"], counts.bytes_from_cache).sample(&["zones"], counts.bytes_from_zones);
-    let (size, free) = status.write_memory;
+        .sample(&["moved"], total(stores, |status| status.compaction.moved))
+        .sample(&["refused"], total(stores, |status| status.compaction.refused))
+        .sample(&["failed"], total(stores, |status| status.compaction.failed));
+    text.single(&COMPACTION_BYTES, total(stores, |status| status.compaction.bytes_moved));
+    text.single(&COMPACTION_WAITING, total(stores, |status| status.compaction.waiting));
+    text.single(&SCRUB_BYTES, total(stores, |status| status.scrub.bytes));
+    text.single(&SCRUB_WALKS, stores.iter().map(|status| status.scrub.walks).min().unwrap_or(0));
+    text.single(&ORPHANS_DELETED, total(stores, |status| status.collector.deleted));
+    text.family(&CHUNKS_WRITTEN)
+        .sample(&["safe"], total(stores, |status| status.counts.chunks_written))
+        .sample(&["failed"], total(stores, |status| status.counts.chunks_failed));
+    text.single(&READS_HEDGED, total(stores, |status| status.counts.reads_hedged));
+    text.family(&CHUNK_READS)
+        .sample(&["cache"], total(stores, |status| status.counts.bytes_from_cache))
+        .sample(&["zones"], total(stores, |status| status.counts.bytes_from_zones));
+    let (size, free) = (total(stores, |status| status.write_memory.0), total(stores, |status| status.write_memory.1));
     text.family(&WRITE_MEMORY).sample(&["used"], size.saturating_sub(free)).sample(&["free"], free);
-    text.single(&UPLOADS_RUNNING, status.uploads);
+    text.single(&UPLOADS_RUNNING, total(stores, |status| status.uploads));
 }
 
 fn process(text: &mut Exposition, process: &Process) {

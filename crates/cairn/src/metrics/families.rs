@@ -79,7 +79,7 @@ families! {
     CATALOG_BATCH = "cairn_catalog_last_batch" Gauge [] "The number of the last batch.";
     CATALOG_KEPT = "cairn_catalog_kept_batches" Gauge [] "Batches that the logs have to keep for zones that do not have them.";
     CATALOG_EPOCH = "cairn_catalog_epoch" Gauge [] "The epoch; it rises with every start.";
-    CATALOG_PRIMARY = "cairn_catalog_has_primary" Gauge [] "Whether this gateway knows a PostgreSQL server that counts now; while it does not, requests wait. Always 1 on one machine.";
+    CATALOG_PRIMARY = "cairn_catalog_has_primary" Gauge [] "Whether this gateway knows a PostgreSQL server that counts now, for each catalog database; while it does not, requests wait. Always 1 on one machine.";
 
     REPAIR_KNOWN = "cairn_repair_known" Gauge [] "1 where the catalog has just said what lacks copies; the next two are missing where it has not.";
     REPAIR_REBUILDING = "cairn_repair_rebuilding" Gauge [] "1 while blobs are looked through for those that a zone has lost.";

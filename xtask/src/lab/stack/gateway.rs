@@ -84,6 +84,7 @@ fn words(zone: Zone, directory: &str) -> Vec<(String, String)> {
         ("address".to_owned(), zone.address().to_string()),
         ("port".to_owned(), ports::S3.to_string()),
         ("admin_port".to_owned(), ports::ADMIN.to_string()),
+        ("metrics_port".to_owned(), ports::METRICS.to_string()),
         ("directory".to_owned(), directory.to_owned()),
         ("postgresql".to_owned(), patroni::connection_string()),
     ];

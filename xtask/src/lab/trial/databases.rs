@@ -5,9 +5,9 @@ use anyhow::{Context as _, ensure};
 use super::{ANSWER_SECONDS_MAX, Programs, ROUND_TRIP_MS, Shape, Trial, bring_up, remains};
 use crate::e2e::tree;
 use crate::lab::database::{self, Target};
-use crate::lab::life;
-use crate::lab::plan::{Place, Zone};
+use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::patroni;
+use crate::lab::{http, life};
 
 /// So many that names do not all fall to one database.
 const BUCKETS: usize = 8;
@@ -41,6 +41,18 @@ impl Trial<'_, '_> {
         count.parse().with_context(|| format!("{schema} has {count:?} buckets"))
     }
 
+    /// Chunks that all gateways say they have written.
+    fn chunks_written(&self) -> anyhow::Result<u64> {
+        let mut chunks = 0;
+        for zone in Zone::ALL {
+            let metrics = http::get(self.name()?, Place::Zone(zone), zone.at(ports::METRICS), "/metrics")?.body;
+            let metrics = String::from_utf8(metrics)?;
+            let line = metrics.lines().find_map(|line| line.strip_prefix("cairn_chunks_written_total{result=\"safe\"} "));
+            chunks += line.with_context(|| format!("no chunks are counted in {metrics}"))?.parse::<u64>()?;
+        }
+        Ok(chunks)
+    }
+
     fn in_several_databases(&mut self) -> anyhow::Result<()> {
         let names: Vec<String> = (0..BUCKETS).map(|number| format!("divided-{number}")).collect();
         for name in &names {
@@ -54,7 +66,9 @@ impl Trial<'_, '_> {
         let (put, got) = (self.scratch("divided")?, self.scratch("got")?);
         std::fs::write(&put, vec![7; LARGE_BYTES])?;
         for (place, name) in names.iter().enumerate() {
+            let written = self.chunks_written()?;
             self.aws(&["s3", "cp", "--quiet", &put.to_string_lossy(), &format!("s3://{name}/put")])?;
+            ensure!(self.chunks_written()? > written, "metrics do not tell of the database of {name}");
             // Of one bucket into the next: some of these copies go from one database to the other.
             if let Some(before) = place.checked_sub(1).and_then(|before| names.get(before)) {
                 self.aws(&["s3", "cp", "--quiet", &format!("s3://{before}/put"), &format!("s3://{name}/copied")])?;
