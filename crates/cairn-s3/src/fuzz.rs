@@ -15,7 +15,7 @@ use crate::operation::{
     TagsOf, parse_configuration, parse_cors, parse_delete, parse_legal_hold, parse_lock_configuration, parse_part_list,
     parse_public_access_block, parse_retention, parse_tagging, parse_tagging_header, parse_versioning,
 };
-use crate::text::{base64, percent};
+use crate::text::{base64, date, encoded_word, percent};
 
 /// `Authorization`.
 pub fn fuzz_authorization_header(data: &[u8]) {
@@ -200,6 +200,34 @@ pub fn fuzz_target(data: &[u8]) {
     }
 }
 
+/// A date in any form that requests have. The moment that was read is read again from how it is answered.
+pub fn fuzz_date(data: &[u8]) {
+    if let Some(seconds) = date::parse_compact(data) {
+        assert_eq!(date::compact(seconds), data);
+    }
+    let Ok(text) = std::str::from_utf8(data) else { return };
+    if let Some(seconds) = date::parse_mail(text) {
+        assert_eq!(date::parse_http(&String::from_utf8_lossy(&date::http(seconds))), Some(seconds));
+    }
+    if let Some(milliseconds) = date::parse_iso8601(text) {
+        assert_eq!(date::parse_iso8601(&String::from_utf8_lossy(&date::iso8601(milliseconds))), Some(milliseconds));
+    }
+}
+
+/// A value of user metadata. Whatever is encoded in it, what is answered ends no header and begins no other.
+pub fn fuzz_metadata_value(data: &[u8]) {
+    let shown = encoded_word::show(&Bytes::copy_from_slice(data));
+    assert!(http::HeaderValue::from_bytes(&shown).is_ok_and(|value| value.to_str().is_ok()));
+}
+
+/// Base64, as of digests and continuation tokens: one text for each value.
+pub fn fuzz_base64(data: &[u8]) {
+    assert_eq!(base64::decode(base64::encode(data).as_bytes()).as_deref(), Some(data));
+    if let Some(bytes) = base64::decode(data) {
+        assert_eq!(base64::encode(&bytes).as_bytes(), data);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -217,6 +245,9 @@ mod tests {
         fuzz_range_header(data);
         fuzz_copy_source(data);
         fuzz_target(data);
+        fuzz_date(data);
+        fuzz_metadata_value(data);
+        fuzz_base64(data);
     }
 
     proptest! {

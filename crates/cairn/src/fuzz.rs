@@ -2,7 +2,15 @@
 //! panic when a property does not hold that callers rely on; `cairn-fuzz` runs them.
 
 pub use crate::admin::fuzz::{bearer_token, endpoint, request, tokens};
-use crate::root_key;
+use crate::{config, root_key};
+
+/// `cairn.toml`. What is refused is refused with words, and with a place in the file.
+pub fn configuration(data: &[u8]) {
+    let Ok(text) = std::str::from_utf8(data) else { return };
+    if let Err(wrong) = config::read::settings(text, "/etc/cairn".as_ref()) {
+        assert!(!wrong.words.is_empty() && text.is_char_boundary(wrong.at), "at {}: {}", wrong.at, wrong.words);
+    }
+}
 
 /// The file of the root key. What is read is written again as the same key.
 pub fn root_key_file(data: &[u8]) {

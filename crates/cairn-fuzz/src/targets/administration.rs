@@ -12,6 +12,7 @@ const PARTS: &[Part] = &[
     Part { name: "tokens", run: fuzz::tokens, seeds: token_seeds, memory: Memory::PerByte(1024) },
     Part { name: "endpoint", run: fuzz::endpoint, seeds: endpoint_seeds, memory: Memory::PerByte(1024) },
     Part { name: "root_key_file", run: fuzz::root_key_file, seeds: root_key_seeds, memory: Memory::PerByte(64) },
+    Part { name: "configuration", run: fuzz::configuration, seeds: configuration_seeds, memory: Memory::AtMost(64 << 20) },
 ];
 
 const HEX: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
@@ -55,4 +56,11 @@ fn root_key_seeds() -> Vec<Vec<u8>> {
             .to_owned(),
         "[default]\r\n aws_access_key_id=A\r\naws_secret_access_key = with = signs \n".to_owned(),
     ])
+}
+
+/// The files that the pages show.
+fn configuration_seeds() -> Vec<Vec<u8>> {
+    let pages = [include_str!("../../../../docs/configuration.md"), include_str!("../../../../docs/clusters.md")];
+    let blocks = pages.into_iter().flat_map(|page| page.split("```toml\n").skip(1));
+    blocks.filter_map(|block| Some(block.split_once("```")?.0.into())).collect()
 }

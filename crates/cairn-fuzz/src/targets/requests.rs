@@ -43,6 +43,9 @@ pub(super) const TARGETS: &[Target] = &[
             Part { name: "range_header", run: fuzz::fuzz_range_header, seeds: ranges, memory: Memory::PerByte(64) },
             Part { name: "copy_source", run: fuzz::fuzz_copy_source, seeds: copy_sources, memory: Memory::PerByte(64) },
             Part { name: "target", run: fuzz::fuzz_target, seeds: paths, memory: Memory::PerByte(64) },
+            Part { name: "date", run: fuzz::fuzz_date, seeds: dates, memory: Memory::PerByte(64) },
+            Part { name: "metadata_value", run: fuzz::fuzz_metadata_value, seeds: metadata_values, memory: Memory::PerByte(64) },
+            Part { name: "base64", run: fuzz::fuzz_base64, seeds: digests, memory: Memory::PerByte(64) },
         ],
         cost: 1,
     },
@@ -105,6 +108,12 @@ fn xml() -> Vec<Vec<u8>> {
         "<CreateBucketConfiguration><Tags><Tag><Key>a</Key><Value>b</Value></Tag></Tags></CreateBucketConfiguration>",
         "<PublicAccessBlockConfiguration><BlockPublicAcls>true</BlockPublicAcls><IgnorePublicAcls>FALSE</IgnorePublicAcls>\
          </PublicAccessBlockConfiguration>",
+        "<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2030-01-01T00:00:00.000Z</RetainUntilDate></Retention>",
+        "<LegalHold><Status>ON</Status></LegalHold>",
+        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention><Mode>COMPLIANCE</Mode>\
+         <Days>365</Days></DefaultRetention></Rule></ObjectLockConfiguration>",
+        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention><Mode>GOVERNANCE</Mode>\
+         <Years>7</Years></DefaultRetention></Rule></ObjectLockConfiguration>",
         "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
         "<Tagging><TagSet><Tag><Key>a b</Key><Value>c</Value></Tag><Tag><Key>d</Key><Value></Value></Tag></TagSet></Tagging>",
         "<CORSConfiguration><CORSRule><ID>x</ID><AllowedOrigin>https://*.example</AllowedOrigin><AllowedMethod>PUT</AllowedMethod>\
@@ -157,4 +166,24 @@ fn paths() -> Vec<Vec<u8>> {
         "s3.example\n/",
         "b.s3.example:443\n/",
     ])
+}
+
+fn dates() -> Vec<Vec<u8>> {
+    owned(&[
+        "20130524T000000Z",
+        "2024-02-29T12:00:00.123456Z",
+        "1970-01-01T01:00:00+01:00",
+        "9999-12-31T23:59:59-00:00",
+        "Sun, 06 Nov 1994 08:49:37 -0000",
+        "Sunday, 06-Nov-94 08:49:37 GMT",
+        "Sun Nov  6 08:49:37 1994",
+    ])
+}
+
+fn metadata_values() -> Vec<Vec<u8>> {
+    owned(&["plain", "Gen\u{e8}ve", "=?UTF-8?Q?a=0D=0Ab:_c?=", "=?utf-8?B?8J+PlA==?="])
+}
+
+fn digests() -> Vec<Vec<u8>> {
+    owned(&["mnG7TA==", "qvTGHdzF6KLavt4PO0gs2a6pQ00=", "a2Ev"])
 }

@@ -253,6 +253,13 @@ fn signed(input: &[u8]) {
         let bytes = if mode % 8 == 5 { world.client.anonymous(&request) } else { world.client.signed(&request) };
         let answers = if mode & 128 == 0 { world.exchange(&bytes).await } else { world.exchange_http2(&bytes).await };
         world.check(&answers);
+        if matches!(method, "PUT" | "POST") && answers.first().is_some_and(|answer| answer.status == 200) {
+            // What was taken can be shown again, by itself and among the others.
+            let again = S3Request { query: request.query.clone(), ..S3Request::new("GET", path) };
+            for request in [again, S3Request::new("GET", "/bucket").query("versions", "")] {
+                world.check(&world.exchange(&world.client.signed(&request)).await);
+            }
+        }
         // Whatever it was, the service goes on.
         let answers = world.exchange(&world.client.signed(&S3Request::new("GET", "/"))).await;
         assert_eq!(answers.first().map(|answer| answer.status), Some(200), "the service is not what it was");
@@ -418,6 +425,17 @@ fn signed_seeds() -> Vec<Vec<u8>> {
         ),
         (0, "GET /bucket/h?uploadId=$U&max-parts=1&part-number-marker=1"),
         (0, "DELETE /bucket/h?uploadId=$U"),
+        (0, "GET /bucket?list-type=2&continuation-token=a2Ev"),
+        (0, "GET /?max-buckets=1&prefix=b&continuation-token=YWJj"),
+        (0, "PUT /bucket/i\nx-amz-meta-a: =?UTF-8?Q?a=0Ab?=\nx-amz-storage-class: STANDARD_IA\ncontent-encoding: gzip\n\nhello"),
+        (0, "PUT /bucket4\nx-amz-bucket-object-lock-enabled: true"),
+        (
+            64,
+            "PUT /bucket/j\nx-amz-object-lock-mode: GOVERNANCE\nx-amz-object-lock-retain-until-date: 2099-01-01T00:00:00Z\nx-amz-object-lock-legal-hold: ON\n\nhello",
+        ),
+        (64, "PUT /bucket/a?legal-hold\n\n<LegalHold><Status>ON</Status></LegalHold>"),
+        (0, "GET /bucket/a?retention"),
+        (0, "GET /bucket?object-lock"),
         (0, "GET /bucket?lifecycle"),
         (0, "PUT /bucket?acl\nx-amz-acl: private"),
         (0, "GET /bucket/a?torrent"),

@@ -182,7 +182,8 @@ pub fn parse_iso8601(text: &str) -> Option<u64> {
     let compact: String = whole.chars().filter(|character| !matches!(character, '-' | ':')).chain(['Z']).collect();
     let seconds = parse_compact(compact.as_bytes())?.checked_add_signed(-offset_minutes * 60)?;
     let thousandths = fraction.bytes().chain(*b"00").take(3).fold(0, |value, digit| value * 10 + u64::from(digit - b'0'));
-    Some(seconds * 1000 + thousandths)
+    // An offset can lead into a year that cannot be written: it would be answered as the year 0.
+    (Civil::from_seconds(seconds).year <= 9999).then_some(seconds * 1000 + thousandths)
 }
 
 /// Seconds since 1970 behind any of RFC 9110's three forms; `None` for anything else or dates before 1970.

@@ -7,7 +7,7 @@
 
 mod databases;
 mod keys;
-mod read;
+pub(crate) mod read;
 mod suggest;
 mod zones;
 
