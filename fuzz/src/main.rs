@@ -19,7 +19,9 @@ fn end_after(seconds: u64) {
         while used() < seconds {
             std::thread::sleep(Duration::from_millis(100));
         }
-        eprintln!("stat::cpu_seconds: {}", used());
+        // In one write: libFuzzer is writing there too.
+        let line = format!("\nstat::cpu_seconds: {}\n", used());
+        eprint!("{line}");
         let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::INT);
     });
 }

@@ -4,6 +4,7 @@
 mod bench;
 mod clock;
 mod e2e;
+mod fuzz;
 mod http;
 mod image;
 mod lab;
@@ -39,6 +40,8 @@ enum Task {
     Test(TestArguments),
     /// Measure Cairn beside stock SeaweedFS: rates, latencies and processor time per request, with ratios.
     Bench(bench::Arguments),
+    /// Fuzz every parser, guided by coverage, until each target has had its time; goes on where any earlier run has stopped.
+    Fuzz(fuzz::Arguments),
     /// Make a container image of the service alone: target/image/cairn.tar, an OCI archive.
     Image,
     /// Run three datacentres on this machine, to use and to break: networks, SeaweedFS, PostgreSQL, gateways.
@@ -79,6 +82,7 @@ fn run(command_line: CommandLine) -> anyhow::Result<ExitCode> {
         // Of a lab that is there nothing lies in the checkout, and its processes run anywhere.
         Task::Lab(arguments) => lab::run(workspace, arguments),
         Task::Bench(arguments) => bench::run(&workspace?, &arguments),
+        Task::Fuzz(arguments) => fuzz::run(&workspace?, &arguments),
         Task::Image => image::run(&workspace?),
         Task::Test(arguments) if arguments.list => {
             runner::list();
