@@ -173,15 +173,17 @@ pub trait BlobCatalog: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// The blob behind which the scrub goes on, whoever has brought it there; `None` where it begins anew.
-    fn scrub_bookmark(&self) -> BoxFuture<'_, PortResult<Option<BlobId>>>;
+    /// Where the scrub goes on, whoever has brought it there; `None` where it begins anew.
+    fn scrub_bookmark(&self) -> BoxFuture<'_, PortResult<Option<ScrubBookmark>>>;
     /// Moves that; `false` where it is not at `from` any more, and stays where another has put it.
-    fn move_scrub_bookmark(&self, from: Option<BlobId>, to: Option<BlobId>) -> BoxFuture<'_, PortResult<bool>>;
+    fn move_scrub_bookmark(&self, from: Option<ScrubBookmark>, to: Option<ScrubBookmark>) -> BoxFuture<'_, PortResult<bool>>;
 
     // -- sessions -----------------------------------------------------------------------------------------------------------------
 
     /// Opens a session with an id above all before it, in every database, durably on return (S1).
     fn open_session(&self) -> BoxFuture<'_, PortResult<SessionId>>;
+    /// The highest session that is known.
+    fn newest_session(&self) -> BoxFuture<'_, PortResult<SessionId>>;
     /// Keeps a session open; `false` when it is closed already.
     fn heartbeat(&self, session: SessionId) -> BoxFuture<'_, PortResult<bool>>;
     /// Closes a session whose gateway has no more use for it.
@@ -232,4 +234,13 @@ pub trait BlobCatalog: Send + Sync + 'static {
     /// For zones that have lost their memory, looks at the next `count_max` blobs after their rebuild cursors and puts those that lack the
     /// zone into the index of incomplete blobs, moving the cursors in the same commit (B2). Says whether there is more to do.
     fn advance_rebuilds(&self, count_max: usize) -> BoxFuture<'_, PortResult<bool>>;
+}
+
+/// How far a walk of the scrub has come, and where it ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ScrubBookmark {
+    /// The last blob that was looked at.
+    pub after: BlobId,
+    /// The newest session when the walk began. Blobs of later ones are left to the next: they may come faster than they are read.
+    pub last_session: SessionId,
 }

@@ -4,7 +4,8 @@
 //! clients. What is found goes to the repair worker. Copies whose zone did not answer are looked at soon after it does again, and not only by
 //! the next walk.
 //!
-//! A walk may take weeks, so how far it has come is noted in the catalog: it goes on from there after a restart, and in another gateway.
+//! A walk may take weeks, so how far it has come is noted in the catalog: it goes on from there after a restart, and in another gateway. What was
+//! skipped until then is left to the next walk: a zone that is away must not keep the two others from being read.
 
 mod skipped;
 #[cfg(test)]
@@ -13,11 +14,11 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_types::{BlobId, ZoneIndex};
+use cairn_types::{BlobId, SessionId, ZoneIndex};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::catalog_port::{Blob, PortResult, ZoneSet};
+use crate::catalog_port::{Blob, PortResult, ScrubBookmark, ZoneSet};
 use crate::copy::{self, CopyError};
 use crate::pace::Pace;
 use crate::replicator::{DamageReport, Replicator};
@@ -70,14 +71,24 @@ const LOOK_FOR_SKIPPED_EVERY: Duration = Duration::from_secs(10);
 /// How often it is noted how far a walk has come.
 const NOTE_EVERY: Duration = Duration::from_secs(60);
 
+/// A walk that is under way.
+#[derive(Clone, Copy)]
+struct Walk {
+    /// See [`ScrubBookmark::last_session`].
+    last_session: SessionId,
+    /// What the catalog has of it.
+    noted: Option<ScrubBookmark>,
+    noted_at: Duration,
+}
+
 /// Scrubs.
 pub struct ScrubWorker {
     replicator: Arc<Replicator>,
     config: ScrubConfig,
     pace: Mutex<Pace>,
     skipped: Mutex<Skipped>,
-    /// The bookmark, and when it was last read or written; `None` while the walk is not this worker's.
-    noted: Mutex<Option<(Option<BlobId>, Duration)>>,
+    /// `None` between walks, and while another gateway walks.
+    walk: Mutex<Option<Walk>>,
     stop: Stop,
     progress: Mutex<ScrubProgress>,
 }
@@ -92,7 +103,7 @@ impl ScrubWorker {
             config,
             pace: Mutex::new(pace),
             skipped: Mutex::default(),
-            noted: Mutex::default(),
+            walk: Mutex::default(),
             stop: Stop::default(),
             progress: Mutex::default(),
         }
@@ -133,7 +144,7 @@ impl ScrubWorker {
                     }),
                     // Another gateway walks. Should it be gone, this one goes on.
                     Ok(false) => {
-                        *self.noted.lock() = None;
+                        *self.walk.lock() = None;
                         Ok(LOOK_FOR_SKIPPED_EVERY)
                     }
                     Err(error) => Err(error),
@@ -183,15 +194,11 @@ impl ScrubWorker {
     /// Scrubs one page; says whether the walk goes on.
     pub async fn tick(&self) -> PortResult<bool> {
         self.replicator.refresh_incarnations().await?;
-        if self.noted.lock().is_none() {
-            let after = self.replicator.catalog.scrub_bookmark().await?;
-            self.progress.lock().after = after;
-            *self.noted.lock() = Some((after, self.replicator.zones.now()));
-        }
+        let last_session = self.walk().await?.last_session;
         let after = self.progress.lock().after;
         let page = self.replicator.catalog.blobs(after, self.config.page).await?;
         let mut before = after;
-        for blob in &page.blobs {
+        for blob in page.blobs.iter().take_while(|blob| blob.id.session <= last_session) {
             self.scrub_blob(blob, before, ZoneIndex::ALL.into_iter().collect()).await;
             if self.stop.is_set() {
                 return Ok(true);
@@ -201,10 +208,10 @@ impl ScrubWorker {
                 return Ok(true);
             }
         }
-        if page.next.is_some() && !page.blobs.is_empty() {
+        if page.next.is_some() && page.blobs.last().is_some_and(|blob| blob.id.session <= last_session) {
             return Ok(true);
         }
-        let from = self.noted.lock().take().and_then(|(bookmark, _)| bookmark);
+        let from = self.walk.lock().take().and_then(|walk| walk.noted);
         if !self.replicator.catalog.move_scrub_bookmark(from, None).await? {
             return Ok(true);
         }
@@ -222,18 +229,31 @@ impl ScrubWorker {
             progress.after = Some(blob);
         }
         let now = self.replicator.zones.now();
-        let Some((from, _)) = self.noted.lock().filter(|(_, at)| now >= *at + NOTE_EVERY) else { return true };
-        // What was skipped is known to this worker alone.
-        let to = self.skipped.lock().before_all(blob);
-        let noted = match self.replicator.catalog.move_scrub_bookmark(from, to).await {
-            Ok(is_moved) => is_moved.then_some((to, now)),
+        let Some(walk) = self.walk.lock().filter(|walk| now >= walk.noted_at + NOTE_EVERY) else { return true };
+        let noted = Some(ScrubBookmark { after: blob, last_session: walk.last_session });
+        let walk = match self.replicator.catalog.move_scrub_bookmark(walk.noted, noted).await {
+            Ok(is_moved) => is_moved.then_some(Walk { noted, noted_at: now, ..walk }),
             Err(error) => {
                 tracing::warn!(%error, "the scrub cannot note how far it has come, and goes on");
-                Some((from, now))
+                Some(Walk { noted_at: now, ..walk })
             }
         };
-        *self.noted.lock() = noted;
-        noted.is_some()
+        *self.walk.lock() = walk;
+        walk.is_some()
+    }
+
+    /// The walk that this worker is on; else the one that the catalog knows of, or a new one.
+    async fn walk(&self) -> PortResult<Walk> {
+        if let Some(walk) = *self.walk.lock() {
+            return Ok(walk);
+        }
+        let noted = self.replicator.catalog.scrub_bookmark().await?;
+        let last_session = match noted {
+            Some(bookmark) => bookmark.last_session,
+            None => self.replicator.catalog.newest_session().await?,
+        };
+        self.progress.lock().after = noted.map(|bookmark| bookmark.after);
+        Ok(*self.walk.lock().insert(Walk { last_session, noted, noted_at: self.replicator.zones.now() }))
     }
 
     /// Scrubs a blob's copies in these zones; `before` is the blob before it.

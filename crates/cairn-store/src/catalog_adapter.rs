@@ -11,7 +11,7 @@ use cairn_catalog::{
 };
 use cairn_replica::catalog_port::{
     AddLocators, AddOutcome, Blob, BlobCatalog, BlobPage, ClearLocators, Incarnations, MoveLocator, PortError, PortResult,
-    Replica, SessionView, ZoneSet,
+    Replica, ScrubBookmark, SessionView, ZoneSet,
 };
 use cairn_types::records::BlobRecord;
 use cairn_types::{BlobId, CatalogTime, ChunkId, SessionId, ZoneIndex};
@@ -19,12 +19,13 @@ use futures::future::BoxFuture;
 
 use crate::config::StoreConfig;
 
-/// The note that says how far the scrub has come, in its first format: a blob's session and counter in decimal. Anything else is the beginning.
+/// The note that says how far the scrub has come, in its first format: a blob's session and counter, and the last session, in decimal. Anything else is the beginning.
 const SCRUB_NOTE: &str = "scrub-1";
 
-fn bookmark_in(text: &[u8]) -> Option<BlobId> {
-    let (session, counter) = std::str::from_utf8(text).ok()?.split_once(' ')?;
-    Some(BlobId { session: SessionId(session.parse().ok()?), counter: counter.parse().ok()? })
+fn bookmark_in(text: &[u8]) -> Option<ScrubBookmark> {
+    let mut numbers = std::str::from_utf8(text).ok()?.split(' ').map_while(|number| number.parse().ok());
+    let after = BlobId { session: SessionId(numbers.next()?), counter: numbers.next()? };
+    Some(ScrubBookmark { after, last_session: SessionId(numbers.next()?) })
 }
 
 /// See the module's documentation.
@@ -176,21 +177,23 @@ impl BlobCatalog for CatalogAdapter {
         Box::pin(async move { self.call(self.catalog.release_lease(ReleaseLease { name: lease, session })).await })
     }
 
-    fn scrub_bookmark(&self) -> BoxFuture<'_, PortResult<Option<BlobId>>> {
+    fn scrub_bookmark(&self) -> BoxFuture<'_, PortResult<Option<ScrubBookmark>>> {
         Box::pin(async {
             let found = self.call(self.catalog.note(SCRUB_NOTE.to_owned())).await?;
             Ok(found.and_then(|found| bookmark_in(&found.text)))
         })
     }
 
-    fn move_scrub_bookmark(&self, from: Option<BlobId>, to: Option<BlobId>) -> BoxFuture<'_, PortResult<bool>> {
+    fn move_scrub_bookmark(&self, from: Option<ScrubBookmark>, to: Option<ScrubBookmark>) -> BoxFuture<'_, PortResult<bool>> {
         Box::pin(async move {
             let found = self.call(self.catalog.note(SCRUB_NOTE.to_owned())).await?;
             let (revision, bookmark) = found.map(|found| (found.revision, bookmark_in(&found.text))).unwrap_or_default();
             if bookmark != from || from == to {
                 return Ok(bookmark == from);
             }
-            let text = to.map_or_else(Bytes::new, |blob| format!("{} {}", blob.session.0, blob.counter).into());
+            let text = to.map_or_else(Bytes::new, |to| {
+                format!("{} {} {}", to.after.session.0, to.after.counter, to.last_session.0).into()
+            });
             self.call(self.catalog.save_note(SaveNote { name: SCRUB_NOTE.to_owned(), revision, text })).await
         })
     }
@@ -199,6 +202,14 @@ impl BlobCatalog for CatalogAdapter {
         Box::pin(async {
             let request = OpenSession { gateway: self.gateway.clone() };
             self.call(self.catalog.open_session(request)).await
+        })
+    }
+
+    fn newest_session(&self) -> BoxFuture<'_, PortResult<SessionId>> {
+        Box::pin(async {
+            let view = session_view(self.call(self.catalog.sessions()).await?);
+            // A catalog that may lack something names only those that are open (P5).
+            Ok(view.open.into_iter().fold(view.newest, Ord::max))
         })
     }
 

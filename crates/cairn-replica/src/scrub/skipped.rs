@@ -59,12 +59,6 @@ impl Skipped {
         self.zones.get(zone.get()).is_some_and(|of_zone| of_zone.again.is_some())
     }
 
-    /// The blob up to which nothing is left to look at, in a walk that has passed this one.
-    pub(super) fn before_all(&self, passed: BlobId) -> Option<BlobId> {
-        let stretches = self.zones.iter().flat_map(|of_zone| [of_zone.stretch, of_zone.again]).flatten();
-        stretches.map(|stretch| stretch.after).fold(Some(passed), Ord::min)
-    }
-
     /// What to walk now, of zones that answer.
     pub(super) fn due(&mut self, answering: ZoneSet, now: Duration) -> Option<(ZoneIndex, Stretch)> {
         answering.iter().find_map(|zone| {

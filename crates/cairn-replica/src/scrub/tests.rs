@@ -1,7 +1,5 @@
 //! When scrubbing begins, and when it looks at what it has skipped.
 
-use cairn_types::SessionId;
-
 use super::*;
 
 fn blob(counter: u64) -> BlobId {
@@ -17,7 +15,6 @@ fn what_was_skipped_is_due_when_its_zone_answers_and_not_over_and_over() {
     let mut skipped = Skipped::default();
     skipped.skip(one, Some(blob(4)), blob(5));
     skipped.skip(one, Some(blob(8)), blob(9));
-    assert_eq!(skipped.before_all(blob(20)), Some(blob(4)));
     assert_eq!(skipped.due(only(two), at(0)), None);
     let all = Stretch { after: Some(blob(4)), last: blob(9) };
     assert_eq!(skipped.due(only(one), at(0)), Some((one, all)));
@@ -35,5 +32,4 @@ fn what_was_skipped_is_due_when_its_zone_answers_and_not_over_and_over() {
     assert_eq!(skipped.due(only(one), at(182)), Some((one, Stretch { after: None, last: blob(1) })));
     skipped.walked(one, None, at(183), day);
     assert_eq!(skipped.due(only(one), at(999)), None, "all is done");
-    assert_eq!(skipped.before_all(blob(20)), Some(blob(20)));
 }

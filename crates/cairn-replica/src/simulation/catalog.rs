@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::catalog_port::{
     AddLocators, AddOutcome, Blob, BlobCatalog, BlobContent, BlobPage, ClearLocators, Incarnations, MoveLocator, PortError,
-    PortResult, Replica, SessionView, ZoneSet,
+    PortResult, Replica, ScrubBookmark, SessionView, ZoneSet,
 };
 
 /// A rule of the catalog that is left out, so that a test can show what it is for.
@@ -59,7 +59,7 @@ pub(super) struct Tables {
     pub may_lack: bool,
     /// Who has which background work.
     pub leases: BTreeMap<String, SessionId>,
-    pub scrub_bookmark: Option<BlobId>,
+    pub scrub_bookmark: Option<ScrubBookmark>,
 }
 
 pub(super) struct Shared {
@@ -294,11 +294,11 @@ impl BlobCatalog for SimCatalog {
         Box::pin(self.ask(|tables| tables.incarnations))
     }
 
-    fn scrub_bookmark(&self) -> BoxFuture<'_, PortResult<Option<BlobId>>> {
+    fn scrub_bookmark(&self) -> BoxFuture<'_, PortResult<Option<ScrubBookmark>>> {
         Box::pin(self.ask(|tables| tables.scrub_bookmark))
     }
 
-    fn move_scrub_bookmark(&self, from: Option<BlobId>, to: Option<BlobId>) -> BoxFuture<'_, PortResult<bool>> {
+    fn move_scrub_bookmark(&self, from: Option<ScrubBookmark>, to: Option<ScrubBookmark>) -> BoxFuture<'_, PortResult<bool>> {
         Box::pin(self.ask(move |tables| {
             let is_there = tables.scrub_bookmark == from;
             if is_there {
@@ -314,6 +314,10 @@ impl BlobCatalog for SimCatalog {
             tables.open.insert(tables.newest, Instant::now());
             tables.newest
         }))
+    }
+
+    fn newest_session(&self) -> BoxFuture<'_, PortResult<SessionId>> {
+        Box::pin(self.ask(|tables| tables.newest))
     }
 
     fn heartbeat(&self, session: SessionId) -> BoxFuture<'_, PortResult<bool>> {

@@ -445,7 +445,7 @@ async fn scrub_waits_for_zones_that_are_being_opened() {
     assert_eq!((scrub.progress().walks, scrub.progress().copies_skipped), (1, 0));
 }
 
-/// A walk takes ten minutes here, and no worker lives longer than four.
+/// A walk takes ten minutes here, no worker lives longer than four, and more is written meanwhile than it reads.
 #[tokio::test(start_paused = true)]
 async fn scrub_comes_to_its_end_however_often_it_is_started() {
     let bench = Bench::new(configuration()).await;
@@ -460,14 +460,20 @@ async fn scrub_comes_to_its_end_however_often_it_is_started() {
         let _ = tokio::time::timeout(Duration::from_secs(60 * minutes), scrub.run(stopped)).await;
         scrub.progress()
     };
+    let blobs = || bench.catalog.0.tables.lock().blobs.len() as u64;
+    let at_first = blobs();
     let mut lives = vec![live(4).await];
     while lives.iter().all(|life| life.walks == 0) {
         assert!(lives.len() < 5, "{lives:?}");
+        bench.replicator.set_session(Some(WriterSession::new(bench.catalog.open_session().await.unwrap())));
+        for object in 0..20 {
+            bench.put(100 * lives.len() as u64 + object, 7_000).await.unwrap();
+        }
         lives.push(live(4).await);
     }
-    let whole = live(20).await;
-    assert!(whole.walks == 1 && whole.blobs >= 30, "the next walk is of everything: {whole:?}");
-    assert!(lives.len() > 1 && lives.iter().map(|life| life.blobs).sum::<u64>() >= whole.blobs, "{lives:?}");
+    let whole = live(60).await;
+    assert!(whole.walks == 1 && whole.blobs == blobs(), "the next walk is of everything: {whole:?}");
+    assert!(lives.len() > 1 && lives.iter().map(|life| life.blobs).sum::<u64>() >= at_first, "{lives:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,7 +17,7 @@ use super::world::Setup;
 use super::zone::SimZone;
 use crate::catalog_port::{
     AddLocators, AddOutcome, Blob, BlobCatalog, BlobPage, ClearLocators, Incarnations, MoveLocator, PortResult, Replica,
-    SessionView, ZoneSet,
+    ScrubBookmark, SessionView, ZoneSet,
 };
 use crate::collector::{Collector, CollectorConfig};
 use crate::compact::{CompactionConfig, CompactionWorker};
@@ -110,17 +110,21 @@ impl BlobCatalog for FarCatalog {
     fn generation(&self) -> BoxFuture<'_, PortResult<u64>> {
         Box::pin(self.1.through(self.0.generation()))
     }
-    fn scrub_bookmark(&self) -> BoxFuture<'_, PortResult<Option<BlobId>>> {
+    fn scrub_bookmark(&self) -> BoxFuture<'_, PortResult<Option<ScrubBookmark>>> {
         Box::pin(self.1.through(self.0.scrub_bookmark()))
     }
 
-    fn move_scrub_bookmark(&self, from: Option<BlobId>, to: Option<BlobId>) -> BoxFuture<'_, PortResult<bool>> {
+    fn move_scrub_bookmark(&self, from: Option<ScrubBookmark>, to: Option<ScrubBookmark>) -> BoxFuture<'_, PortResult<bool>> {
         Box::pin(self.1.through(self.0.move_scrub_bookmark(from, to)))
     }
 
     fn open_session(&self) -> BoxFuture<'_, PortResult<SessionId>> {
         Box::pin(self.1.through(self.0.open_session()))
     }
+    fn newest_session(&self) -> BoxFuture<'_, PortResult<SessionId>> {
+        Box::pin(self.1.through(self.0.newest_session()))
+    }
+
     fn heartbeat(&self, session: SessionId) -> BoxFuture<'_, PortResult<bool>> {
         Box::pin(self.1.through(self.0.heartbeat(session)))
     }

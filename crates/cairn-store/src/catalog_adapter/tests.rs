@@ -238,10 +238,10 @@ fn the_bookmark_of_the_scrub_is_kept_in_the_catalog() {
         let World { catalog, port, .. } = world().await;
         let other = CatalogAdapter::new(catalog.clone(), &StoreConfig::default());
         assert_eq!(other.scrub_bookmark().await.unwrap(), None);
-        let blob = BlobId { session: SessionId(7), counter: 12 };
-        for (before, after, text) in [(None, Some(blob), "7 12"), (Some(blob), None, "")] {
+        let bookmark = ScrubBookmark { after: BlobId { session: SessionId(7), counter: 12 }, last_session: SessionId(9) };
+        for (before, after, text) in [(None, Some(bookmark), "7 12 9"), (Some(bookmark), None, "")] {
             assert!(port.move_scrub_bookmark(before, after).await.unwrap());
-            let late = Some(BlobId { counter: 99, ..blob });
+            let late = Some(ScrubBookmark { last_session: SessionId(8), ..bookmark });
             assert!(!other.move_scrub_bookmark(before, late).await.unwrap(), "who has slept moves nothing");
             assert_eq!(other.scrub_bookmark().await.unwrap(), after);
             assert_eq!(catalog.note("scrub-1".to_owned()).await.unwrap().unwrap().text, text);
