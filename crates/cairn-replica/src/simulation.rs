@@ -80,7 +80,7 @@ fn is_found_missing(first: u64, setup: &Setup) {
 #[test]
 fn places_that_forget_are_whole_again_before_they_are_written_to() {
     let mut forgotten = 0;
-    for seed in 0..number("CAIRN_SEEDS").unwrap_or(8) {
+    for seed in 0..number("CAIRN_SEEDS").unwrap_or(16) {
         let outcome = run(seed, Setup { places_forget: true, ..Setup::default() });
         assert!(outcome.problems.is_empty(), "seed {seed}: {:#?}", outcome.problems);
         forgotten += outcome.forgotten;
