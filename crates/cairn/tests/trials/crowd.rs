@@ -242,7 +242,8 @@ async fn a_burst_of_ten_times_the_capacity_is_told_to_slow_down() {
     for _ in 0..5 {
         let answers = burst(&service, put).await;
         let well = answers.iter().filter(|answer| answer.status == 200).count();
-        assert!(well >= RUNNING, "{well} of {BURST}");
+        // Whether any who wait get their turn in time is up to the disk.
+        assert!(well >= RUNNING_OF_ONE, "{well} of {BURST}");
         for answer in answers.iter().filter(|answer| answer.status != 200) {
             assert_eq!((answer.status, answer.code().as_str(), answer.header("retry-after")), (503, "SlowDown", Some("1")));
         }
