@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    ops::Bound,
+    ops::{Bound, RangeBounds},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -269,9 +269,13 @@ fn random_batches(store: &dyn KeyValue) {
 }
 
 fn assert_same_rows(snapshot: &dyn Snapshot, table: Table, from: &[u8], to: Bound<&[u8]>) {
-    let expected: Vec<_> = snapshot.range(table, Bound::Included(from), to).map(Result::unwrap).collect();
-    let found: Vec<_> = snapshot.skip_to(table, from, to).map(Result::unwrap).collect();
-    assert!(found == expected, "{found:?} from {from:?} to {to:?}, and a range gives {expected:?}");
+    let mut expected = rows(snapshot, table);
+    expected.retain(|(key, _)| RangeBounds::<[u8]>::contains(&(Bound::Included(from), to), &key[..]));
+    let ranged: Vec<_> = snapshot.range(table, Bound::Included(from), to).map(Result::unwrap).collect();
+    let skipped: Vec<_> = snapshot.skip_to(table, from, to).map(Result::unwrap).collect();
+    for found in [ranged, skipped] {
+        assert!(found == expected, "{found:?} from {from:?} to {to:?}, and the whole table has {expected:?} there");
+    }
 }
 
 /// Whoever skips to a key sees what a range from there gives, whatever was asked before, by whom, and written since.

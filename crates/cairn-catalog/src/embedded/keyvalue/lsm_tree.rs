@@ -679,6 +679,12 @@ impl Snapshot for LsmTreeSnapshot {
     }
 
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Rows<'_> {
+        // It begins behind what is known to be dead, but adds nothing to that: there would be a gap for every key that is asked for in vain.
+        let gap = match from {
+            Bound::Included(from) => self.inner.gaps.lock().end_of(table, from, self.visible),
+            Bound::Excluded(_) | Bound::Unbounded => None,
+        };
+        let from = gap.as_ref().map_or(from, |(end, _)| Bound::Included(end));
         if is_empty_range(from, to) {
             return Box::new(std::iter::empty());
         }

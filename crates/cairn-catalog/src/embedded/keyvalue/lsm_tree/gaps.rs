@@ -114,11 +114,12 @@ impl Gaps {
                     }
                 }
             }
-            let Some((end, gap)) = self.take_touching(table, key, key) else { continue };
-            match write {
-                Write::Delete { .. } if *key < end => self.insert(table, end, gap),
+            let changes = |end: &[u8]| matches!(write, Write::Put { .. }) || key == end;
+            if self.first_touching(table, key, key).is_some_and(|(end, _)| changes(end))
+                && let Some((_, gap)) = self.take_touching(table, key, key)
+            {
                 // Copied, for it is a piece of all that its batch holds.
-                _ => self.insert(table, Bytes::copy_from_slice(key), Gap { value: None, ..gap }),
+                self.insert(table, Bytes::copy_from_slice(key), Gap { value: None, ..gap });
             }
         }
     }

@@ -453,6 +453,8 @@ fn what_is_dead_before_a_queue_is_walked_over_once() {
     for (index, (write, expected)) in (2..).zip(steps) {
         store.apply(&[write], at(index)).unwrap();
         assert_eq!((head(), head()), (expected, expected));
+        let rows = store.snapshot().range(Table::new(1), Bound::Included(&[0]), Bound::Unbounded).collect::<Result<Vec<_>, _>>();
+        assert_eq!(rows.unwrap().len(), usize::from(expected.is_some()));
     }
 }
 
