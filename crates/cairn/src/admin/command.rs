@@ -399,7 +399,7 @@ async fn tenant(client: &Client, output: Output, command: TenantCommand) -> Clie
             })
         }
         TenantCommand::List => {
-            let items: Vec<Tenant> = client.list("/v1/tenants?").await?;
+            let items: Vec<Tenant> = client.list("/v1/tenants").await?;
             output.result(&List { items: items.clone(), next: None }, || render::tenants(&items))
         }
         TenantCommand::Delete { name } => {

@@ -36,7 +36,7 @@ pub async fn ask(client: &Client, tenant: Option<String>) -> ClientResult<UsageR
     trash.retain(|bucket| tenant.as_ref().is_none_or(|name| *name == bucket.tenant));
     let names = match tenant {
         Some(name) => vec![name],
-        None => client.list::<Tenant>("/v1/tenants?").await?.into_iter().map(|tenant| tenant.name).collect(),
+        None => client.list::<Tenant>("/v1/tenants").await?.into_iter().map(|tenant| tenant.name).collect(),
     };
     let mut tenants = Vec::new();
     for tenant in names {
