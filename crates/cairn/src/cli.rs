@@ -96,7 +96,7 @@ pub struct ServeOptions {
     #[arg(long, env = "CAIRN_TRASH_DAYS", value_name = "DAYS", default_value_t = 7, value_parser = clap::value_parser!(u64).range(0..=3650))]
     pub trash_days: u64,
     /// Memory in which the catalog keeps rows and small bodies that were read, all zones together; MiB, 8 to 65536.
-    #[arg(long, env = "CAIRN_CATALOG_CACHE_MIB", value_name = "MIB", default_value_t = 512, value_parser = clap::value_parser!(u64).range(8..=65_536))]
+    #[arg(long, env = "CAIRN_CATALOG_CACHE_MIB", value_name = "MIB", default_value_t = 384, value_parser = clap::value_parser!(u64).range(8..=65_536))]
     pub catalog_cache_mib: u64,
     /// Memory in which a gateway keeps what is read again and again of large objects, MiB, 0 to 65536. When not given: an eighth of the memory that it may use, from
     /// 256 to 4096, where zones are SeaweedFS clusters; none where they are directories, whose files the system keeps in memory itself.
