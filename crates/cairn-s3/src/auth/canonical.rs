@@ -4,7 +4,7 @@
 //! It is made from what the server has understood (decoded and encoded again), not from the raw bytes, so that a signature over one
 //! request cannot be used for another one that is read differently.
 
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::Request;
 use crate::error::{S3Error, S3Result, code};
@@ -33,7 +33,8 @@ impl Form {
 
 /// Refuses a request with headers that a signature must cover and this one does not: `host` and every `x-amz-*`.
 pub fn require_signed(headers: &HeaderMap, signed_headers: &str) -> S3Result<()> {
-    let is_signed = |name: &str| signed_headers.split(';').any(|signed| signed == name);
+    let names = sorted_names(headers, signed_headers)?;
+    let is_signed = |name: &str| names.binary_search(&name).is_ok();
     // The digest of the payload is part of what is signed anyway, whether its header is or not.
     let must_be =
         |name: &HeaderName| (name.as_str().starts_with("x-amz-") && name != "x-amz-content-sha256") || name == http::header::HOST;
@@ -48,6 +49,23 @@ pub fn require_signed(headers: &HeaderMap, signed_headers: &str) -> S3Result<()>
     missing.sort_unstable();
     Err(S3Error::with_message(&code::ACCESS_DENIED, "There were headers present in the request which were not signed")
         .field("HeadersNotSigned", missing.join(", ")))
+}
+
+/// The names of `SignedHeaders`. Each puts its header's value into the canonical request before anybody knows whether the sender has the secret, so
+/// a list that names a long header over and over is refused: a request of kilobytes would take gigabytes.
+fn sorted_names<'a>(headers: &HeaderMap, signed_headers: &'a str) -> S3Result<Vec<&'a str>> {
+    /// Names beyond the headers that came: a proxy may have dropped some, and a client name one twice.
+    const SPARE_NAMES: usize = 64;
+    let names_max = headers.len() + SPARE_NAMES;
+    let mut names: Vec<&str> = signed_headers.split(';').take(names_max + 1).collect();
+    // With its separator, so that values without a byte count too.
+    let bytes = |value: &HeaderValue| value.len() + 1;
+    let named_bytes = names.iter().flat_map(|name| headers.get_all(*name)).map(bytes);
+    if names.len() > names_max || named_bytes.sum::<usize>() > 2 * headers.values().map(bytes).sum::<usize>() {
+        return Err(S3Error::invalid_request("SignedHeaders must name only headers of the request, and each of them once."));
+    }
+    names.sort_unstable();
+    Ok(names)
 }
 
 /// The canonical request.

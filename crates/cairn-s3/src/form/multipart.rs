@@ -62,6 +62,8 @@ pub struct FormDecoder {
     head_bytes_max: usize,
     head_bytes: usize,
     buffer: BytesMut,
+    /// So far into the buffer, what is waited for does not begin: a head that comes byte by byte is not searched anew for each.
+    searched_bytes: usize,
     state: State,
     /// The name of the field whose value comes; `None` before the first boundary.
     name: Option<String>,
@@ -100,6 +102,7 @@ impl FormDecoder {
             head_bytes: 0,
             // The first boundary stands at the beginning: the line end that belongs to it is not there.
             buffer: BytesMut::from(&b"\r\n"[..]),
+            searched_bytes: 0,
             state: State::Value,
             name: None,
             head: FormHead::default(),
@@ -137,7 +140,9 @@ impl FormDecoder {
         loop {
             match self.state {
                 State::Value => {
-                    let Some(at) = find(&self.buffer, &self.delimiter) else { return Ok(false) };
+                    let Some(at) = find_further(&self.buffer, &self.delimiter, &mut self.searched_bytes) else {
+                        return Ok(false);
+                    };
                     let value = self.buffer.split_to(at);
                     self.buffer.advance(self.delimiter.len());
                     self.state = State::Boundary;
@@ -161,7 +166,7 @@ impl FormDecoder {
                     Some(_) => return Err(FormError::Malformed),
                 },
                 State::Headers => {
-                    let Some(at) = find(&self.buffer, b"\r\n\r\n") else { return Ok(false) };
+                    let Some(at) = find_further(&self.buffer, b"\r\n\r\n", &mut self.searched_bytes) else { return Ok(false) };
                     let headers = self.buffer.split_to(at);
                     self.buffer.advance(4);
                     let Disposition { name, file_name } = disposition(&headers)?;
@@ -233,6 +238,13 @@ fn find(bytes: &[u8], text: &[u8]) -> Option<usize> {
         from = start + 1;
     }
     None
+}
+
+/// [`find`] in bytes that grow, from where the last search gave up; after a find, the next one begins anew.
+fn find_further(bytes: &[u8], text: &[u8], searched_bytes: &mut usize) -> Option<usize> {
+    let found = find(bytes.get(*searched_bytes..)?, text).map(|at| *searched_bytes + at);
+    *searched_bytes = if found.is_some() { 0 } else { bytes.len().saturating_sub(text.len()) };
+    found
 }
 
 /// How many last bytes are the beginning of a text that is not all there.

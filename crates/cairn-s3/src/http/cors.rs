@@ -73,8 +73,8 @@ impl<'a> Preflight<'a> {
         let Some(rules) = rules else { return refuse("CORSResponse: CORS is not enabled for this bucket.", "BUCKET") };
         let method = self.method.ok_or_else(|| no_method(None))?;
         let allows_headers = |rule: &CorsRule| {
-            let is_allowed = |name: &String| rule.allowed_headers.iter().any(|own| matches(&own.to_ascii_lowercase(), name));
-            self.headers.iter().all(is_allowed)
+            let patterns: Vec<String> = rule.allowed_headers.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
+            self.headers.iter().all(|name| patterns.iter().any(|pattern| matches(pattern, name)))
         };
         let found = rules.rules.iter().find_map(|rule| {
             let origin = allowed_origin(rule, self.origin, method)?;

@@ -208,11 +208,14 @@ pub fn error(error: &S3Error, resource: &str, request_id: &RequestId, host_id: &
     let mut writer = XmlWriter::new(512);
     writer.open("Error");
     writer.text("Code", error.code().name);
-    writer.text("Message", error.message());
+    writer.excerpt("Message", error.message());
     for (name, value) in error.fields() {
-        writer.text(name, value);
+        writer.excerpt(name, value);
     }
-    writer.text("Resource", resource);
+    // Nothing counts the answers to requests that got no place, so their senders have no say in how long they are.
+    if *error.code() != code::SLOW_DOWN {
+        writer.excerpt("Resource", resource);
+    }
     writer.text("RequestId", request_id.as_str());
     writer.bytes("HostId", host_id.as_bytes());
     writer.close("Error");

@@ -71,8 +71,10 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
             Ok(_) => {}
             Err(error) => {
                 writer.open("Error");
-                writer.text("Key", key);
-                writer.optional("VersionId", version_id.as_deref());
+                writer.excerpt("Key", key);
+                if let Some(version_id) = version_id {
+                    writer.excerpt("VersionId", version_id);
+                }
                 writer.text("Code", error.code().name);
                 writer.text("Message", error.message());
                 writer.close("Error");

@@ -49,14 +49,19 @@ impl Fields for Form {
 
 impl Form {
     /// Takes the fields, with the file's name where they ask for it: what stands behind the last slash of what was sent (AWS, "HTML form
-    /// fields"). Where none was, they stay as they are.
-    fn new(head: FormHead) -> S3Result<Self> {
+    /// fields"). Where none was, they stay as they are. Its copies together may be as long as a form's head.
+    fn new(head: FormHead, head_bytes_max: usize) -> S3Result<Self> {
+        const FILE_NAME: &str = "${filename}";
         let file_name = head.file_name.rsplit(['/', '\\']).next().filter(|name| !name.is_empty());
+        let copies: usize = head.fields.iter().map(|(_, value)| value.matches(FILE_NAME).count()).sum();
+        if copies.saturating_mul(file_name.map_or(0, str::len)) > head_bytes_max {
+            return Err(S3Error::new(&code::MAX_POST_PRE_DATA_LENGTH_EXCEEDED));
+        }
         let mut fields = BTreeMap::new();
         for (name, value) in head.fields {
             let name = name.to_lowercase();
             let value = match file_name {
-                Some(file_name) => value.replace("${filename}", file_name),
+                Some(file_name) => value.replace(FILE_NAME, file_name),
                 None => value,
             };
             if fields.insert(name.clone(), value).is_some() {
@@ -144,7 +149,7 @@ async fn upload(
     file: &mut Inbound,
     form_length: u64,
 ) -> S3Result<S3Response> {
-    let (shared, form) = (call.shared, Form::new(head)?);
+    let (shared, form) = (call.shared, Form::new(head, call.limits().form_head_bytes_max)?);
     let now = shared.clock.wall().as_secs();
     let access_key = shared.authenticator().authenticate_form(&*shared.store, &form, now).await?;
     notes.key.clone_from(&access_key);

@@ -8,6 +8,9 @@ use bytes::Bytes;
 /// S3's namespace.
 pub const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
+/// What [`XmlWriter::excerpt`] writes of a text at most, escapes included.
+const EXCERPT_BYTES_MAX: usize = 8 << 10;
+
 /// An XML document in the making.
 pub struct XmlWriter {
     out: Vec<u8>,
@@ -50,6 +53,20 @@ impl XmlWriter {
         self.open(name);
         self.escaped(text.as_bytes());
         self.close(name);
+    }
+
+    /// An element with a text that may repeat whatever a client has sent: one that takes more room than any key is cut, and ends in `…`.
+    pub fn excerpt(&mut self, name: &str, text: &str) {
+        let mut written_bytes = 0;
+        let beyond = text.char_indices().find(|(_, character)| {
+            let may_be_escaped = matches!(character, '&' | '<' | '>' | '"' | ..' ');
+            written_bytes += if may_be_escaped { "&quot;".len() } else { character.len_utf8() };
+            written_bytes > EXCERPT_BYTES_MAX
+        });
+        match beyond {
+            Some((at, _)) => self.text(name, &format!("{}…", text.split_at(at).0)),
+            None => self.text(name, text),
+        }
     }
 
     /// The text of the element that is open.

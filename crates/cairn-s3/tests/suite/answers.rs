@@ -1,8 +1,11 @@
 //! Details of answers that clients read and that no other test looks at, each as AWS was seen to give it.
 
-use crate::common::{Fixture, bucket, object, refused, small_limits};
-use cairn_s3::Config;
-use cairn_testkit::s3_client::S3Request;
+use std::sync::Arc;
+
+use crate::common::{Fixture, ROOT, bucket, object, refused, small_limits};
+use cairn_s3::{Config, GrantAuthorizer, Limits, S3Service, serve_connection};
+use cairn_testkit::s3_client::{Checksum, S3Request, read_answer};
+use tokio::io::{AsyncWriteExt as _, BufReader};
 
 #[tokio::test]
 async fn listings_refuse_what_means_nothing() {
@@ -126,4 +129,51 @@ async fn pages_of_uploads_say_where_they_end() {
     assert_eq!((all.element("NextKeyMarker").as_deref(), all.element("NextUploadIdMarker")), (Some("b/c"), uploads.pop()));
     let folders = fixture.send(&list().query("delimiter", "/").query("prefix", "b")).await;
     assert_eq!((folders.element("NextKeyMarker").as_deref(), folders.element("Prefix").as_deref()), (Some(""), Some("b")));
+}
+
+/// It takes only the id of a key, which every presigned URL shows.
+#[tokio::test]
+async fn a_header_that_is_signed_over_and_over_is_refused_before_it_is_copied() {
+    let fixture = Fixture::start().await;
+    let signed = String::from_utf8(fixture.client.signed(&bucket("GET").header("long", "x".repeat(10_000)))).unwrap();
+    for (more, code) in [
+        ("", ""),
+        ("long;absent;", "SignatureDoesNotMatch"),
+        ("long;long;", "InvalidRequest"),
+        ("Long;lOng;", "InvalidRequest"),
+        (&"absent;".repeat(100), "InvalidRequest"),
+    ] {
+        let request = signed.replace("SignedHeaders=", &format!("SignedHeaders={more}"));
+        assert_eq!(fixture.client.send_raw(request.as_bytes(), false).await.unwrap().code(), code, "{more}");
+    }
+}
+
+#[tokio::test]
+async fn an_error_repeats_any_key_whole_and_only_the_beginning_of_what_is_longer() {
+    let fixture = Fixture::start().await;
+    assert_eq!(fixture.get(&"\"".repeat(1024)).await.element("Key"), Some("&quot;".repeat(1024)));
+    let document = format!("<Delete><Object><Key>{0}</Key><VersionId>{0}</VersionId></Object></Delete>", "é\"".repeat(20_000));
+    let deletion = bucket("POST").query("delete", "").header("x-amz-checksum-crc32", Checksum::Crc32.value(document.as_bytes()));
+    let stranger = fixture.client.with_key(ROOT, "not its secret");
+    for answer in [
+        fixture.send(&S3Request::new("GET", format!("/bucket/{}", "&".repeat(30_000)))).await,
+        stranger.send(&bucket("GET").header("long", "\"".repeat(30_000))).await.unwrap(),
+        fixture.send(&deletion.body(document)).await,
+    ] {
+        assert!(answer.body.len() < 26_000 && answer.text().contains("…</"), "{} of {} bytes", answer.code(), answer.body.len());
+    }
+}
+
+#[tokio::test]
+async fn who_is_told_to_slow_down_has_no_say_in_the_length_of_that() {
+    let limits = Limits { requests_max: 0, requests_waiting_max: 0, ..small_limits() };
+    let environment = cairn_disk::Environment::real();
+    let (store, config) = (Fixture::start().await.store.clone(), Config { limits, ..Config::default() });
+    let service = S3Service::new(store, Arc::new(GrantAuthorizer), config, environment.clock, &*environment.random);
+    let (mut near, far) = tokio::io::duplex(1 << 16);
+    let (_stop, stopped) = tokio::sync::watch::channel(false);
+    tokio::spawn(serve_connection(far, None, service, stopped));
+    near.write_all(format!("GET /{} HTTP/1.1\r\nhost: a\r\n\r\n", "&".repeat(1000)).as_bytes()).await.unwrap();
+    let answer = read_answer(&mut BufReader::new(near), false).await.unwrap();
+    assert!(answer.code() == "SlowDown" && answer.body.len() < 512, "{}", answer.text());
 }

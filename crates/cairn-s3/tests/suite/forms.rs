@@ -323,3 +323,13 @@ async fn pages_of_other_origins_are_told() {
         assert_eq!((answer.status, answer.header("access-control-allow-origin")), (status, Some("https://app.example")));
     }
 }
+
+/// Fields get the name before anybody knows who sent them.
+#[tokio::test]
+async fn a_long_name_that_is_asked_for_over_and_over_is_refused() {
+    let fixture = Fixture::start().await;
+    let mut form = Form::new(&[("key", "k")]).field("x-ignore-this", &"${filename}".repeat(800));
+    assert_eq!(outcome(&fixture.post(&form).await), refused(403, "AccessDenied"));
+    form.file_name = "n".repeat(8000);
+    assert_eq!(outcome(&fixture.post(&form).await), refused(400, "MaxPostPreDataLengthExceeded"));
+}
