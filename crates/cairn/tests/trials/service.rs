@@ -28,6 +28,8 @@ pub fn binary() -> PathBuf {
 /// A directory that outlives the services that run on it. It is removed when dropped, unless something has failed.
 pub struct Home {
     path: PathBuf,
+    /// Makes another run of the same trial wait.
+    _lock: std::fs::File,
 }
 
 impl Home {
@@ -35,9 +37,18 @@ impl Home {
     pub fn new(trial: &str) -> Self {
         let parent = std::env::var_os("CAIRN_TRIALS_DIRECTORY").map_or_else(|| env!("CARGO_TARGET_TMPDIR").into(), PathBuf::from);
         let path = parent.join(format!("trial-{trial}"));
-        let _ = std::fs::remove_dir_all(&path);
-        std::fs::create_dir_all(&path).unwrap();
-        Self { path }
+        std::fs::create_dir_all(&parent).unwrap();
+        let lock = std::fs::File::create(parent.join(format!("trial-{trial}.lock"))).unwrap();
+        lock.lock().unwrap();
+        let home = Self { path, _lock: lock };
+        home.empty();
+        home
+    }
+
+    /// Removes all that is in it.
+    pub fn empty(&self) {
+        let _ = std::fs::remove_dir_all(&self.path);
+        std::fs::create_dir_all(&self.path).unwrap();
     }
 
     /// Where the service keeps its data.

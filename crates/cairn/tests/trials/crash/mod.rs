@@ -138,7 +138,7 @@ impl Run {
             return service;
         }
         service.kill();
-        self.home = Home::new("crash");
+        self.home.empty();
         self.lives = [1; 3];
         if let Some(removal) = &plan.removal {
             self.lives[removal.zone] = 2;
