@@ -62,7 +62,7 @@ fn the_page_s_example_is_one() {
     let options = serve(example, &[]).unwrap();
     assert_eq!((options.listen.port(), options.own_zone.unwrap().as_str()), (9000, "geneva"));
     assert_eq!(options.domains, ["s3.example", "s3.internal.example"]);
-    assert!(options.limits.http2 && options.catalog_cache_mib == 384);
+    assert!(options.limits.http2 && options.catalog_cache_mib == 1024);
 }
 
 #[test]
