@@ -67,8 +67,11 @@ impl Endpoint {
             Some((host, port)) => (host, port.parse().map_err(|_| wrong("its port is no number from 0 to 65535"))?),
             None => (authority, if protocol == "https" { 443 } else { 80 }),
         };
-        let is_host = |character: char| character.is_ascii_alphanumeric() || "-._[]:".contains(character);
-        if host.is_empty() || !host.chars().all(is_host) {
+        let is_host = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+            Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
+            None => !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)),
+        };
+        if !is_host {
             return Err(wrong("it has no host, or more than one"));
         }
         Ok(Self { protocol, host: host.to_owned(), port, region: region.to_owned(), ca_bundle })
@@ -318,9 +321,17 @@ mod tests {
             assert_eq!((endpoint.authority().as_str(), endpoint.port), (authority, port), "{url}");
         }
         assert_eq!(read("https://s3.example:443").unwrap().url(), "https://s3.example");
-        for wrong in
-            ["s3.example", "ftp://s3.example", "https://", "https://s3.example:x", "https://a@b", "https://s3.example/path"]
-        {
+        for wrong in [
+            "s3.example",
+            "ftp://s3.example",
+            "https://",
+            "https://s3.example:x",
+            "https://a@b",
+            "https://s3.example/path",
+            "http://::1",
+            "https://a:1:443",
+            "https://[",
+        ] {
             assert!(read(wrong).is_err(), "{wrong}");
         }
     }
