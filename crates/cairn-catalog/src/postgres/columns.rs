@@ -51,7 +51,7 @@ fn decode<T: Field>(bytes: &[u8], what: &str) -> CatalogResult<T> {
 }
 
 /// A row of `current_versions` or `other_versions`, without its key.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 pub(super) struct VersionColumns {
     pub sequence: i64,
     pub has_id: bool,
@@ -159,8 +159,10 @@ impl VersionColumns {
 
     /// What listings show; `None` for a delete marker.
     pub(super) fn summary(&self, bucket: BucketId, key: &[u8]) -> CatalogResult<Option<VersionSummary>> {
-        let (Some(length), Some(etag), Some(storage_class)) = (self.length, &self.etag, self.storage_class) else {
-            return Ok(None);
+        let (length, etag, storage_class) = match (self.length, &self.etag, self.storage_class) {
+            (Some(length), Some(etag), Some(storage_class)) => (length, etag, storage_class),
+            (None, None, None) if self.body.is_none() => return Ok(None),
+            _ => return Err(damaged("a version")),
         };
         let class = [u8::try_from(storage_class).map_err(|_| damaged("a storage class"))?];
         Ok(Some(VersionSummary {

@@ -360,8 +360,16 @@ pub(super) fn may_be_several(host: &Config) -> bool {
 
 /// The hosts of the connection string.
 pub(super) fn hosts(settings: &PostgresSettings) -> Result<Vec<Config>, Failure> {
-    let refused = || CatalogError::Refused("the connection string of the catalog database is not one".to_owned());
+    let refused = || {
+        let advice = "in place of sslmode=verify-full and sslrootcert, name the authority as postgresql.ca";
+        CatalogError::Refused(format!("the connection string of the catalog database is not one ({advice})"))
+    };
     let all: Config = settings.connection.reveal().parse().map_err(|_| refused())?;
+    if all.get_ssl_mode() == SslMode::Require && settings.tls.is_none() {
+        let words = "the connection string of the catalog database says sslmode=require, and no authority is named to check the server by. \
+                     No connection was made. Name its certificate as postgresql.ca (ca, for a further database)";
+        return Err(CatalogError::Refused(words.to_owned()).into());
+    }
     let is_set = |name| settings.connection.reveal().contains(name);
     let (names, addresses, ports) = (all.get_hosts(), all.get_hostaddrs(), all.get_ports());
     let count = names.len().max(addresses.len());

@@ -13,6 +13,7 @@ mod columns;
 mod connection;
 mod failure;
 mod foresight;
+pub mod fuzz;
 mod hearts;
 mod hot;
 mod inspect;

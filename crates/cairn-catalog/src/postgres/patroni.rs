@@ -183,8 +183,13 @@ impl Endpoint {
             Some("https") => true,
             _ => return Err(is_none()),
         };
-        let host = uri.host().ok_or_else(is_none)?.trim_matches(['[', ']']).to_owned();
-        Ok(Self { host, port: uri.port_u16().unwrap_or(2379), is_https, kept: Mutex::default() })
+        let host = uri.host().filter(|host| !host.is_empty()).ok_or_else(is_none)?;
+        // `Uri` takes a port that is no number for none.
+        let port = match uri.authority().and_then(|authority| authority.as_str().strip_prefix(host)).ok_or_else(is_none)? {
+            "" => 2379,
+            rest => rest.strip_prefix(':').and_then(|port| port.parse().ok()).ok_or_else(is_none)?,
+        };
+        Ok(Self { host: host.trim_matches(['[', ']']).to_owned(), port, is_https, kept: Mutex::default() })
     }
 
     async fn ask(&self, path: &str, question: Bytes, tls: Option<&TlsSettings>) -> Result<Value, String> {
@@ -285,6 +290,18 @@ async fn leads_to(connection: &str, address: SocketAddr) -> bool {
     }
     let found = tokio::net::lookup_host((name.as_str(), port)).await;
     found.is_ok_and(|mut found| found.any(|found| found.ip() == address.ip()))
+}
+
+/// For fuzzing: an endpoint, an answer of etcd, or in three lines what it keeps as leader, settings and the member `one`.
+pub fn fuzz_etcd(data: &[u8]) {
+    let _ = Endpoint::of(&String::from_utf8_lossy(data));
+    let rows = ["leader", "config", "members/one"].into_iter().zip(data.split(|byte| *byte == b'\n')).map(|(key, value)| {
+        json!({ "response_range": { "kvs": [{ "key": STANDARD.encode(key), "value": STANDARD.encode(value), "lease": "1" }] } })
+    });
+    if let Ok(kept) = read(&json!({ "header": { "raft_term": "1" }, "responses": rows.collect::<Vec<_>>() }), "") {
+        assert_eq!(kept.leader, "one", "somebody leads who is no member");
+    }
+    let _ = serde_json::from_slice(data).map(|answer| read(&answer, ""));
 }
 
 #[cfg(test)]

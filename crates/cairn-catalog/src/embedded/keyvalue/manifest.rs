@@ -141,9 +141,20 @@ fn current_list(directory: &Path) -> Result<Option<PathBuf>, KeyValueError> {
 }
 
 fn entries_in(directory: &Path, list: &Path) -> Result<Vec<Entry>, KeyValueError> {
+    entries_of(directory, list, &section(list, b"tables")?, &section(list, b"blob_files")?)
+}
+
+/// For fuzzing: the two sections of a list of files, as halves. They name no more files than they have room for.
+pub fn fuzz_list_of_files(data: &[u8]) {
+    let (tables, blobs) = data.split_at(data.len() / 2);
+    if let Ok(entries) = entries_of(Path::new(""), Path::new(""), tables, blobs) {
+        assert!(entries.len() * size_of::<u128>() < data.len());
+    }
+}
+
+fn entries_of(directory: &Path, list: &Path, tables: &[u8], blobs: &[u8]) -> Result<Vec<Entry>, KeyValueError> {
     let mut entries = Vec::new();
-    let tables = section(list, b"tables")?;
-    let mut cursor = Cursor { file: list, bytes: &tables };
+    let mut cursor = Cursor { file: list, bytes: tables };
     let [levels] = cursor.take()?;
     for _ in 0..levels {
         let [runs] = cursor.take()?;
@@ -154,8 +165,7 @@ fn entries_in(directory: &Path, list: &Path) -> Result<Vec<Entry>, KeyValueError
             }
         }
     }
-    let blobs = section(list, b"blob_files")?;
-    let mut cursor = Cursor { file: list, bytes: &blobs };
+    let mut cursor = Cursor { file: list, bytes: blobs };
     for _ in 0..u32::from_le_bytes(cursor.take()?) {
         entries.push(cursor.entry(&directory.join(BLOBS))?);
     }

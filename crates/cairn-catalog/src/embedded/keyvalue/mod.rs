@@ -21,6 +21,8 @@ pub mod lsm_tree;
 mod manifest;
 pub mod model;
 
+pub use manifest::fuzz_list_of_files;
+
 use std::{
     io,
     ops::Bound,

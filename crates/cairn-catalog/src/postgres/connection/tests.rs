@@ -21,3 +21,12 @@ fn flows_that_are_gone_are_noticed() {
     assert_eq!(found(&said), (Some(seconds(7)), seconds(60), Some(seconds(11)), Some(2)));
     assert!(!said.get_keepalives());
 }
+
+#[test]
+fn who_requires_encryption_is_never_connected_in_the_clear() {
+    for text in ["host=a sslmode=require", "postgres://a/cairn?sslmode=require", "host=a sslmode=verify-full"] {
+        let outcome = hosts(&PostgresSettings::new(ConnectionString::new(text)));
+        assert!(matches!(outcome, Err(Failure::Answer(error)) if error.to_string().contains("postgresql.ca")), "{text}");
+    }
+    assert_eq!(only("host=a sslmode=disable").get_ssl_mode(), SslMode::Disable);
+}

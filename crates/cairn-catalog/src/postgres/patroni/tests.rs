@@ -85,3 +85,10 @@ async fn a_server_is_where_its_member_says() {
     let at = patroni(&["http://127.0.0.1:9"]).expect("a witness");
     assert!(at.keeps_its_right(primary).await.is_err(), "it has no address");
 }
+
+#[test]
+fn a_port_that_is_mistyped_is_not_taken_for_the_usual_one() {
+    let port = |text| Endpoint::of(text).ok().map(|endpoint| endpoint.port);
+    assert_eq!(["http://etcd", "https://[::1]", "http://[::1]:7/"].map(port), [Some(2379), Some(2379), Some(7)]);
+    assert_eq!(["http://etcd:99999", "http://etcd:238o", "http://me@etcd:1", "http://:1"].map(port), [None; 4]);
+}
