@@ -1,8 +1,11 @@
 //! Entry points for fuzzing, one for each parser of bytes that administrators, or whoever reaches the administration's port, can write. They
 //! panic when a property does not hold that callers rely on; `cairn-fuzz` runs them.
 
+use cairn_operator::{ApiGroup, Endpoint, quantity};
+
 pub use crate::admin::fuzz::{bearer_token, endpoint, request, tokens};
-use crate::{config, root_key};
+use crate::doctor::certificate::validity;
+use crate::{cli, clustered, config, root_key};
 
 /// `cairn.toml`. What is refused is refused with words, and with a place in the file.
 pub fn configuration(data: &[u8]) {
@@ -19,4 +22,23 @@ pub fn root_key_file(data: &[u8]) {
     let is_same =
         again.is_some_and(|again| again.access_key_id == found.access_key_id && again.secret.expose() == found.secret.expose());
     assert!(is_same, "a root key is not what it was");
+}
+
+/// A quantity, an endpoint of S3, an API group, a master's address or a zone. The first two are read again from how they are written.
+pub fn option_value(data: &[u8]) {
+    let Ok(text) = std::str::from_utf8(data) else { return };
+    if let Ok(count) = quantity::parse(text) {
+        assert_eq!(quantity::parse(&count.to_string()), Ok(count));
+    }
+    if let Ok(endpoint) = Endpoint::parse(text, "", None) {
+        assert_eq!(Endpoint::parse(&endpoint.url(), "", None), Ok(endpoint));
+    }
+    let _ = (text.parse::<ApiGroup>(), clustered::settings::grpc_address(text), cli::parse_zone(text));
+}
+
+/// A certificate, DER. What follows it says nothing of how long it is good.
+pub fn certificate(data: &[u8]) {
+    if let Some(found) = validity(data) {
+        assert_eq!(validity(&data.repeat(2)), Some(found));
+    }
 }

@@ -13,6 +13,8 @@ const PARTS: &[Part] = &[
     Part { name: "endpoint", run: fuzz::endpoint, seeds: endpoint_seeds, memory: Memory::PerByte(1024) },
     Part { name: "root_key_file", run: fuzz::root_key_file, seeds: root_key_seeds, memory: Memory::PerByte(64) },
     Part { name: "configuration", run: fuzz::configuration, seeds: configuration_seeds, memory: Memory::AtMost(64 << 20) },
+    Part { name: "option_value", run: fuzz::option_value, seeds: option_seeds, memory: Memory::PerByte(256) },
+    Part { name: "certificate", run: fuzz::certificate, seeds: certificate_seeds, memory: Memory::PerByte(8) },
 ];
 
 const HEX: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
@@ -63,4 +65,13 @@ fn configuration_seeds() -> Vec<Vec<u8>> {
     let pages = [include_str!("../../../../docs/configuration.md"), include_str!("../../../../docs/clusters.md")];
     let blocks = pages.into_iter().flat_map(|page| page.split("```toml\n").skip(1));
     blocks.filter_map(|block| Some(block.split_once("```")?.0.into())).collect()
+}
+
+fn option_seeds() -> Vec<Vec<u8>> {
+    owned(["1.5Gi", "2e9", "https://[::1]:9000/", "storage.example.com", "master:9333.19400", "geneva=/a"].map(str::to_owned))
+}
+
+/// As much of one as is read.
+fn certificate_seeds() -> Vec<Vec<u8>> {
+    vec![b"\x30\x81\x2d\x30\x2b\xa0\0\x02\x01\x07\x30\0\x30\0\x30\x20\x17\x0d240102000000Z\x18\x0f20500101000000Z".to_vec()]
 }

@@ -1,6 +1,7 @@
 //! The targets, by what their bytes are.
 
 mod administration;
+mod clusters;
 mod frames;
 mod log;
 mod log_directory;
@@ -20,7 +21,7 @@ pub fn all() -> Vec<Target> {
     let of_disk = [records::TARGET, rows::TARGET, log::TARGET, segments::TARGET, frames::TARGET, secrets::TARGET];
     [
         &of_disk[..],
-        &[segment_directory::TARGET, log_directory::TARGET, service::TARGET, administration::TARGET],
+        &[segment_directory::TARGET, log_directory::TARGET, service::TARGET, administration::TARGET, clusters::TARGET],
         requests::TARGETS,
     ]
     .concat()

@@ -98,6 +98,11 @@ fn seeds() -> Vec<Vec<u8>> {
     lines.filter_map(|line| seed(line.split_once(' ')?)).collect()
 }
 
+/// The records of versions and of delete markers, which are the first two of [`KINDS`].
+pub(super) fn version_seeds() -> Vec<Vec<u8>> {
+    seeds().iter().filter(|seed| seed[0] < 2).map(|seed| seed[1..].to_vec()).collect()
+}
+
 fn seed((name, digits): (&str, &str)) -> Option<Vec<u8>> {
     let kind = KINDS.iter().position(|(kind, _)| name.split('-').next() == Some(*kind))?;
     let bytes = digits.as_bytes().chunks(2).filter_map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());

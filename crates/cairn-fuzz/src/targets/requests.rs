@@ -53,7 +53,7 @@ pub(super) const TARGETS: &[Target] = &[
 
 const SIGNATURE: &str = "fe5f80f77d5fa3beca038a248ff027d0445342fe2855ddc963176630326f1024";
 
-fn owned(texts: &[&str]) -> Vec<Vec<u8>> {
+pub(super) fn owned(texts: &[&str]) -> Vec<Vec<u8>> {
     texts.iter().map(|text| text.as_bytes().to_vec()).collect()
 }
 

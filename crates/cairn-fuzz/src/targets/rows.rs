@@ -1,7 +1,7 @@
 //! Keys of the catalog's rows, the payload of its batches, and the rows that its checkpoint keeps for itself.
 
 use bytes::Bytes;
-use cairn_catalog::embedded::keyvalue::{Applied, Table, Write};
+use cairn_catalog::embedded::keyvalue::{Applied, Table, Write, fuzz_list_of_files};
 use cairn_catalog::embedded::log::writes;
 use cairn_catalog::embedded::state::tables;
 use cairn_types::records::{InlineId, ManifestId, ZoneSet};
@@ -17,6 +17,7 @@ const PARTS: &[Part] = &[
     Part { name: "row_keys_order", run: order, seeds: order_seeds, memory: Memory::PerByte(64) },
     Part { name: "batch_payload", run: payload, seeds: payload_seeds, memory: Memory::PerByte(256) },
     Part { name: "applied_position", run: applied, seeds: applied_seeds, memory: Memory::PerByte(8) },
+    Part { name: "list_of_files", run: fuzz_list_of_files, seeds: list_seeds, memory: Memory::PerByte(64) },
 ];
 
 /// The first byte says which table the others are a key of; a key that is read is written again as the same bytes.
@@ -36,6 +37,7 @@ fn keys(input: &[u8]) {
     if let Ok(again) = again {
         assert_eq!(again, row, "table {table}: two keys of one row");
     }
+    let _ = tables::read_retained_key(row);
     if let Ok(number) = tables::read_number(row) {
         assert_eq!(tables::number_value(number), row);
     }
@@ -113,4 +115,9 @@ fn applied(input: &[u8]) {
 
 fn applied_seeds() -> Vec<Vec<u8>> {
     vec![Applied { index: 1, epoch: 2, checksum: 3 }.encode().to_vec()]
+}
+
+/// One level with one run of one table, and one file of values.
+fn list_seeds() -> Vec<Vec<u8>> {
+    vec![[&[1, 1, 1][..], &[0; 36], &[1], &[0; 38]].concat()]
 }

@@ -1,13 +1,15 @@
 //! The S3 front as a whole, over a store in memory: requests as a client that has a key writes them, bytes as anybody sends them, and what
 //! monitoring and the log make of it.
 
+mod conversation;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_metrics::{Exposition, Family, Kind};
 use cairn_s3::observe::{AccessLog, AccessLogConfig, Form, Which};
 use cairn_s3::{Config, GrantAuthorizer, Limits, S3Service, serve_connection, serve_http2_connection};
-use cairn_store::api::{Access, AccessKey, Grant, GrantScope, SecretAccessKey};
+use cairn_store::api::{Access, AccessKey, Grant, GrantScope, ObjectStore, SecretAccessKey};
 use cairn_testkit::exposition;
 use cairn_testkit::memory_store::MemoryStore;
 use cairn_testkit::s3_client::http2;
@@ -28,6 +30,7 @@ const PARTS: &[Part] = &[
     Part { name: "raw_connection", run: raw, seeds: raw_seeds, memory: Memory::AtMost(64 << 20) },
     Part { name: "raw_http2_connection", run: raw_http2, seeds: raw_http2_seeds, memory: Memory::AtMost(64 << 20) },
     Part { name: "exposition", run: metrics, seeds: metrics_seeds, memory: Memory::PerByte(1024) },
+    Part { name: "conversation", run: conversation::run, seeds: conversation::seeds, memory: Memory::AtMost(64 << 20) },
 ];
 
 const KEY: &str = "AKIAIOSFODNN7EXAMPLE";
@@ -61,6 +64,27 @@ impl World {
             account_name: "tester".into(),
             grants: vec![Grant { scope: GrantScope::Tenant, access: Access::Administer }],
         });
+        let mut world = Self::over(store, clock, form);
+        let tag = "t=1";
+        for request in [
+            S3Request::new("PUT", "/bucket"),
+            S3Request::new("PUT", "/bucket/a").header("x-amz-meta-m", "v").header("x-amz-tagging", tag).body("hello, world"),
+            S3Request::new("PUT", "/bucket").query("cors", "").body(
+                "<CORSConfiguration><CORSRule><AllowedOrigin>https://*.example</AllowedOrigin><AllowedMethod>GET</AllowedMethod>\
+                 <AllowedHeader>x-*</AllowedHeader></CORSRule></CORSConfiguration>",
+            ),
+            S3Request::new("POST", "/bucket/h").query("uploads", ""),
+        ] {
+            let answers = world.exchange(&world.client.signed(&request)).await;
+            assert_eq!(answers.first().map(|answer| answer.status), Some(200));
+            world.upload = answers.first().and_then(|answer| answer.element("UploadId")).unwrap_or_default();
+        }
+        world.lines.lock().clear();
+        world
+    }
+
+    /// A service over a store that knows [`KEY`], as that is.
+    fn over(store: Arc<dyn ObjectStore>, clock: Arc<SimClock>, form: Form) -> Self {
         // No threads: time is simulated, and would run on while somebody waits for them.
         let sizes = Limits { part_bytes_min: 1, object_bytes_max: 1 << 20, put_bytes_max: 1 << 20, ..Limits::default() };
         let limits = Limits { digest_threads: Some(0), ..sizes };
@@ -78,23 +102,7 @@ impl World {
             region: "us-east-1".to_owned(),
             clock,
         };
-        let mut world = Self { service, client, lines, form, upload: String::new() };
-        let tag = "t=1";
-        for request in [
-            S3Request::new("PUT", "/bucket"),
-            S3Request::new("PUT", "/bucket/a").header("x-amz-meta-m", "v").header("x-amz-tagging", tag).body("hello, world"),
-            S3Request::new("PUT", "/bucket").query("cors", "").body(
-                "<CORSConfiguration><CORSRule><AllowedOrigin>https://*.example</AllowedOrigin><AllowedMethod>GET</AllowedMethod>\
-                 <AllowedHeader>x-*</AllowedHeader></CORSRule></CORSConfiguration>",
-            ),
-            S3Request::new("POST", "/bucket/h").query("uploads", ""),
-        ] {
-            let answers = world.exchange(&world.client.signed(&request)).await;
-            assert_eq!(answers.first().map(|answer| answer.status), Some(200));
-            world.upload = answers.first().and_then(|answer| answer.element("UploadId")).unwrap_or_default();
-        }
-        world.lines.lock().clear();
-        world
+        Self { service, client, lines, form, upload: String::new() }
     }
 
     /// Sends bytes on a connection of their own, and reads all that comes back.
@@ -220,21 +228,10 @@ fn is_cut(received: &[u8]) -> bool {
 fn signed(input: &[u8]) {
     let mut reader = Reader::new(input);
     let (mode, form) = (reader.u8(), if reader.u8().is_multiple_of(2) { Form::Json } else { Form::Logfmt });
-    let (head, body) = split(reader.rest(), b"\n\n");
-    let Ok(head) = std::str::from_utf8(head) else { return };
-    let mut lines = head.lines();
-    let (method, target) = lines.next().unwrap_or_default().split_once(' ').unwrap_or_default();
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let mut request = S3Request::new(method, path).body(body);
-    for (name, value) in query.split('&').filter(|part| !part.is_empty()).map(|part| part.split_once('=').unwrap_or((part, ""))) {
-        request = request.query(name, value);
-    }
-    for (name, value) in lines.filter_map(|line| line.split_once(':')) {
-        request = request.header(name, value.trim());
-    }
+    let Some(mut request) = request_in(reader.rest()) else { return };
     let checksum = [Checksum::Crc32, Checksum::Crc32c, Checksum::Crc64Nvme, Checksum::Sha256][usize::from(mode / 8 % 4)];
     if mode & 64 != 0 {
-        request = request.header(checksum.header(), checksum.value(body));
+        request = summed(request, checksum);
     }
     // AWS takes no shorter one before the last.
     let chunk = if mode & 32 == 0 { 8192 } else { 3 };
@@ -253,9 +250,9 @@ fn signed(input: &[u8]) {
         let bytes = if mode % 8 == 5 { world.client.anonymous(&request) } else { world.client.signed(&request) };
         let answers = if mode & 128 == 0 { world.exchange(&bytes).await } else { world.exchange_http2(&bytes).await };
         world.check(&answers);
-        if matches!(method, "PUT" | "POST") && answers.first().is_some_and(|answer| answer.status == 200) {
+        if matches!(request.method.as_str(), "PUT" | "POST") && answers.first().is_some_and(|answer| answer.status == 200) {
             // What was taken can be shown again, by itself and among the others.
-            let again = S3Request { query: request.query.clone(), ..S3Request::new("GET", path) };
+            let again = S3Request { query: request.query.clone(), ..S3Request::new("GET", &request.path) };
             for request in [again, S3Request::new("GET", "/bucket").query("versions", "")] {
                 world.check(&world.exchange(&world.client.signed(&request)).await);
             }
@@ -264,6 +261,28 @@ fn signed(input: &[u8]) {
         let answers = world.exchange(&world.client.signed(&S3Request::new("GET", "/"))).await;
         assert_eq!(answers.first().map(|answer| answer.status), Some(200), "the service is not what it was");
     });
+}
+
+/// `METHOD path?query`, headers, an empty line, the body.
+fn request_in(bytes: &[u8]) -> Option<S3Request> {
+    let (head, body) = split(bytes, b"\n\n");
+    let head = std::str::from_utf8(head).ok()?;
+    let mut lines = head.lines();
+    let (method, target) = lines.next().unwrap_or_default().split_once(' ').unwrap_or_default();
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let mut request = S3Request::new(method, path).body(body);
+    for (name, value) in query.split('&').filter(|part| !part.is_empty()).map(|part| part.split_once('=').unwrap_or((part, ""))) {
+        request = request.query(name, value);
+    }
+    for (name, value) in lines.filter_map(|line| line.split_once(':')) {
+        request = request.header(name, value.trim());
+    }
+    Some(request)
+}
+
+fn summed(request: S3Request, checksum: Checksum) -> S3Request {
+    let value = checksum.value(&request.body);
+    request.header(checksum.header(), value)
 }
 
 fn split<'a>(bytes: &'a [u8], by: &[u8]) -> (&'a [u8], &'a [u8]) {

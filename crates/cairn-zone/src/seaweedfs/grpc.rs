@@ -169,7 +169,7 @@ impl<A: Message + Default> Answers<A> {
 }
 
 /// A whole message from the front of the buffer.
-fn take_message(buffer: &mut BytesMut) -> Result<Option<Bytes>, String> {
+pub(super) fn take_message(buffer: &mut BytesMut) -> Result<Option<Bytes>, String> {
     let Some(([compressed, length @ ..], rest)) = buffer.split_first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
     let length = u32::from_be_bytes(*length) as usize;
     if *compressed != 0 {
@@ -199,7 +199,7 @@ fn status_of(headers: &HeaderMap) -> Option<Result<(), CallError>> {
 }
 
 /// A message is percent-encoded UTF-8.
-fn percent_decoded(encoded: &[u8]) -> String {
+pub(super) fn percent_decoded(encoded: &[u8]) -> String {
     let mut out = Vec::with_capacity(encoded.len());
     let mut rest = encoded;
     while let Some((byte, after)) = rest.split_first() {

@@ -310,17 +310,17 @@ impl Window {
 }
 
 /// Cuts a stream of bytes into entries.
-struct Parser {
+pub(super) struct Parser {
     entry_bytes: usize,
     rest: Vec<u8>,
 }
 
 impl Parser {
-    fn new(offset_bytes: usize) -> Self {
+    pub(super) fn new(offset_bytes: usize) -> Self {
         Self { entry_bytes: IndexEntry::bytes(offset_bytes), rest: Vec::new() }
     }
 
-    fn take(&mut self, mut piece: &[u8], mut each: impl FnMut(IndexEntry)) {
+    pub(super) fn take(&mut self, mut piece: &[u8], mut each: impl FnMut(IndexEntry)) {
         if !self.rest.is_empty() {
             let (begin, after) = piece.split_at(piece.len().min(self.entry_bytes - self.rest.len()));
             self.rest.extend_from_slice(begin);

@@ -16,6 +16,8 @@ use super::wire::{
 const UNAVAILABLE: u32 = 14;
 /// SeaweedFS's port of gRPC, above that of HTTP, where nothing else is said.
 const GRPC_PORT_ABOVE: u16 = 10_000;
+/// The longest name of a host (RFC 1035), a colon and a port. Each volume has a copy of its server's.
+const ADDRESS_BYTES_MAX: usize = 255 + 6;
 
 /// A volume server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -27,9 +29,9 @@ pub struct Server {
 }
 
 impl Server {
-    /// `None` for an address without a port.
+    /// `None` for an address without a port, or longer than any.
     pub fn new(http: &str, grpc_port: u32) -> Option<Self> {
-        let (host, port) = http.rsplit_once(':')?;
+        let (host, port) = http.rsplit_once(':').filter(|_| http.len() <= ADDRESS_BYTES_MAX)?;
         let port: u16 = port.parse().ok()?;
         let grpc_port = match u16::try_from(grpc_port).ok()? {
             0 => port.checked_add(GRPC_PORT_ABOVE)?,
@@ -214,7 +216,7 @@ fn refused(message: String) -> AssignError {
     }
 }
 
-fn listing(answer: VolumeListResponse, collection: &str) -> Listing {
+pub(super) fn listing(answer: VolumeListResponse, collection: &str) -> Listing {
     let volume_bytes_max = answer.volume_size_limit_mb.saturating_mul(1 << 20);
     let mut listing = Listing { volume_bytes_max, ..Listing::default() };
     let centers = answer.topology_info.map(|topology| topology.data_center_infos).unwrap_or_default();

@@ -16,6 +16,7 @@ mod connect;
 mod core;
 mod delete;
 pub mod format;
+pub mod fuzz;
 mod grpc;
 mod http_client;
 mod listing;

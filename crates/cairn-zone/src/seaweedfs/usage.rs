@@ -16,7 +16,7 @@ use crate::{Usage, ZoneError};
 /// What a volume server's `/status` says of a volume.
 #[derive(Debug, serde::Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct VolumeStatus {
+pub(super) struct VolumeStatus {
     id: u32,
     collection: String,
     /// Bytes of all needles that its index has, deleted ones too.
@@ -46,15 +46,15 @@ impl Core {
             let (needles, bytes) = live(&volume);
             volumes.insert(volume.id, (needles.saturating_sub(seals), bytes));
         }
-        let chunks = volumes.values().map(|(chunks, _)| chunks).sum();
-        let bytes = volumes.values().map(|(_, bytes)| bytes).sum();
+        let chunks = volumes.values().map(|(chunks, _)| *chunks).fold(0, u64::saturating_add);
+        let bytes = volumes.values().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
         let copies = listing.volumes.values().map(|volume| volume.copies).max().unwrap_or(1).max(1);
         let left_in_volumes: u64 = listing
             .volumes
             .values()
             .filter(|volume| !volume.read_only)
             .map(|volume| listing.volume_bytes_max.saturating_sub(volume.size))
-            .sum();
+            .fold(0, u64::saturating_add);
         let free = left_in_volumes.saturating_add(listing.unassigned_bytes / copies).min(listing.disk_free_bytes / copies);
         // A master that says nothing of disks is an older one.
         let free_bytes = (listing.disk_free_bytes > 0).then_some(free);
@@ -78,12 +78,12 @@ impl Core {
     }
 }
 
-fn decoded(body: &Bytes) -> Result<Vec<VolumeStatus>, serde_json::Error> {
+pub(super) fn decoded(body: &Bytes) -> Result<Vec<VolumeStatus>, serde_json::Error> {
     Ok(serde_json::from_slice::<Status>(body)?.volumes.unwrap_or_default())
 }
 
 /// Live needles, and the bytes of chunks in them.
-fn live(volume: &VolumeStatus) -> (u64, u64) {
+pub(super) fn live(volume: &VolumeStatus) -> (u64, u64) {
     let chunks = volume.file_count.saturating_sub(volume.delete_count);
     let counted = volume.size.saturating_sub(volume.deleted_byte_count);
     (chunks, counted.saturating_sub(chunks.saturating_mul(NEEDLE_COUNTED_BYTES + HEAD_BYTES as u64)))

@@ -7,6 +7,7 @@ fn ports_of_grpc_are_given_or_follow_from_the_others() {
     assert_eq!(server.grpc, "volume-1.storage:18080");
     assert_eq!(Server::new("[::1]:8080", 9).unwrap().grpc, "[::1]:9");
     assert_eq!(Server::new("volume-1", 0), None);
+    assert_eq!(Server::new(&format!("{}:80", "v".repeat(300)), 0), None);
     assert_eq!(Server::new("volume-1:60000", 0), None, "there is no port 70000");
 }
 

@@ -1,0 +1,103 @@
+//! A store on several machines: what SeaweedFS, PostgreSQL and etcd answer, and what is kept in them.
+
+use cairn_catalog::postgres::fuzz as postgres;
+use cairn_types::{ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex};
+use cairn_zone::seaweedfs::format::{Cursor, Fid, Head, Opening, Place, SealHead};
+use cairn_zone::seaweedfs::{collection, fuzz as seaweedfs, memory};
+
+use super::records::version_seeds;
+use super::requests::owned;
+use crate::reader::with_bit_flipped;
+use crate::{Memory, Part, Target};
+
+pub(super) const TARGET: Target = Target { name: "clusters", parts: PARTS, cost: 1 };
+
+const PARTS: &[Part] = &[
+    Part { name: "needles", run: needles, seeds: needle_seeds, memory: Memory::PerByte(64) },
+    Part { name: "cluster_memory", run: remembered, seeds: remembered_seeds, memory: Memory::PerByte(256) },
+    Part { name: "volume_index", run: seaweedfs::index, seeds: || vec![(0..80).collect()], memory: Memory::PerByte(64) },
+    Part {
+        name: "volume_lists",
+        run: seaweedfs::volume_lists,
+        seeds: || vec![seaweedfs::volume_list()],
+        memory: Memory::PerByte(1024),
+    },
+    Part { name: "seaweedfs_texts", run: seaweedfs::texts, seeds: text_seeds, memory: Memory::PerByte(64) },
+    Part { name: "version_columns", run: postgres::version_columns, seeds: version_seeds, memory: Memory::PerByte(1024) },
+    Part {
+        name: "connection_string",
+        run: postgres::connection_string,
+        seeds: connection_seeds,
+        memory: Memory::AtMost(16 << 20),
+    },
+    Part { name: "etcd", run: postgres::etcd, seeds: etcd_seeds, memory: Memory::PerByte(1024) },
+];
+
+/// The head of a chunk or of a seal, a locator or a cursor, without its checksum.
+fn needles(input: &[u8]) {
+    let _ = Opening::decode(input);
+    checked(input, Head::decode, |head| head.encode().to_vec());
+    checked(input, SealHead::decode, |head| head.encode().to_vec());
+    checked(input, Cursor::decode, |cursor| cursor.encode().to_vec());
+    checked(input, |bytes| Place::decode(&Locator::new(bytes.to_vec().into())?), |place| place.encode().as_bytes().to_vec());
+}
+
+/// What is read under the right checksum is read again from how it is written, and not with a bit flipped.
+fn checked<T: PartialEq + std::fmt::Debug>(input: &[u8], decode: fn(&[u8]) -> Option<T>, encode: fn(&T) -> Vec<u8>) {
+    let checksum = crc32c::crc32c(input);
+    let _ = decode(input);
+    if let Some(value) = decode(&[input, &checksum.to_be_bytes()].concat()) {
+        let again = encode(&value);
+        assert_eq!((decode(&again), decode(&with_bit_flipped(&again, checksum))), (Some(value), None));
+    }
+}
+
+fn needle_seeds() -> Vec<Vec<u8>> {
+    let (store, zone, incarnation, id) =
+        (StoreId(1), ZoneIndex(2), Incarnation(3), ChunkId::decode(&[4; ChunkId::ENCODED_LENGTH]));
+    let written = [
+        Head { store, zone, incarnation, session: SessionId(5), id }.encode().to_vec(),
+        SealHead { store, zone, incarnation, volume: 5, number: 6, nonce: [7; 16] }.encode().to_vec(),
+        Cursor { walk: 1, volume: 2, key: 3 }.encode().to_vec(),
+        Place { incarnation, fid: Fid { volume: 5, key: 6, cookie: 7 }, length: 8, id }.encode().as_bytes().to_vec(),
+    ];
+    written.map(|bytes| bytes[..bytes.len() - 4].to_vec()).to_vec()
+}
+
+/// What gateways remember of a cluster, without its checksum.
+fn remembered(input: &[u8]) {
+    let _ = memory::Memory::decode(input);
+    if let Ok(read) = memory::Memory::decode(&[input, format!("\n{:08x}\n", crc32c::crc32c(input)).as_bytes()].concat()) {
+        assert_eq!(memory::Memory::decode(&read.encode().expect("it can be written")), Ok(read));
+    }
+}
+
+fn remembered_seeds() -> Vec<Vec<u8>> {
+    let mut remembered = memory::Memory::new(StoreId(1), ZoneIndex(2), Incarnation(3));
+    let (seal, mark) = (memory::Seal { key: 1, cookie: 2, number: 3, nonce: [4; 16] }, memory::Mark { revision: 5, bytes: 6 });
+    remembered.volumes.insert(7, memory::Known::born(seal, mark, ["a:80".to_owned()].into()));
+    vec![serde_json::to_vec(&remembered).expect("it can be written")]
+}
+
+fn text_seeds() -> Vec<Vec<u8>> {
+    owned(&[
+        r#"{"Volumes":[{"Id":1,"Collection":"c","Size":5384,"DeletedByteCount":196,"FileCount":3,"DeleteCount":1}]}"#,
+        "not%20the%20leader",
+        &collection("c", StoreId(1), ZoneIndex(2), Incarnation(3)),
+    ])
+}
+
+fn connection_seeds() -> Vec<Vec<u8>> {
+    owned(&[
+        "host=a,/b hostaddr=::1 port=1,2 user=c password='d e' keepalives_idle=9",
+        "postgres://a:b@c:1,[::1]/d?sslmode=require",
+    ])
+}
+
+fn etcd_seeds() -> Vec<Vec<u8>> {
+    owned(&[
+        "https://[::1]:2379",
+        "one\n{\"pause\":false}\n{\"conn_url\":\"postgres://a\",\"timeline\":3}",
+        r#"{"responses":[{"response_range":{"kvs":[{"key":"YQ==","value":"Yg==","lease":"1"}]}}]}"#,
+    ])
+}

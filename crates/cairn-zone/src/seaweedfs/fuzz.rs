@@ -1,0 +1,57 @@
+//! Entry points for fuzzing what masters and volume servers answer. They panic when a property does not hold that callers rely on; `cairn-fuzz`
+//! runs them.
+
+use bytes::{Bytes, BytesMut};
+use prost::Message as _;
+
+use super::format::IndexEntry;
+use super::wire::VolumeListResponse;
+use super::{core, grpc, listing, masters, usage};
+
+/// A volume's index, behind a byte for the pieces in which it comes: they make no difference.
+pub fn index(data: &[u8]) {
+    let Some((piece, index)) = data.split_first() else { return };
+    for offset_bytes in [4, 5] {
+        let (mut parser, mut entries) = (listing::Parser::new(offset_bytes), Vec::new());
+        for piece in index.chunks(usize::from(*piece) + 1) {
+            parser.take(piece, |entry| entries.push(Some(entry)));
+        }
+        assert!(index.chunks_exact(IndexEntry::bytes(offset_bytes)).map(IndexEntry::decode).eq(entries));
+    }
+}
+
+/// Messages of gRPC, each a master's list of volumes. Whoever holds a volume of the collection `c` is a server of the cluster.
+pub fn volume_lists(data: &[u8]) {
+    let mut body = BytesMut::from(data);
+    while let Ok(Some(message)) = grpc::take_message(&mut body) {
+        let Ok(answer) = VolumeListResponse::decode(message) else { continue };
+        let listing = masters::listing(answer, "c");
+        assert!(listing.volumes.values().flat_map(|volume| &volume.servers).all(|server| listing.servers.contains(server)));
+    }
+}
+
+/// A volume server's status, the words of a failure, or the name of a collection, which is read again from how it is written.
+pub fn texts(data: &[u8]) {
+    for volume in usage::decoded(&Bytes::copy_from_slice(data)).unwrap_or_default() {
+        usage::live(&volume);
+    }
+    let name = grpc::percent_decoded(data);
+    if let Some(store) = core::store_of("c", &name)
+        && let Some((zone, incarnation)) = core::life_of(store, &name)
+    {
+        assert_eq!(core::life_of(store, &core::collection("c", store, zone, incarnation)), Some((zone, incarnation)));
+    }
+}
+
+/// A valid input of [`volume_lists`].
+#[must_use]
+pub fn volume_list() -> Vec<u8> {
+    use super::wire::{DataCenterInfo, DataNodeInfo, DiskInfo, RackInfo, TopologyInfo, VolumeInformation};
+    let volume = VolumeInformation { id: 1, size: 2, collection: "c".to_owned(), ..VolumeInformation::default() };
+    let disk = DiskInfo { volume_infos: vec![volume], ..DiskInfo::default() };
+    let node = DataNodeInfo { id: "a:80".to_owned(), disk_infos: [(String::new(), disk)].into(), ..DataNodeInfo::default() };
+    let center = DataCenterInfo { rack_infos: vec![RackInfo { data_node_infos: vec![node] }] };
+    let topology_info = Some(TopologyInfo { data_center_infos: vec![center] });
+    let message = VolumeListResponse { topology_info, volume_size_limit_mb: 1 }.encode_to_vec();
+    [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat()
+}
