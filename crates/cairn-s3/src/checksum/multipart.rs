@@ -3,7 +3,7 @@
 use cairn_types::{Checksum, ChecksumAlgorithm, ChecksumType, ETag};
 use md5::{Digest as _, Md5};
 
-use super::{Hasher, crc_algorithm, crc_checksum};
+use super::{Hasher, crc_checksum};
 
 /// S3's entity tag of a multipart object: MD5 of the parts' MD5 values, and their number.
 #[must_use]
@@ -57,16 +57,53 @@ pub fn combine_checksums(
             Checksum::composite(algorithm, hasher.finish()?.value(), u32::try_from(parts.len()).ok()?)
         }
         ChecksumType::FullObject => {
-            let mut combined = 0;
-            for (place, (checksum, length)) in parts.iter().enumerate() {
+            let (shifts, mut combined) = (CrcShifts::new(algorithm), 0);
+            for (checksum, length) in parts {
                 let value = own(checksum)?.value().iter().fold(0_u64, |value, byte| value << 8 | u64::from(*byte));
-                combined = match (place, *length) {
-                    (0, _) => value,
-                    (_, 0) => combined,
-                    (_, length) => crc_fast::checksum_combine(crc_algorithm(algorithm), combined, value, length),
-                };
+                combined = shifts.shifted(combined, *length) ^ value;
             }
             crc_checksum(algorithm, combined)
         }
+    }
+}
+
+/// What a CRC contributes to that of its bytes with others behind them: it is multiplied by x to the power of their bits, modulo the polynomial
+/// (zlib, `crc32_combine`). `crc_fast` can do it, but builds matrices for each part, while other requests wait for the thread.
+struct CrcShifts {
+    /// Reflected, as all values here: the highest bit stands for x to the power of 0.
+    polynomial: u64,
+    bits: u32,
+    /// The factors for 1, 2, 4 and so on bytes.
+    factors: [u64; 64],
+}
+
+impl CrcShifts {
+    fn new(algorithm: ChecksumAlgorithm) -> Self {
+        let (polynomial, bits) = match algorithm {
+            ChecksumAlgorithm::Crc32 => (0xedb8_8320, 32),
+            ChecksumAlgorithm::Crc32c => (0x82f6_3b78, 32),
+            _ => (0x9a6c_9329_ac4b_c9b5, 64),
+        };
+        let mut shifts = Self { polynomial, bits, factors: [0; 64] };
+        let mut factor = 1 << (bits - 1 - u8::BITS);
+        shifts.factors = std::array::from_fn(|_| {
+            let square = shifts.product(factor, factor);
+            std::mem::replace(&mut factor, square)
+        });
+        shifts
+    }
+
+    fn shifted(&self, crc: u64, by_bytes: u64) -> u64 {
+        let factors = self.factors.iter().enumerate().filter(|(bit, _)| by_bytes >> bit & 1 == 1);
+        factors.fold(crc, |crc, (_, factor)| self.product(*factor, crc))
+    }
+
+    fn product(&self, one: u64, mut other: u64) -> u64 {
+        let mut product = 0;
+        for bit in (0..self.bits).rev() {
+            product ^= other * (one >> bit & 1);
+            other = (other >> 1) ^ (self.polynomial * (other & 1));
+        }
+        product
     }
 }

@@ -52,6 +52,15 @@ fn etags_combine_as_s3_does() {
 
 proptest! {
     #[test]
+    fn crcs_of_parts_of_any_length_combine_as_the_library_has_it(first: u32, second: u32, length in 1_u64..=5 << 40) {
+        for algorithm in [ChecksumAlgorithm::Crc32, ChecksumAlgorithm::Crc32c, ChecksumAlgorithm::Crc64Nvme] {
+            let known = [first, second].map(|value| (crc_checksum(algorithm, value.into()), length));
+            let expected = crc_fast::checksum_combine(crc_algorithm(algorithm), first.into(), second.into(), length);
+            prop_assert_eq!(combine_checksums(algorithm, ChecksumType::FullObject, &known), crc_checksum(algorithm, expected));
+        }
+    }
+
+    #[test]
     fn a_combined_crc_is_that_of_the_whole(parts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 1..8)) {
         let whole = parts.concat();
         for algorithm in [ChecksumAlgorithm::Crc32, ChecksumAlgorithm::Crc32c, ChecksumAlgorithm::Crc64Nvme] {
