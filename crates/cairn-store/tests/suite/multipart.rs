@@ -134,6 +134,25 @@ async fn a_source_in_too_many_pieces_is_copied_by_its_bytes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn crumbs_are_shared_only_while_they_cost_the_catalog_little() {
+    for (count, length, is_shared) in [(64, 300, true), (65, 300, false), (16, 16 * KIB, true), (17, 16 * KIB, false)] {
+        let world = World::new().await;
+        let (crumbs, crumb, mut parts) = (world.begin("source").await, sample(length, 1), Vec::new());
+        for number in 1..=count {
+            parts.push(world.part(&crumbs, number, &crumb).await.unwrap());
+        }
+        world.complete(&crumbs, &parts).await.unwrap();
+        let (upload, source) = (world.begin("target").await, world.source("source").await.unwrap());
+        let digests = Digests { etag: md5(b""), checksum: None };
+        let request =
+            CopyPart { upload: upload.clone(), part_number: 1, source, range: 0..(parts.len() * length) as u64, digests };
+        world.complete(&upload, &[world.store.copy_part(request).await.unwrap()]).await.unwrap();
+        assert!(world.get("target").await.unwrap() == crumb.repeat(parts.len()));
+        assert_eq!(world.named().await.is_empty(), is_shared, "{count} of {length} bytes");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn copies_race_deletes_and_every_answer_is_true() {
     let world = World::new().await;
     let mut copied = 0;

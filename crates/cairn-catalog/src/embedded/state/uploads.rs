@@ -11,7 +11,6 @@ use cairn_types::records::{
 use cairn_types::{BucketId, ObjectKey, UploadId};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::WRITES_SOFT_MAX;
 use super::blobs::{Content, commit_content, release, release_now, share_range};
 use super::directory::bucket_record;
 use super::reader::{StateReader, queue_beginning, record, rows_beginning};
@@ -22,6 +21,7 @@ use super::tables::{
 };
 use super::transaction::Transaction;
 use super::versions::{Target, change_usage, extents_of, manifest, source};
+use super::{WRITES_MAX, WRITES_SOFT_MAX};
 use crate::{
     CatalogError, CatalogResult, CompleteUpload, CopyPart, CreateUpload, FoundUpload, FoundUploadPart, NamedPart, PutPart, Reap,
     Reaped, UploadName, UploadState, VersionAttributes, Written,
@@ -145,10 +145,23 @@ pub(super) fn copy_part(transaction: &mut Transaction<'_>, request: CopyPart) ->
         return Err(CatalogError::SourceTooScattered);
     }
     let extents = share_range(transaction, &extents, range)?;
+    if !is_worth_sharing(&extents, length) {
+        return Err(CatalogError::SourceTooScattered);
+    }
     let sequence = transaction.next_sequence()?;
     let part = PartRecord { sequence, written: transaction.now(), length, etag, checksum, extents };
     install_part(transaction, upload.bucket, owner, part_number, &part)?;
     Ok(FoundUploadPart::new(part_number, &part))
+}
+
+/// Whether a part of so many bytes may consist of these extents. An object that is appended to by copying gets one more each time, and each copy
+/// repeats them all, the bytes of inline ones too: beyond this it is cheaper to write it in one piece again.
+fn is_worth_sharing(extents: &[Extent], length: u64) -> bool {
+    const SMALL_EXTENTS_MAX: u64 = 64;
+    const BYTES_PER_FURTHER_EXTENT: u64 = 1 << 20;
+    const INLINE_BYTES_MAX: u64 = 256 << 10;
+    let inline_bytes: u64 = extents.iter().filter(|extent| matches!(extent, Extent::Inline { .. })).map(Extent::length).sum();
+    extents.len() as u64 <= SMALL_EXTENTS_MAX + length / BYTES_PER_FURTHER_EXTENT && inline_bytes <= INLINE_BYTES_MAX
 }
 
 /// Extents that hold a range of a version's bytes, and where in them it lies.
@@ -305,7 +318,7 @@ fn match_parts(transaction: &Transaction<'_>, owner: ManifestId, named: &[NamedP
         return Err(CatalogError::Refused("a completion without parts".to_owned()));
     };
     let mut lengths = Vec::with_capacity(named.len());
-    let mut unnamed = Vec::new();
+    let (mut unnamed, mut unnamed_bytes) = (Vec::new(), 0);
     let mut expected = named.iter().peekable();
     for row in parts(transaction, owner) {
         let (number, part) = row?;
@@ -321,7 +334,16 @@ fn match_parts(transaction: &Transaction<'_>, owner: ManifestId, named: &[NamedP
                 lengths.push((number, part.length));
                 expected.next();
             }
-            _ => unnamed.push((number, part)),
+            _ => {
+                // They are all written again: what will not fit is not gathered first.
+                unnamed_bytes += part.encode().len();
+                if unnamed_bytes > WRITES_MAX {
+                    return Err(CatalogError::Refused(
+                        "a completion that leaves out more than one command can set aside".to_owned(),
+                    ));
+                }
+                unnamed.push((number, part));
+            }
         }
     }
     match expected.next() {
