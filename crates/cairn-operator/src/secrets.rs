@@ -74,6 +74,12 @@ impl Endpoint {
         if !is_host {
             return Err(wrong("it has no host, or more than one"));
         }
+        if ca_bundle.as_ref().is_some_and(|text| text.contains("PRIVATE KEY")) {
+            return Err(
+                "the file of S3's authority holds a private key, and every bucket's Secret would get it. Give certificates only."
+                    .to_owned(),
+            );
+        }
         Ok(Self { protocol, host: host.to_owned(), port, region: region.to_owned(), ca_bundle })
     }
 
@@ -334,6 +340,12 @@ mod tests {
         ] {
             assert!(read(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn no_private_key_is_handed_out_with_the_authority() {
+        let both = ["CERTIFICATE", "EC PRIVATE KEY"].map(|kind| format!("-----BEGIN {kind}-----\n")).concat();
+        assert!(Endpoint::parse("https://s3.example", "north", Some(both)).unwrap_err().contains("private key"));
     }
 
     #[test]

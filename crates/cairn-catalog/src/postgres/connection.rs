@@ -382,7 +382,10 @@ pub(super) fn hosts(settings: &PostgresSettings) -> Result<Vec<Config>, Failure>
             Some(Host::Tcp(name)) => drop(config.host(name)),
             #[cfg(unix)]
             Some(Host::Unix(path)) => {
-                ssl_mode = SslMode::Disable;
+                // An address beside it is what is connected to.
+                if addresses.get(place).is_none() {
+                    ssl_mode = SslMode::Disable;
+                }
                 config.host_path(path);
             }
             None => {}

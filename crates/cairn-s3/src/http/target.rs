@@ -61,11 +61,13 @@ pub fn bucket_of_host(host: &str, domains: &[String]) -> Option<String> {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
     };
-    domains.iter().find_map(|domain| {
+    let before_domains = domains.iter().filter_map(|domain| {
         let (head, tail) = host.split_at_checked(host.len().checked_sub(domain.len())?)?;
-        let bucket = head.strip_suffix('.')?;
-        (tail.eq_ignore_ascii_case(domain) && !bucket.is_empty()).then(|| bucket.to_ascii_lowercase())
-    })
+        (tail.eq_ignore_ascii_case(domain) && (head.is_empty() || head.ends_with('.'))).then_some(head)
+    });
+    // Where one domain lies within another, the longer one is meant, in whatever order they were named.
+    let bucket = before_domains.min_by_key(|head| head.len())?.strip_suffix('.')?;
+    (!bucket.is_empty()).then(|| bucket.to_ascii_lowercase())
 }
 
 /// What `x-amz-copy-source` names.

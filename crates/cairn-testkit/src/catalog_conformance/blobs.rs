@@ -456,11 +456,13 @@ pub async fn lets_go_of_scattered_bodies_in_steps(world: &World<'_>) {
         etag: super::etag(1),
         checksum: None,
     };
-    world.catalog.copy_part(copy(1, 0..90)).await.unwrap();
-    // Replacing that part lets go of 90 pieces, and takes 20 others, of which some are the same.
+    // So many crumbs are not shared, and the attempt leaves no reference behind.
+    assert!(matches!(world.catalog.copy_part(copy(1, 0..90)).await, Err(CatalogError::SourceTooScattered)));
+    world.catalog.copy_part(copy(1, 30..90)).await.unwrap();
+    // Replacing that part lets go of 60 pieces, and takes 20 others, of which some are the same.
     world.catalog.copy_part(copy(1, 80..100)).await.unwrap();
     world.reap().await;
-    assert_eq!(world.references(ids[0]).await, Some(1));
+    assert_eq!(world.references(ids[30]).await, Some(1));
     assert_eq!(world.references(ids[85]).await, Some(2));
     world.put("a", 2, "replaced").await;
     let usage = world.catalog.usage(world.bucket).await.unwrap();

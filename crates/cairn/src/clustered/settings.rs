@@ -137,12 +137,14 @@ fn further(database: &DatabaseSettings, first: &PostgresqlOptions) -> Result<Dat
         new_buckets,
     } = database.clone();
     let first = first.clone();
+    let patroni_etcd = patroni_etcd.unwrap_or(first.patroni_etcd);
     let options = PostgresqlOptions {
         password_file: password_file.or(first.password_file),
         ca: ca.or(first.ca),
         schema: schema.unwrap_or(first.schema),
-        patroni_etcd: patroni_etcd.unwrap_or(first.patroni_etcd),
-        patroni_etcd_ca: patroni_etcd_ca.or(first.patroni_etcd_ca),
+        patroni_etcd_ca: patroni_etcd_ca
+            .or(first.patroni_etcd_ca.filter(|_| patroni_etcd.iter().any(|endpoint| !is_plain(endpoint)))),
+        patroni_etcd,
         patroni_scope: patroni_scope.unwrap_or(first.patroni_scope),
         patroni_namespace: patroni_namespace.unwrap_or(first.patroni_namespace),
         connection: Some(connection.clone()),
@@ -153,9 +155,6 @@ fn further(database: &DatabaseSettings, first: &PostgresqlOptions) -> Result<Dat
 }
 
 fn postgres(connection: &str, options: &PostgresqlOptions) -> Result<PostgresSettings, ServeError> {
-    let authorities = |what: &str, file: &Path| {
-        TlsSettings::trusting(&read_file(what, file)?).map_err(|error| ServeError(format!("{what} {}: {error}", file.display())))
-    };
     let mut connection = ConnectionString::new(connection);
     if let Some(file) = &options.password_file {
         connection = connection.with_password(secret("the password of the catalog database", file)?.as_str());
@@ -172,7 +171,7 @@ fn postgres(connection: &str, options: &PostgresqlOptions) -> Result<PostgresSet
         PostgresqlReplication::Waived => Replication::Waived,
     };
     if !options.patroni_etcd.is_empty() {
-        let tls = options.patroni_etcd_ca.as_deref().map(|file| authorities("etcd's authority", file)).transpose()?;
+        let tls = etcd_trust(&options.patroni_etcd, options.patroni_etcd_ca.as_deref())?;
         let patroni = PatroniSettings {
             endpoints: options.patroni_etcd.clone(),
             namespace: options.patroni_namespace.clone(),
@@ -229,6 +228,25 @@ fn tls(files: &TlsFiles) -> Result<Option<Tls>, String> {
     Ok(Some(Tls { config: Arc::new(config), server_name: server_name.transpose()? }))
 }
 
+fn authorities(what: &str, file: &Path) -> Result<TlsSettings, ServeError> {
+    TlsSettings::trusting(&read_file(what, file)?).map_err(|error| ServeError(format!("{what} {}: {error}", file.display())))
+}
+
+fn is_plain(endpoint: &str) -> bool {
+    endpoint.to_ascii_lowercase().starts_with("http://")
+}
+
+/// Who names an authority believes that etcd's word on the primary is checked by it.
+fn etcd_trust(endpoints: &[String], authority: Option<&Path>) -> Result<Option<TlsSettings>, ServeError> {
+    let Some(file) = authority else { return Ok(None) };
+    if let Some(plain) = endpoints.iter().find(|endpoint| is_plain(endpoint)) {
+        return Err(ServeError(format!(
+            "an authority is named for etcd, and {plain} would be asked in the clear: write https://, or name none"
+        )));
+    }
+    authorities("etcd's authority", file).map(Some)
+}
+
 /// Where a master's gRPC is: `host:9333` is written as SeaweedFS's own tools take it, which has it at 19333; `host:9333.19400` says another port.
 pub fn grpc_address(master: &str) -> Result<String, String> {
     let wrong = || format!("{master:?} is no address of a master: write it as SeaweedFS does, host:9333, or host:9333.19333");
@@ -245,6 +263,13 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+
+    #[test]
+    fn etcd_is_not_asked_in_the_clear_where_it_has_an_authority() {
+        let endpoints = ["https://a", "http://b"].map(str::to_owned);
+        assert!(etcd_trust(&endpoints, Some(Path::new("ca.pem"))).is_err_and(|error| error.0.contains("http://b")));
+        assert!(matches!(etcd_trust(&endpoints, None), Ok(None)));
+    }
 
     #[test]
     fn masters_are_named_as_seaweedfs_names_them() {

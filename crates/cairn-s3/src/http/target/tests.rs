@@ -91,3 +91,11 @@ proptest! {
         let _ = parse_copy_source(&source);
     }
 }
+
+#[test]
+fn of_domains_within_each_other_the_longer_is_meant() {
+    let domains = ["example", "s3.example"].map(str::to_owned);
+    for (host, bucket) in [("b.s3.example", Some("b")), ("s3.example", None), ("bs3.example", Some("bs3")), ("example", None)] {
+        assert_eq!(bucket_of_host(host, &domains).as_deref(), bucket, "{host}");
+    }
+}
