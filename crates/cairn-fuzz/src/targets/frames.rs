@@ -38,11 +38,8 @@ fn round_trip(input: &[u8]) {
     let (start, end, place) = (u64::from(reader.u32()), u64::from(reader.u32()), reader.u32());
     let id = ChunkId::decode(&reader.array());
     let pattern = reader.rest();
-    // Not byte by byte, which under libFuzzer's instruments takes longer than all that is tried.
-    let block = [&[0; 251], pattern].concat();
-    let mut data = block.repeat(length.div_ceil(block.len()));
-    data.truncate(length);
-    data.iter_mut().step_by(251).enumerate().for_each(|(number, byte)| *byte ^= number as u8);
+    let data: Vec<u8> =
+        (0..length).map(|at| pattern.get(at % pattern.len().max(1)).copied().unwrap_or_default() ^ (at / 251) as u8).collect();
 
     let mut encoder = ChunkEncoder::new(id, FrameKind::Crc32c, length);
     for piece in data.chunks(piece) {
