@@ -230,41 +230,47 @@ pub(super) fn share(transaction: &mut Transaction<'_>, extents: Vec<Extent>) -> 
         .collect()
 }
 
-/// The extents that hold a range of the bytes of these, sharing blobs and copying inline bytes (B5).
-pub(super) fn share_range(
-    transaction: &mut Transaction<'_>,
-    extents: &[Extent],
-    range: std::ops::Range<u64>,
-) -> CatalogResult<Vec<Extent>> {
-    let mut blobs = Vec::new();
-    let mut cut = Vec::new();
+/// An extent, and a range of its own bytes.
+pub(super) type Section<'a> = (&'a Extent, std::ops::Range<u64>);
+
+/// Where a range of the bytes of these extents lies.
+pub(super) fn sections(extents: &[Extent], range: std::ops::Range<u64>) -> Vec<Section<'_>> {
+    let mut found = Vec::new();
     let mut start = 0_u64;
     for extent in extents {
         let end = start.saturating_add(extent.length());
-        let from = range.start.max(start);
-        let to = range.end.min(end);
+        let (from, to) = (range.start.max(start), range.end.min(end));
         if from < to {
-            let within = from - start..to - start;
-            match extent {
-                Extent::Inline { id, .. } => {
-                    let bytes = inline(transaction, *id)?;
-                    let slice = usize::try_from(within.start)
-                        .ok()
-                        .zip(usize::try_from(within.end).ok())
-                        .filter(|(_, to)| *to <= bytes.len())
-                        .map(|(from, to)| bytes.slice(from..to))
-                        .ok_or_else(|| CatalogError::Damaged(format!("the inline body {} is too short", id.0)))?;
-                    let length = slice.len() as u64;
-                    cut.push(Extent::Inline { id: put_inline(transaction, slice)?, length });
-                }
-                Extent::Blob { id, offset, .. } => {
-                    let piece = Extent::Blob { id: *id, offset: offset + within.start, length: to - from };
-                    blobs.push(piece.clone());
-                    cut.push(piece);
-                }
-            }
+            found.push((extent, from - start..to - start));
         }
         start = end;
+    }
+    found
+}
+
+/// Extents that hold the bytes of these sections, sharing blobs and copying inline bytes (B5).
+pub(super) fn share_sections(transaction: &mut Transaction<'_>, sections: Vec<Section<'_>>) -> CatalogResult<Vec<Extent>> {
+    let mut blobs = Vec::new();
+    let mut cut = Vec::new();
+    for (extent, within) in sections {
+        let length = within.end - within.start;
+        match extent {
+            Extent::Inline { id, .. } => {
+                let bytes = inline(transaction, *id)?;
+                let slice = usize::try_from(within.start)
+                    .ok()
+                    .zip(usize::try_from(within.end).ok())
+                    .filter(|(_, to)| *to <= bytes.len())
+                    .map(|(from, to)| bytes.slice(from..to))
+                    .ok_or_else(|| CatalogError::Damaged(format!("the inline body {} is too short", id.0)))?;
+                cut.push(Extent::Inline { id: put_inline(transaction, slice)?, length });
+            }
+            Extent::Blob { id, offset, .. } => {
+                let piece = Extent::Blob { id: *id, offset: offset + within.start, length };
+                blobs.push(piece.clone());
+                cut.push(piece);
+            }
+        }
     }
     share(transaction, blobs)?;
     Ok(cut)

@@ -11,7 +11,7 @@ use cairn_types::records::{
 use cairn_types::{BucketId, ObjectKey, UploadId};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::blobs::{Content, commit_content, release, release_now, share_range};
+use super::blobs::{Content, Section, commit_content, release, release_now, sections, share_sections};
 use super::directory::bucket_record;
 use super::reader::{StateReader, queue_beginning, record, rows_beginning};
 use super::sessions::check_open;
@@ -144,24 +144,26 @@ pub(super) fn copy_part(transaction: &mut Transaction<'_>, request: CopyPart) ->
     if extents.len() > transaction.limits().extents_max {
         return Err(CatalogError::SourceTooScattered);
     }
-    let extents = share_range(transaction, &extents, range)?;
-    if !is_worth_sharing(&extents, length) {
+    let sections = sections(&extents, range);
+    if !is_worth_sharing(&sections, length) {
         return Err(CatalogError::SourceTooScattered);
     }
+    let extents = share_sections(transaction, sections)?;
     let sequence = transaction.next_sequence()?;
     let part = PartRecord { sequence, written: transaction.now(), length, etag, checksum, extents };
     install_part(transaction, upload.bucket, owner, part_number, &part)?;
     Ok(FoundUploadPart::new(part_number, &part))
 }
 
-/// Whether a part of so many bytes may consist of these extents. An object that is appended to by copying gets one more each time, and each copy
+/// Whether a part of so many bytes may consist of these sections. An object that is appended to by copying gets one more each time, and each copy
 /// repeats them all, the bytes of inline ones too: beyond this it is cheaper to write it in one piece again.
-fn is_worth_sharing(extents: &[Extent], length: u64) -> bool {
+fn is_worth_sharing(sections: &[Section<'_>], length: u64) -> bool {
     const SMALL_EXTENTS_MAX: u64 = 64;
     const BYTES_PER_FURTHER_EXTENT: u64 = 1 << 20;
     const INLINE_BYTES_MAX: u64 = 256 << 10;
-    let inline_bytes: u64 = extents.iter().filter(|extent| matches!(extent, Extent::Inline { .. })).map(Extent::length).sum();
-    extents.len() as u64 <= SMALL_EXTENTS_MAX + length / BYTES_PER_FURTHER_EXTENT && inline_bytes <= INLINE_BYTES_MAX
+    let inline = sections.iter().filter(|(extent, _)| matches!(extent, Extent::Inline { .. }));
+    let inline_bytes: u64 = inline.map(|(_, within)| within.end - within.start).sum();
+    sections.len() as u64 <= SMALL_EXTENTS_MAX + length / BYTES_PER_FURTHER_EXTENT && inline_bytes <= INLINE_BYTES_MAX
 }
 
 /// Extents that hold a range of a version's bytes, and where in them it lies.
@@ -307,7 +309,7 @@ pub(super) fn complete(transaction: &mut Transaction<'_>, request: CompleteUploa
 }
 
 /// Numbers and lengths of the named parts, and the rows of the others.
-type Matched = (Vec<(u32, u64)>, Vec<(u32, PartRecord)>);
+type Matched = (Vec<(u32, u64)>, Vec<(u32, Bytes)>);
 
 /// Compares the parts that a completion names with those that are there.
 fn match_parts(transaction: &Transaction<'_>, owner: ManifestId, named: &[NamedPart], length_min: u64) -> CatalogResult<Matched> {
@@ -336,13 +338,14 @@ fn match_parts(transaction: &Transaction<'_>, owner: ManifestId, named: &[NamedP
             }
             _ => {
                 // They are all written again: what will not fit is not gathered first.
-                unnamed_bytes += part.encode().len();
+                let row = part.encode();
+                unnamed_bytes += row.len();
                 if unnamed_bytes > WRITES_MAX {
                     return Err(CatalogError::Refused(
                         "a completion that leaves out more than one command can set aside".to_owned(),
                     ));
                 }
-                unnamed.push((number, part));
+                unnamed.push((number, row));
             }
         }
     }
@@ -357,15 +360,15 @@ fn set_aside(
     transaction: &mut Transaction<'_>,
     bucket: BucketId,
     owner: ManifestId,
-    parts: Vec<(u32, PartRecord)>,
+    parts: Vec<(u32, Bytes)>,
 ) -> CatalogResult<()> {
     if parts.is_empty() {
         return Ok(());
     }
     let aside = ManifestId(transaction.next_sequence()?);
-    for (number, part) in parts {
+    for (number, row) in parts {
         transaction.delete(PARTS, part_key(owner, number));
-        transaction.put_record(PARTS, part_key(aside, number), &part);
+        transaction.put(PARTS, part_key(aside, number), row);
     }
     let due = transaction.now().catalog;
     transaction.put_record(ABANDONED, due_key(due, aside), &AbandonedRecord { bucket: Some(bucket) });
