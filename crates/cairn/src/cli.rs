@@ -72,7 +72,7 @@ pub struct ServeOptions {
     #[arg(long, env = "CAIRN_REGION", default_value = "us-east-1")]
     pub region: String,
     /// A domain whose subdomains are buckets (virtual-host style). Path style works always.
-    #[arg(long = "domain", env = "CAIRN_DOMAIN", value_name = "DOMAIN", value_delimiter = ',')]
+    #[arg(long = "domain", env = "CAIRN_DOMAIN", value_name = "DOMAIN", value_delimiter = ',', value_parser = parse_domain)]
     pub domains: Vec<String>,
     /// The certificate chain for HTTPS, PEM.
     #[arg(long, env = "CAIRN_TLS_CERT", value_name = "FILE")]
@@ -144,7 +144,8 @@ impl ServeOptions {
         if !self.file_databases.is_empty() && self.postgresql.connection.is_none() {
             return Err("further catalog databases were given, and no first one; give --postgresql, too".to_owned());
         }
-        self.check_clusters()
+        self.check_clusters()?;
+        self.postgresql.check()
     }
 
     /// A store has one of two forms: directories of one machine, or a catalog on PostgreSQL and zones on SeaweedFS. They are never mixed.
@@ -242,6 +243,24 @@ pub struct PostgresqlOptions {
         default_value = "service"
     )]
     pub patroni_namespace: String,
+}
+
+impl PostgresqlOptions {
+    /// Who has forgotten the database itself must not get a store in directories instead.
+    fn check(&self) -> Result<(), String> {
+        let of_database = [
+            (self.password_file.is_some(), "--postgresql-password-file"),
+            (self.ca.is_some(), "--postgresql-ca"),
+            (self.patroni_etcd.iter().any(|endpoint| !endpoint.is_empty()), "--patroni-etcd"),
+            (self.patroni_etcd_ca.is_some(), "--patroni-etcd-ca"),
+        ];
+        match of_database.into_iter().find(|(is_given, _)| *is_given && self.connection.is_none()) {
+            Some((_, given)) => {
+                Err(format!("{given} was given without --postgresql; give that, too, or neither for a store in directories"))
+            }
+            None => Ok(()),
+        }
+    }
 }
 
 /// Whether a commit has to stand on a synchronous standby.
@@ -357,6 +376,14 @@ fn parse_buckets(text: &str) -> Result<u64, String> {
 
 fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
     text.parse().map_err(|_| "write an address as IP:PORT, such as 127.0.0.1:9000, 0.0.0.0:9000 or [::1]:9000")
+}
+
+/// Hosts are compared without their ports. With a domain that none can end in, `PUT /key` of a bucket's host would make a bucket `key`.
+fn parse_domain(text: &str) -> Result<String, &'static str> {
+    if text.starts_with('.') || !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)) {
+        return Err("write a name without a scheme, a port or a wildcard, such as s3.example.org");
+    }
+    Ok(text.to_owned())
 }
 
 fn parse_bytes(text: &str) -> Result<u64, &'static str> {

@@ -170,3 +170,20 @@ fn administration_over_the_network_is_not_served_openly() {
     assert_says(&nowhere, 2, &["--admin-api-listen"]);
     assert!(!root.path().join("cairn-data/geneva").exists() && !root.path().join("cairn-data/admin.sock").exists());
 }
+
+#[test]
+fn settings_that_could_have_no_effect_are_refused() {
+    let root = tempfile::tempdir().unwrap();
+    // A start that gets past its options ends at this.
+    std::fs::write(root.path().join("file"), "").unwrap();
+    let serve = |flag, value| serve(root.path(), &["--data", "file", flag, value], &[]);
+    for domain in ["s3.example:9000", "https://s3.example", "*.s3.example", ".s3.example", "a.example, b.example"] {
+        assert_says(&serve("--domain", domain), 2, &["such as s3.example.org"]);
+    }
+    for flag in ["--postgresql-password-file", "--postgresql-ca", "--patroni-etcd", "--patroni-etcd-ca"] {
+        assert_says(&serve(flag, "something"), 2, &[flag, "without --postgresql"]);
+    }
+    for (flag, value) in [("--domain", "S3.example,my_host,s3.example."), ("--domain", ""), ("--patroni-etcd", "")] {
+        assert_says(&serve(flag, value), 1, &["file cannot be used"]);
+    }
+}

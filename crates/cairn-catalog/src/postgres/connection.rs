@@ -360,8 +360,13 @@ pub(super) fn may_be_several(host: &Config) -> bool {
 
 /// The hosts of the connection string.
 pub(super) fn hosts(settings: &PostgresSettings) -> Result<Vec<Config>, Failure> {
+    let is_set = |name| settings.connection.reveal().contains(name);
     let refused = || {
-        let advice = "in place of sslmode=verify-full and sslrootcert, name the authority as postgresql.ca";
+        let advice = if is_set("verify-") || is_set("sslrootcert") {
+            "in place of sslmode=verify-full and sslrootcert, name the authority as postgresql.ca"
+        } else {
+            "write it as host=a,b,c user=cairn dbname=cairn"
+        };
         CatalogError::Refused(format!("the connection string of the catalog database is not one ({advice})"))
     };
     let all: Config = settings.connection.reveal().parse().map_err(|_| refused())?;
@@ -370,7 +375,6 @@ pub(super) fn hosts(settings: &PostgresSettings) -> Result<Vec<Config>, Failure>
                      No connection was made. Name its certificate as postgresql.ca (ca, for a further database)";
         return Err(CatalogError::Refused(words.to_owned()).into());
     }
-    let is_set = |name| settings.connection.reveal().contains(name);
     let (names, addresses, ports) = (all.get_hosts(), all.get_hostaddrs(), all.get_ports());
     let count = names.len().max(addresses.len());
     let mut hosts = Vec::with_capacity(count);
@@ -419,7 +423,7 @@ pub(super) fn hosts(settings: &PostgresSettings) -> Result<Vec<Config>, Failure>
             .keepalives_idle(if is_set("keepalives_idle") { all.get_keepalives_idle() } else { KEEPALIVES_IDLE })
             .keepalives_interval(all.get_keepalives_interval().unwrap_or(KEEPALIVES_INTERVAL))
             .keepalives_retries(all.get_keepalives_retries().unwrap_or(KEEPALIVES_RETRIES))
-            .connect_timeout(settings.connect_wait_max)
+            .connect_timeout(all.get_connect_timeout().copied().unwrap_or(settings.connect_wait_max))
             .target_session_attrs(TargetSessionAttrs::ReadWrite);
         hosts.push(config);
     }

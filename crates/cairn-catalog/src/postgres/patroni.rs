@@ -87,10 +87,22 @@ struct Kept {
 }
 
 impl Patroni {
-    /// A witness by these. Errors: a text that says which endpoint is none.
+    /// A witness by these. Errors: a text that says which endpoint is none, or does not go with `tls`.
     pub fn new(settings: PatroniSettings) -> Result<Self, String> {
         let PatroniSettings { endpoints, namespace, scope, tls } = settings;
-        let endpoints = endpoints.iter().map(|text| Endpoint::of(text)).collect::<Result<Vec<_>, _>>()?;
+        let checked = |text: &String| {
+            let endpoint = Endpoint::of(text)?;
+            match (endpoint.is_https, &tls) {
+                (false, Some(_)) => {
+                    Err(format!("an authority is named, and {text} would be asked in the clear: write https://, or name none"))
+                }
+                (true, None) => Err(format!(
+                    "no authority is named to check {text} by: name its certificate as patroni.etcd_ca (patroni_etcd_ca, for a further database)"
+                )),
+                _ => Ok(endpoint),
+            }
+        };
+        let endpoints = endpoints.iter().map(checked).collect::<Result<Vec<_>, _>>()?;
         if endpoints.is_empty() {
             return Err("no endpoint of etcd is named".to_owned());
         }

@@ -79,7 +79,7 @@ pub struct PostgresSettings {
     pub connections_max: usize,
     /// How long a request waits for the database, fail-over included, before it is told to come back later.
     pub wait_max: Duration,
-    /// How long one host may take to let a connection in.
+    /// How long one host may take to be looked up, and to let a connection in; the connection string's `connect_timeout` overrules the latter.
     pub connect_wait_max: Duration,
     /// How long a commit waits for another one on the same key.
     pub lock_wait_max: Duration,

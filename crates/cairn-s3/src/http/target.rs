@@ -61,7 +61,7 @@ pub fn bucket_of_host(host: &str, domains: &[String]) -> Option<String> {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
     };
-    let before_domains = domains.iter().filter_map(|domain| {
+    let before_domains = domains.iter().filter(|domain| !domain.is_empty()).filter_map(|domain| {
         let (head, tail) = host.split_at_checked(host.len().checked_sub(domain.len())?)?;
         (tail.eq_ignore_ascii_case(domain) && (head.is_empty() || head.ends_with('.'))).then_some(head)
     });

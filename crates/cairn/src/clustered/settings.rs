@@ -171,7 +171,7 @@ fn postgres(connection: &str, options: &PostgresqlOptions) -> Result<PostgresSet
         PostgresqlReplication::Waived => Replication::Waived,
     };
     if !options.patroni_etcd.is_empty() {
-        let tls = etcd_trust(&options.patroni_etcd, options.patroni_etcd_ca.as_deref())?;
+        let tls = options.patroni_etcd_ca.as_deref().map(|file| authorities("etcd's authority", file)).transpose()?;
         let patroni = PatroniSettings {
             endpoints: options.patroni_etcd.clone(),
             namespace: options.patroni_namespace.clone(),
@@ -236,17 +236,6 @@ fn is_plain(endpoint: &str) -> bool {
     endpoint.to_ascii_lowercase().starts_with("http://")
 }
 
-/// Who names an authority believes that etcd's word on the primary is checked by it.
-fn etcd_trust(endpoints: &[String], authority: Option<&Path>) -> Result<Option<TlsSettings>, ServeError> {
-    let Some(file) = authority else { return Ok(None) };
-    if let Some(plain) = endpoints.iter().find(|endpoint| is_plain(endpoint)) {
-        return Err(ServeError(format!(
-            "an authority is named for etcd, and {plain} would be asked in the clear: write https://, or name none"
-        )));
-    }
-    authorities("etcd's authority", file).map(Some)
-}
-
 /// Where a master's gRPC is: `host:9333` is written as SeaweedFS's own tools take it, which has it at 19333; `host:9333.19400` says another port.
 pub fn grpc_address(master: &str) -> Result<String, String> {
     let wrong = || format!("{master:?} is no address of a master: write it as SeaweedFS does, host:9333, or host:9333.19333");
@@ -263,13 +252,6 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-
-    #[test]
-    fn etcd_is_not_asked_in_the_clear_where_it_has_an_authority() {
-        let endpoints = ["https://a", "http://b"].map(str::to_owned);
-        assert!(etcd_trust(&endpoints, Some(Path::new("ca.pem"))).is_err_and(|error| error.0.contains("http://b")));
-        assert!(matches!(etcd_trust(&endpoints, None), Ok(None)));
-    }
 
     #[test]
     fn masters_are_named_as_seaweedfs_names_them() {

@@ -131,6 +131,11 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
         ),
     };
     let endpoint = Endpoint::parse(&options.s3_endpoint, &options.region, authority).map_err(ServeError)?;
+    if options.s3_ca_cert.is_some() && options.s3_endpoint.starts_with("http://") {
+        tracing::warn!(
+            "--s3-ca-cert protects nothing: the Secrets tell users to reach S3 in the clear. Write --s3-endpoint with https://"
+        );
+    }
     let means = Means {
         token_file: options.token_file.clone(),
         authority: options.ca_cert.clone(),

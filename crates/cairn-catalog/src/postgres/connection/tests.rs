@@ -30,3 +30,17 @@ fn who_requires_encryption_is_never_connected_in_the_clear() {
     }
     assert_eq!(only("host=a sslmode=disable").get_ssl_mode(), SslMode::Disable);
 }
+
+#[test]
+fn a_connection_string_says_how_long_a_host_may_take() {
+    let seconds = |text| only(text).get_connect_timeout().map(Duration::as_secs);
+    assert_eq!(["host=a", "host=a connect_timeout=1"].map(seconds), [Some(3), Some(1)]);
+}
+
+#[test]
+fn a_mistyped_connection_string_gets_an_example_and_is_not_repeated() {
+    let outcome = hosts(&PostgresSettings::new(ConnectionString::new("hots=a password=hidden")));
+    let Err(Failure::Answer(error)) = outcome else { panic!("it was not refused") };
+    let words = error.to_string();
+    assert!(words.contains("host=a,b,c") && !words.contains("sslmode") && !words.contains("hidden"), "{words}");
+}

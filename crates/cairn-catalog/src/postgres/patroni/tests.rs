@@ -92,3 +92,17 @@ fn a_port_that_is_mistyped_is_not_taken_for_the_usual_one() {
     assert_eq!(["http://etcd", "https://[::1]", "http://[::1]:7/"].map(port), [Some(2379), Some(2379), Some(7)]);
     assert_eq!(["http://etcd:99999", "http://etcd:238o", "http://me@etcd:1", "http://:1"].map(port), [None; 4]);
 }
+
+#[test]
+fn https_and_an_authority_go_together() {
+    let certificate = rcgen::generate_simple_self_signed(["etcd".to_owned()]).expect("a certificate").cert.pem();
+    let authority = TlsSettings::trusting(certificate.as_bytes()).expect("an authority");
+    let refusal = |endpoints: [&str; 2], tls| {
+        let endpoints = endpoints.map(str::to_owned).into();
+        Patroni::new(PatroniSettings { endpoints, namespace: String::new(), scope: String::new(), tls }).err()
+    };
+    assert!(refusal(["https://a", "http://b"], None).is_some_and(|words| words.contains("https://a")));
+    assert!(refusal(["https://a", "http://b"], Some(authority.clone())).is_some_and(|words| words.contains("http://b")));
+    assert_eq!(refusal(["https://a", "https://b"], Some(authority)), None);
+    assert_eq!(refusal(["http://a", "http://b"], None), None);
+}

@@ -99,3 +99,9 @@ fn of_domains_within_each_other_the_longer_is_meant() {
         assert_eq!(bucket_of_host(host, &domains).as_deref(), bucket, "{host}");
     }
 }
+
+/// `domains = []` and an empty variable both come as one empty text.
+#[test]
+fn an_empty_domain_is_none() {
+    assert_eq!(bucket_of_host("s3.example.:9000", &[String::new()]), None);
+}
