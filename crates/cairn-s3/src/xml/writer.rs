@@ -11,6 +11,22 @@ pub const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 /// What [`XmlWriter::excerpt`] writes of a text at most, escapes included.
 const EXCERPT_BYTES_MAX: usize = 8 << 10;
 
+/// What is written for a byte that cannot stand for itself; empty where that is its number.
+#[inline]
+fn escape_of(byte: u8) -> Option<&'static [u8]> {
+    Some(match byte {
+        b'&' => b"&amp;",
+        b'<' => b"&lt;",
+        b'>' => b"&gt;",
+        b'"' => b"&quot;",
+        // Readers turn a plain one into a line feed. The other controls are not XML at all; AWS writes them so, and clients that have
+        // such keys ask for `encoding-type=url`.
+        b'\r' => b"&#13;",
+        0..=8 | 11 | 12 | 14..=31 => &[],
+        _ => return None,
+    })
+}
+
 /// An XML document in the making.
 pub struct XmlWriter {
     out: Vec<u8>,
@@ -59,8 +75,8 @@ impl XmlWriter {
     pub fn excerpt(&mut self, name: &str, text: &str) {
         let mut written_bytes = 0;
         let beyond = text.char_indices().find(|(_, character)| {
-            let may_be_escaped = matches!(character, '&' | '<' | '>' | '"' | ..' ');
-            written_bytes += if may_be_escaped { "&quot;".len() } else { character.len_utf8() };
+            let is_escaped = u8::try_from(*character).ok().and_then(escape_of).is_some();
+            written_bytes += if is_escaped { "&quot;".len() } else { character.len_utf8() };
             written_bytes > EXCERPT_BYTES_MAX
         });
         match beyond {
@@ -112,17 +128,7 @@ impl XmlWriter {
     fn escaped(&mut self, text: &[u8]) {
         let mut plain_from = 0;
         for (at, byte) in text.iter().enumerate() {
-            let escape: &[u8] = match byte {
-                b'&' => b"&amp;",
-                b'<' => b"&lt;",
-                b'>' => b"&gt;",
-                b'"' => b"&quot;",
-                // Readers turn a plain one into a line feed. The other controls are not XML at all; AWS writes them so, and clients that have
-                // such keys ask for `encoding-type=url`.
-                b'\r' => b"&#13;",
-                0..=8 | 11 | 12 | 14..=31 => &[],
-                _ => continue,
-            };
+            let Some(escape) = escape_of(*byte) else { continue };
             self.out.extend_from_slice(text.get(plain_from..at).unwrap_or_default());
             if escape.is_empty() {
                 let _ = write!(self.out, "&#{byte};");
