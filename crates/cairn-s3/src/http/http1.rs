@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use super::patience::Patience;
 use super::response::{BodyError, ResponseBody};
 use super::server::{Connection, stopped};
-use super::service::S3Service;
+use super::service::{RequestPermit, S3Service};
 use super::transport::{Paced, Phases, Running};
 use crate::body::Inbound;
 
@@ -43,6 +43,7 @@ pub async fn serve(
     let handler = service_fn(|request: http::Request<hyper::body::Incoming>| {
         let (service, running) = (service.clone(), phases.begin());
         async move {
+            running.turn().await;
             let request = request.map(|incoming| Inbound::from_connection(incoming).of_running(running.clone()));
             let response = service.call(peer, request).await;
             Ok::<_, Infallible>(response.map(|body| RunningBody::new(body, running)))
@@ -66,12 +67,17 @@ pub async fn serve(
 const RUN_BYTES_MAX: usize = 1 << 20;
 /// Pieces of them, at most: as many as hyper gives the kernel in one call.
 const RUN_PIECES_MAX: usize = 60;
+/// The longest last run of an answer that does not keep its request's place, bytes. Every error is shorter: who has no key keeps no place
+/// by not reading.
+const UNCOUNTED_BYTES_MAX: usize = 128 << 10;
 
 /// Pieces of a body, one after the other.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Run {
     pieces: VecDeque<Bytes>,
     length: usize,
+    /// hyper drops a body as soon as it has the last run, and the run only when that is written.
+    place: Option<RequestPermit>,
 }
 
 impl Run {
@@ -158,6 +164,9 @@ impl Body for RunningBody {
                 Poll::Pending if run.length > 0 => break,
                 Poll::Pending => return Poll::Pending,
             }
+        }
+        if run.length > UNCOUNTED_BYTES_MAX && self.body.size_hint().exact() == Some(0) {
+            run.place = self.body.take_place();
         }
         Poll::Ready(Some(Ok(Frame::data(run))))
     }

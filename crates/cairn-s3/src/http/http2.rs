@@ -6,6 +6,7 @@
 //!   service keep are bounded;
 //! - requests that are taken back cost the client its connection when they are many ("rapid reset", CVE-2023-44487): also those that were begun
 //!   already, which `h2` does not count. A request that was taken back is dropped at once;
+//! - a connection serves so many requests: `h2` keeps streams that were taken back while their answers waited, and counts them nowhere;
 //! - heads in endless pieces ("CONTINUATION flood", CVE-2024-27316) end the connection: `h2` counts the pieces, by what a head may have;
 //! - bodies in tiny pieces end it as well: `h2` holds them to a budget.
 //!
@@ -104,6 +105,9 @@ pub async fn serve(
     let mut rest = Box::pin(tokio::time::sleep(limits.header_timeout));
     let mut is_closing = false;
     let (mut wide, large_body) = (Wide::new(&service), Arc::new(Notify::new()));
+    let mut requests_left = i64::from(limits.http2.requests_max);
+    // What a client may have sent before it hears that none are left.
+    let under_way_max = 2 * i64::from(limits.http2.streams_max) + i64::from(limits.http2.resets_max);
     loop {
         let settles_after = wide.settle(&mut connection, requests.is_empty());
         let (rests, has_room) = (requests.is_empty(), requests.len() < streams_max);
@@ -139,6 +143,13 @@ pub async fn serve(
             () = tokio::time::sleep(settles_after.unwrap_or_default()), if settles_after.is_some() => {}
             next = next_request(&mut connection, has_room) => match next {
                 Some(Ok((request, respond))) => {
+                    requests_left -= 1;
+                    if requests_left == 0 {
+                        connection.graceful_shutdown();
+                    } else if requests_left < -under_way_max {
+                        tracing::debug!(?peer, "a client goes on with a connection that it was told to leave: it is closed");
+                        return;
+                    }
                     let pace = (unsent.clone(), patience());
                     let answering = answer(service.clone(), peer, request, respond, pace, large_body.clone());
                     requests.spawn(answering);
@@ -194,6 +205,19 @@ impl Wide {
         connection.set_target_window_size(Http2Limits::WIDE_WINDOW_BYTES.max(self.narrow.1));
         self.held = Some(place);
         None
+    }
+}
+
+/// An extension of a large `POST`. A form is read before its sender is known, so its operation says when it has earned [`Wide`] windows.
+#[derive(Clone)]
+pub struct WidenWindows(Arc<Notify>);
+
+impl WidenWindows {
+    /// Asks for them, where this request has a use for them.
+    pub fn of_allowed(request: &http::request::Parts) {
+        if let Some(Self(wanted)) = request.extensions.get() {
+            wanted.notify_one();
+        }
     }
 }
 
@@ -266,14 +290,18 @@ async fn answer(
     let is_body_awaited = Arc::new(AtomicBool::new(false));
     let inbound = Inbound::from_stream(body, is_body_awaited.clone());
     let is_head = parts.method == Method::HEAD;
+    let may_be_form = parts.method == Method::POST;
+    if is_large && may_be_form {
+        parts.extensions.insert(WidenWindows(large_body.clone()));
+    }
     let response = {
         let mut calling = std::pin::pin!(service.call(peer, Request::from_parts(parts, inbound)));
-        let (mut is_continued, mut is_told) = (!wants_continue, !is_large);
+        let (mut is_continued, mut is_told) = (!wants_continue, !is_large || may_be_form);
         poll_fn(|context| {
             if let Poll::Ready(response) = calling.as_mut().poll(context) {
                 return Poll::Ready(Some(response));
             }
-            // The body was asked for, and has not come: by then the request is allowed.
+            // The body was asked for, and has not come: by then the request is allowed, unless it is a form.
             let is_awaited = is_body_awaited.load(Ordering::Relaxed);
             if is_awaited && !std::mem::replace(&mut is_told, true) {
                 large_body.notify_one();
@@ -330,9 +358,10 @@ async fn send(
     if has_length && let Some(length) = body.size_hint().exact() {
         head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
     }
+    let is_error = !head.status.is_success();
     let Ok(stream) = respond.send_response(Response::from_parts(head, ()), is_empty) else { return Ended::TakenBack };
     if is_empty {
         return Ended::Served;
     }
-    send_body(service, body, stream, pace).await
+    send_body(service, body, is_error, stream, pace).await
 }

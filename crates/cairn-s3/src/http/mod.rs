@@ -4,7 +4,7 @@ pub mod admission;
 pub mod condition;
 pub mod cors;
 mod http1;
-mod http2;
+pub(crate) mod http2;
 pub mod patience;
 pub mod query;
 pub mod range;

@@ -11,6 +11,7 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 
 use super::request_id::RequestId;
+use super::service::RequestPermit;
 use crate::error::{S3Error, code};
 use crate::observe::RequestRecord;
 use crate::text::date;
@@ -75,11 +76,9 @@ impl ResponseBody {
         self.record = Some(record);
     }
 
-    /// The request no longer counts as running, although its answer is still to be taken.
-    pub(crate) fn give_place_back(&mut self) {
-        if let Some(record) = &mut self.record {
-            record.give_place_back();
-        }
+    /// The request's place among those that run, to give it back sooner or later than this body ends.
+    pub(crate) fn take_place(&mut self) -> Option<RequestPermit> {
+        self.record.as_mut()?.take_place()
     }
 
     fn sent(&mut self, bytes: usize, is_last: bool) {

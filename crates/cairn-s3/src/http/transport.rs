@@ -3,10 +3,11 @@
 //! By HTTP/1.1: a head comes within its time, a connection without a request is closed after some time, and what is sent has to be taken. By
 //! HTTP/2 the connection itself only sees to the last; the rest is [`super::http2`]'s. Bodies are [`Patience`]'s of [`crate::body`].
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -16,6 +17,9 @@ use tokio::time::{Instant, Sleep};
 
 use super::patience::Patience;
 use crate::observe::{RequestMetrics, WaitedFor};
+
+/// A connection on which a request runs is woken no more often than this.
+const BUSY_TIMER_MIN: Duration = Duration::from_secs(1);
 
 /// What a connection is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +38,8 @@ pub struct Phases {
     head_timeout: Duration,
     idle_timeout: Duration,
     now: Mutex<(Phase, u64)>,
+    /// A write had to wait for the client, and not everything has gone out since.
+    is_congested: AtomicBool,
 }
 
 /// A request that runs on a connection, until the last of these is dropped: its answer has to be out, and its body read.
@@ -46,7 +52,12 @@ pub struct Running {
 impl Phases {
     /// Of a connection that was just opened: its first request is due.
     pub fn new(head_timeout: Duration, idle_timeout: Duration) -> Arc<Self> {
-        Arc::new(Self { head_timeout, idle_timeout, now: Mutex::new((Phase::Head(Instant::now() + head_timeout), 0)) })
+        Arc::new(Self {
+            head_timeout,
+            idle_timeout,
+            now: Mutex::new((Phase::Head(Instant::now() + head_timeout), 0)),
+            is_congested: AtomicBool::new(false),
+        })
     }
 
     /// A request begins.
@@ -57,11 +68,26 @@ impl Phases {
         Arc::new(Running { phases: self.clone(), number })
     }
 
+    /// Has the connection's task look again: hyper does not come back by itself to a request that waits behind an answer.
+    fn flushed(&self, context: &Context<'_>) {
+        if self.is_congested.swap(false, Ordering::AcqRel) {
+            context.waker().wake_by_ref();
+        }
+    }
+
     fn received(&self) {
         let mut now = self.now.lock();
         if let Phase::Idle(_) = now.0 {
             now.0 = Phase::Head(Instant::now() + self.head_timeout);
         }
+    }
+}
+
+impl Running {
+    /// Waits until earlier answers no longer wait for the client. Where a request's body ends after its answer, hyper (1.12) goes on to the next one
+    /// without that, and gathers heads of answers without a bound. For the connection's own task only, which the flush wakes.
+    pub async fn turn(&self) {
+        poll_fn(|_| if self.phases.is_congested.load(Ordering::Acquire) { Poll::Pending } else { Poll::Ready(()) }).await;
     }
 }
 
@@ -106,6 +132,9 @@ impl<Stream> Paced<Stream> {
             self.patience.moved(outcome.as_ref().map_or(0, bytes));
             return Poll::Ready(outcome);
         }
+        if let Some(phases) = &self.phases {
+            phases.is_congested.store(true, Ordering::Release);
+        }
         if self.patience.poll_lost(context).is_pending() {
             return Poll::Pending;
         }
@@ -127,7 +156,12 @@ impl<Stream: AsyncRead + Unpin> AsyncRead for Paced<Stream> {
             return outcome;
         }
         let phase = phases.now.lock().0;
-        let (Phase::Idle(deadline) | Phase::Head(deadline)) = phase else { return Poll::Pending };
+        let deadline = match (phase, &me.timer) {
+            (Phase::Idle(deadline) | Phase::Head(deadline), _) => deadline,
+            // hyper does not read again after an answer until something wakes it: so some timer always runs.
+            (Phase::Busy, Some((_, timer))) if !timer.is_elapsed() => return Poll::Pending,
+            (Phase::Busy, _) => Instant::now() + phases.idle_timeout.max(BUSY_TIMER_MIN),
+        };
         let timer = match &mut me.timer {
             Some((at, timer)) => {
                 if *at != deadline {
@@ -139,6 +173,10 @@ impl<Stream: AsyncRead + Unpin> AsyncRead for Paced<Stream> {
             none => &mut none.insert((deadline, Box::pin(tokio::time::sleep_until(deadline)))).1,
         };
         if timer.as_mut().poll(context).is_pending() {
+            return Poll::Pending;
+        }
+        if phase == Phase::Busy {
+            context.waker().wake_by_ref();
             return Poll::Pending;
         }
         if let Phase::Idle(_) = phase {
@@ -171,6 +209,9 @@ impl<Stream: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Paced<Stream> {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let outcome = Pin::new(&mut self.stream).poll_flush(context);
+        if let (Poll::Ready(Ok(())), Some(phases)) = (&outcome, &self.phases) {
+            phases.flushed(context);
+        }
         self.sent(context, outcome, |()| 0)
     }
 

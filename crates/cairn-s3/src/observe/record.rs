@@ -143,9 +143,9 @@ impl RequestRecord {
         self.sum.sent += bytes as u64;
     }
 
-    /// It no longer counts as running: what is left of it is the client's to take.
-    pub fn give_place_back(&mut self) {
-        self.permit = None;
+    /// Its place among the requests that run, which is free again when the caller drops it.
+    pub fn take_place(&mut self) -> Option<RequestPermit> {
+        self.permit.take()
     }
 
     /// All of the answer's body went out.

@@ -285,11 +285,15 @@ impl Call<'_> {
         digits.and_then(|text| text.parse().ok()).map(Some).ok_or_else(|| S3Error::new(&code::MISSING_CONTENT_LENGTH))
     }
 
+    /// Whether [`Self::body_length`] goes by a header, and not by the lack of one.
+    fn is_length_said(&self) -> bool {
+        self.authenticated.payload.is_streaming() || self.headers.contains_key(CONTENT_LENGTH)
+    }
+
     /// The body of an object or part.
     fn object_body(&mut self, promised: Promised, default_checksum: Option<ChecksumAlgorithm>) -> S3Result<VerifiedBody<'_>> {
-        let is_streaming = self.authenticated.payload.is_streaming();
         // `Content-Length: 0` has to be said, too (AWS).
-        let is_said = is_streaming || self.headers.contains_key(CONTENT_LENGTH);
+        let is_said = self.is_length_said();
         let length = self.body_length()?.filter(|_| is_said).ok_or_else(|| S3Error::new(&code::MISSING_CONTENT_LENGTH))?;
         let size_max = self.limits().put_bytes_max.min(self.limits().object_bytes_max);
         if length > size_max {
@@ -336,7 +340,11 @@ impl Call<'_> {
         if length <= bytes_max as u64 {
             self.permit.hold(length).await.map_err(|refused| self.shared.slow_down(refused))?;
         }
-        self.body(length, promised, false, None).read_all(bytes_max).await
+        let is_said = self.is_length_said();
+        self.body(length, promised, false, None).read_all(bytes_max).await.map_err(|error| {
+            // By HTTP/2 no header tells a body without a length from none: that shows when bytes come.
+            if !is_said && *error.code() == code::INCOMPLETE_BODY { S3Error::new(&code::MISSING_CONTENT_LENGTH) } else { error }
+        })
     }
 
     /// Adds to an error what AWS says with it.

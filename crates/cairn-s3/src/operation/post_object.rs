@@ -22,6 +22,7 @@ use crate::error::{S3Error, S3Result, code};
 use crate::form::multipart::{FormDecoder, FormHead, boundary_of};
 use crate::form::policy::{Fields, Policy};
 use crate::http::condition::{precondition_failed, write_condition};
+use crate::http::http2::WidenWindows;
 use crate::http::response::{self, S3Response};
 use crate::observe::Notes;
 use crate::text::percent;
@@ -191,6 +192,7 @@ async fn upload(
         // Not after all of it was read.
         return Err(too_large(form_length, most));
     }
+    WidenWindows::of_allowed(call.parts);
     let request = PutObject {
         bucket: bucket.id,
         key: key.clone(),

@@ -143,6 +143,19 @@ async fn a_refused_body_is_not_read_for_ever_and_costs_no_connection() {
 }
 
 #[tokio::test]
+async fn a_document_has_to_say_its_length_unless_it_is_empty() {
+    let fixture = Fixture::start().await;
+    let mut connection = open(&fixture).await;
+    for (document, status) in [("<CreateBucketConfiguration/>", 411), ("", 200)] {
+        let (mut head, body) = request(&signed(&fixture, &S3Request::new("PUT", "/another").body(document))).unwrap();
+        head.headers_mut().remove("content-length");
+        let (answering, mut sending) = connection.begin(head, true).await.unwrap();
+        sending.send_data(body, true).unwrap();
+        assert_eq!(read_answer(answering).await.unwrap().status, status);
+    }
+}
+
+#[tokio::test]
 async fn heads_are_bounded() {
     let fixture = Fixture::start().await;
     let status = |bytes: Vec<u8>| {
@@ -431,16 +444,18 @@ async fn connect_with_window(fixture: &Fixture, bytes: u32) -> h2::client::SendR
 /// Refusals need no key, and a client that takes none of them can have as many as it likes.
 #[tokio::test]
 async fn answers_that_are_made_and_not_taken_keep_no_places() {
-    let limits = Limits { requests_max: 4, requests_waiting_max: 0, body_idle_timeout: SOON, ..small_limits() };
+    let limits = Limits { requests_max: 4, request_wait_max: SOON / 3, body_idle_timeout: SOON * 100, ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
     let mut sender = connect_with_window(&fixture, 0).await;
-    let (head, _) = request(b"GET /bucket/k HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+    // Each repeats its path: together they are more than is kept for a connection.
+    let (head, _) = request(format!("GET /{} HTTP/1.1\r\nhost: a\r\n\r\n", "/".repeat(8000)).as_bytes()).unwrap();
     let mut untaken = Vec::new();
-    for _ in 0..50 {
+    for _ in 0..100 {
         sender = sender.ready().await.unwrap();
         let (answering, _) = sender.send_request(head.clone(), true).unwrap();
-        untaken.push(answering.await.unwrap());
-        assert_eq!(untaken.last().unwrap().status(), 403);
+        let answer = answering.await;
+        assert!(answer.as_ref().map_or_else(|error| error.is_reset() && untaken.len() > 50, |answer| answer.status() == 400));
+        untaken.push(answer);
     }
     let free = async {
         while fixture.service.running() > 0 {
@@ -449,6 +464,17 @@ async fn answers_that_are_made_and_not_taken_keep_no_places() {
     };
     tokio::time::timeout(SOON, free).await.unwrap();
     assert_eq!(open(&fixture).await.send(&signed(&fixture, &object("GET", "k"))).await.unwrap().status, 404);
+}
+
+/// Whether so many bytes may soon be sent at once.
+async fn may_send(sending: &mut h2::SendStream<bytes::Bytes>, bytes: usize, patience: Duration) -> bool {
+    sending.reserve_capacity(bytes);
+    let opened = async {
+        while sending.capacity() < bytes {
+            std::future::poll_fn(|context| sending.poll_capacity(context)).await.unwrap().unwrap();
+        }
+    };
+    tokio::time::timeout(patience, opened).await.is_ok()
 }
 
 /// With the windows that every connection has, a body gets no faster than 256 KiB in a round trip.
@@ -464,13 +490,7 @@ async fn a_large_body_may_come_as_fast_as_the_line_allows() {
         let (head, body) = put.clone();
         *sender = sender.clone().ready().await.unwrap();
         let (answering, mut sending) = sender.send_request(head, false).unwrap();
-        sending.reserve_capacity(body.len());
-        let opened = async {
-            while sending.capacity() < body.len() {
-                std::future::poll_fn(|context| sending.poll_capacity(context)).await.unwrap().unwrap();
-            }
-        };
-        let is_wide = tokio::time::timeout(patience, opened).await.is_ok();
+        let is_wide = may_send(&mut sending, body.len(), patience).await;
         sending.send_data(body, true).unwrap();
         assert_eq!(answering.await.unwrap().status(), 200);
         is_wide
@@ -490,6 +510,50 @@ async fn a_large_body_may_come_as_fast_as_the_line_allows() {
     drop(first);
     let freed = async { while !store(&mut second, Duration::from_millis(300)).await {} };
     tokio::time::timeout(SOON, freed).await.expect("the memory of a connection that is closed is not free again");
+}
+
+#[tokio::test]
+async fn a_form_gets_wide_windows_only_when_its_fields_have_allowed_it() {
+    let fixture = Fixture::with(Config::default()).await;
+    let mut sender = connect_with_window(&fixture, 1 << 20).await.ready().await.unwrap();
+    let form = fixture.signed("k", "").file(vec![1; 6 << 20]).body();
+    let post = S3Request::new("POST", "/bucket").header("content-type", "multipart/form-data; boundary=bOuNdArY").body(form);
+    let (head, mut body) = request(&fixture.client.anonymous(&post)).unwrap();
+    let (answering, mut sending) = sender.send_request(head, false).unwrap();
+    for (bytes, patience, is_wide) in [(10, Duration::from_millis(500), false), (10_000, SOON, true)] {
+        sending.send_data(body.split_to(bytes), false).unwrap();
+        assert_eq!(may_send(&mut sending, body.len(), patience).await, is_wide);
+    }
+    sending.send_data(body, true).unwrap();
+    assert_eq!(answering.await.unwrap().status(), 204);
+}
+
+#[tokio::test]
+async fn a_connection_serves_so_many_requests_and_loses_none() {
+    let http2 = Http2Limits { requests_max: 20, ..Http2Limits::default() };
+    let fixture = Fixture::with(Config { limits: Limits { http2, ..Limits::default() }, ..Config::default() }).await;
+    let mut connection = open(&fixture).await;
+    let (head, body) = request(&signed(&fixture, &object("PUT", "k").body("hello"))).unwrap();
+    let (slow, mut sending) = connection.begin(head, true).await.unwrap();
+    let (head, _) = request(&signed(&fixture, &object("GET", "none"))).unwrap();
+    let mut count = 1;
+    while let Ok((answering, _)) = connection.begin(head.clone(), false).await {
+        assert_eq!(read_answer(answering).await.unwrap().status, 404);
+        count += 1;
+        assert!(count <= 20);
+    }
+    send_all(&mut sending, body).await.unwrap();
+    assert_eq!((count, read_answer(slow).await.unwrap().status), (20, 200));
+
+    // One that does not listen.
+    let mut frames = Frames::open(&fixture).await;
+    for stream in (1..20_000).step_by(2) {
+        if frames.write(1, 5, stream, b"\x02\x04HEAD\x86\x84\x01\x01a").await.is_err() {
+            return;
+        }
+        tokio::task::yield_now().await;
+    }
+    panic!("it is served on and on");
 }
 
 /// What was given to a stream that is taken back is held no more.

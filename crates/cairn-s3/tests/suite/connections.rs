@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::common::{Fixture, object, refused, small_limits};
 use cairn_s3::{Config, Limits};
-use cairn_testkit::s3_client::{BodyMode, exchange, read_answer};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use cairn_testkit::s3_client::{BodyMode, S3Request, exchange, read_answer};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 
 struct Raw(BufReader<TcpStream>);
@@ -28,6 +28,13 @@ impl Raw {
         let mut rest = Vec::new();
         matches!(tokio::time::timeout(Duration::from_secs(10), self.0.read_to_end(&mut rest)).await, Ok(read) if rest.is_empty() || read.is_err())
     }
+}
+
+/// A connection that, other than a socket, holds exactly so much.
+fn pipe(fixture: &Fixture, bytes: usize) -> tokio::io::DuplexStream {
+    let (near, far) = tokio::io::duplex(bytes);
+    tokio::spawn(cairn_s3::serve_connection(far, None, fixture.service.clone(), fixture.stop.subscribe()));
+    near
 }
 
 fn head_end(request: &[u8]) -> usize {
@@ -408,6 +415,82 @@ async fn a_slow_reader_gets_the_end_of_its_answer() {
         }
     });
     futures::future::join_all(readers).await;
+}
+
+#[tokio::test]
+async fn a_large_answer_keeps_its_place_until_it_is_taken() {
+    let limits = Limits { body_idle_timeout: Duration::from_secs(60), ..small_limits() };
+    let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
+    for number in 0..50 {
+        fixture.put(&format!("{number:&<1000}"), "").await;
+    }
+    fixture.put("large", vec![7; 500_000]).await;
+    let (list, stranger) = (S3Request::new("GET", "/bucket"), fixture.client.with_key("NOBODY", "x"));
+    for (client, request, status, places) in
+        [(&fixture.client, &list, 200, 1), (&fixture.client, &object("GET", "large"), 200, 1), (&stranger, &list, 403, 0)]
+    {
+        let mut near = BufReader::new(pipe(&fixture, 64));
+        near.write_all(&client.signed(request)).await.unwrap();
+        near.fill_buf().await.unwrap();
+        assert_eq!(fixture.service.running(), places);
+        assert_eq!(read_answer(&mut near, false).await.unwrap().status, status);
+        eventually("its place is free", || fixture.service.running() == 0).await;
+    }
+}
+
+/// Each of these is refused before its body has ended, by an answer that is only a head.
+#[tokio::test]
+async fn answers_that_nobody_reads_do_not_pile_up() {
+    const COUNT: usize = 5000;
+    let request =
+        b"HEAD /bucket HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n1\r\nb\r\n1\r\nc\r\n0\r\n\r\n";
+    let limits = Limits { body_idle_timeout: Duration::from_secs(60), ..small_limits() };
+    let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
+    // From here on time passes only when nothing else can happen.
+    tokio::time::pause();
+    for reads_at_last in [true, false] {
+        let (reader, mut writer) = tokio::io::split(pipe(&fixture, 1024));
+        let writing = tokio::spawn(async move { writer.write_all(&request.repeat(COUNT)).await });
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert!(!writing.is_finished(), "all requests were taken, and no answer");
+        assert_eq!(fixture.service.running(), 0);
+        let mut reader = BufReader::new(reader);
+        if reads_at_last {
+            for _ in 0..COUNT {
+                assert_eq!(read_answer(&mut reader, true).await.unwrap().status, 403);
+            }
+        }
+        assert_eq!(writing.await.unwrap().is_ok(), reads_at_last);
+    }
+    assert_eq!(timeouts(&fixture, "reader"), 1);
+}
+
+#[tokio::test]
+async fn a_request_behind_an_answer_that_had_to_wait_is_answered() {
+    let limits = Limits { body_idle_timeout: Duration::from_secs(60), header_timeout: Duration::from_secs(60), ..small_limits() };
+    let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
+    tokio::time::pause();
+    let mut near = BufReader::new(pipe(&fixture, 400));
+    let behind = format!("x{}", "GET / HTTP/1.1\r\nhost: a\r\n\r\n".repeat(2));
+    for piece in ["PUT /bucket/k HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\n", &behind] {
+        near.write_all(piece.as_bytes()).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    for _ in 0..3 {
+        let answer = tokio::time::timeout(Duration::from_secs(5), read_answer(&mut near, false)).await;
+        assert_eq!(answer.unwrap().unwrap().status, 403);
+    }
+}
+
+/// No timer was set while its head was waited for, since it never was.
+#[tokio::test]
+async fn a_connection_whose_first_request_came_at_once_does_not_rest_for_ever() {
+    let fixture = Fixture::start().await;
+    tokio::time::pause();
+    let mut near = pipe(&fixture, 4096);
+    near.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
+    let soon = small_limits().idle_timeout + Duration::from_secs(1);
+    assert!(tokio::time::timeout(soon, near.read_to_end(&mut Vec::new())).await.unwrap().unwrap() > 0);
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use cairn_testkit::s3_client::{Answer, S3Request};
 
 /// A form in the making.
 #[derive(Clone)]
-struct Form {
+pub(crate) struct Form {
     fields: Vec<(String, String)>,
     file: Option<Vec<u8>>,
     file_name: String,
@@ -24,12 +24,12 @@ impl Form {
         self
     }
 
-    fn file(mut self, bytes: impl Into<Vec<u8>>) -> Self {
+    pub(crate) fn file(mut self, bytes: impl Into<Vec<u8>>) -> Self {
         self.file = Some(bytes.into());
         self
     }
 
-    fn body(&self) -> Vec<u8> {
+    pub(crate) fn body(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for (name, value) in &self.fields {
             let part = format!("--bOuNdArY\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n");
@@ -63,7 +63,7 @@ impl Fixture {
     }
 
     /// A form that is signed with a policy of these conditions beside bucket and key.
-    fn signed(&self, key: &str, conditions: &str) -> Form {
+    pub(crate) fn signed(&self, key: &str, conditions: &str) -> Form {
         let comma = if conditions.is_empty() { "" } else { ", " };
         let fields = self.client.form_fields(&format!("{ANY_KEY}{comma}{conditions}"), 60);
         Form { fields, ..Form::new(&[]) }.field("key", key)

@@ -110,6 +110,7 @@ pub const KEYS: &[Key] = &[
     limit("http2_upload_memory"),
     limit("digest_threads"),
     limit("http2_max_resets"),
+    limit("http2_max_requests"),
     limit("shutdown_timeout_ms"),
 ];
 

@@ -11,6 +11,7 @@ use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use h2::{Reason, SendStream};
@@ -27,6 +28,8 @@ use crate::observe::WaitedFor;
 pub const UNSENT_BYTES_MAX: usize = 256 << 10;
 /// What answers hold on a connection whose requests no longer count as running, bytes.
 const MADE_BYTES_MAX: usize = 512 << 10;
+/// How long an error that finds no room among them waits for its client, in all: anybody can have errors, and it keeps its request's place.
+const UNKEPT_ERROR_WAIT_MAX: Duration = Duration::from_millis(20);
 /// The least piece of a body that is given at once, where there is more of it: a frame of the size that every client takes (RFC 9113, section
 /// 4.2).
 const PIECE_BYTES_MIN: usize = 16 << 10;
@@ -88,6 +91,7 @@ enum Broken {
 pub async fn send_body(
     service: &S3Service,
     mut body: ResponseBody,
+    is_error: bool,
     mut stream: SendStream<Piece>,
     (unsent, mut patience): (Unsent, Patience),
 ) -> Ended {
@@ -97,7 +101,9 @@ pub async fn send_body(
         Some((of_connection, service.shared().made_answers.clone().try_acquire_many_owned(length).ok()?))
     });
     if held.is_some() {
-        body.give_place_back();
+        drop(body.take_place());
+    } else if is_error {
+        patience = Patience::new(UNKEPT_ERROR_WAIT_MAX, u64::MAX);
     }
     loop {
         let frame = poll_fn(|context| {
