@@ -94,8 +94,8 @@ pub struct Http2Limits {
     pub wide_windows_bytes_max: u64,
     /// Requests that a client may take back in a row. Each second gives a tenth of them back; one more closes the connection.
     pub resets_max: u32,
-    /// Requests after which a client is told to go on with a new connection.
-    pub requests_max: u32,
+    /// Requests without a valid signature, or taken back, after which a client is told to go on with a new connection.
+    pub suspect_requests_max: u32,
 }
 
 impl Http2Limits {
@@ -117,7 +117,7 @@ impl Default for Http2Limits {
             connection_window_bytes: 1 << 20,
             wide_windows_bytes_max: 128 << 20,
             resets_max: 200,
-            requests_max: 10_000,
+            suspect_requests_max: 10_000,
         }
     }
 }

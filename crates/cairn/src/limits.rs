@@ -66,9 +66,9 @@ pub struct LimitOptions {
     /// Requests that a client of HTTP/2 may take back in a row; each second gives it a tenth of them back, and one too many costs the connection.
     #[arg(long, env = "CAIRN_HTTP2_MAX_RESETS", value_name = "COUNT", default_value_t = 200)]
     pub http2_max_resets: u32,
-    /// Requests after which a client of HTTP/2 is told to go on with a new connection. Those that run are answered.
-    #[arg(long, env = "CAIRN_HTTP2_MAX_REQUESTS", value_name = "COUNT", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
-    pub http2_max_requests: u32,
+    /// Requests without a valid signature, or taken back, after which a client of HTTP/2 is told to go on with a new connection. Those that run are answered.
+    #[arg(long, env = "CAIRN_HTTP2_MAX_SUSPECT_REQUESTS", value_name = "COUNT", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub http2_max_suspect_requests: u32,
     /// Threads that compute MD5, and as many that compute SHA-256, of large bodies that come at the same time: several together take a fraction of the
     /// processor time. 0: one for each four processors.
     #[arg(long, env = "CAIRN_DIGEST_THREADS", value_name = "COUNT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=64))]
@@ -106,7 +106,7 @@ impl LimitOptions {
                 connection_window_bytes: self.http2_connection_window.max(self.http2_stream_window),
                 wide_windows_bytes_max: self.http2_upload_memory,
                 resets_max: self.http2_max_resets,
-                requests_max: self.http2_max_requests,
+                suspect_requests_max: self.http2_max_suspect_requests,
             },
             digest_threads: Some(count(self.digest_threads)).filter(|count| *count > 0),
             shutdown_timeout: Duration::from_millis(self.shutdown_timeout_ms),

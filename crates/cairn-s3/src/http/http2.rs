@@ -6,7 +6,7 @@
 //!   service keep are bounded;
 //! - requests that are taken back cost the client its connection when they are many ("rapid reset", CVE-2023-44487): also those that were begun
 //!   already, which `h2` does not count. A request that was taken back is dropped at once;
-//! - a connection serves so many requests: `h2` keeps streams that were taken back while their answers waited, and counts them nowhere;
+//! - a connection serves so many requests that have no valid signature or are taken back: `h2` keeps streams that were taken back while their answers waited, and counts them nowhere;
 //! - heads in endless pieces ("CONTINUATION flood", CVE-2024-27316) end the connection: `h2` counts the pieces, by what a head may have;
 //! - bodies in tiny pieces end it as well: `h2` holds them to a budget.
 //!
@@ -51,11 +51,17 @@ const LOCAL_RESETS_MAX: usize = 1024;
 const REMEMBERED_RESETS_MAX: usize = 256;
 const RESET_REMEMBERED: Duration = Duration::from_secs(10);
 
+/// An extension of the answer to a request that has shown no key.
+#[derive(Clone)]
+pub struct ToStranger;
+
 /// How a request ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Ended {
     /// With an answer, or for reasons of the service's.
     Served,
+    /// The same, for somebody who has shown no key.
+    ServedStranger,
     /// The client took it back, which shows in whatever is done next with it, or broke its rules.
     TakenBack,
 }
@@ -105,7 +111,7 @@ pub async fn serve(
     let mut rest = Box::pin(tokio::time::sleep(limits.header_timeout));
     let mut is_closing = false;
     let (mut wide, large_body) = (Wide::new(&service), Arc::new(Notify::new()));
-    let mut requests_left = i64::from(limits.http2.requests_max);
+    let mut suspects_left = i64::from(limits.http2.suspect_requests_max);
     // What a client may have sent before it hears that none are left.
     let under_way_max = 2 * i64::from(limits.http2.streams_max) + i64::from(limits.http2.resets_max);
     loop {
@@ -114,6 +120,15 @@ pub async fn serve(
         tokio::select! {
             biased;
             Some(ended) = requests.join_next(), if !rests => {
+                if !matches!(ended, Ok(Ended::Served)) {
+                    suspects_left -= 1;
+                    if suspects_left == 0 {
+                        connection.graceful_shutdown();
+                    } else if suspects_left < -under_way_max {
+                        tracing::debug!(?peer, "a client goes on with a connection that it was told to leave: it is closed");
+                        return;
+                    }
+                }
                 if ended.is_ok_and(|ended| ended == Ended::TakenBack) && taken_back.is_one_too_many() {
                     tracing::debug!(?peer, "a client has taken back too many requests: its connection is closed");
                     connection.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
@@ -143,13 +158,6 @@ pub async fn serve(
             () = tokio::time::sleep(settles_after.unwrap_or_default()), if settles_after.is_some() => {}
             next = next_request(&mut connection, has_room) => match next {
                 Some(Ok((request, respond))) => {
-                    requests_left -= 1;
-                    if requests_left == 0 {
-                        connection.graceful_shutdown();
-                    } else if requests_left < -under_way_max {
-                        tracing::debug!(?peer, "a client goes on with a connection that it was told to leave: it is closed");
-                        return;
-                    }
                     let pace = (unsent.clone(), patience());
                     let answering = answer(service.clone(), peer, request, respond, pace, large_body.clone());
                     requests.spawn(answering);
@@ -284,7 +292,7 @@ async fn answer(
         let mut response = Response::new(());
         *response.status_mut() = status;
         let _ = respond.send_response(response, true);
-        return Ended::Served;
+        return Ended::ServedStranger;
     }
     let wants_continue = parts.headers.get(EXPECT).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
     let is_body_awaited = Arc::new(AtomicBool::new(false));
@@ -316,9 +324,11 @@ async fn answer(
         })
         .await
     };
-    match response {
-        Some(response) => send(&service, response, is_head, respond, pace).await,
-        None => Ended::TakenBack,
+    let Some(response) = response else { return Ended::TakenBack };
+    let is_to_stranger = response.extensions().get::<ToStranger>().is_some();
+    match send(&service, response, is_head, respond, pace).await {
+        Ended::Served if is_to_stranger => Ended::ServedStranger,
+        ended => ended,
     }
 }
 

@@ -18,6 +18,7 @@ use tokio::sync::Semaphore;
 
 use super::admission::{Admission, AdmissionLimits, Admitted, Refused};
 use super::cors;
+use super::http2::ToStranger;
 use super::patience::Patience;
 use super::query::Query;
 use super::request_id::{RequestId, RequestIds};
@@ -194,6 +195,9 @@ impl S3Service {
             }
         };
         let is_stream = response.body().is_stream();
+        if parts.version == Version::HTTP_2 && observed.notes.key.is_none() {
+            response.extensions_mut().insert(ToStranger);
+        }
         let record = observed.answered(response.status(), error.as_ref(), inbound.received(), is_stream, permit);
         response.body_mut().hold(record);
         // `100 Continue` was sent if and only if there was a body and it was asked for.

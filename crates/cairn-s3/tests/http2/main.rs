@@ -529,16 +529,19 @@ async fn a_form_gets_wide_windows_only_when_its_fields_have_allowed_it() {
 }
 
 #[tokio::test]
-async fn a_connection_serves_so_many_requests_and_loses_none() {
-    let http2 = Http2Limits { requests_max: 20, ..Http2Limits::default() };
+async fn a_connection_serves_so_many_requests_without_a_key_and_loses_none() {
+    let http2 = Http2Limits { suspect_requests_max: 20, ..Http2Limits::default() };
     let fixture = Fixture::with(Config { limits: Limits { http2, ..Limits::default() }, ..Config::default() }).await;
     let mut connection = open(&fixture).await;
     let (head, body) = request(&signed(&fixture, &object("PUT", "k").body("hello"))).unwrap();
     let (slow, mut sending) = connection.begin(head, true).await.unwrap();
-    let (head, _) = request(&signed(&fixture, &object("GET", "none"))).unwrap();
-    let mut count = 1;
+    for _ in 0..100 {
+        assert_eq!(connection.send(&signed(&fixture, &object("GET", "none"))).await.unwrap().status, 404);
+    }
+    let (head, _) = request(&fixture.client.anonymous(&object("GET", "none"))).unwrap();
+    let mut count = 0;
     while let Ok((answering, _)) = connection.begin(head.clone(), false).await {
-        assert_eq!(read_answer(answering).await.unwrap().status, 404);
+        assert_eq!(read_answer(answering).await.unwrap().status, 403);
         count += 1;
         assert!(count <= 20);
     }

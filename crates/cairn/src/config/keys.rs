@@ -110,7 +110,7 @@ pub const KEYS: &[Key] = &[
     limit("http2_upload_memory"),
     limit("digest_threads"),
     limit("http2_max_resets"),
-    limit("http2_max_requests"),
+    limit("http2_max_suspect_requests"),
     limit("shutdown_timeout_ms"),
 ];
 
