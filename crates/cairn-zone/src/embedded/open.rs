@@ -96,7 +96,7 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
         let last = slot_max.map(file_name).unwrap_or_default();
         return Err(OpenError::Refused(format!("no zone gets as far as {last} or generation {generation_max}")));
     }
-    let settled = match settle(&candidates, recorded_position, !unreadable.is_empty()).await? {
+    let settled = match settle(&candidates, recorded_position, !unreadable.is_empty(), settings.chunk_bytes_max).await? {
         Ok(settled) => settled,
         Err(behind) => return Ok(Err(behind)),
     };

@@ -48,6 +48,7 @@ pub(super) async fn settle(
     candidates: &[Box<Candidate>],
     recorded: u64,
     unreadable: bool,
+    chunk_bytes_max: usize,
 ) -> Result<Result<Settled, Behind>, OpenError> {
     let known = candidates.iter().map(|candidate| candidate.known_durable()).max().unwrap_or(0).max(recorded);
     let mut damage = Vec::new();
@@ -79,15 +80,18 @@ pub(super) async fn settle(
         }
         let (mut entries, mut unsure) = (Vec::new(), Vec::new());
         for entry in scan.entries.iter().take_while(|entry| entry.sequence <= limit) {
+            let is_cut = entry.payload_end() > candidate.length;
             if entry.sequence <= known {
-                if entry.payload_end() > candidate.length && entry.state != RecordState::Dead {
+                // Nobody misses the end of a deleted chunk, and the file is made long enough for it again: but not for a length that no chunk has.
+                let is_dispensable = entry.state == RecordState::Dead && entry.payload_length as usize <= chunk_bytes_max;
+                if is_cut && !is_dispensable {
                     let missing = Some(entry.sequence..=entry.sequence);
                     damage.push(Damage {
                         chunk: Some(entry.id),
                         ..candidate.damage(entry.offset, "a chunk's end is missing", missing)
                     });
                 }
-            } else if entry.sequence == tail_next && read_whole(&**file, entry).await?.is_some() {
+            } else if entry.sequence == tail_next && !is_cut && read_whole(&**file, entry).await?.is_some() {
                 tail_next = tail_next.saturating_add(1);
                 unsure.push(*entry);
             } else {
