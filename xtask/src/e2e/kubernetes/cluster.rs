@@ -129,12 +129,13 @@ impl Cluster {
     }
 
     /// Has the controllers stand still for a while.
-    pub fn without_controllers(&self, meanwhile: impl FnOnce()) {
+    pub fn without_controllers<T>(&self, meanwhile: impl FnOnce() -> T) -> T {
         let controllers = self.running.iter().find(|(name, _)| *name == "kube-controller-manager");
         let signal = |signal| controllers.iter().for_each(|(_, running)| process::signal(running.id(), signal));
         signal(Signal::STOP);
-        meanwhile();
+        let outcome = meanwhile();
         signal(Signal::CONT);
+        outcome
     }
 
     fn run(&mut self, suite: &Suite<'_, '_>, name: &'static str, command: &mut Command) -> anyhow::Result<()> {

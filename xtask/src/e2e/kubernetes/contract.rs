@@ -105,21 +105,17 @@ fn closing(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     world.apply(suite, "closing", &bucket("my-data", &Value::Null))?;
     world.shell(suite, &format!("{READY}/my-data --namespace closing"))?;
     let before = world.lasting_keys(suite, TENANT)?;
-    let mut outcome = Ok(());
     world.cluster.without_controllers(|| {
-        outcome = (|| {
-            world.shell(suite, "kubectl delete namespace closing --wait=false")?;
-            world.shell(suite, "kubectl --namespace closing delete secret my-data-credentials")?;
-            World::until("the resource says why nothing happens", || {
-                let found = world.get(suite, "closing", "buckets.apps.cozystack.io my-data")?;
-                Ok(condition(&found, "Ready") == ("False".to_owned(), "NamespaceEnds".to_owned()))
-            })?;
-            let now = world.lasting_keys(suite, TENANT)?;
-            ensure!(now == before, "keys were made: {before:?} became {now:?}");
-            Ok(())
-        })();
-    });
-    outcome?;
+        world.shell(suite, "kubectl delete namespace closing --wait=false")?;
+        world.shell(suite, "kubectl --namespace closing delete secret my-data-credentials")?;
+        World::until("the resource says why nothing happens", || {
+            let found = world.get(suite, "closing", "buckets.apps.cozystack.io my-data")?;
+            Ok(condition(&found, "Ready") == ("False".to_owned(), "NamespaceEnds".to_owned()))
+        })?;
+        let now = world.lasting_keys(suite, TENANT)?;
+        ensure!(now == before, "keys were made: {before:?} became {now:?}");
+        Ok(())
+    })?;
     world.shell(suite, "kubectl wait --for=delete namespace/closing --timeout=60s")?;
     let left = world.lasting_keys(suite, TENANT)?;
     ensure!(left.is_empty(), "keys are left: {left:?}");

@@ -391,10 +391,14 @@ fn bounded(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let list = buckets((0..5).map(|number| bucket(&format!("one-{part}-{number}"), &Value::Null)));
         std::fs::write(suite.scratch.join(format!("part-{part}.json")), list.to_string())?;
     }
-    let said = world.shell(
-        suite,
-        "for part in 0 1 2 3 4 5 6 7 8 9; do kubectl --namespace bounded create -f part-$part.json 2>&1 & done; wait",
-    )?;
+    // The API server counts what it admits. The quota's controller now and then writes its own count over that, from a cache that lacks what
+    // is just being made: in the middle of these, Kubernetes would admit too many.
+    let said = world.cluster.without_controllers(|| {
+        world.shell(
+            suite,
+            "for part in 0 1 2 3 4 5 6 7 8 9; do kubectl --namespace bounded create -f part-$part.json 2>&1 & done; wait",
+        )
+    })?;
     ensure!(said.contains("exceeded quota"), "{said}");
     let found = world.get(suite, "bounded", "buckets.apps.cozystack.io")?;
     let count = found["items"].as_array().map_or(0, Vec::len);
