@@ -14,6 +14,7 @@
 //!   incarnation opens a rebuild cursor for the zone that covers every blob committed before it (B2).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_types::frame::{ChunkShape, FrameError, FrameKind};
@@ -144,6 +145,15 @@ pub struct BlobPage {
     pub next: Option<Bytes>,
 }
 
+/// A page of condemned blobs.
+#[derive(Debug, Clone, Default)]
+pub struct DuePage {
+    /// The blobs.
+    pub page: BlobPage,
+    /// How long ago the earliest of their graces ended, by catalog time (T1).
+    pub overdue: Duration,
+}
+
 /// The catalog, as far as the replica layer knows it. Pages hold at most `count_max` blobs; `from` is an earlier page's `next`.
 pub trait BlobCatalog: Send + Sync + 'static {
     /// The current incarnations.
@@ -224,7 +234,7 @@ pub trait BlobCatalog: Send + Sync + 'static {
     // -- condemned blobs ----------------------------------------------------------------------------------------------------------
 
     /// Condemned blobs whose grace has passed (by catalog time, T1) and whose deletion this zone has not confirmed.
-    fn condemned_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<BlobPage>>;
+    fn condemned_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>>;
     /// Records that this zone keeps nothing of these blobs any more that their records name; with the third zone's confirmation
     /// the record goes (B5). Blobs that are unknown or not condemned are passed over.
     fn confirm_deleted(&self, zone: ZoneIndex, blobs: Vec<BlobId>) -> BoxFuture<'_, PortResult<()>>;

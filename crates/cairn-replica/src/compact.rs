@@ -31,7 +31,7 @@ use tokio::sync::watch;
 use crate::catalog_port::{Blob, MoveLocator, PerZone, PortError, PortResult, Replica};
 use crate::copy::{self, CopyError};
 use crate::gate::Admission;
-use crate::pace::Pace;
+use crate::pace::{Pace, RisingPace};
 use crate::replicator::{DamageReport, LeftOut, Replicator};
 use crate::session::WriterSession;
 use crate::tasks::{Pauses, Stop, run_rounds};
@@ -42,6 +42,9 @@ use crate::works::Work;
 pub struct CompactionConfig {
     /// Stored bytes a second that are moved, all zones together.
     pub bytes_per_second: u64,
+    /// Chunks a second that are moved in each zone that has space to spare, at first: the rate doubles every seven minutes of a walk over what the
+    /// zone lists (ADR 22). A small chunk costs a sync and a deletion as a large one does.
+    pub moves_per_second: u64,
     /// Chunks in a page of what a zone lists.
     pub page: usize,
     /// Chunks in one commit.
@@ -61,6 +64,7 @@ impl Default for CompactionConfig {
     fn default() -> Self {
         Self {
             bytes_per_second: 16 * 1024 * 1024,
+            moves_per_second: 50,
             page: 32,
             moves_max: 32,
             moved_bytes_max: 8 * 1024 * 1024,
@@ -108,10 +112,13 @@ struct Moved {
 }
 
 /// How one zone is doing.
-#[derive(Default)]
 struct State {
     /// Where the walk over what it lists goes on; `None` at its beginning.
     from: Option<Bytes>,
+    /// When the walk began.
+    began: Duration,
+    /// Of the chunks that the walk moves.
+    pace: RisingPace,
     /// In the order in which they are due.
     waiting: VecDeque<Old>,
     /// Moves that the catalog was asked for and gave no answer to. Until it is known which place is named, nothing else is moved.
@@ -156,10 +163,14 @@ impl CompactionWorker {
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: CompactionConfig) -> Self {
         let pace = Pace::new(config.bytes_per_second, config.moved_bytes_max.min(config.bytes_per_second));
+        let states = ZoneIndex::ALL.map(|_| {
+            let pace = RisingPace::new(config.moves_per_second);
+            State { from: None, began: Duration::ZERO, pace, waiting: VecDeque::new(), unsettled: None }.into()
+        });
         Self {
             replicator,
             config,
-            states: PerZone::default(),
+            states,
             pace: Mutex::new(pace),
             progress: Mutex::default(),
             waiting: Mutex::default(),
@@ -217,6 +228,9 @@ impl CompactionWorker {
             return Ok(false);
         }
         let from = state.from.take();
+        if from.is_none() {
+            state.began = zones.now();
+        }
         // A zone that is not well has enough to do, and a copy in a life that the catalog does not know could not be named.
         let Some(incarnation) = zones.incarnation(zone).filter(|life| incarnations.get(zone.get()) == Some(life)) else {
             return Ok(false);
@@ -255,6 +269,7 @@ impl CompactionWorker {
         listed: Vec<Found>,
     ) -> PortResult<Option<PortError>> {
         let (records, unreadable) = self.records(listed.iter().map(|found| found.id.blob).collect()).await?;
+        let zones = &self.replicator.zones;
         let mut moves = Vec::new();
         let mut bytes = 0;
         for found in listed {
@@ -271,6 +286,10 @@ impl CompactionWorker {
                 Some(moved) => {
                     bytes += moved.shape.stored_length();
                     moves.push(moved);
+                    if zones.has_space_to_spare(zone).await {
+                        let now = zones.now();
+                        self.stop.sleep(state.pace.take(now, now.saturating_sub(state.began), 1)).await;
+                    }
                 }
                 None => self.keep_pace(LOOK_BYTES).await,
             }

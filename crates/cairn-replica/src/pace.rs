@@ -1,4 +1,4 @@
-//! A token bucket. Pure: told the time, it says how long to wait.
+//! Token buckets. Pure: told the time, they say how long to wait.
 
 use std::time::Duration;
 
@@ -50,6 +50,37 @@ impl Pace {
     }
 }
 
+/// A pace for a queue that clients fill: gentle while the queue is fresh, and faster the longer it has waited, so that no load outruns it (ADR 22).
+#[derive(Debug, Clone)]
+pub(crate) struct RisingPace {
+    at_first_per_second: u64,
+    /// Its tokens are nanoseconds, of which an item costs fewer as the rate rises.
+    time: Pace,
+}
+
+impl RisingPace {
+    const DOUBLING_SECONDS: u64 = 7 * 60;
+    const SECOND_NANOSECONDS: u64 = 1_000_000_000;
+
+    /// Begins with so many items a second, at least 1, and saves up to a second's worth.
+    pub(crate) fn new(at_first_per_second: u64) -> Self {
+        let time = Pace::new(Self::SECOND_NANOSECONDS, Self::SECOND_NANOSECONDS);
+        Self { at_first_per_second: at_first_per_second.max(1), time }
+    }
+
+    /// The rate for what has waited so long: it doubles every seven minutes, and rises evenly in between.
+    pub(crate) fn per_second(&self, waited: Duration) -> u64 {
+        let doublings = u32::try_from(waited.as_secs() / Self::DOUBLING_SECONDS).unwrap_or(u32::MAX);
+        let doubled = self.at_first_per_second.saturating_mul(2_u64.saturating_pow(doublings));
+        doubled.saturating_add(doubled.saturating_mul(waited.as_secs() % Self::DOUBLING_SECONDS) / Self::DOUBLING_SECONDS)
+    }
+
+    /// Says how long to wait before so many items are done, which have waited so long already.
+    pub(crate) fn take(&mut self, now: Duration, waited: Duration, items: u64) -> Duration {
+        self.time.take(now, items.saturating_mul(Self::SECOND_NANOSECONDS) / self.per_second(waited))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -62,6 +93,29 @@ mod tests {
         assert_eq!(pace.take(Duration::from_secs(1), 100), Duration::from_secs(1));
         assert!(!pace.try_take(Duration::from_secs(2), 1));
         assert!(pace.try_take(Duration::from_millis(2_010), 1));
+    }
+
+    #[test]
+    fn a_rising_pace_doubles_every_seven_minutes() {
+        let mut pace = RisingPace::new(100);
+        let rates = [0, 210, 420, 840].map(|seconds| pace.per_second(Duration::from_secs(seconds)));
+        assert_eq!(rates, [100, 150, 200, 400]);
+        assert_eq!(pace.take(Duration::ZERO, Duration::from_mins(7), 600), Duration::from_secs(2), "a second was saved");
+        assert_eq!(pace.take(Duration::from_secs(2), Duration::MAX, 1_000_000), Duration::ZERO);
+    }
+
+    #[test]
+    fn under_steady_load_the_rate_settles_at_that_of_the_load() {
+        const ARRIVING_PER_SECOND: u64 = 3200;
+        let (mut pace, mut now, mut done) = (RisingPace::new(100), Duration::from_secs(1), 0);
+        while now < Duration::from_hours(6) {
+            let waited = now.saturating_sub(Duration::from_secs(done / ARRIVING_PER_SECOND));
+            // Five doublings take 35 minutes.
+            assert!(waited.as_secs() <= 35 * 60 + 2, "it has waited {waited:?} after {now:?}");
+            assert!(now < Duration::from_hours(2) || pace.per_second(waited).abs_diff(ARRIVING_PER_SECOND) < 32, "after {now:?}");
+            now += pace.take(now, waited, 256);
+            done += 256;
+        }
     }
 
     #[test]

@@ -18,6 +18,7 @@ mod compaction;
 mod drivers;
 mod forgetting;
 mod gateway;
+mod pacing;
 mod suspects;
 mod works;
 mod world;

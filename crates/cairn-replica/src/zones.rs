@@ -129,7 +129,14 @@ impl Lanes {
 struct Member {
     zone: Arc<dyn Zone>,
     lanes: Mutex<Lanes>,
+    /// When it was last asked, and whether it had space to spare then.
+    space: Mutex<Option<(Duration, bool)>>,
 }
+
+/// So long an answer of [`Zones::has_space_to_spare`] is good for.
+const SPACE_KNOWN_FOR: Duration = Duration::from_secs(10);
+/// With less than this free, a zone has no space to spare, however little it stores.
+const SPARE_BYTES_MIN: u64 = 1 << 30;
 
 /// Three zones.
 pub struct Zones {
@@ -259,6 +266,7 @@ impl Zones {
         let members = zones.map(|zone| Member {
             zone,
             lanes: Mutex::new(Lanes { write: Lane::new(&config.gate), read: Lane::new(&config.gate), straggler_bytes: 0 }),
+            space: Mutex::new(None),
         });
         Arc::new(Self { members, config, started: Instant::now() })
     }
@@ -340,6 +348,19 @@ impl Zones {
     pub fn takes_moves(&self, zone: ZoneIndex) -> bool {
         self.takes_writes(zone)
             || self.incarnation(zone).is_some() && self.member(zone).lanes.lock().write.refused_bytes.is_some()
+    }
+
+    /// Whether garbage may take its time in this zone (ADR 22): an eighth of what it stores is free, and 1 GiB. Not where it does not say.
+    pub(crate) async fn has_space_to_spare(&self, zone: ZoneIndex) -> bool {
+        let member = self.member(zone);
+        let known = *member.space.lock();
+        if let Some((_, has_space)) = known.filter(|(asked, _)| self.now() < *asked + SPACE_KNOWN_FOR) {
+            return has_space;
+        }
+        let usage = deadline(self.config.batch_deadline, member.zone.usage()).await;
+        let has_space = usage.is_ok_and(|usage| usage.free_bytes >= Some(SPARE_BYTES_MIN.max(usage.bytes / 8)));
+        *member.space.lock() = Some((self.now(), has_space));
+        has_space
     }
 
     /// Whether the zone is there and answers reads as in good times.

@@ -10,8 +10,8 @@ use cairn_catalog::{
     MoveLocatorsBatch, OpenSession, ReleaseLease, SaveNote, TakeLease,
 };
 use cairn_replica::catalog_port::{
-    AddLocators, AddOutcome, Blob, BlobCatalog, BlobPage, ClearLocators, Incarnations, MoveLocator, PortError, PortResult,
-    Replica, ScrubBookmark, SessionView, ZoneSet,
+    AddLocators, AddOutcome, Blob, BlobCatalog, BlobPage, ClearLocators, DuePage, Incarnations, MoveLocator, PortError,
+    PortResult, Replica, ScrubBookmark, SessionView, ZoneSet,
 };
 use cairn_types::records::BlobRecord;
 use cairn_types::{BlobId, CatalogTime, ChunkId, SessionId, ZoneIndex};
@@ -331,12 +331,16 @@ impl BlobCatalog for CatalogAdapter {
         })
     }
 
-    fn condemned_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<BlobPage>> {
+    fn condemned_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>> {
         Box::pin(async move {
             let from = from.as_ref().map(decode_condemned).transpose()?;
             let request = ListCondemned { zones: [zone].into_iter().collect(), from, limit: count(count_max) };
             let found = self.call(self.catalog.condemned_blobs(request)).await?;
-            Ok(page(found.blobs, found.next.map(encode_condemned)))
+            let overdue = match found.blobs.iter().filter_map(|(_, record)| Some(record.condemned?.due)).min() {
+                Some(due) => self.call(self.catalog.time()).await?.since(due),
+                None => Duration::ZERO,
+            };
+            Ok(DuePage { page: page(found.blobs, found.next.map(encode_condemned)), overdue })
         })
     }
 

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cairn_replica::compact::CompactionConfig;
+use cairn_replica::condemned::CondemnedConfig;
 use cairn_s3::observe::{AccessLogConfig, Form, Which};
 use cairn_types::ZoneName;
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -92,6 +94,12 @@ pub struct ServeOptions {
     /// How long what was deleted or overwritten stays on the disks, for reads that began before; seconds, 10 to 604800.
     #[arg(long, env = "CAIRN_GARBAGE_GRACE_S", value_name = "S", default_value_t = 3600, value_parser = clap::value_parser!(u64).range(10..=604_800))]
     pub garbage_grace_s: u64,
+    /// Chunks of garbage that are deleted in each zone a second, 1 to 1000000. The rate rises while garbage waits; a zone that is short of space has no limit.
+    #[arg(long, env = "CAIRN_GARBAGE_DELETES_PER_SECOND", value_name = "COUNT", default_value_t = CondemnedConfig::default().deletes_per_second, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    pub garbage_deletes_per_second: u64,
+    /// Chunks that compaction moves in each zone a second, 1 to 1000000. The rate rises while chunks wait; all zones together move 16 MiB/s at most.
+    #[arg(long, env = "CAIRN_GARBAGE_MOVES_PER_SECOND", value_name = "COUNT", default_value_t = CompactionConfig::default().moves_per_second, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    pub garbage_moves_per_second: u64,
     /// For how many days a bucket that was deleted with what it held can be had back, 0 to 3650.
     #[arg(long, env = "CAIRN_TRASH_DAYS", value_name = "DAYS", default_value_t = 7, value_parser = clap::value_parser!(u64).range(0..=3650))]
     pub trash_days: u64,

@@ -178,6 +178,8 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     if let Some(mebibytes) = options.chunk_cache_mib {
         config.replicator.chunk_cache_memory = usize::try_from(mebibytes << 20).unwrap_or(usize::MAX);
     }
+    config.condemned.deletes_per_second = options.garbage_deletes_per_second;
+    config.compaction.moves_per_second = options.garbage_moves_per_second;
     config.trash.keep_for = Duration::from_hours(24 * options.trash_days);
     if options.trash_days == 0 {
         config.trash.look_every = TRASH_EMPTIED_EVERY;

@@ -14,8 +14,8 @@ use rand_chacha::ChaCha8Rng;
 use tokio::time::Instant;
 
 use crate::catalog_port::{
-    AddLocators, AddOutcome, Blob, BlobCatalog, BlobContent, BlobPage, ClearLocators, Incarnations, MoveLocator, PortError,
-    PortResult, Replica, ScrubBookmark, SessionView, ZoneSet,
+    AddLocators, AddOutcome, Blob, BlobCatalog, BlobContent, BlobPage, ClearLocators, DuePage, Incarnations, MoveLocator,
+    PortError, PortResult, Replica, ScrubBookmark, SessionView, ZoneSet,
 };
 
 /// A rule of the catalog that is left out, so that a test can show what it is for.
@@ -502,11 +502,13 @@ impl BlobCatalog for SimCatalog {
         }))
     }
 
-    fn condemned_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<BlobPage>> {
+    fn condemned_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>> {
         Box::pin(self.ask(move |tables| {
-            tables.page(from.as_ref(), count_max, |row| {
+            let page = tables.page(from.as_ref(), count_max, |row| {
                 row.condemned.is_some_and(|(due, remaining)| due <= Instant::now() && remaining.contains(zone))
-            })
+            });
+            let overdue = page.blobs.iter().filter_map(|blob| Some(tables.blobs[&blob.id].condemned?.0.elapsed())).max();
+            DuePage { page, overdue: overdue.unwrap_or_default() }
         }))
     }
 

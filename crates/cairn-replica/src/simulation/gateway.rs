@@ -16,7 +16,7 @@ use super::catalog::SimCatalog;
 use super::world::Setup;
 use super::zone::SimZone;
 use crate::catalog_port::{
-    AddLocators, AddOutcome, Blob, BlobCatalog, BlobPage, ClearLocators, Incarnations, MoveLocator, PortResult, Replica,
+    AddLocators, AddOutcome, Blob, BlobCatalog, BlobPage, ClearLocators, DuePage, Incarnations, MoveLocator, PortResult, Replica,
     ScrubBookmark, SessionView, ZoneSet,
 };
 use crate::collector::{Collector, CollectorConfig};
@@ -164,7 +164,7 @@ impl BlobCatalog for FarCatalog {
     fn named(&self, zone: ZoneIndex, places: Vec<(ChunkId, Replica)>) -> BoxFuture<'_, PortResult<Vec<bool>>> {
         Box::pin(self.1.through(self.0.named(zone, places)))
     }
-    fn condemned_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<BlobPage>> {
+    fn condemned_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>> {
         Box::pin(self.1.through(self.0.condemned_due(zone, from, count_max)))
     }
     fn confirm_deleted(&self, zone: ZoneIndex, blobs: Vec<BlobId>) -> BoxFuture<'_, PortResult<()>> {

@@ -58,6 +58,8 @@ pub(super) struct Inside {
     pub operations: u64,
     /// How often chunks were deleted, however many at once.
     pub deletes: u64,
+    /// What it says of its space.
+    pub usage: Usage,
 }
 
 #[derive(Clone)]
@@ -125,6 +127,7 @@ impl SimZone {
                 random: ChaCha8Rng::seed_from_u64(seed),
                 operations: 0,
                 deletes: 0,
+                usage: Usage { free_bytes: Some(1 << 40), ..Usage::default() },
             })),
             mood_changed: Arc::default(),
             chunk_bytes_max: CHUNK_BYTES_MAX,
@@ -358,7 +361,8 @@ impl Zone for SimZone {
     }
 
     fn usage(&self) -> BoxFuture<'_, Result<Usage, ZoneError>> {
-        Box::pin(async { Ok(Usage::default()) })
+        let usage = self.inside.lock().usage;
+        Box::pin(async move { Ok(usage) })
     }
 
     fn suspects(&self) -> BTreeSet<u32> {

@@ -161,11 +161,14 @@ fn pages_go_on_where_they_ended() {
         }
         assert_eq!(seen, [0, 1, 2, 17, 18, 19]);
 
-        assert!(world.port.condemned_due(ZoneIndex(1), None, 100).await.unwrap().blobs.is_empty(), "the grace has not passed");
+        assert!(
+            world.port.condemned_due(ZoneIndex(1), None, 100).await.unwrap().page.blobs.is_empty(),
+            "the grace has not passed"
+        );
         tokio::time::sleep(Duration::from_secs(61)).await;
         let (mut from, mut due) = (None, Vec::new());
         loop {
-            let page = world.port.condemned_due(ZoneIndex(1), from, 4).await.unwrap();
+            let page = world.port.condemned_due(ZoneIndex(1), from, 4).await.unwrap().page;
             assert!(page.blobs.iter().all(|blob| blob.condemned));
             due.extend(page.blobs.iter().map(|blob| blob.id));
             from = page.next;
@@ -174,9 +177,12 @@ fn pages_go_on_where_they_ended() {
             }
         }
         assert_eq!(due.len(), 14);
+        tokio::time::sleep(Duration::from_secs(100)).await;
+        let overdue = world.port.condemned_due(ZoneIndex(1), None, 100).await.unwrap().overdue;
+        assert!((101..110).contains(&overdue.as_secs()), "{overdue:?} after a grace of a minute");
         world.port.confirm_deleted(ZoneIndex(1), due.clone()).await.unwrap();
-        assert!(world.port.condemned_due(ZoneIndex(1), None, 100).await.unwrap().blobs.is_empty());
-        assert_eq!(world.port.condemned_due(ZoneIndex(0), None, 100).await.unwrap().blobs.len(), 14);
+        assert!(world.port.condemned_due(ZoneIndex(1), None, 100).await.unwrap().page.blobs.is_empty());
+        assert_eq!(world.port.condemned_due(ZoneIndex(0), None, 100).await.unwrap().page.blobs.len(), 14);
         assert!(world.port.blob(due[0]).await.unwrap().is_some_and(|blob| blob.condemned), "two zones have yet to confirm");
     });
 }

@@ -84,6 +84,8 @@ pub const KEYS: &[Key] = &[
     key("catalog", "cache_mib", "catalog_cache_mib", Kind::Number),
     key("chunks", "cache_mib", "chunk_cache_mib", Kind::Number),
     key("garbage", "grace_s", "garbage_grace_s", Kind::Number),
+    key("garbage", "deletes_per_second", "garbage_deletes_per_second", Kind::Number),
+    key("garbage", "moves_per_second", "garbage_moves_per_second", Kind::Number),
     key("trash", "days", "trash_days", Kind::Number),
     key("metrics", "listen", "metrics_listen", Kind::Text),
     key("metrics", "buckets", "metrics_buckets", Kind::Number),

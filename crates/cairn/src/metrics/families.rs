@@ -90,6 +90,9 @@ families! {
     DAMAGE_FOUND = "cairn_damage_found_total" Counter [] "Copies that were found damaged, each once.";
     DAMAGE_WAITING = "cairn_damage_waiting" Gauge [] "Damaged copies that repair has not seen to.";
     DAMAGE_CLEARED = "cairn_damage_cleared_total" Counter [] "Damaged copies that were taken off their records.";
+    GARBAGE_DELETED = "cairn_garbage_deleted_total" Counter [] "Copies of what was deleted or overwritten that have left the zones.";
+    GARBAGE_OVERDUE = "cairn_garbage_overdue_seconds" Gauge []
+        "How long ago the grace ended of the garbage that this gateway is deleting. The longer, the faster it goes.";
     COMPACTION_CHUNKS = "cairn_compaction_chunks_total" Counter ["result"]
         "Chunks that compaction moved, moves that were refused because the chunk's record had changed, and those that failed for the time being.";
     COMPACTION_BYTES = "cairn_compaction_moved_bytes_total" Counter [] "Stored bytes that compaction moved.";
