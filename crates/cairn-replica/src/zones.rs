@@ -350,7 +350,7 @@ impl Zones {
             || self.incarnation(zone).is_some() && self.member(zone).lanes.lock().write.refused_bytes.is_some()
     }
 
-    /// Whether garbage may take its time in this zone (ADR 22): an eighth of what it stores is free, and 1 GiB. Not where it does not say.
+    /// Whether garbage may take its time in this zone (ADR 22): an eighth of what it stores is free, and 1 GiB. Not where it cannot tell.
     pub(crate) async fn has_space_to_spare(&self, zone: ZoneIndex) -> bool {
         let member = self.member(zone);
         let known = *member.space.lock();
@@ -358,7 +358,11 @@ impl Zones {
             return has_space;
         }
         let usage = deadline(self.config.batch_deadline, member.zone.usage()).await;
-        let has_space = usage.is_ok_and(|usage| usage.free_bytes >= Some(SPARE_BYTES_MIN.max(usage.bytes / 8)));
+        let has_space = match usage {
+            Ok(usage) => usage.free_bytes >= Some(SPARE_BYTES_MIN.max(usage.bytes / 8)),
+            // It may be overloaded, which is no time to hurry.
+            Err(_) => known.is_some_and(|(_, had_space)| had_space) && self.refused_bytes(zone) == 0,
+        };
         *member.space.lock() = Some((self.now(), has_space));
         has_space
     }

@@ -16,7 +16,7 @@ use cairn_catalog::embedded::log::keeper::{KeeperSettings, ZonePhase, ZoneStatus
 use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZonePlace};
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
-use cairn_catalog::embedded::state::tables::CURRENT;
+use cairn_catalog::embedded::state::tables::{CURRENT, INLINE};
 use cairn_catalog::{Catalog, CatalogError, CatalogResult, Limits, ListObjects, NewContent, ZoneView};
 use cairn_disk::{Clock, Environment};
 use cairn_testkit::catalog_conformance::{self, Subject, World};
@@ -92,8 +92,12 @@ impl OnLog {
     }
 
     async fn real() -> Self {
+        Self::real_with(LsmTreeOptions::default()).await
+    }
+
+    async fn real_with(options: LsmTreeOptions) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let engine = Arc::new(LsmTreeEngine::new(LsmTreeOptions { cache_bytes: 8 << 20, ..LsmTreeOptions::default() }));
+        let engine = Arc::new(LsmTreeEngine::new(LsmTreeOptions { cache_bytes: 8 << 20, ..options }));
         let root = directory.path().to_owned();
         Self::open(Environment::real(), &root, engine, Ground::Real(directory)).await
     }
@@ -322,6 +326,65 @@ async fn a_damaged_state_is_copied_anew() {
         // The one that reads come from, whichever that is.
         assert_eq!(copied, u64::from(is_damaged), "{what}, damaged: {is_damaged}");
     }
+}
+
+/// L11: a zone is lost, and of the other two the one that reads come from has a damaged row that nobody has asked for.
+#[tokio::test(start_paused = true)]
+async fn a_lost_zone_is_copied_from_the_one_that_can_be_read() {
+    for (index, zone) in ["geneva", "gland", "lucerne"].into_iter().enumerate() {
+        for lost in ZoneIndex::ALL.into_iter().filter(|lost| lost.get() != index) {
+            let rotten = Rotten::default();
+            let subject = OnLog::simulated_with(2, rotten.clone()).await;
+            let world = World::new(&subject).await;
+            world.put("a", 1, "text").await;
+            rotten.lock().push(zone);
+            subject.retire_by_the_log(lost).await.expect("the zone is back");
+            rotten.lock().clear();
+            subject.close().await;
+        }
+    }
+}
+
+/// L11 on real files: a small body rots in each zone in turn, and nobody reads it. In the end no byte of the first three copies is left.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rot_that_nobody_reads_is_healed_in_every_zone() {
+    let often = Duration::from_millis(20);
+    let subject = OnLog::real_with(LsmTreeOptions {
+        memtable_bytes: 8 << 10,
+        scrub_after: often,
+        scrub_rest: often,
+        ..LsmTreeOptions::default()
+    })
+    .await;
+    let world = World::new(&subject).await;
+    let body = Bytes::from(vec![b'x'; 12_000]);
+    world.catalog.put_version(world.put_request("a", 1, NewContent::Inline(body.clone()))).await.expect("a version");
+    for (number, status) in (2..).zip(subject.log.zones()) {
+        let rotted = async {
+            loop {
+                let directory = status.borrow().directory.clone();
+                let blobs =
+                    directory.and_then(|directory| std::fs::read_dir(directory.checkpoint_path().join("tree/blobs")).ok());
+                let is_written = |file: &PathBuf| file.metadata().is_ok_and(|found| found.len() > 12_000);
+                if let Some(file) = blobs.into_iter().flatten().flatten().map(|entry| entry.path()).find(is_written) {
+                    use std::os::unix::fs::FileExt as _;
+                    return std::fs::File::options().write(true).open(file).unwrap().write_all_at(b"y", 6_000).unwrap();
+                }
+                tokio::time::sleep(often).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), rotted).await.expect("the body comes into a file");
+        let mut status = status.clone();
+        let healed =
+            status.wait_for(|status| status.directory.as_ref().is_some_and(|directory| directory.identity().catalog == 1));
+        assert!(matches!(tokio::time::timeout(Duration::from_secs(60), healed).await, Ok(Ok(_))), "a zone is not healed");
+        world.put(&format!("after {number}"), number, "text").await;
+    }
+    subject.log.wait_until_serving().await;
+    let snapshot = subject.log.reader().expect("a state").snapshot();
+    assert!(snapshot.range(INLINE, Bound::Unbounded, Bound::Unbounded).any(|row| row.expect("a row").1.ends_with(&body)));
+    drop(snapshot);
+    subject.close().await;
 }
 
 #[tokio::test(start_paused = true)]

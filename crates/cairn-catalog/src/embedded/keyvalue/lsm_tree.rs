@@ -4,8 +4,9 @@
 //! two batches, and written to new files, which one atomic replacement of the list of files adds to the store.
 //! So a crash finds a prefix of the batches. Before sealing, the position of the last batch is written as
 //! a row of its own, so `apply` costs nothing for it. Compaction runs in a background thread, and rids the store of what deletions leave
-//! behind ([`tombstones`]). Once a store is quiet, it brings together what lies in many places ([`settling`]). Where reads have found
-//! no rows is remembered ([`gaps`]). What work that broke off has written is removed ([`leftovers`]).
+//! behind ([`tombstones`]). Once a store is quiet, it brings together what lies in many places ([`settling`]) and gives back the space of dead
+//! values ([`reclaiming`]). Where reads have found no rows is remembered ([`gaps`]). What work that broke off has written is removed ([`leftovers`]). All files are read now and then, to find
+//! damage early ([`scrub`]). On a disk that was found full, merges rewrite fewer large values ([`room`]).
 //!
 //! Values of [`LsmTreeOptions::separation_bytes`] or more are kept apart in blob files, so compactions and
 //! scans of other tables do not touch them.
@@ -36,20 +37,24 @@ use std::{
 
 use ::lsm_tree::{
     AbstractTree, AnyTree, Cache, Config, DescriptorTable, Guard, InternalValue, KvSeparationOptions, Memtable, SeqNo,
-    SequenceNumberCounter, Slice, ValueType, compaction::CompactionStrategy,
+    SequenceNumberCounter, Slice, ValueType,
 };
 use bytes::Bytes;
 use gaps::Gaps;
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use tombstones::Strategies;
+use room::Room;
 
 use super::{
     Applied, ForwardRows, KeyValue, KeyValueEngine, KeyValueError, Rows, Snapshot, Statistics, Table, Write, check_batch,
     is_empty_range, manifest,
 };
 
+mod background;
 mod gaps;
 mod leftovers;
+mod reclaiming;
+mod room;
+mod scrub;
 mod settling;
 mod tombstones;
 
@@ -62,9 +67,6 @@ const FIRST_KEY: [u8; 1] = [u8::MIN];
 
 /// How long a waiting thread sleeps at most before it looks again.
 const WAIT: Duration = Duration::from_millis(50);
-
-/// How long the background thread waits after an error before it tries again.
-const RETRY: Duration = Duration::from_secs(1);
 
 /// What is left for deletions on the disk of each zone, bytes: what three zones hold in memory until it is in files, and some merging. Neither what
 /// clients send nor merges that only make reads cheaper may take it.
@@ -99,6 +101,14 @@ pub struct LsmTreeOptions {
     pub table_file_bytes: u64,
     /// How long no memtable is written to files before a store counts as quiet, and what lies in many runs of files is merged into one.
     pub quiet_after: Duration,
+    /// How long after a store was opened all its files are read for the first time.
+    pub scrub_after: Duration,
+    /// The pause between one reading of all files and the next.
+    pub scrub_rest: Duration,
+    /// Bytes a second that are read then, of each store.
+    pub scrub_bytes_per_second: u32,
+    /// Says how many bytes are free on the disk of a directory.
+    pub free_bytes: fn(&Path) -> io::Result<u64>,
 }
 
 impl Default for LsmTreeOptions {
@@ -114,6 +124,10 @@ impl Default for LsmTreeOptions {
             separation_bytes: 1024,
             table_file_bytes: 16 << 20,
             quiet_after: Duration::from_secs(10),
+            scrub_after: Duration::from_mins(5),
+            scrub_rest: Duration::from_hours(24),
+            scrub_bytes_per_second: 4 << 20,
+            free_bytes: room::free_bytes,
         }
     }
 }
@@ -122,12 +136,14 @@ impl Default for LsmTreeOptions {
 pub struct LsmTreeEngine {
     options: LsmTreeOptions,
     cache: Arc<Cache>,
+    /// Whether the work of any of its stores has met a full disk.
+    met_full_disk: Arc<AtomicBool>,
 }
 
 impl LsmTreeEngine {
     /// An engine with these limits.
     pub fn new(options: LsmTreeOptions) -> Self {
-        Self { cache: Arc::new(Cache::with_capacity_bytes(options.cache_bytes)), options }
+        Self { cache: Arc::new(Cache::with_capacity_bytes(options.cache_bytes)), options, met_full_disk: Arc::default() }
     }
 }
 
@@ -167,6 +183,8 @@ struct Background {
     stop: bool,
     /// The last error, until the work succeeds again.
     failure: Option<String>,
+    /// The file, where that error is damage.
+    failed_on: Option<PathBuf>,
 }
 
 struct Inner {
@@ -185,6 +203,9 @@ struct Inner {
     seeks: AtomicU64,
     /// Whether a flush or a compaction broke off since files that nothing names were looked for.
     has_leftovers: AtomicBool,
+    /// A file that was found damaged while there was room for a new store, and how. No other lock is taken while this one is held.
+    damage: Mutex<Option<(PathBuf, String)>>,
+    room: Room,
     background: Mutex<Background>,
     changed: Condvar,
     /// Held locked as long as anything uses the files.
@@ -194,7 +215,7 @@ struct Inner {
 /// A store of this engine. Dropping it ends the background work but persists nothing.
 pub struct LsmTreeStore {
     inner: Arc<Inner>,
-    thread: Option<JoinHandle<()>>,
+    threads: Vec<JoinHandle<()>>,
 }
 
 impl LsmTreeStore {
@@ -210,10 +231,12 @@ impl LsmTreeStore {
 
         let sequence = SequenceNumberCounter::new(0);
         let unused_visible = SequenceNumberCounter::new(0);
+        let room = Room::new(engine, &tree_directory);
         // Any blob file with a quarter of garbage may be rewritten when a compaction meets it. The library's default
         // spares all but the oldest, which took 3.4 times the live bytes where this takes 1.9, for 1.26 instead of 1.0
         // bytes written per byte of large values.
-        let separation = KvSeparationOptions::default().separation_threshold(engine.options.separation_bytes).age_cutoff(1.0);
+        let separation =
+            KvSeparationOptions::default().separation_threshold(engine.options.separation_bytes).age_cutoff(room.share());
         let config = Config::new(&tree_directory, sequence.clone(), unused_visible)
             .use_cache(engine.cache.clone())
             // Of its own: what is open of a store that was closed would keep its disk from being unmounted.
@@ -250,18 +273,19 @@ impl LsmTreeStore {
             gaps: Mutex::default(),
             seeks: AtomicU64::new(0),
             has_leftovers: AtomicBool::new(false),
+            damage: Mutex::new(None),
+            room,
             background: Mutex::new(Background { wanted: true, ..Background::default() }),
             changed: Condvar::new(),
             _lock: lock,
         });
-        let thread = std::thread::Builder::new()
-            .name("keyvalue-merge".to_owned())
-            .spawn({
-                let inner = inner.clone();
-                move || inner.work()
-            })
-            .map_err(io_error(directory))?;
-        Ok(Self { inner, thread: Some(thread) })
+        let mut store = Self { inner, threads: Vec::new() };
+        for (name, work) in [("keyvalue-merge", Inner::work as fn(&Inner)), ("keyvalue-scrub", Inner::scrub)] {
+            let inner = store.inner.clone();
+            let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || work(&inner));
+            store.threads.push(thread.map_err(io_error(directory))?);
+        }
+        Ok(store)
     }
 }
 
@@ -269,7 +293,7 @@ impl Drop for LsmTreeStore {
     fn drop(&mut self) {
         self.inner.background.lock().stop = true;
         self.inner.changed.notify_all();
-        if let Some(thread) = self.thread.take() {
+        for thread in self.threads.drain(..) {
             // The thread catches the panics of the library, so there is nothing to pass on.
             let _ = thread.join();
         }
@@ -405,112 +429,9 @@ impl Inner {
         Ok(())
     }
 
-    fn wake_background(&self) {
-        self.background.lock().wanted = true;
-        self.changed.notify_all();
-    }
-
-    /// Waits while the background work is too far behind.
-    fn wait_for_room(&self) -> Result<(), KeyValueError> {
-        loop {
-            let full = guarded(&self.directory, || {
-                Ok(self.tree.sealed_memtable_count() > self.options.sealed_memtables
-                    || self.tree.l0_run_count() >= self.options.overlapping_runs)
-            })?;
-            if !full {
-                return Ok(());
-            }
-            let mut background = self.background.lock();
-            if let Some(detail) = &background.failure {
-                return Err(KeyValueError::Stalled { detail: detail.clone() });
-            }
-            background.wanted = true;
-            self.changed.notify_all();
-            self.changed.wait_for(&mut background, WAIT);
-        }
-    }
-
-    /// The background thread: flushes and compacts until told to stop.
-    fn work(&self) {
-        let strategies = Strategies::new(&self.options);
-        // After it was settled there is nothing to do before something is wanted again.
-        let mut is_settled = false;
-        loop {
-            let is_quiet = {
-                let mut background = self.background.lock();
-                let mut is_quiet = false;
-                while !background.wanted && !background.stop && !is_quiet {
-                    if is_settled {
-                        self.changed.wait(&mut background);
-                    } else {
-                        is_quiet = self.changed.wait_for(&mut background, self.options.quiet_after).timed_out();
-                    }
-                }
-                if background.stop {
-                    return;
-                }
-                is_quiet &= !background.wanted;
-                background.wanted = false;
-                is_quiet
-            };
-            is_settled = is_quiet;
-            let worked = if is_quiet { self.settle(&strategies) } else { self.work_off(&strategies) };
-            self.remove_leftovers();
-            let failure = worked.err();
-            let mut background = self.background.lock();
-            background.failure = failure.as_ref().map(ToString::to_string);
-            self.changed.notify_all();
-            if let Some(error) = failure {
-                tracing::error!(directory = %self.directory.display(), %error, "the key-value store cannot flush or compact");
-                background.wanted = true;
-                if !background.stop {
-                    self.changed.wait_for(&mut background, RETRY);
-                }
-            }
-        }
-    }
-
-    /// Flushes and compacts until there is nothing left to do.
-    fn work_off(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
-        let _merging = self.merging.lock();
-        loop {
-            if guarded(&self.directory, || Ok(self.tree.sealed_memtable_count() > 0))? {
-                self.flush()?;
-                self.changed.notify_all();
-            }
-            if self.background.lock().stop {
-                return Ok(());
-            }
-            let compacted = self.close_gap()?
-                || self.compact(&strategies.by_size)?
-                || self.is_burdened()? && self.compact(&strategies.to_the_last)?;
-            if !compacted {
-                return self.drop_hollow();
-            }
-        }
-    }
-
-    /// One step, if there is one. Says whether there was.
-    fn compact<Strategy: CompactionStrategy + Send + Sync + 'static>(
-        &self,
-        strategy: &Arc<Strategy>,
-    ) -> Result<bool, KeyValueError> {
-        // The library does not say whether it found anything to compact; a new list of files does.
-        let compacted = self.writing_files(|| {
-            let before = self.tree.current_version().id();
-            self.tree.compact(strategy.clone(), self.released())?;
-            Ok(self.tree.current_version().id() != before)
-        })?;
-        if compacted {
-            self.show_newest();
-            self.changed.notify_all();
-        }
-        Ok(compacted)
-    }
-
     fn get(&self, table: Table, key: &[u8], visible: u64) -> Result<Option<Bytes>, KeyValueError> {
-        let value = guarded(&self.directory, || self.tree.get(stored_key(table, key), visible))?;
-        Ok(value.map(to_bytes))
+        let value = guarded(&self.directory, || self.tree.get(stored_key(table, key), visible));
+        Ok(value.inspect_err(|error| self.note(error))?.map(to_bytes))
     }
 }
 
@@ -603,6 +524,10 @@ impl KeyValue for LsmTreeStore {
         })
         .unwrap_or_default()
     }
+
+    fn trouble(&self) -> Option<KeyValueError> {
+        self.inner.known_damage().or_else(|| self.inner.room.has_changed().then_some(KeyValueError::RoomChanged))
+    }
 }
 
 struct LsmTreeSnapshot {
@@ -628,7 +553,7 @@ impl LsmTreeSnapshot {
             (Arc::new(stop), SeqNo::MAX)
         });
         let rows = guarded(&inner.directory, || Ok(inner.tree.range::<Vec<u8>, _>(bounds, self.visible, stop)))?;
-        Ok(RangeRows { directory: &inner.directory, rows: Some(rows), end })
+        Ok(RangeRows { inner, rows: Some(rows), end })
     }
 
     /// The rows from a key on, for whoever reads forward only.
@@ -722,7 +647,7 @@ impl Snapshot for LsmTreeSnapshot {
 type LibraryRows = Box<dyn DoubleEndedIterator<Item = ::lsm_tree::IterGuardImpl> + Send>;
 
 struct RangeRows<'a> {
-    directory: &'a Path,
+    inner: &'a Inner,
     /// `None` after an error, after which the library's iterator is in no state to go on.
     rows: Option<LibraryRows>,
     /// The key of a row that is none of the store's, but says that there are no more.
@@ -735,7 +660,7 @@ impl RangeRows<'_> {
         step: impl FnOnce(&mut LibraryRows) -> Option<::lsm_tree::IterGuardImpl>,
     ) -> Option<Result<(Bytes, Bytes), KeyValueError>> {
         let rows = self.rows.as_mut()?;
-        let row = guarded(self.directory, || step(rows).map(Guard::into_inner).transpose());
+        let row = guarded(&self.inner.directory, || step(rows).map(Guard::into_inner).transpose());
         match row {
             Ok(Some((key, _))) if self.end.as_deref().is_some_and(|end| *key == *end) => {
                 self.rows = None;
@@ -744,6 +669,7 @@ impl RangeRows<'_> {
             Ok(row) => row.map(|(key, value)| Ok((Bytes::copy_from_slice(&key[1..]), to_bytes(value)))),
             Err(error) => {
                 self.rows = None;
+                self.inner.note(&error);
                 Some(Err(error))
             }
         }

@@ -20,9 +20,22 @@ const TABLES: &str = "tables";
 const BLOBS: &str = "blobs";
 
 /// A file which the store needs, with the checksum of all its bytes (XXH3, 128 bits).
-struct Entry {
-    file: PathBuf,
-    checksum: u128,
+#[derive(PartialEq, Eq)]
+pub(super) struct Entry {
+    pub(super) file: PathBuf,
+    pub(super) checksum: u128,
+}
+
+impl Entry {
+    /// Reads all of the file, and tells `goes_on` the length of each piece. Where that says no, nothing is known of the file.
+    pub(super) fn verify(&self, goes_on: impl FnMut(usize) -> bool) -> Result<(), KeyValueError> {
+        match checksum(&self.file, goes_on) {
+            Ok(found) if found == self.checksum => Ok(()),
+            Ok(found) => Err(damaged(&self.file, format!("its checksum is {found:032x} and should be {:032x}", self.checksum))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(damaged(&self.file, "the file is missing")),
+            Err(error) => Err(io_error(&self.file, error)),
+        }
+    }
 }
 
 fn io_error(file: &Path, source: io::Error) -> KeyValueError {
@@ -49,40 +62,30 @@ pub(super) fn check(directory: &Path) -> Result<(), KeyValueError> {
 /// Reads every file of the store and returns the error of the first damaged one. This takes as long as reading
 /// the whole store, so it is only done once something was found to be wrong.
 pub(super) fn locate_damage(directory: &Path) -> Option<KeyValueError> {
-    let entries = match entries(directory) {
-        Ok(entries) => entries,
-        Err(error) => return Some(error),
-    };
-    for entry in entries {
-        match checksum(&entry.file) {
-            Ok(found) if found == entry.checksum => {}
-            Ok(found) => {
-                let detail = format!("its checksum is {found:032x} and should be {:032x}", entry.checksum);
-                return Some(damaged(&entry.file, detail));
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Some(damaged(&entry.file, "the file is missing"));
-            }
-            Err(error) => return Some(io_error(&entry.file, error)),
-        }
-    }
-    None
+    entries(directory).and_then(|entries| entries.iter().try_for_each(|entry| entry.verify(|_| true))).err()
 }
 
-fn checksum(file: &Path) -> io::Result<u128> {
+fn checksum(file: &Path, mut goes_on: impl FnMut(usize) -> bool) -> io::Result<u128> {
     let mut opened = File::open(file)?;
     let mut buffer = vec![0; 1 << 18];
     let mut hasher = Xxh3::new();
     loop {
         match opened.read(&mut buffer)? {
             0 => return Ok(hasher.digest128()),
-            length => hasher.update(&buffer[..length]),
+            length if goes_on(length) => hasher.update(&buffer[..length]),
+            _ => return Err(io::ErrorKind::Interrupted.into()),
         }
     }
 }
 
+/// The length of all files of large values, bytes.
+pub(super) fn blob_bytes(directory: &Path) -> u64 {
+    let files = numbered(&directory.join(BLOBS), "").unwrap_or_default();
+    files.iter().filter_map(|(_, file)| file.metadata().ok()).map(|found| found.len()).sum()
+}
+
 /// The files of rows and values that no list names: neither the one of this number, which the open store works with, nor an older one that is
-/// kept for readers. Nobody may write in the directory meanwhile.
+/// kept for readers. Nobody may write in the directory meanwhile. Older lists have no checksum; what the store needs is named by the one that has.
 pub(super) fn unlisted(directory: &Path, newest: u64) -> Result<BTreeSet<PathBuf>, KeyValueError> {
     // What broke off may have come as far as to put its list in force: a crash would find that one, and need its files.
     if current_list(directory)? != Some(directory.join(format!("v{newest}"))) {
@@ -128,16 +131,9 @@ fn current_list(directory: &Path) -> Result<Option<PathBuf>, KeyValueError> {
     let mut cursor = Cursor { file: &current, bytes: &content };
     let version = u64::from_le_bytes(cursor.take()?);
     let expected = u128::from_le_bytes(cursor.take()?);
-    let list = directory.join(format!("v{version}"));
-    match checksum(&list) {
-        Ok(found) if found == expected => {}
-        Ok(found) => {
-            return Err(damaged(&list, format!("its checksum is {found:032x} and should be {expected:032x}")));
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(damaged(&list, "the file is missing")),
-        Err(error) => return Err(io_error(&list, error)),
-    }
-    Ok(Some(list))
+    let list = Entry { file: directory.join(format!("v{version}")), checksum: expected };
+    list.verify(|_| true)?;
+    Ok(Some(list.file))
 }
 
 fn entries_in(directory: &Path, list: &Path) -> Result<Vec<Entry>, KeyValueError> {

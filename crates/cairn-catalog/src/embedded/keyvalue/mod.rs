@@ -11,7 +11,8 @@
 //! * **Consistent views.** A [`Snapshot`] shows the store as it was when the snapshot was taken, while
 //!   batches, persists and compactions go on.
 //! * **Damage is an error.** A file which fails its checksum is reported as [`KeyValueError::Damaged`]
-//!   with the file's path. It is never a panic and never silently wrong data.
+//!   with the file's path. It is never a panic and never silently wrong data. What no caller
+//!   was there to be told, [`KeyValue::trouble`] says.
 //!
 //! There are two engines: [`lsm_tree`] on disk, and [`model`], an in-memory map for the simulation which can
 //! also play a crash. [`conformance`] checks an engine against the guarantees above.
@@ -203,6 +204,9 @@ pub enum KeyValueError {
         /// The error which the background work had last.
         detail: String,
     },
+    /// The store was opened for a disk with more or less room than there is now. Nothing is wrong with what it holds.
+    #[error("it has to be opened anew, to merge its files within the room that its disk has now")]
+    RoomChanged,
 }
 
 /// An open store. See the module's documentation for what it guarantees.
@@ -237,6 +241,12 @@ pub trait KeyValue: Send + Sync + 'static {
 
     /// What the store uses now.
     fn statistics(&self) -> Statistics;
+
+    /// Why the store should be closed once it can be spared, as it has found by itself: [`KeyValueError::Damaged`] or
+    /// [`KeyValueError::RoomChanged`]. Until then it serves as well as it can. Never waits for a disk.
+    fn trouble(&self) -> Option<KeyValueError> {
+        None
+    }
 }
 
 /// The rows a [`Snapshot::range`] gives: keys without their table, and values.

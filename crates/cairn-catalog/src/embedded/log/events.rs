@@ -1,8 +1,8 @@
 //! What the sequencer is asked and told, and the machine that it replicates.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_types::ids::ZONE_COUNT;
@@ -106,7 +106,14 @@ impl Default for SequencerSettings {
 
 pub(super) type Reply<T> = oneshot::Sender<T>;
 /// A state to copy, and the log position that goes with it.
-pub(super) type Copyable = Option<(Box<dyn Snapshot>, Base)>;
+pub(super) type Copyable = Option<(View, Base)>;
+
+/// A view of a zone's state.
+pub(super) struct View {
+    /// Whose it is.
+    pub state: Weak<dyn KeyValue>,
+    pub snapshot: Box<dyn Snapshot>,
+}
 
 /// A zone that asks to take part.
 pub(super) struct Linking {
@@ -146,6 +153,7 @@ impl Ended {
         let words = format!("its key-value store failed: {error}");
         match error {
             KeyValueError::Io { .. } | KeyValueError::InUse { .. } | KeyValueError::Stalled { .. } => Self::Away(words),
+            KeyValueError::RoomChanged => Self::Away(format!("its key-value store is closed for a moment: {error}")),
             // What is committed and cannot be applied here would be missing for ever.
             KeyValueError::Damaged { .. } | KeyValueError::OutOfOrder { .. } | KeyValueError::TooLong { .. } => {
                 Self::StateLost(words)
@@ -177,8 +185,8 @@ pub(super) enum Event<M: Machine> {
     Unlink(ZoneIndex, u64, Ended),
     /// A zone's state has everything up to this index, and waits; answers the request of this number.
     TakenOver(ZoneIndex, u64, u64),
-    /// A read of this state has not come back for long.
-    ReadHangs(Arc<dyn KeyValue>),
+    /// A read of this state has not come back for long, or it cannot be copied.
+    ReadElsewhere(Arc<dyn KeyValue>),
     Snapshot(Reply<Copyable>),
     /// Keeps logs from being trimmed above this index while a zone is copied; `None` ends it.
     Hold(ZoneIndex, Option<u64>),

@@ -3,6 +3,8 @@
 //! It tells a zone that was away (same life, catches up) from one that has lost its memory (new incarnation, rebuilt from the
 //! others, L7) and from one that must not be touched (L9). A zone votes only once its log is complete and its identity says so.
 
+mod copying;
+
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use cairn_types::{Incarnation, StoreId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use self::copying::Old;
 use super::applier::{Applier, ApplierSettings, Parts, Told};
 use super::batch::{Batch, Position};
 use super::decide::Found;
@@ -24,7 +27,7 @@ use super::place::{Looked, Place};
 use super::rules::{Rule, holds};
 use super::worker::{LogWorker, Report};
 use super::zone_log::{OpenError, ZoneLog};
-use crate::embedded::keyvalue::{Applied, KeyValue, KeyValueEngine, KeyValueError, Table, Write};
+use crate::embedded::keyvalue::{Applied, KeyValue, KeyValueEngine, KeyValueError};
 
 /// What a zone is doing, in words a person can read and states a program can.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,8 +109,8 @@ pub(super) enum Task {
     NewLife(String, Option<Incarnation>),
     /// Keeps its life, gets a new catalog, has no vote meanwhile.
     NewCatalog(String),
-    /// Keeps its life and its vote, but what it missed is no longer in the others' logs: gets a newer catalog.
-    Refresh(String),
+    /// Keeps its life and its vote, but its rows are damaged, or what it missed is no longer in the others' logs: gets a newer catalog.
+    Refresh(String, Old),
     LookAgain(ZonePhase),
 }
 
@@ -132,6 +135,8 @@ pub(super) struct Keeper<M: Machine> {
     pub empty_since: Option<Instant>,
     /// Why it cannot be used, as the log was told last; none once it votes.
     pub said: Option<String>,
+    /// The directory that the present task has worked in.
+    pub directory: Option<Arc<ZoneDirectory>>,
 }
 
 /// Why a zone could not be joined.
@@ -182,9 +187,9 @@ impl<M: Machine> Keeper<M> {
                     tracing::warn!(%zone, %reason, "the zone's catalog is rebuilt from the others");
                     self.new_catalog(&reason).await
                 }
-                Task::Refresh(reason) => {
+                Task::Refresh(reason, old) => {
                     tracing::warn!(%zone, %reason, "the zone's catalog is copied from another");
-                    self.refresh(&reason).await
+                    self.refresh(&reason, old).await
                 }
                 Task::LookAgain(phase) => {
                     self.tell(phase, None);
@@ -211,14 +216,16 @@ impl<M: Machine> Keeper<M> {
                     self.tell(ZonePhase::Away(reason), None);
                 }
                 Err(Failure::NewCatalog(reason)) => rebuild = Some(Task::NewCatalog(reason)),
-                Ok(Ended::StateLost(reason)) | Err(Failure::StateLost(reason)) => rebuild = Some(Task::Refresh(reason)),
+                Ok(Ended::StateLost(reason)) => rebuild = Some(Task::Refresh(reason, Old::Usable)),
+                Err(Failure::StateLost(reason)) => rebuild = Some(Task::Refresh(reason, Old::Useless)),
                 Err(Failure::TooFarBehind) => {
-                    rebuild = Some(Task::Refresh("the other zones' logs no longer hold what it missed".to_owned()));
+                    rebuild = Some(Task::Refresh("the other zones' logs no longer hold what it missed".to_owned(), Old::Useless));
                 }
             }
             task = if let Some(task) = rebuild {
                 task
             } else {
+                self.directory = None;
                 tokio::select! {
                     () = self.events.closed() => return,
                     () = tokio::time::sleep(pause) => {}
@@ -336,6 +343,7 @@ impl<M: Machine> Keeper<M> {
     /// Joins a zone that has its memory. Returns, with the reason, once it no longer takes part.
     async fn join(&mut self, directory: Arc<ZoneDirectory>, log: ZoneLog) -> Result<Ended, Failure> {
         self.tell(ZonePhase::Opening, None);
+        self.directory = Some(directory.clone());
         let epoch = self.history().await?.epoch;
         directory.update(|identity| identity.promise = identity.promise.max(epoch)).await?;
         directory.remove_other_catalogs().await?;
@@ -599,7 +607,7 @@ impl<M: Machine> Keeper<M> {
         };
         let directory = Arc::new(ZoneDirectory::create_with(disk, &path, identity, self.lock.take()).await?);
         self.lock = Some(directory.lock().clone());
-        self.copy_catalog(directory, reason, false).await
+        self.copy_catalog(directory, reason, Old::Voteless).await
     }
 
     /// Keeps the zone's life and chunks, and rebuilds its catalog from the others.
@@ -621,20 +629,17 @@ impl<M: Machine> Keeper<M> {
             identity.promise = identity.promise.max(epoch);
         };
         directory.update(no_vote).await?;
-        self.copy_catalog(directory, reason, false).await
+        self.copy_catalog(directory, reason, Old::Voteless).await
     }
 
     /// Gives the zone a newer catalog beside the one it has, and its vote with it: until the moment of the change it votes with the old one.
-    async fn refresh(&mut self, reason: &str) -> Result<Ended, Failure> {
+    async fn refresh(&mut self, reason: &str, old: Old) -> Result<Ended, Failure> {
         self.tell(ZonePhase::Rebuilding { reason: reason.to_owned(), rows: 0 }, None);
-        self.trusted_index = None;
-        let (disk, path) = (self.place.environment.disk.clone(), self.place.path.clone());
-        let Inspection::Identity(identity) = self.place.inspect().await? else {
-            return Err(Failure::Retry("its identity is gone".to_owned()));
-        };
-        let directory = Arc::new(ZoneDirectory::open_with(disk, &path, &identity, self.lock.take()).await?);
-        self.lock = Some(directory.lock().clone());
-        self.copy_catalog(directory, reason, true).await
+        // Files seem damaged, too, where another directory lies at the path by now. That one must not be given a catalog (L7, L9).
+        let directory = self.directory.take().ok_or_else(|| Failure::Retry("its directory is not known".to_owned()))?;
+        directory.check_present().await?;
+        let old = if directory.identity().state == ZoneState::Formed { old } else { Old::Voteless };
+        self.copy_catalog(directory, reason, old).await
     }
 
     /// Not for ever: what lies at the zone's path may be another thing meanwhile.
@@ -652,77 +657,21 @@ impl<M: Machine> Keeper<M> {
         Ok(())
     }
 
+    /// Whether the store has two votes without this zone's.
+    async fn can_be_spared(&self) -> Result<bool, Failure> {
+        Ok(self.history().await?.voters.iter().filter(|zone| **zone != self.place.zone).count() >= 2)
+    }
+
     /// A vote is given up only while the store has two without it.
     async fn wait_for_two_voters(&self) -> Result<(), Failure> {
         let end = Instant::now() + self.settings.look_timeout;
-        while self.history().await?.voters.iter().filter(|zone| **zone != self.place.zone).count() < 2 {
+        while !self.can_be_spared().await? {
             if Instant::now() >= end {
                 return Err(Failure::Retry("it waits for two other zones that vote".to_owned()));
             }
             tokio::time::sleep(self.settings.retry_min).await;
         }
         Ok(())
-    }
-
-    async fn copy_catalog(&mut self, directory: Arc<ZoneDirectory>, reason: &str, has_vote: bool) -> Result<Ended, Failure> {
-        let zone = self.place.zone;
-        let committed = self.history().await?.last.index;
-        self.events.send(Event::Hold(zone, Some(committed.saturating_sub(1)))).map_err(gone)?;
-        let result = self.copy_catalog_held(directory, reason, has_vote).await;
-        let _ = self.events.send(Event::Hold(zone, None));
-        result
-    }
-
-    async fn copy_catalog_held(&mut self, directory: Arc<ZoneDirectory>, reason: &str, has_vote: bool) -> Result<Ended, Failure> {
-        let disk = self.place.environment.disk.clone();
-        let (snapshot, base) = loop {
-            let (reply, answer) = oneshot::channel();
-            self.events.send(Event::Snapshot(reply)).map_err(gone)?;
-            if let Some(taken) = answer.await.map_err(gone)? {
-                break taken;
-            }
-            // A batch is under way; between two there is a moment.
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        };
-        let epoch = self.history().await?.epoch;
-        directory.remove_other_catalogs().await?;
-        let catalog = directory.identity().catalog + 1;
-        let log_path = directory.path().join(format!("log-{catalog}"));
-        let checkpoint = directory.path().join(format!("checkpoint-{catalog}"));
-        let state = self.open_state(&checkpoint)?;
-        let unfinished = Applied { index: 0, epoch: 0, checksum: 0 };
-        let failed = |error: KeyValueError| Failure::Retry(error.to_string());
-        let mut rows = 0;
-        for number in Table::MINIMUM..=Table::MAXIMUM {
-            let table = Table::new(number);
-            let mut writes = Vec::new();
-            for row in snapshot.range(table, std::ops::Bound::Unbounded, std::ops::Bound::Unbounded) {
-                let (key, value) = row.map_err(failed)?;
-                writes.push(Write::Put { table, key, value });
-                rows += 1;
-                if writes.len() >= self.settings.copy_rows {
-                    state.apply(&writes, unfinished).map_err(failed)?;
-                    writes.clear();
-                    self.tell(ZonePhase::Rebuilding { reason: reason.to_owned(), rows }, None);
-                    directory.check_present().await?;
-                    tokio::task::yield_now().await;
-                }
-            }
-            if !writes.is_empty() {
-                state.apply(&writes, unfinished).map_err(failed)?;
-            }
-        }
-        drop(snapshot);
-        let position = base.position;
-        let applied = Applied { index: position.index, epoch: position.epoch, checksum: position.checksum };
-        state.apply(&[], applied).map_err(failed)?;
-        state.persist().map_err(failed)?;
-        disk.sync_directory(directory.path()).await?;
-        let log = ZoneLog::create(directory.clone(), log_path, self.place.log_settings, base, epoch).await?;
-        // One file changes hands: a crash leaves the old catalog in force, or the new one.
-        directory.update(|identity| identity.catalog = catalog).await?;
-        directory.remove_other_catalogs().await?;
-        self.take_part(directory, log, state, has_vote).await
     }
 }
 

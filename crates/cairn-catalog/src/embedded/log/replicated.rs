@@ -179,6 +179,7 @@ impl<M: Machine> Replicated<M> {
                 lock,
                 empty_since: None,
                 said: None,
+                directory: None,
             };
             environment.executor.spawn_worker(&name, Box::pin(keeper.run(task)));
         }
@@ -254,7 +255,7 @@ impl<M: Machine> Replicated<M> {
     /// over. Of a state that reads do not come from any more it changes nothing.
     pub fn read_hangs(&self, state: &Arc<dyn KeyValue>) {
         // A sequencer that has ended reads from nothing.
-        let _ = self.events.send(Event::ReadHangs(state.clone()));
+        let _ = self.events.send(Event::ReadElsewhere(state.clone()));
     }
 
     /// Waits until the state can be read.

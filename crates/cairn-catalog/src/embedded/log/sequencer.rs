@@ -10,9 +10,10 @@
 //!
 //! A zone takes part through a *link*. The sequencer sends batches down every link and drops one that fails, hangs or lags; the
 //! zone's keeper opens the zone anew, catches up beside the sequencer and links it again. What it does while fewer than two zones vote is in
-//! [`quorum`].
+//! [`quorum`], and with a zone whose store is damaged in [`trouble`].
 
 mod quorum;
+mod trouble;
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -35,7 +36,7 @@ use super::rules::{Rule, holds};
 use super::work::{Done, Evaluate, Evaluated, Slot, Work};
 use super::worker::{LogWorker, Report};
 use super::zone_log::Base;
-use crate::embedded::keyvalue::{Applied, KeyValue, KeyValueError, Write};
+use crate::embedded::keyvalue::{Applied, KeyValue, Write};
 
 struct Link {
     number: u64,
@@ -283,7 +284,7 @@ impl<M: Machine> Sequencer<M> {
                 }
             }
             Event::TakenOver(zone, request, applied) => self.taken_over(zone, request, applied),
-            Event::ReadHangs(state) => self.read_hangs(&state),
+            Event::ReadElsewhere(state) => self.read_elsewhere(&state),
             Event::Snapshot(reply) => self.snapshots.push_back(reply),
             Event::Hold(zone, index) => {
                 self.holds[zone.get()] = index.map(|index| (index, self.appended_bytes));
@@ -379,8 +380,8 @@ impl<M: Machine> Sequencer<M> {
         self.choose_primary();
     }
 
-    /// A read of this state does not come back. Without another zone to read from it stays: it may come back yet.
-    fn read_hangs(&mut self, state: &Arc<dyn KeyValue>) {
+    /// A read of this state does not come back, or a copy of it fails. Without another zone to read from it stays: it may come back yet.
+    fn read_elsewhere(&mut self, state: &Arc<dyn KeyValue>) {
         let Primary::Ready(zone) = self.primary else { return };
         let is_primary = |link: &Link| Arc::ptr_eq(&link.state, state);
         let better = |other: &ZoneIndex| *other != zone && self.links[other.get()].as_ref().is_some_and(|link| link.votes);
@@ -511,9 +512,9 @@ impl<M: Machine> Sequencer<M> {
         match (self.calling.take(), done) {
             (Some(Calling::Snapshot(reply)), Done::Snapshot(snapshot)) => {
                 // All of it is committed (L4).
-                let _ = reply.send(snapshot.map(|(snapshot, Applied { index, epoch, checksum })| {
+                let _ = reply.send(snapshot.map(|(view, Applied { index, epoch, checksum })| {
                     let position = Position { index, epoch, checksum };
-                    (snapshot, Base { position, time_ms: self.last_time_ms, marks: self.marks })
+                    (view, Base { position, time_ms: self.last_time_ms, marks: self.marks })
                 }));
             }
             (Some(Calling::Apply(_)), Done::Applied(Ok(()))) => self.finish(),
@@ -649,16 +650,6 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
-    /// What an error in reading a zone's store means for the zone. Its rows, damaged as some are, are given up for a copy only where two others
-    /// vote meanwhile: damage in different rows of several zones must not leave nothing to copy from.
-    fn ended_by_reading(&self, zone: ZoneIndex, error: &KeyValueError) -> Ended {
-        let votes = |other: &ZoneIndex| *other != zone && self.links[other.get()].as_ref().is_some_and(|link| link.votes);
-        match Ended::by(error) {
-            Ended::StateLost(words) if ZoneIndex::ALL.iter().filter(|other| votes(other)).count() < 2 => Ended::Away(words),
-            ended => ended,
-        }
-    }
-
     /// These together are no batch: tries half of them, and refuses one that is too large alone.
     fn make_smaller(&mut self, mut commands: Vec<Waiting<M>>, retirements: Vec<Retirement>, evaluated: usize, reason: &str) {
         if evaluated > 1 || !retirements.is_empty() {
@@ -744,6 +735,7 @@ impl<M: Machine> Sequencer<M> {
                 self.unlink(zone, Ended::Away(words));
             }
         }
+        self.look_for_trouble();
         self.move_away_if_slow(now);
         self.refuse_without_quorum();
         self.publish_trim_floor();

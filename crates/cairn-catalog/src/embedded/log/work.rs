@@ -15,11 +15,11 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::batch::PAYLOAD_LENGTH_MAX;
-use super::events::{Context, Machine};
+use super::events::{Context, Machine, View};
 use super::sequencer::Sequencer;
 use super::writes;
 use crate::embedded::effort::Effort;
-use crate::embedded::keyvalue::{Applied, KeyValue, KeyValueError, MAXIMUM_KEY_LENGTH, MAXIMUM_VALUE_LENGTH, Snapshot, Write};
+use crate::embedded::keyvalue::{Applied, KeyValue, KeyValueError, MAXIMUM_KEY_LENGTH, MAXIMUM_VALUE_LENGTH, Write};
 
 /// What is done on a zone's store.
 pub(super) enum Work<M: Machine> {
@@ -48,7 +48,7 @@ pub(super) struct Evaluate<M: Machine> {
 pub(super) enum Done<M: Machine> {
     Evaluated(Evaluated<M>),
     Applied(Result<(), KeyValueError>),
-    Snapshot(Option<(Box<dyn Snapshot>, Applied)>),
+    Snapshot(Option<(View, Applied)>),
 }
 
 /// A batch that was made. Nothing of it is anywhere yet.
@@ -75,10 +75,10 @@ impl<M: Machine> Work<M> {
             Self::Apply { state, writes, applied } => Done::Applied(state.apply(&writes, applied)),
             Self::Snapshot(states) => {
                 let fullest = states.into_iter().max_by_key(|state| state.applied().map(|applied| applied.index));
-                let snapshot = fullest.map(|state| state.snapshot());
-                Done::Snapshot(snapshot.and_then(|snapshot| {
+                Done::Snapshot(fullest.and_then(|state| {
+                    let snapshot = state.snapshot();
                     let applied = snapshot.applied()?;
-                    Some((snapshot, applied))
+                    Some((View { state: Arc::downgrade(&state), snapshot }, applied))
                 }))
             }
         }

@@ -143,6 +143,23 @@ async fn a_bit_flips_in_the_middle_of_a_log() {
     scene.whole_in_three(service, geneva).await;
 }
 
+/// L11: the zone that is copied from has a damaged small object, which nobody reads meanwhile.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_zone_is_lost_and_a_small_object_has_rotted_in_another() {
+    let lucerne = zone("lucerne");
+    // Which of the two is read from is the service's choice.
+    for rotten in ["geneva", "gland"] {
+        let (mut scene, service) = Scene::new(&format!("rotten-body-{rotten}")).await;
+        service.stop().await;
+        flip_one_bit(&scene.home.zone(zone(rotten)).join("checkpoint-0/tree/blobs"));
+        remove(&scene.home.zone(lucerne));
+        let service = Service::start(&scene.home).await;
+        scene.lives[lucerne] = 2;
+        service.until_whole(scene.lives).await;
+        scene.whole_in_three(service, lucerne).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bits_flip_in_the_middle_of_segments() {
     let (mut scene, service) = Scene::new("rotten-segment").await;

@@ -26,18 +26,25 @@ impl Inner {
     /// Removes them, if there may be any.
     pub(super) fn remove_leftovers(&self) {
         if self.has_leftovers.swap(false, Ordering::AcqRel)
-            && let Err(error) = self.remove_unlisted()
+            && let Err(error) = self.while_no_files_are_made(|newest| self.remove_unlisted(newest))
         {
             tracing::warn!(%error, "files that the key-value store did not finish stay for now");
             self.has_leftovers.store(true, Ordering::Release);
         }
     }
 
-    fn remove_unlisted(&self) -> Result<(), KeyValueError> {
-        // While these two are held nobody makes a file, or a list of them.
+    /// Does something while nobody makes a file, or a list of them. It is told the number of the newest list.
+    pub(super) fn while_no_files_are_made(
+        &self,
+        work: impl FnOnce(u64) -> Result<(), KeyValueError>,
+    ) -> Result<(), KeyValueError> {
         let _merging = self.merging.lock();
         let (_no_flush, newest) =
             guarded(&self.directory, || Ok((self.tree.get_flush_lock(), self.tree.current_version().id())))?;
+        work(newest)
+    }
+
+    fn remove_unlisted(&self, newest: u64) -> Result<(), KeyValueError> {
         for file in manifest::unlisted(&self.directory, newest)? {
             // Emptied first: the library keeps files of values open, and their space with them.
             std::fs::write(&file, [])

@@ -19,26 +19,37 @@ use crate::embedded::keyvalue::KeyValueError;
 
 /// What is above the last level is merged into it when it is at least this share of it. So settling writes at most one more than this many
 /// bytes for each byte that came.
-const SHARE: u64 = 16;
+pub(super) const SHARE: u64 = 16;
 
 impl Inner {
     /// Merges what lies in many runs into one, if that is worth it, as long as nothing else is wanted.
     pub(super) fn settle(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
         let _merging = self.merging.lock();
+        if self.known_damage().is_some() {
+            return Ok(());
+        }
+        self.reclaim(strategies)?;
         if !self.has_room_for_all() {
             return Ok(());
         }
         if self.is_scattered()? {
-            // Once begun, all of it: what is left would be one more run.
-            while !self.is_wanted() && (self.close_gap()? || self.compact(&strategies.to_the_last)?) {}
-            self.drop_hollow()?;
+            self.bring_down(strategies)?;
         } else if !self.gather()? {
             return Ok(());
         }
-        // The library keeps the files that the last list of files named until it writes another one. In a quiet store that may be long, and
-        // here it may be all of them; moving nothing makes it write one.
-        self.compact(&Arc::new(MoveDown(1, 1)))?;
-        Ok(())
+        self.release_files()
+    }
+
+    /// Merges everything into the last level. Once begun, all of it: what is left would be one more run.
+    pub(super) fn bring_down(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
+        while !self.is_wanted() && (self.close_gap()? || self.compact(&strategies.to_the_last)?) {}
+        self.drop_hollow()
+    }
+
+    /// The library keeps the files that the last list of files named until it writes another one. In a quiet store that may be long, and after
+    /// such merges it may be all of them; moving nothing makes it write one.
+    pub(super) fn release_files(&self) -> Result<(), KeyValueError> {
+        self.compact(&Arc::new(MoveDown(1, 1))).map(drop)
     }
 
     /// Merges what is above the last level into one run, where it is several: so much less than the last level holds that it costs little. Says
@@ -62,13 +73,12 @@ impl Inner {
     }
 
     /// Whether the disk has room for everything a second time, which it may take until a merge is done. What only makes reads cheaper must not fill it.
-    fn has_room_for_all(&self) -> bool {
+    pub(super) fn has_room_for_all(&self) -> bool {
         let needed = self.tree.disk_space().saturating_add(LEFT_FOR_DELETIONS_BYTES);
-        let free = rustix::fs::statvfs(&self.directory).map(|found| found.f_bavail.saturating_mul(found.f_frsize));
-        free.is_ok_and(|free| free >= needed)
+        (self.options.free_bytes)(&self.directory).is_ok_and(|free| free >= needed)
     }
 
-    fn is_wanted(&self) -> bool {
+    pub(super) fn is_wanted(&self) -> bool {
         let background = self.background.lock();
         background.wanted || background.stop
     }

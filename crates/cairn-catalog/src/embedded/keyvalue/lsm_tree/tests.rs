@@ -1,6 +1,8 @@
 //! Tests of the engine on disk which are not those of all engines.
 
-use super::*;
+mod trouble;
+
+use super::{tombstones::Strategies, *};
 
 /// Small enough that the tests seal, flush and compact many times.
 fn small() -> LsmTreeEngine {

@@ -48,7 +48,7 @@ pub(super) struct Census {
     /// Tombstones.
     pub(super) tombstones: u64,
     /// Those of them that are not in the last level.
-    tombstones_above: u64,
+    pub(super) tombstones_above: u64,
 }
 
 impl Inner {

@@ -45,11 +45,14 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
+    /// Whether the two other zones vote.
+    pub(super) fn can_spare(&self, zone: ZoneIndex) -> bool {
+        ZoneIndex::ALL.iter().all(|other| *other == zone || self.links[other.get()].as_ref().is_some_and(|link| link.votes))
+    }
+
     /// Whether ending this life would end one, and two other zones do not vote.
     fn is_premature(&self, zone: ZoneIndex, incarnation: Incarnation) -> bool {
-        let votes = |other: &ZoneIndex| *other != zone && self.links[other.get()].as_ref().is_some_and(|link| link.votes);
-        let others = ZoneIndex::ALL.iter().filter(|other| votes(other)).count();
-        self.marks[zone.get()].incarnation == incarnation.0 && others < 2
+        self.marks[zone.get()].incarnation == incarnation.0 && !self.can_spare(zone)
     }
 
     /// Answers those who ask to end a zone's life when that may not be. They look at the zone again, which may have come back.

@@ -1,0 +1,229 @@
+//! What a store finds by itself: damage (L11), values that are dead, and that its disk has other room than it was opened for.
+
+use super::*;
+
+/// Scrubs all the time.
+fn scrubbing() -> LsmTreeEngine {
+    let (scrub_after, scrub_rest) = (Duration::ZERO, Duration::from_millis(1));
+    LsmTreeEngine::new(LsmTreeOptions { scrub_after, scrub_rest, scrub_bytes_per_second: u32::MAX, ..small().options })
+}
+
+/// Flips a bit in place: the file is never shorter meanwhile.
+fn flip(file: &Path) {
+    use std::os::unix::fs::FileExt as _;
+    let content = std::fs::read(file).unwrap();
+    let place = content.len() / 4;
+    File::options().write(true).open(file).unwrap().write_all_at(&[content[place] ^ 0x40], place as u64).unwrap();
+}
+
+fn damaged_file(store: &dyn KeyValue) -> PathBuf {
+    let trouble = (0..1200).find_map(|_| {
+        std::thread::sleep(WAIT);
+        store.trouble()
+    });
+    match trouble {
+        Some(KeyValueError::Damaged { file, .. }) => file,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn l11_damage_is_found_in_files_that_nobody_reads() {
+    for sort in ["tables", "blobs", "list"] {
+        let directory = tempfile::tempdir().unwrap();
+        filled(directory.path(), &small());
+        settle(directory.path(), &small());
+        let store = LsmTreeStore::open(&scrubbing(), directory.path()).unwrap();
+        store.inner.scrub_once().unwrap();
+        let tree = &store.inner.directory;
+        let list = || tree.join(format!("v{}", store.inner.tree.current_version().id()));
+        let victim = if sort == "list" { list() } else { files(&tree.join(sort)).pop().unwrap() };
+        flip(&victim);
+        assert_eq!(damaged_file(&store), victim);
+        store.apply(&[put(1, 10)], at(100)).expect("it serves on");
+    }
+}
+
+#[test]
+fn l11_no_copy_is_asked_for_that_could_fill_the_disk() {
+    static FREE_BYTES: AtomicU64 = AtomicU64::new(LEFT_FOR_DELETIONS_BYTES);
+    let directory = tempfile::tempdir().unwrap();
+    filled(directory.path(), &small());
+    settle(directory.path(), &small());
+    let engine =
+        LsmTreeEngine::new(LsmTreeOptions { free_bytes: |_| Ok(FREE_BYTES.load(Ordering::Relaxed)), ..scrubbing().options });
+    let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
+    let victim = files(&store.inner.directory.join("blobs")).pop().unwrap();
+    flip(&victim);
+    store.inner.note(&store.inner.scrub_once().unwrap_err());
+    assert!(store.trouble().is_none());
+    FREE_BYTES.store(2 * LEFT_FOR_DELETIONS_BYTES, Ordering::Relaxed);
+    assert_eq!(damaged_file(&store), victim);
+}
+
+#[test]
+fn files_that_are_merged_away_or_rewritten_are_no_damage() {
+    let directory = tempfile::tempdir().unwrap();
+    // Slowly enough that files go while they wait for their turn.
+    let engine = LsmTreeEngine::new(LsmTreeOptions { scrub_bytes_per_second: 4 << 20, ..scrubbing().options });
+    let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
+    for index in 1..=300_u32 {
+        let writes: Vec<_> = (0..20).map(|row| put((row * 31 + index * index) % 211, 2_000)).collect();
+        store.apply(&writes, at(index.into())).unwrap();
+    }
+    store.inner.scrub_once().unwrap();
+    assert!(store.trouble().is_none(), "{:?}", store.trouble());
+}
+
+#[test]
+fn the_scrub_keeps_its_pace_and_does_not_hold_up_closing() {
+    let directory = tempfile::tempdir().unwrap();
+    filled(directory.path(), &small());
+    settle(directory.path(), &small());
+    let engine = LsmTreeEngine::new(LsmTreeOptions { scrub_bytes_per_second: 1, ..scrubbing().options });
+    let store = engine.open(directory.path()).unwrap();
+    for file in files(&directory.path().join("tree").join("blobs")) {
+        flip(&file);
+    }
+    std::thread::sleep(10 * WAIT);
+    assert!(store.trouble().is_none(), "a whole file was read");
+}
+
+/// Were it only called stalled, it would be opened again as it is, for ever.
+#[test]
+fn l11_a_store_that_cannot_merge_for_damage_says_so() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = LsmTreeStore::open(&small(), directory.path()).unwrap();
+    let rows: Vec<_> = (0..400).map(|row| put(row, 200)).collect();
+    store.apply(&rows, at(1)).unwrap();
+    store.persist().unwrap();
+    let victim = files(&directory.path().join("tree").join("tables")).remove(0);
+    flip(&victim);
+    let refused = (2..1000).find_map(|index| store.apply(&rows, at(index)).err());
+    assert!(matches!(refused, Some(KeyValueError::Damaged { .. })), "{refused:?}");
+    assert_eq!(damaged_file(&store), victim);
+}
+
+#[test]
+fn l11_damage_that_a_reader_has_met_is_remembered() {
+    for by_key in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let store = LsmTreeStore::open(&small(), directory.path()).unwrap();
+        store.apply(&[put(1, 20_000)], at(1)).unwrap();
+        store.persist().unwrap();
+        flip(&files(&directory.path().join("tree").join("blobs"))[0]);
+        let snapshot = store.snapshot();
+        let is_refused = if by_key {
+            snapshot.get(Table::new(1), &1_u32.to_be_bytes()).is_err()
+        } else {
+            snapshot.range(Table::new(1), Bound::Unbounded, Bound::Unbounded).any(|row| row.is_err())
+        };
+        assert!(is_refused && matches!(store.trouble(), Some(KeyValueError::Damaged { .. })), "by key: {by_key}");
+    }
+}
+
+const VALUES: u32 = 2_000;
+
+/// 4 MB of values in some fifty files, and nothing to merge.
+fn with_values(engine: &LsmTreeEngine, directory: &Path) -> LsmTreeStore {
+    let store = LsmTreeStore::open(engine, directory).unwrap();
+    for first in (0..VALUES).step_by(40) {
+        store.apply(&(first..first + 40).map(|row| put(row, 2_000)).collect::<Vec<_>>(), at(u64::from(first) + 1)).unwrap();
+        store.persist().unwrap();
+    }
+    store.inner.work_off(&Strategies::new(&engine.options)).unwrap();
+    store
+}
+
+/// Lets the store be quiet, whatever its own thread was asked for before.
+fn be_quiet(store: &LsmTreeStore) {
+    let strategies = Strategies::new(&store.inner.options);
+    while store.inner.is_wanted() {
+        std::thread::sleep(WAIT);
+    }
+    store.inner.settle(&strategies).unwrap();
+}
+
+/// Nothing is written behind the deletions, and they are too few to leave the memory by themselves.
+#[test]
+fn a_quiet_store_gives_back_the_space_of_deleted_values() {
+    for stride in [2, VALUES] {
+        let engine = LsmTreeEngine::new(LsmTreeOptions {
+            memtable_bytes: 1 << 20,
+            quiet_after: Duration::from_hours(1),
+            ..small().options
+        });
+        let directory = tempfile::tempdir().unwrap();
+        let store = with_values(&engine, directory.path());
+        store.apply(&(0..VALUES).filter(|row| row % stride != 0).map(delete).collect::<Vec<_>>(), at(VALUES.into())).unwrap();
+        be_quiet(&store);
+        let (taken, alive) = (manifest::blob_bytes(&store.inner.directory), u64::from(VALUES / stride) * 2_000);
+        assert!(taken < alive * 11 / 10 + 1_000, "{taken} bytes for {alive}");
+        let list = store.inner.tree.current_version().id();
+        be_quiet(&store);
+        assert_eq!(store.inner.tree.current_version().id(), list, "it merges for nothing");
+        drop(store);
+        let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
+        assert_eq!((store.applied(), numbers(&store)), (Some(at(VALUES.into())), (0..VALUES).step_by(stride as usize).collect()));
+    }
+}
+
+#[test]
+fn with_little_room_it_gives_them_back_a_few_files_at_a_time() {
+    let options = LsmTreeOptions { free_bytes: |_| Ok(1_500_000), quiet_after: Duration::from_hours(1), ..small().options };
+    let (directory, engine) = (tempfile::tempdir().unwrap(), LsmTreeEngine::new(options));
+    let store = with_values(&engine, directory.path());
+    store.apply(&(0..VALUES).step_by(2).map(delete).collect::<Vec<_>>(), at(VALUES.into())).unwrap();
+    store.persist().unwrap();
+    be_quiet(&store);
+    assert!(matches!(store.trouble(), Some(KeyValueError::RoomChanged)), "2 MB at once do not fit");
+    drop(store);
+    let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
+    be_quiet(&store);
+    let taken = manifest::blob_bytes(&store.inner.directory);
+    assert!(taken < 2_000_000 * 4 / 3 + 100_000, "{taken} bytes");
+}
+
+#[test]
+fn on_a_disk_that_was_full_a_merge_rewrites_what_fits() {
+    static FREE_BYTES: AtomicU64 = AtomicU64::new(0);
+    let free_bytes = |_: &Path| Ok(FREE_BYTES.load(Ordering::Relaxed));
+    let options = LsmTreeOptions { free_bytes, quiet_after: Duration::from_hours(1), ..small().options };
+    let (directory, engine) = (tempfile::tempdir().unwrap(), LsmTreeEngine::new(options));
+    let blobs = directory.path().join("tree").join("blobs");
+    // Merges everything, and gives the length of the files of values that this made.
+    let merge = |store: &LsmTreeStore| -> u64 {
+        let _merging = store.inner.merging.lock();
+        let before = files(&blobs);
+        store.inner.tree.major_compact(64 << 20, store.inner.released()).unwrap();
+        store.inner.show_newest();
+        files(&blobs).iter().filter(|file| !before.contains(file)).map(|file| file.metadata().unwrap().len()).sum()
+    };
+
+    let store = with_values(&engine, directory.path());
+    store.inner.background.lock().stop = true;
+    store.apply(&(0..VALUES).step_by(2).map(delete).collect::<Vec<_>>(), at(VALUES.into())).unwrap();
+    store.persist().unwrap();
+    assert_eq!(merge(&store), 0, "this one only finds that they are dead");
+
+    FREE_BYTES.store(1_500_000, Ordering::Relaxed);
+    store.inner.look_at_room(None);
+    assert!(store.trouble().is_none(), "little room is no trouble until it is too little");
+    store.inner.look_at_room(Some(&KeyValueError::Io { file: blobs.clone(), source: io::ErrorKind::StorageFull.into() }));
+    assert!(matches!(store.trouble(), Some(KeyValueError::RoomChanged)));
+    drop(store);
+
+    let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
+    let rewritten = merge(&store);
+    assert!((1..500_000).contains(&rewritten), "{rewritten} bytes, and a third of 1.5 MB is this zone's");
+    store.inner.look_at_room(None);
+    assert!(store.trouble().is_none());
+    FREE_BYTES.store(1 << 30, Ordering::Relaxed);
+    store.inner.look_at_room(None);
+    assert!(matches!(store.trouble(), Some(KeyValueError::RoomChanged)));
+    drop(store);
+
+    let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
+    assert!(merge(&store) > 1_500_000, "with room, all the rest at once");
+    assert_eq!(numbers(&store), (1..VALUES).step_by(2).collect::<Vec<_>>());
+}
