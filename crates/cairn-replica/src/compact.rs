@@ -64,7 +64,7 @@ impl Default for CompactionConfig {
     fn default() -> Self {
         Self {
             bytes_per_second: 16 * 1024 * 1024,
-            moves_per_second: 50,
+            moves_per_second: 25,
             page: 32,
             moves_max: 32,
             moved_bytes_max: 8 * 1024 * 1024,

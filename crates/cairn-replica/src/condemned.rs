@@ -37,7 +37,7 @@ pub struct CondemnedConfig {
 
 impl Default for CondemnedConfig {
     fn default() -> Self {
-        Self { page: 256, deletes_max: 256, deletes_per_second: 200, idle_pause: Duration::from_secs(5) }
+        Self { page: 256, deletes_max: 256, deletes_per_second: 100, idle_pause: Duration::from_secs(5) }
     }
 }
 
