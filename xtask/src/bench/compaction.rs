@@ -32,6 +32,9 @@ const LARGE_OBJECTS: u64 = 200;
 const GRACE_SECONDS: u64 = 10;
 /// How long to wait until compaction begins, or ends.
 const PATIENCE: Duration = Duration::from_secs(900);
+/// Before each measurement, for what the last one has put off. A service that compacts is never idle, so this is not waited for in the quiet rounds
+/// either: the others alone would pay for the writes before them.
+const PAUSE: Duration = Duration::from_secs(3);
 /// Most that the 99th percentile may be above that without compaction.
 const RATIO_MAX: f64 = 2.0;
 
@@ -169,11 +172,8 @@ impl Bench<'_, '_> {
             let first = (self.round * 10_000_000).to_string();
             self.round += 1;
             for (place, (name, words, objects, stride)) in CASES.into_iter().enumerate() {
-                if !compacting {
-                    // Nothing that was put off before is paid for now.
-                    rustix::fs::sync();
-                    self.service.cpu_when_idle()?;
-                }
+                rustix::fs::sync();
+                sleep(PAUSE);
                 let mut words: Vec<&str> = words.split(' ').collect();
                 let (objects, stride) = (objects.to_string(), stride.to_string());
                 if words.first() == Some(&"get") {
