@@ -200,7 +200,8 @@ async fn troubled_lists(directory: &Path) -> (Replicated<Lists>, [Arc<Trouble>; 
     let places = ZONES.map(|zone| ZonePlace { name: zone.parse().unwrap(), path: directory.join(zone) });
     let troubles = places.each_ref().map(|place| (place.path.clone(), Arc::<Trouble>::default()));
     let engine = Arc::new(TroubleIn(ModelEngine::new(), troubles.to_vec()));
-    let own = Settings { sequencer: Settings::default().sequencer, ..settings() };
+    let mut own = Settings { sequencer: Settings::default().sequencer, ..settings() };
+    own.keeper.empty_grace = Duration::from_hours(1);
     let store = Replicated::open(Environment::real(), places, own, engine, Lists).await.unwrap();
     all_vote(&store).await;
     (store, troubles.map(|(_, trouble)| trouble))
@@ -224,8 +225,6 @@ async fn a_damaged_zone_votes_until_it_can_be_spared() {
     let (store, troubles) = troubled_lists(directory.path()).await;
     let (home, aside) = (directory.path().join(ZONES[2]), directory.path().join("aside"));
     std::fs::rename(&home, &aside).unwrap();
-    // Nothing can be rebuilt where a file is.
-    std::fs::write(&home, "").unwrap();
     store.zones()[2].clone().wait_for(|status| status.phase != ZonePhase::Voting).await.unwrap();
     troubles[0].found_damage.store(true, Ordering::Release);
     for number in 0..10 {
@@ -233,7 +232,6 @@ async fn a_damaged_zone_votes_until_it_can_be_spared() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     assert_eq!(catalog_in(directory.path(), 0), 0);
-    std::fs::remove_file(&home).unwrap();
     std::fs::rename(&aside, &home).unwrap();
     until_copied(&store, 0).await;
     store.stop().await;

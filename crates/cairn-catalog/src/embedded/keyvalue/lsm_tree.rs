@@ -183,8 +183,8 @@ struct Background {
     stop: bool,
     /// The last error, until the work succeeds again.
     failure: Option<String>,
-    /// The file, where that error is damage.
-    failed_on: Option<PathBuf>,
+    /// Whether that error is damage.
+    failed_for_damage: bool,
 }
 
 struct Inner {
@@ -203,8 +203,8 @@ struct Inner {
     seeks: AtomicU64,
     /// Whether a flush or a compaction broke off since files that nothing names were looked for.
     has_leftovers: AtomicBool,
-    /// A file that was found damaged while there was room for a new store, and how. No other lock is taken while this one is held.
-    damage: Mutex<Option<(PathBuf, String)>>,
+    /// What was last found damaged. No other lock is taken while this one is held.
+    damage: Mutex<Option<scrub::Damage>>,
     room: Room,
     background: Mutex<Background>,
     changed: Condvar,
@@ -526,7 +526,7 @@ impl KeyValue for LsmTreeStore {
     }
 
     fn trouble(&self) -> Option<KeyValueError> {
-        self.inner.known_damage().or_else(|| self.inner.room.has_changed().then_some(KeyValueError::RoomChanged))
+        self.inner.damage_to_heal().or_else(|| self.inner.room.has_changed().then_some(KeyValueError::RoomChanged))
     }
 }
 

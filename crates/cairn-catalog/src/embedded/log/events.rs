@@ -143,6 +143,8 @@ pub(super) enum Ended {
     Away(String),
     /// Its key-value store refused what is committed: it needs another copy.
     StateLost(String),
+    /// Some of its rows cannot be read, and the other two zones vote: it gets another copy, unless it is needed meanwhile.
+    Spared(String),
     /// Its life was ended, and the next one, which has not begun, is this.
     Retired(Incarnation),
 }

@@ -216,8 +216,10 @@ impl<M: Machine> Keeper<M> {
                     self.tell(ZonePhase::Away(reason), None);
                 }
                 Err(Failure::NewCatalog(reason)) => rebuild = Some(Task::NewCatalog(reason)),
-                Ok(Ended::StateLost(reason)) => rebuild = Some(Task::Refresh(reason, Old::Usable)),
-                Err(Failure::StateLost(reason)) => rebuild = Some(Task::Refresh(reason, Old::Useless)),
+                Ok(Ended::Spared(reason)) => rebuild = Some(Task::Refresh(reason, Old::Usable)),
+                Ok(Ended::StateLost(reason)) | Err(Failure::StateLost(reason)) => {
+                    rebuild = Some(Task::Refresh(reason, Old::Useless));
+                }
                 Err(Failure::TooFarBehind) => {
                     rebuild = Some(Task::Refresh("the other zones' logs no longer hold what it missed".to_owned(), Old::Useless));
                 }

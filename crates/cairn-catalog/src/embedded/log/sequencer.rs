@@ -123,6 +123,8 @@ pub(super) struct Sequencer<M: Machine> {
     idle_mark_due: Option<Instant>,
     /// Since when fewer than two zones vote.
     without_quorum_since: Option<Instant>,
+    /// When a read last hung, or a copy could not read its source.
+    unreadable_at: Option<Instant>,
     stopping: Option<Reply<()>>,
     abandoned: bool,
 }
@@ -175,6 +177,7 @@ impl<M: Machine> Sequencer<M> {
             established: false,
             idle_mark_due: None,
             without_quorum_since: Some(Instant::now()),
+            unreadable_at: None,
             stopping: None,
             abandoned: false,
         }
@@ -382,6 +385,7 @@ impl<M: Machine> Sequencer<M> {
 
     /// A read of this state does not come back, or a copy of it fails. Without another zone to read from it stays: it may come back yet.
     fn read_elsewhere(&mut self, state: &Arc<dyn KeyValue>) {
+        self.unreadable_at = Some(Instant::now());
         let Primary::Ready(zone) = self.primary else { return };
         let is_primary = |link: &Link| Arc::ptr_eq(&link.state, state);
         let better = |other: &ZoneIndex| *other != zone && self.links[other.get()].as_ref().is_some_and(|link| link.votes);

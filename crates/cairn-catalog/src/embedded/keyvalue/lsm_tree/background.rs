@@ -32,12 +32,9 @@ impl Inner {
             }
             let mut background = self.background.lock();
             if let Some(detail) = &background.failure {
-                let detail = detail.clone();
-                return Err(match background.failed_on.clone() {
-                    // Opening it again would not help.
-                    Some(file) => KeyValueError::Damaged { file, detail },
-                    None => KeyValueError::Stalled { detail },
-                });
+                // Opening it again would not help a store that fails for damage.
+                let damage = self.damage_to_heal().filter(|_| background.failed_for_damage);
+                return Err(damage.unwrap_or_else(|| KeyValueError::Stalled { detail: detail.clone() }));
             }
             background.wanted = true;
             self.changed.notify_all();
@@ -48,7 +45,7 @@ impl Inner {
     /// The background thread: flushes and compacts until told to stop.
     pub(super) fn work(&self) {
         let strategies = Strategies::new(&self.options);
-        // After it was settled there is nothing to do before something is wanted again.
+        // After it was settled there is nothing to do before something is wanted again, or room is.
         let mut is_settled = false;
         let mut retry_factor = 1;
         loop {
@@ -56,11 +53,7 @@ impl Inner {
                 let mut background = self.background.lock();
                 let mut is_quiet = false;
                 while !background.wanted && !background.stop && !is_quiet {
-                    if is_settled {
-                        self.changed.wait(&mut background);
-                    } else {
-                        is_quiet = self.changed.wait_for(&mut background, self.options.quiet_after).timed_out();
-                    }
+                    is_quiet = self.changed.wait_for(&mut background, self.options.quiet_after).timed_out();
                 }
                 if background.stop {
                     return;
@@ -69,16 +62,17 @@ impl Inner {
                 background.wanted = false;
                 is_quiet
             };
+            if is_quiet && is_settled && !self.needs_room_of_deletions() {
+                continue;
+            }
             is_settled = is_quiet;
             let worked = if is_quiet { self.settle(&strategies) } else { self.work_off(&strategies) };
             self.remove_leftovers();
             let failure = worked.err().map(|error| self.with_bad_sector_found(error)).inspect(|error| self.note(error));
             self.look_at_room(failure.as_ref());
             let mut background = self.background.lock();
-            (background.failure, background.failed_on) = match &failure {
-                Some(KeyValueError::Damaged { file, detail }) => (Some(detail.clone()), Some(file.clone())),
-                other => (other.as_ref().map(ToString::to_string), None),
-            };
+            background.failure = failure.as_ref().map(ToString::to_string);
+            background.failed_for_damage = matches!(failure, Some(KeyValueError::Damaged { .. }));
             drop(background);
             self.changed.notify_all();
             if let Some(error) = failure {
@@ -86,7 +80,8 @@ impl Inner {
                 self.wait_to_retry(retry_factor);
                 retry_factor = RETRY_FACTOR_MAX.min(2 * retry_factor);
                 self.background.lock().wanted = true;
-            } else {
+            } else if is_quiet {
+                // Not before: a turn that only flushes says nothing of the merges of a quiet one.
                 retry_factor = 1;
             }
         }

@@ -41,6 +41,12 @@ impl Inner {
         Ok(())
     }
 
+    /// Whether deletions that are too few to leave the memory by themselves are to be looked at all the same.
+    pub(super) fn needs_room_of_deletions(&self) -> bool {
+        let has_deletions = self.writer.lock().deletions > 0;
+        has_deletions && !self.has_room_for_all()
+    }
+
     /// Whether a quarter of the values may be dead, from which on the library rewrites a file, and that is not little beside the rows that are merged
     /// for it. Any deletion that was not merged yet may be that of a value.
     fn is_worth_reclaiming(&self, holdings: Holdings) -> Result<bool, KeyValueError> {

@@ -4,7 +4,7 @@
 //! is lost. Therefore each store reads all its files against their checksums, slowly, and remembers whatever damage it meets, in this or any other
 //! way, until it is closed. Nothing is held for it: a file that is merged away meanwhile is of no account.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use ::lsm_tree::AbstractTree;
 use rustix::io::Errno;
@@ -15,15 +15,23 @@ use crate::embedded::keyvalue::{
     manifest::{self, Entry},
 };
 
+/// A file that is damaged.
+pub(super) struct Damage {
+    file: PathBuf,
+    detail: String,
+    /// Whether the disk had room for a new store beside this one when it was last met.
+    can_be_healed: bool,
+}
+
 impl Inner {
-    /// Remembers an error if it is damage, unless the new store that would be made for it could fill the disk.
+    /// Remembers an error if it is damage.
     pub(super) fn note(&self, error: &KeyValueError) {
         let KeyValueError::Damaged { file, detail } = error else { return };
-        if guarded(&self.directory, || Ok(self.has_room_for_all())).unwrap_or(true) {
-            self.damage.lock().get_or_insert_with(|| (file.clone(), detail.clone()));
-        } else {
+        let can_be_healed = guarded(&self.directory, || Ok(self.has_room_for_all())).unwrap_or(true);
+        if !can_be_healed {
             tracing::error!(%error, "a zone's catalog is damaged, and is copied anew once its disk has room for it a second time");
         }
+        *self.damage.lock() = Some(Damage { file: file.clone(), detail: detail.clone(), can_be_healed });
     }
 
     /// A merge that cannot read says no more than a disk that fails for a moment. All files are read to tell one from the other.
@@ -34,8 +42,11 @@ impl Inner {
         manifest::locate_damage(&self.directory).map_or(error, unreadable_is_damaged)
     }
 
-    pub(super) fn known_damage(&self) -> Option<KeyValueError> {
-        self.damage.lock().clone().map(|(file, detail)| KeyValueError::Damaged { file, detail })
+    /// What is damaged, unless the new store that would be made for it could fill the disk.
+    pub(super) fn damage_to_heal(&self) -> Option<KeyValueError> {
+        let damage = self.damage.lock();
+        let Damage { file, detail, .. } = damage.as_ref().filter(|damage| damage.can_be_healed)?;
+        Some(KeyValueError::Damaged { file: file.clone(), detail: detail.clone() })
     }
 
     /// The thread that scrubs, until the store is closed.

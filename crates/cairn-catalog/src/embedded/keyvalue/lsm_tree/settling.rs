@@ -25,7 +25,7 @@ impl Inner {
     /// Merges what lies in many runs into one, if that is worth it, as long as nothing else is wanted.
     pub(super) fn settle(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
         let _merging = self.merging.lock();
-        if self.known_damage().is_some() {
+        if self.damage.lock().is_some() {
             return Ok(());
         }
         self.reclaim(strategies)?;

@@ -1,6 +1,6 @@
 //! Giving a zone a new catalog: a copy of the rows of the zone that reads come from, and a log that begins behind them (L11).
 //!
-//! It is made beside the old one, which stays in force until the new one lacks nothing that the zone is known to have had.
+//! It is made beside the old one, which stays in force until the new one lacks nothing that the zone may have had.
 
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
@@ -22,7 +22,7 @@ pub(in crate::embedded::log) enum Old {
     Voteless,
     /// Its log counts at a start, but the zone cannot take part with it.
     Useless,
-    /// The zone took part with it until now, and could again.
+    /// The zone was let go because it could be spared, and can take part with it again.
     Usable,
 }
 
@@ -68,8 +68,7 @@ impl<M: Machine> Keeper<M> {
         let (view, base) = self.snapshot().await?;
         let epoch = self.history().await?.epoch;
         let state = self.open_state(&directory.path().join(format!("checkpoint-{catalog}")))?;
-        let gives_way = old == Old::Usable && self.can_be_spared().await?;
-        self.copy_rows(view, &*state, directory, reason, gives_way).await?;
+        self.copy_rows(view, &*state, directory, reason, old == Old::Usable).await?;
         let position = base.position;
         state
             .apply(&[], Applied { index: position.index, epoch: position.epoch, checksum: position.checksum })
@@ -80,7 +79,7 @@ impl<M: Machine> Keeper<M> {
         let log_path = path.join(format!("log-{catalog}"));
         let mut log = ZoneLog::create(directory.clone(), log_path, self.place.log_settings, base, epoch).await?;
         if old != Old::Voteless {
-            self.reach_own_mark(&mut log).await?;
+            self.reach_history(&mut log).await?;
         }
         Ok((state, log))
     }
@@ -146,14 +145,13 @@ impl<M: Machine> Keeper<M> {
         Failure::Retry(format!("the catalog that it was copied from cannot be read: {error}"))
     }
 
-    /// Gives the new log what the old one is recorded to hold beyond the copied rows. With less the zone would pass for an old copy of itself (L7).
-    async fn reach_own_mark(&self, log: &mut ZoneLog) -> Result<(), Failure> {
-        loop {
+    /// Gives the new log all batches that there are by now, and so all that the old one may hold. With less the zone would vote without what it has
+    /// acknowledged, or pass for an old copy of itself (L7).
+    async fn reach_history(&self, log: &mut ZoneLog) -> Result<(), Failure> {
+        let end = self.history().await?.last.index;
+        while log.last().index < end {
             let history = self.history().await?;
             let next = log.last().index + 1;
-            if next > history.marks[self.place.zone.get()].log_index.min(history.last.index) {
-                return Ok(());
-            }
             let mut batches: Vec<_> = history.recent.iter().skip_while(|batch| batch.position.index != next).cloned().collect();
             for (_, source) in &history.sources {
                 if batches.is_empty() {
@@ -167,6 +165,7 @@ impl<M: Machine> Keeper<M> {
             log.append(&batches).await?;
             log.sync().await?;
         }
+        Ok(())
     }
 }
 

@@ -169,6 +169,21 @@ fn a_quiet_store_gives_back_the_space_of_deleted_values() {
 }
 
 #[test]
+fn few_deletions_wake_a_settled_store_whose_disk_is_nearly_full() {
+    let free_bytes = |_: &Path| Ok(LEFT_FOR_DELETIONS_BYTES);
+    let engine = LsmTreeEngine::new(LsmTreeOptions { free_bytes, memtable_bytes: 1 << 20, quiet_after: WAIT, ..small().options });
+    let directory = tempfile::tempdir().unwrap();
+    let store = with_values(&engine, directory.path());
+    std::thread::sleep(20 * WAIT);
+    store.apply(&(0..VALUES).map(delete).collect::<Vec<_>>(), at(VALUES.into())).unwrap();
+    let is_given_back = (0..1200).any(|_| {
+        std::thread::sleep(WAIT);
+        manifest::blob_bytes(&store.inner.directory) == 0
+    });
+    assert!(is_given_back);
+}
+
+#[test]
 fn with_little_room_it_gives_them_back_a_few_files_at_a_time() {
     let options = LsmTreeOptions { free_bytes: |_| Ok(1_500_000), quiet_after: Duration::from_hours(1), ..small().options };
     let (directory, engine) = (tempfile::tempdir().unwrap(), LsmTreeEngine::new(options));
