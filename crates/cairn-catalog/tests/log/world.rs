@@ -83,6 +83,8 @@ pub struct World {
     life: u64,
     /// A zone that was emptied or damaged, until it votes again; and the life it lost, where it was emptied while it served.
     memoryless: Option<(usize, Option<Incarnation>)>,
+    /// The very last batch of a log has rotted, which looks like a torn tail (L5), and no start has secured it since.
+    tail_rotted: bool,
 }
 
 pub struct Life {
@@ -102,6 +104,7 @@ impl World {
             seed,
             life: 0,
             memoryless: None,
+            tail_rotted: false,
         }
     }
 
@@ -166,6 +169,8 @@ impl World {
             }
             // Any one zone may be away at a start: no other zone has lost its memory then, or the start must refuse.
             let away = self.random.random_bool(0.4).then(|| self.random.random_range(0..3));
+            // A loss that no start can notice, and the zone with the other copy away, are two zones lost.
+            let away = away.filter(|_| !self.tail_rotted);
             let fault = away.map(|zone| {
                 let all = [Operation::Lookup, Operation::Name, Operation::Read, Operation::Write, Operation::Sync];
                 self.disk.fail(&path(zone), &all, ErrorKind::TimedOut, 1)
@@ -183,6 +188,7 @@ impl World {
                     continue;
                 }
             };
+            self.tail_rotted = false;
             let clients = self.clients(&current);
             let deadline = tokio::time::Instant::now() + Duration::from_millis(self.random.random_range(20..1500));
             let mut back = fault;
@@ -265,7 +271,10 @@ impl World {
         }
         let (file, length) = files[self.random.random_range(0..files.len())].clone();
         if length > 0 {
+            let last = |world: &Self| world.batches(zone).iter().map(|position| (position.epoch, position.index)).max();
+            let before = last(self);
             self.disk.flip_bit(&file, self.random.random_range(0..length * 8));
+            self.tail_rotted = last(self) != before;
         }
     }
 
