@@ -245,7 +245,8 @@ async fn a_zone_that_hangs_holds_no_other_up() {
             bench.put(object, 1_900).await.unwrap();
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let worker = worker(&bench, CompactionConfig { waiting_max: 400, ..CompactionConfig::default() });
+        let worker =
+            worker(&bench, CompactionConfig { waiting_max: 400, moves_per_second: 1_000, ..CompactionConfig::default() });
         bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
         settle(&worker).await;
         assert_eq!((worker.progress().moved, worker.progress().waiting), (1_200, 1_200));
