@@ -3,142 +3,27 @@
 #![allow(dead_code, reason = "the world is shared with the simulation")]
 
 use std::io::ErrorKind;
-use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::machine::{Append, Lists, read};
+use crate::trouble::{Trouble, TroubleIn, all_vote, identity_of};
 use crate::world::{Life, World, ZONES, append, path, places, settings};
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::model::ModelEngine;
-use cairn_catalog::embedded::keyvalue::{
-    Applied, KeyValue, KeyValueEngine, KeyValueError, Rows, Snapshot, Statistics, Table, Write,
-};
+use cairn_catalog::embedded::keyvalue::{KeyValue, KeyValueEngine, KeyValueError, Table, Write};
 use cairn_catalog::embedded::log::keeper::ZonePhase;
 use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZonePlace};
 use cairn_catalog::embedded::log::sequencer::{Context, Machine, Unavailable};
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
 use cairn_catalog::embedded::state::{Command, Query, StateMachine};
 use cairn_catalog::{Catalog, CatalogError, CatalogResult, CreateTenant, Limits, ListAfter, Reap};
-use cairn_disk::zone_directory::Identity;
 use cairn_disk::{Disk, Environment};
 use cairn_testkit::sim_disk::Operation;
 use cairn_testkit::sim_environment::{SimExecutor, environment_with, simulate};
 use cairn_types::{Incarnation, ZoneIndex};
-
-async fn all_vote<M: Machine>(store: &Replicated<M>) {
-    for zone in store.zones() {
-        let mut zone = zone.clone();
-        let voting = zone.wait_for(|status| status.phase == ZonePhase::Voting);
-        tokio::time::timeout(Duration::from_secs(60), voting).await.expect("a zone does not vote within a minute").unwrap();
-    }
-}
-
-fn identity_of(world: &World, zone: usize) -> Identity {
-    Identity::decode(&world.disk.backup(&path(zone))[Path::new("identity")]).unwrap()
-}
-
-/// What goes wrong with a store while the switches are on.
-#[derive(Default)]
-struct Trouble {
-    reads_hang: AtomicBool,
-    /// In the middle of a walk over rows.
-    walks_hang: AtomicBool,
-    /// Walks that hang now: each holds a thread.
-    walks_held: AtomicUsize,
-    /// Walks compute, and come to no row.
-    walks_toil: AtomicBool,
-    applies_hang: AtomicBool,
-    applies_fail: AtomicBool,
-    /// It says that it holds another batch than it does.
-    lies: AtomicBool,
-    /// It has found a file damaged, until it is opened again.
-    found_damage: AtomicBool,
-}
-
-struct Troubled(Arc<dyn KeyValue>, Arc<Trouble>, u64);
-
-fn wait_while(switch: &AtomicBool) {
-    while switch.load(Ordering::Acquire) {
-        // Seldom: a thread that waits for a disk does not wake at all.
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
-
-impl KeyValue for Troubled {
-    fn applied(&self) -> Option<Applied> {
-        let lie = u128::from(self.1.lies.load(Ordering::Acquire));
-        self.0.applied().map(|applied| Applied { checksum: applied.checksum ^ lie, ..applied })
-    }
-    fn apply(&self, writes: &[Write], applied: Applied) -> Result<(), KeyValueError> {
-        wait_while(&self.1.applies_hang);
-        if self.1.applies_fail.load(Ordering::Acquire) {
-            return Err(KeyValueError::Damaged { file: "table".into(), detail: "a bit".to_owned() });
-        }
-        self.0.apply(writes, applied)
-    }
-    fn persist(&self) -> Result<Option<Applied>, KeyValueError> {
-        self.0.persist()
-    }
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KeyValueError> {
-        wait_while(&self.1.reads_hang);
-        self.0.get(table, key)
-    }
-    fn snapshot(&self) -> Box<dyn Snapshot> {
-        Box::new(TroubledView(self.0.snapshot(), self.1.clone()))
-    }
-    fn trouble(&self) -> Option<KeyValueError> {
-        let damaged = || KeyValueError::Damaged { file: "table".into(), detail: "a bit".to_owned() };
-        self.1.found_damage.load(Ordering::Acquire).then(damaged)
-    }
-    /// Tells which zone's store this is.
-    fn statistics(&self) -> Statistics {
-        Statistics { table_files: self.2, ..Statistics::default() }
-    }
-}
-
-struct TroubledView(Box<dyn Snapshot>, Arc<Trouble>);
-
-impl Snapshot for TroubledView {
-    fn applied(&self) -> Option<Applied> {
-        self.0.applied()
-    }
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KeyValueError> {
-        wait_while(&self.1.reads_hang);
-        self.0.get(table, key)
-    }
-    fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Rows<'_> {
-        let trouble = &self.1;
-        while trouble.walks_toil.load(Ordering::Acquire) {
-            std::hint::spin_loop();
-        }
-        Box::new(self.0.range(table, from, to).inspect(move |_| {
-            trouble.walks_held.fetch_add(1, Ordering::SeqCst);
-            wait_while(&trouble.walks_hang);
-            trouble.walks_held.fetch_sub(1, Ordering::SeqCst);
-        }))
-    }
-}
-
-/// In the stores of each of these directories, apart.
-struct TroubleIn<E>(E, Vec<(PathBuf, Arc<Trouble>)>);
-
-impl<E: KeyValueEngine> KeyValueEngine for TroubleIn<E> {
-    fn open(&self, directory: &Path) -> Result<Arc<dyn KeyValue>, KeyValueError> {
-        let inner = self.0.open(directory)?;
-        let place = self.1.iter().position(|(path, _)| directory.starts_with(path));
-        Ok(match place {
-            Some(number) => {
-                let trouble = self.1[number].1.clone();
-                trouble.found_damage.store(false, Ordering::Release);
-                Arc::new(Troubled(inner, trouble, number as u64))
-            }
-            None => inner,
-        })
-    }
-}
 
 /// The zone that reads and evaluation use stops answering, in a read or in an apply: within a moment both go on elsewhere, nothing is lost or done
 /// twice, the zone keeps its vote, and once it answers again it holds what the others hold.
@@ -193,124 +78,6 @@ async fn writes_and_reads_leave_a_zone_that_hangs() {
         assert!(same, "the zone that hung does not follow");
         store.stop().await;
     }
-}
-
-/// Three zones on real files and threads, all voting, with the switches of each.
-async fn troubled_lists(directory: &Path) -> (Replicated<Lists>, [Arc<Trouble>; 3]) {
-    let places = ZONES.map(|zone| ZonePlace { name: zone.parse().unwrap(), path: directory.join(zone) });
-    let troubles = places.each_ref().map(|place| (place.path.clone(), Arc::<Trouble>::default()));
-    let engine = Arc::new(TroubleIn(ModelEngine::new(), troubles.to_vec()));
-    let mut own = Settings { sequencer: Settings::default().sequencer, ..settings() };
-    own.keeper.empty_grace = Duration::from_hours(1);
-    let store = Replicated::open(Environment::real(), places, own, engine, Lists).await.unwrap();
-    all_vote(&store).await;
-    (store, troubles.map(|(_, trouble)| trouble))
-}
-
-/// The number of the catalog that is in force in a zone's directory.
-fn catalog_in(directory: &Path, zone: usize) -> u64 {
-    Identity::decode(&std::fs::read(directory.join(ZONES[zone]).join("identity")).unwrap()).unwrap().catalog
-}
-
-async fn until_copied(store: &Replicated<Lists>, zone: usize) {
-    let mut status = store.zones()[zone].clone();
-    let copied = status.wait_for(|status| status.directory.as_ref().is_some_and(|directory| directory.identity().catalog > 0));
-    assert!(matches!(tokio::time::timeout(Duration::from_secs(60), copied).await, Ok(Ok(_))), "the zone gets no new catalog");
-}
-
-/// L11: writes need the damaged zone while another is away.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_zone_votes_until_it_can_be_spared() {
-    let directory = tempfile::tempdir().unwrap();
-    let (store, troubles) = troubled_lists(directory.path()).await;
-    let (home, aside) = (directory.path().join(ZONES[2]), directory.path().join("aside"));
-    std::fs::rename(&home, &aside).unwrap();
-    store.zones()[2].clone().wait_for(|status| status.phase != ZonePhase::Voting).await.unwrap();
-    troubles[0].found_damage.store(true, Ordering::Release);
-    for number in 0..10 {
-        store.submit(Append { list: 0, number }).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    assert_eq!(catalog_in(directory.path(), 0), 0);
-    std::fs::rename(&aside, &home).unwrap();
-    until_copied(&store, 0).await;
-    store.stop().await;
-}
-
-/// Three zones on the simulated disk, all voting, of which the first has switches. Copies take a moment for each row.
-async fn troubled_geneva(world: &World) -> (Replicated<Lists>, Arc<Trouble>) {
-    let trouble = Arc::<Trouble>::default();
-    let environment = environment_with(&world.disk, world.clock.clone(), 7, SimExecutor::default());
-    let engine = Arc::new(TroubleIn(world.engine.boot(&world.disk), vec![(path(0), trouble.clone())]));
-    let mut own = Settings { sequencer: Settings::default().sequencer, ..settings() };
-    (own.keeper.copy_rows, own.keeper.retry_min) = (1, Duration::from_millis(10));
-    let store = Replicated::open(environment, places(), own, engine, Lists).await.unwrap();
-    all_vote(&store).await;
-    for list in 0..3 {
-        store.submit(Append { list, number: 0 }).await.unwrap();
-    }
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    (store, trouble)
-}
-
-/// L11 and L7: the zone alone has a batch that is not committed yet, and is interrupted just when its new catalog is in force.
-#[test]
-fn a_zone_with_a_new_catalog_does_not_pass_for_an_old_copy() {
-    simulate(async {
-        let world = World::new(5);
-        let (store, trouble) = troubled_geneva(&world).await;
-        let slow = [1, 2].map(|zone| world.disk.hang(&path(zone), &[Operation::Write]));
-        let interrupting = async {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            let stays = world.disk.fail(&path(0).join("log-0"), &[Operation::Name], ErrorKind::TimedOut, 1);
-            trouble.found_damage.store(true, Ordering::Release);
-            tokio::time::sleep(Duration::from_secs(3)).await;
-            assert_eq!(identity_of(&world, 0).catalog, 1);
-            slow.into_iter().chain([stays]).for_each(|fault| world.disk.lift(fault));
-        };
-        tokio::join!(store.submit(Append { list: 0, number: 1 }), interrupting).0.unwrap();
-        tokio::time::sleep(Duration::from_secs(30)).await;
-        all_vote(&store).await;
-        assert_eq!(store.incarnation(ZoneIndex(0)), Incarnation(1), "all its chunks were given up");
-    });
-}
-
-/// L11: a zone goes away while the damaged one is copied.
-#[test]
-fn a_copy_that_can_wait_gives_way_to_writes() {
-    simulate(async {
-        let world = World::new(6);
-        let (store, trouble) = troubled_geneva(&world).await;
-        trouble.found_damage.store(true, Ordering::Release);
-        let mut status = store.zones()[0].clone();
-        status.wait_for(|status| matches!(status.phase, ZonePhase::Rebuilding { rows: 1.., .. })).await.unwrap();
-        let slow = world.disk.hang(&path(0), &[Operation::Lookup]);
-        world.disk.fail(&path(2), &[Operation::Lookup], ErrorKind::TimedOut, 1);
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        world.disk.lift(slow);
-        status.wait_for(|status| status.phase == ZonePhase::Voting).await.unwrap();
-        assert_eq!(identity_of(&world, 0).catalog, 0, "it has copied on");
-        assert_eq!(world.disk.files(&path(0).join("checkpoint-1")), []);
-        store.submit(Append { list: 0, number: 1 }).await.unwrap();
-    });
-}
-
-/// L11 and L9: damage is found, and another directory lies at the zone's path when the copy is to begin.
-#[test]
-fn no_catalog_is_copied_into_a_directory_that_was_swapped_in() {
-    simulate(async {
-        let world = World::new(7);
-        let (store, trouble) = troubled_geneva(&world).await;
-        let other = world.disk.backup(&path(1));
-        let slow = world.disk.hang(&path(0), &[Operation::Lookup, Operation::Read]);
-        trouble.found_damage.store(true, Ordering::Release);
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        world.disk.restore(&path(0), &other);
-        world.disk.lift(slow);
-        tokio::time::sleep(Duration::from_secs(30)).await;
-        assert!(matches!(store.zones()[0].borrow().phase, ZonePhase::Refused(_)), "{:?}", store.zones()[0].borrow().phase);
-        assert_eq!(identity_of(&world, 0).catalog, 0);
-    });
 }
 
 const WAIT_MAX: Duration = Duration::from_secs(30);

@@ -10,6 +10,7 @@ mod availability;
 mod catalog;
 mod clock_jump;
 mod drills;
+mod healing;
 mod listing_cost;
 mod machine;
 mod mutations;
@@ -17,6 +18,7 @@ mod quota;
 mod refusals;
 mod review;
 mod state_machine;
+mod trouble;
 mod world;
 
 use world::World;

@@ -182,9 +182,7 @@ struct Background {
     wanted: bool,
     stop: bool,
     /// The last error, until the work succeeds again.
-    failure: Option<String>,
-    /// Whether that error is damage.
-    failed_for_damage: bool,
+    failure: Option<background::Failure>,
 }
 
 struct Inner {
@@ -322,10 +320,23 @@ fn sync_directory(directory: &Path) -> Result<(), KeyValueError> {
 /// The library panics on some states which only damaged files can bring about, for example on a reference to
 /// a missing value, and after a panic under one of its locks on every further call.
 fn guarded<Output>(directory: &Path, call: impl FnOnce() -> Result<Output, ::lsm_tree::Error>) -> Result<Output, KeyValueError> {
+    caught(directory, call).map_err(|error| located(directory, error))
+}
+
+/// The same, without a search for the file that is damaged.
+fn caught<Output>(directory: &Path, call: impl FnOnce() -> Result<Output, ::lsm_tree::Error>) -> Result<Output, KeyValueError> {
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(output)) => Ok(output),
         Ok(Err(error)) => Err(translate(directory, error)),
         Err(panic) => Err(damage(directory, panic_text(panic.as_ref()))),
+    }
+}
+
+/// Names the file, where the error is damage. This may read all of the store.
+fn located(directory: &Path, error: KeyValueError) -> KeyValueError {
+    match error {
+        KeyValueError::Damaged { .. } => manifest::locate_damage(directory).unwrap_or(error),
+        other => other,
     }
 }
 
@@ -349,7 +360,7 @@ fn translate(directory: &Path, error: ::lsm_tree::Error) -> KeyValueError {
 }
 
 fn damage(directory: &Path, detail: String) -> KeyValueError {
-    manifest::locate_damage(directory).unwrap_or(KeyValueError::Damaged { file: directory.to_owned(), detail })
+    KeyValueError::Damaged { file: directory.to_owned(), detail }
 }
 
 /// The key under which the library stores a row.
@@ -430,8 +441,7 @@ impl Inner {
     }
 
     fn get(&self, table: Table, key: &[u8], visible: u64) -> Result<Option<Bytes>, KeyValueError> {
-        let value = guarded(&self.directory, || self.tree.get(stored_key(table, key), visible));
-        Ok(value.inspect_err(|error| self.note(error))?.map(to_bytes))
+        Ok(self.reading(|| self.tree.get(stored_key(table, key), visible))?.map(to_bytes))
     }
 }
 
@@ -660,7 +670,7 @@ impl RangeRows<'_> {
         step: impl FnOnce(&mut LibraryRows) -> Option<::lsm_tree::IterGuardImpl>,
     ) -> Option<Result<(Bytes, Bytes), KeyValueError>> {
         let rows = self.rows.as_mut()?;
-        let row = guarded(&self.inner.directory, || step(rows).map(Guard::into_inner).transpose());
+        let row = self.inner.reading(|| step(rows).map(Guard::into_inner).transpose());
         match row {
             Ok(Some((key, _))) if self.end.as_deref().is_some_and(|end| *key == *end) => {
                 self.rows = None;
@@ -669,7 +679,6 @@ impl RangeRows<'_> {
             Ok(row) => row.map(|(key, value)| Ok((Bytes::copy_from_slice(&key[1..]), to_bytes(value)))),
             Err(error) => {
                 self.rows = None;
-                self.inner.note(&error);
                 Some(Err(error))
             }
         }

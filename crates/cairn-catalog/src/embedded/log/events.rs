@@ -108,6 +108,14 @@ pub(super) type Reply<T> = oneshot::Sender<T>;
 /// A state to copy, and the log position that goes with it.
 pub(super) type Copyable = Option<(View, Base)>;
 
+/// Whose state is to be copied.
+pub(super) enum Source {
+    /// That which reads come from; while there is none, that which holds most.
+    Newest,
+    /// Any but this, which cannot be read.
+    OtherThan(Weak<dyn KeyValue>),
+}
+
 /// A view of a zone's state.
 pub(super) struct View {
     /// Whose it is.
@@ -173,8 +181,6 @@ pub(super) struct History {
     pub recent: VecDeque<Arc<Batch>>,
     /// Linked zones, whose logs hold the history.
     pub sources: Vec<(ZoneIndex, LogWorker)>,
-    /// Those of them that vote.
-    pub voters: Vec<ZoneIndex>,
 }
 
 pub(super) enum Event<M: Machine> {
@@ -182,6 +188,8 @@ pub(super) enum Event<M: Machine> {
     Retire(ZoneIndex, Incarnation, Reply<Result<Incarnation, Unavailable>>),
     Report(ZoneIndex, u64, Report),
     History(Reply<History>),
+    /// Whether the two other zones vote.
+    CanSpare(ZoneIndex, Reply<bool>),
     Link(Box<Linking>, Reply<Linked>),
     Vote(ZoneIndex, u64),
     Unlink(ZoneIndex, u64, Ended),
@@ -189,7 +197,7 @@ pub(super) enum Event<M: Machine> {
     TakenOver(ZoneIndex, u64, u64),
     /// A read of this state has not come back for long, or it cannot be copied.
     ReadElsewhere(Arc<dyn KeyValue>),
-    Snapshot(Reply<Copyable>),
+    Snapshot(Source, Reply<Copyable>),
     /// Keeps logs from being trimmed above this index while a zone is copied; `None` ends it.
     Hold(ZoneIndex, Option<u64>),
     Stop(Reply<()>),

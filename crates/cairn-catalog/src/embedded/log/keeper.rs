@@ -21,7 +21,7 @@ use self::copying::Old;
 use super::applier::{Applier, ApplierSettings, Parts, Told};
 use super::batch::{Batch, Position};
 use super::decide::Found;
-use super::events::{Ended, Event, History, Linked, Linking, Machine, Shared};
+use super::events::{Ended, Event, History, Linked, Linking, Machine, Reply, Shared};
 use super::mounts;
 use super::place::{Looked, Place};
 use super::rules::{Rule, holds};
@@ -327,10 +327,15 @@ impl<M: Machine> Keeper<M> {
         self.status.send_replace(ZoneStatus { phase, directory });
     }
 
-    async fn history(&self) -> Result<History, Failure> {
+    /// Asks the sequencer.
+    async fn ask<Answer>(&self, question: impl FnOnce(Reply<Answer>) -> Event<M>) -> Result<Answer, Failure> {
         let (reply, answer) = oneshot::channel();
-        self.events.send(Event::History(reply)).map_err(gone)?;
+        self.events.send(question(reply)).map_err(gone)?;
         answer.await.map_err(gone)
+    }
+
+    async fn history(&self) -> Result<History, Failure> {
+        self.ask(Event::History).await
     }
 
     fn open_state(&self, path: &Path) -> Result<Arc<dyn KeyValue>, Failure> {
@@ -455,9 +460,7 @@ impl<M: Machine> Keeper<M> {
                     last: *last,
                     votes: has_vote,
                 };
-                let (reply, answer) = oneshot::channel();
-                self.events.send(Event::Link(Box::new(linking), reply)).map_err(gone)?;
-                match answer.await.map_err(gone)? {
+                match self.ask(|reply| Event::Link(Box::new(linking), reply)).await? {
                     Linked::Yes(ended) => break ended,
                     Linked::Behind => tokio::task::yield_now().await,
                 }
@@ -535,44 +538,41 @@ impl<M: Machine> Keeper<M> {
             if last.index >= first_recent || !holds(Rule::L1) {
                 return Ok(());
             }
-            let (mut copied, mut timed_out) = (None, false);
-            for (source, log) in &history.sources {
-                if *source == self.place.zone {
-                    continue;
-                }
-                let read = log.read(last.index + 1, copy_bytes);
-                match tokio::time::timeout(self.settings.source_timeout, read).await {
-                    Ok(Ok(batches)) if !batches.is_empty() => {
-                        copied = Some(batches);
-                        break;
-                    }
-                    Ok(Err(OpenError::Trimmed { .. })) => {
-                        copied.get_or_insert_with(Vec::new);
-                    }
-                    Ok(Err(OpenError::Damage(damage))) => {
-                        let zone = &self.place.names[source.get()];
-                        tracing::warn!(%zone, %damage, "a log is damaged; another zone's is read instead");
-                    }
-                    // Nothing there, or not now: the next one.
-                    Ok(Ok(_) | Err(_)) => {}
-                    Err(_) => timed_out = true,
-                }
-            }
-            if copied.is_none() && timed_out && copy_bytes > 1 {
-                // A slow disk, perhaps, and not a hung one: it is asked for less.
-                copy_bytes = (copy_bytes / 64).max(1);
-                continue;
-            }
-            copy_bytes = (copy_bytes * 4).min(self.settings.copy_bytes);
-            let Some(batches) = copied else {
-                return Err(Failure::Retry("no other zone can be read from".to_owned()));
-            };
-            let Some(end) = batches.last().map(|batch: &Arc<Batch>| batch.position) else {
-                return Err(Failure::TooFarBehind);
-            };
+            let batches = self.read_other_logs(&history, last.index + 1, &mut copy_bytes).await?;
+            let Some(end) = batches.last().map(|batch| batch.position) else { continue };
             worker.append(batches).map_err(gone)?;
             durable.wait_for(|index| *index >= end.index).await.map_err(|_| Failure::Retry("its log failed".to_owned()))?;
             *last = end;
+        }
+    }
+
+    /// The batches from this one on, up to about `copy_bytes`, from the first log of another zone that has them. None where it is worth asking again:
+    /// a disk that does not answer in time may be slow and not hung, so `copy_bytes` is lowered for it, and rises again afterwards.
+    async fn read_other_logs(&self, history: &History, from: u64, copy_bytes: &mut u64) -> Result<Vec<Arc<Batch>>, Failure> {
+        let (mut is_trimmed, mut timed_out) = (false, false);
+        for (source, log) in history.sources.iter().filter(|(source, _)| *source != self.place.zone) {
+            match tokio::time::timeout(self.settings.source_timeout, log.read(from, *copy_bytes)).await {
+                Ok(Ok(batches)) if !batches.is_empty() => {
+                    *copy_bytes = (*copy_bytes * 4).min(self.settings.copy_bytes);
+                    return Ok(batches);
+                }
+                Ok(Err(OpenError::Trimmed { .. })) => is_trimmed = true,
+                Ok(Err(OpenError::Damage(damage))) => {
+                    let zone = &self.place.names[source.get()];
+                    tracing::warn!(%zone, %damage, "a log is damaged; another zone's is read instead");
+                }
+                // Nothing there, or not now: the next one.
+                Ok(Ok(_) | Err(_)) => {}
+                Err(_) => timed_out = true,
+            }
+        }
+        if is_trimmed {
+            Err(Failure::TooFarBehind)
+        } else if timed_out && *copy_bytes > 1 {
+            *copy_bytes = (*copy_bytes / 64).max(1);
+            Ok(Vec::new())
+        } else {
+            Err(Failure::Retry("no other zone can be read from".to_owned()))
         }
     }
 
@@ -590,9 +590,9 @@ impl<M: Machine> Keeper<M> {
             // Nothing was ever kept under it: whoever ended the life before asked this keeper for the next.
             old
         } else {
-            let (reply, answer) = oneshot::channel();
-            self.events.send(Event::Retire(self.place.zone, old, reply)).map_err(gone)?;
-            answer.await.map_err(gone)?.map_err(|error| Failure::Retry(error.to_string()))?
+            self.ask(|reply| Event::Retire(self.place.zone, old, reply))
+                .await?
+                .map_err(|error| Failure::Retry(error.to_string()))?
         };
         self.place.look_at_mount(&self.mount_points).await?;
         zone_directory::retire_contents(&*disk, &path, &old.to_string()).await?;
@@ -661,7 +661,7 @@ impl<M: Machine> Keeper<M> {
 
     /// Whether the store has two votes without this zone's.
     async fn can_be_spared(&self) -> Result<bool, Failure> {
-        Ok(self.history().await?.voters.iter().filter(|zone| **zone != self.place.zone).count() >= 2)
+        self.ask(|reply| Event::CanSpare(self.place.zone, reply)).await
     }
 
     /// A vote is given up only while the store has two without it.

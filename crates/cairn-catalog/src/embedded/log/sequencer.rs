@@ -31,7 +31,7 @@ use super::applier::{Applier, Committed};
 use super::batch::{Batch, Marks, Position};
 use super::catalog_time::CatalogTime;
 pub use super::events::{Context, Machine, SequencerSettings, Unavailable};
-use super::events::{Copyable, Ended, Event, History, Life, Linked, Linking, Reply, Shared};
+use super::events::{Copyable, Ended, Event, History, Life, Linked, Linking, Reply, Shared, Source};
 use super::rules::{Rule, holds};
 use super::work::{Done, Evaluate, Evaluated, Slot, Work};
 use super::worker::{LogWorker, Report};
@@ -115,7 +115,7 @@ pub(super) struct Sequencer<M: Machine> {
     request_next: u64,
     waiting: VecDeque<Waiting<M>>,
     retirements: VecDeque<Retirement>,
-    snapshots: VecDeque<Reply<Copyable>>,
+    snapshots: VecDeque<(Source, Reply<Copyable>)>,
     /// Most commands of the next batch, where more were too many.
     commands_max: Option<usize>,
     /// The epoch's first batch is committed: the history is ours.
@@ -269,6 +269,9 @@ impl<M: Machine> Sequencer<M> {
             Event::History(reply) => {
                 let _ = reply.send(self.history());
             }
+            Event::CanSpare(zone, reply) => {
+                let _ = reply.send(self.can_spare(zone));
+            }
             Event::Link(linking, reply) => {
                 let linked = self.link(*linking);
                 let _ = reply.send(linked);
@@ -288,7 +291,7 @@ impl<M: Machine> Sequencer<M> {
             }
             Event::TakenOver(zone, request, applied) => self.taken_over(zone, request, applied),
             Event::ReadElsewhere(state) => self.read_elsewhere(&state),
-            Event::Snapshot(reply) => self.snapshots.push_back(reply),
+            Event::Snapshot(source, reply) => self.snapshots.push_back((source, reply)),
             Event::Hold(zone, index) => {
                 self.holds[zone.get()] = index.map(|index| (index, self.appended_bytes));
                 self.publish_trim_floor();
@@ -303,9 +306,7 @@ impl<M: Machine> Sequencer<M> {
             .iter()
             .filter_map(|zone| self.links[zone.get()].as_ref().map(|link| (*zone, link.worker.clone())))
             .collect();
-        let votes = |zone: &ZoneIndex| self.links[zone.get()].as_ref().is_some_and(|link| link.votes);
-        let voters = ZoneIndex::ALL.into_iter().filter(votes).collect();
-        History { epoch: self.epoch, last: self.last, marks: self.marks, recent: self.recent.clone(), sources, voters }
+        History { epoch: self.epoch, last: self.last, marks: self.marks, recent: self.recent.clone(), sources }
     }
 
     fn link(&mut self, linking: Linking) -> Linked {
@@ -492,11 +493,9 @@ impl<M: Machine> Sequencer<M> {
             Primary::Ready(zone) => self.links[zone.get()].as_ref().map(|link| (zone, link.state.clone())),
             _ => None,
         };
-        if let Some(reply) = self.snapshots.pop_front() {
-            // Not established yet: a zone may have to be copied first, so that there are two.
-            let all = || self.links.iter().flatten().map(|link| link.state.clone()).collect();
+        if let Some((source, reply)) = self.snapshots.pop_front() {
             self.calling = Some(Calling::Snapshot(reply));
-            return Some(Work::Snapshot(ready.map_or_else(all, |(_, state)| vec![state])));
+            return Some(Work::Snapshot(self.states_to_copy(&source, ready.map(|(_, state)| state))));
         }
         let (zone, state) = ready?;
         match &self.in_flight {

@@ -14,6 +14,18 @@ const RETRY: Duration = Duration::from_secs(1);
 /// filled the disk first, or read all of the store.
 const RETRY_FACTOR_MAX: u32 = 64;
 
+/// Why the last turn of the work broke off.
+pub(super) struct Failure {
+    detail: String,
+    is_damage: bool,
+}
+
+impl From<&KeyValueError> for Failure {
+    fn from(error: &KeyValueError) -> Self {
+        Self { detail: error.to_string(), is_damage: matches!(error, KeyValueError::Damaged { .. }) }
+    }
+}
+
 impl Inner {
     pub(super) fn wake_background(&self) {
         self.background.lock().wanted = true;
@@ -31,9 +43,9 @@ impl Inner {
                 return Ok(());
             }
             let mut background = self.background.lock();
-            if let Some(detail) = &background.failure {
+            if let Some(Failure { detail, is_damage }) = &background.failure {
                 // Opening it again would not help a store that fails for damage.
-                let damage = self.damage_to_heal().filter(|_| background.failed_for_damage);
+                let damage = self.damage_to_heal().filter(|_| *is_damage);
                 return Err(damage.unwrap_or_else(|| KeyValueError::Stalled { detail: detail.clone() }));
             }
             background.wanted = true;
@@ -70,10 +82,7 @@ impl Inner {
             self.remove_leftovers();
             let failure = worked.err().map(|error| self.with_bad_sector_found(error)).inspect(|error| self.note(error));
             self.look_at_room(failure.as_ref());
-            let mut background = self.background.lock();
-            background.failure = failure.as_ref().map(ToString::to_string);
-            background.failed_for_damage = matches!(failure, Some(KeyValueError::Damaged { .. }));
-            drop(background);
+            self.background.lock().failure = failure.as_ref().map(Failure::from);
             self.changed.notify_all();
             if let Some(error) = failure {
                 tracing::error!(directory = %self.directory.display(), %error, "the key-value store cannot flush or compact");

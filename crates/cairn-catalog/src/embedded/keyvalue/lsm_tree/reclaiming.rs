@@ -6,7 +6,7 @@
 
 use ::lsm_tree::AbstractTree;
 
-use super::{Inner, guarded, settling::SHARE, tombstones::Strategies};
+use super::{Inner, guarded, room::Fit, settling::SHARE, tombstones::Strategies};
 use crate::embedded::keyvalue::KeyValueError;
 
 /// What the files hold, by their own account.
@@ -26,8 +26,16 @@ impl Inner {
         while !self.is_wanted() {
             let now = self.holdings()?;
             let gained = before.replace((now.value_bytes, now.dead_bytes)) != Some((now.value_bytes, now.dead_bytes));
-            if !gained || !self.is_worth_reclaiming(now)? || !self.has_room_to_merge(now.row_bytes) {
+            if !gained || !self.is_worth_reclaiming(now)? {
                 break;
+            }
+            match self.room_to_merge(now.row_bytes) {
+                Fit::Enough => {}
+                Fit::TooLittleForRows => break,
+                Fit::TooLittleForValues => {
+                    self.room.ask_for_smaller_share();
+                    break;
+                }
             }
             // Even without a batch a memtable has the first row and the last, so that it is merged with all that is between.
             let mut writer = self.writer.lock();
@@ -44,7 +52,7 @@ impl Inner {
     /// Whether deletions that are too few to leave the memory by themselves are to be looked at all the same.
     pub(super) fn needs_room_of_deletions(&self) -> bool {
         let has_deletions = self.writer.lock().deletions > 0;
-        has_deletions && !self.has_room_for_all()
+        has_deletions && self.has_room_for_all().is_ok_and(|has_room| !has_room)
     }
 
     /// Whether a quarter of the values may be dead, from which on the library rewrites a file, and that is not little beside the rows that are merged

@@ -5,8 +5,7 @@
 //! next in turn for ever, and no deletion gives any space back.
 //!
 //! The library can be told to take only a share of these files, but only when it is opened. So once a disk was found full, or too full for a merge
-//! that is about to be made, stores are opened with
-//! the share that fits, and say when theirs no longer does, or when a much larger one would.
+//! that is about to be made, stores are opened with the share that fits, and say when theirs no longer does, or when a much larger one would.
 
 use std::{
     io,
@@ -34,6 +33,15 @@ pub(super) struct Room {
     met_full_disk: Arc<AtomicBool>,
 }
 
+/// The room that a disk has for a merge.
+pub(super) enum Fit {
+    Enough,
+    /// Or it cannot be told.
+    TooLittleForRows,
+    /// For the share of them that the store was opened with.
+    TooLittleForValues,
+}
+
 impl Room {
     pub(super) fn new(engine: &LsmTreeEngine, directory: &Path) -> Self {
         let met_full_disk = engine.met_full_disk.clone();
@@ -50,6 +58,12 @@ impl Room {
     pub(super) fn has_changed(&self) -> bool {
         self.has_changed.load(Ordering::Acquire)
     }
+
+    /// Has the store opened anew, with the share that fits then.
+    pub(super) fn ask_for_smaller_share(&self) {
+        self.met_full_disk.store(true, Ordering::Release);
+        self.has_changed.store(true, Ordering::Release);
+    }
 }
 
 /// Asks the system.
@@ -60,21 +74,22 @@ pub(super) fn free_bytes(directory: &Path) -> io::Result<u64> {
 
 /// The share of a store's large values that its disk has room for a second time, in thousandths.
 fn fitting(options: &LsmTreeOptions, directory: &Path) -> u16 {
-    let Ok(free) = (options.free_bytes)(directory) else { return ALL };
-    let fitting = (free / STORES).saturating_mul(ALL.into()).checked_div(manifest::blob_bytes(directory));
+    (options.free_bytes)(directory).map_or(ALL, |free_bytes| fitting_into(free_bytes, directory))
+}
+
+fn fitting_into(free_bytes: u64, directory: &Path) -> u16 {
+    let fitting = (free_bytes / STORES).saturating_mul(ALL.into()).checked_div(manifest::blob_bytes(directory));
     fitting.and_then(|fitting| u16::try_from(fitting).ok()).map_or(ALL, |fitting| fitting.min(ALL))
 }
 
 impl Inner {
     /// Whether so many bytes of rows can be merged now, with the values that are rewritten on the way. Of these at most three quarters are alive.
-    pub(super) fn has_room_to_merge(&self, row_bytes: u64) -> bool {
-        let Room { thousandths, has_changed, met_full_disk } = &self.room;
-        if 4 * fitting(&self.options, &self.directory) < 3 * thousandths {
-            met_full_disk.store(true, Ordering::Release);
-            has_changed.store(true, Ordering::Release);
-            return false;
+    pub(super) fn room_to_merge(&self, row_bytes: u64) -> Fit {
+        match (self.options.free_bytes)(&self.directory) {
+            Ok(free) if 4 * fitting_into(free, &self.directory) < 3 * self.room.thousandths => Fit::TooLittleForValues,
+            Ok(free) if free / STORES >= row_bytes => Fit::Enough,
+            _ => Fit::TooLittleForRows,
         }
-        (self.options.free_bytes)(&self.directory).is_ok_and(|free| free / STORES >= row_bytes)
     }
 
     /// After each turn of the background work, when what it left behind is removed.

@@ -9,7 +9,7 @@ use std::{path::PathBuf, time::Duration};
 use ::lsm_tree::AbstractTree;
 use rustix::io::Errno;
 
-use super::{Inner, guarded};
+use super::{Inner, caught, guarded, located};
 use crate::embedded::keyvalue::{
     KeyValueError,
     manifest::{self, Entry},
@@ -23,11 +23,31 @@ pub(super) struct Damage {
     can_be_healed: bool,
 }
 
+impl Damage {
+    fn error(&self) -> KeyValueError {
+        KeyValueError::Damaged { file: self.file.clone(), detail: self.detail.clone() }
+    }
+}
+
 impl Inner {
+    /// Calls the library for rows, and remembers damage. Only the first reader that meets any looks for the file: else each request for a damaged row
+    /// would read the whole store.
+    pub(super) fn reading<Output>(
+        &self,
+        call: impl FnOnce() -> Result<Output, ::lsm_tree::Error>,
+    ) -> Result<Output, KeyValueError> {
+        caught(&self.directory, call).map_err(|error| {
+            let known = self.damage.lock().as_ref().filter(|_| matches!(error, KeyValueError::Damaged { .. })).map(Damage::error);
+            let error = known.unwrap_or_else(|| located(&self.directory, error));
+            self.note(&error);
+            error
+        })
+    }
+
     /// Remembers an error if it is damage.
     pub(super) fn note(&self, error: &KeyValueError) {
         let KeyValueError::Damaged { file, detail } = error else { return };
-        let can_be_healed = guarded(&self.directory, || Ok(self.has_room_for_all())).unwrap_or(true);
+        let can_be_healed = self.has_room_for_all().unwrap_or(true);
         if !can_be_healed {
             tracing::error!(%error, "a zone's catalog is damaged, and is copied anew once its disk has room for it a second time");
         }
@@ -44,9 +64,7 @@ impl Inner {
 
     /// What is damaged, unless the new store that would be made for it could fill the disk.
     pub(super) fn damage_to_heal(&self) -> Option<KeyValueError> {
-        let damage = self.damage.lock();
-        let Damage { file, detail, .. } = damage.as_ref().filter(|damage| damage.can_be_healed)?;
-        Some(KeyValueError::Damaged { file: file.clone(), detail: detail.clone() })
+        self.damage.lock().as_ref().filter(|damage| damage.can_be_healed).map(Damage::error)
     }
 
     /// The thread that scrubs, until the store is closed.

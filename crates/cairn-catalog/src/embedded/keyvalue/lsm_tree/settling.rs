@@ -29,7 +29,7 @@ impl Inner {
             return Ok(());
         }
         self.reclaim(strategies)?;
-        if !self.has_room_for_all() {
+        if !self.has_room_for_all()? {
             return Ok(());
         }
         if self.is_scattered()? {
@@ -73,9 +73,9 @@ impl Inner {
     }
 
     /// Whether the disk has room for everything a second time, which it may take until a merge is done. What only makes reads cheaper must not fill it.
-    pub(super) fn has_room_for_all(&self) -> bool {
-        let needed = self.tree.disk_space().saturating_add(LEFT_FOR_DELETIONS_BYTES);
-        (self.options.free_bytes)(&self.directory).is_ok_and(|free| free >= needed)
+    pub(super) fn has_room_for_all(&self) -> Result<bool, KeyValueError> {
+        let needed = guarded(&self.directory, || Ok(self.tree.disk_space()))?.saturating_add(LEFT_FOR_DELETIONS_BYTES);
+        Ok((self.options.free_bytes)(&self.directory).is_ok_and(|free| free >= needed))
     }
 
     pub(super) fn is_wanted(&self) -> bool {

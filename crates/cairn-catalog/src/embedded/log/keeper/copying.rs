@@ -1,18 +1,23 @@
 //! Giving a zone a new catalog: a copy of the rows of the zone that reads come from, and a log that begins behind them (L11).
 //!
 //! It is made beside the old one, which stays in force until the new one lacks nothing that the zone may have had.
+//!
+//! Where the source cannot be read any further, the copy goes on from that row in the other zone, as it is by then. So rows of several moments come
+//! together. A batch holds whole rows and deletions, and nothing that depends on what was there: with the batches between the first and the last of
+//! these moments applied over them, they are the rows of the last.
 
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use cairn_disk::zone_directory::ZoneDirectory;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{Ended, Event, Failure, Keeper, Machine, ZoneLog, ZonePhase, gone};
+use super::{Batch, Ended, Event, Failure, Keeper, Machine, ZoneLog, ZonePhase, gone};
 use crate::embedded::keyvalue::{Applied, KeyValue, KeyValueError, Table, Write};
-use crate::embedded::log::events::View;
+use crate::embedded::log::events::{Source, View};
+use crate::embedded::log::writes;
 use crate::embedded::log::zone_log::Base;
 
 /// What the catalog that a zone has is good for.
@@ -24,6 +29,32 @@ pub(in crate::embedded::log) enum Old {
     Useless,
     /// The zone was let go because it could be spared, and can take part with it again.
     Usable,
+}
+
+/// What a store says that it holds while it is being filled.
+const UNFINISHED: Applied = Applied { index: 0, epoch: 0, checksum: 0 };
+
+/// A copy of rows that is under way.
+struct Copying<'copy> {
+    state: &'copy dyn KeyValue,
+    directory: &'copy ZoneDirectory,
+    reason: &'copy str,
+    /// It is given up as soon as writes need this zone's vote.
+    gives_way: bool,
+    /// When that was last asked.
+    asked: Instant,
+    rows: u64,
+    /// The number of the table that it has come to, and the last key that it has of it.
+    place: (u8, Option<Bytes>),
+}
+
+/// Why a source gives no more rows.
+enum Stop {
+    /// There are none.
+    Finished,
+    Unreadable(KeyValueError),
+    /// Its zone was let go, and could not open its store again while a view of it is held.
+    Closed,
 }
 
 impl<M: Machine> Keeper<M> {
@@ -68,7 +99,9 @@ impl<M: Machine> Keeper<M> {
         let (view, base) = self.snapshot().await?;
         let epoch = self.history().await?.epoch;
         let state = self.open_state(&directory.path().join(format!("checkpoint-{catalog}")))?;
-        self.copy_rows(view, &*state, directory, reason, old == Old::Usable).await?;
+        let (gives_way, place) = (old == Old::Usable, (Table::MINIMUM, None));
+        let mut copying = Copying { state: &*state, directory, reason, gives_way, asked: Instant::now(), rows: 0, place };
+        let base = self.copy_state(&mut copying, view, base).await?;
         let position = base.position;
         state
             .apply(&[], Applied { index: position.index, epoch: position.epoch, checksum: position.checksum })
@@ -79,7 +112,7 @@ impl<M: Machine> Keeper<M> {
         let log_path = path.join(format!("log-{catalog}"));
         let mut log = ZoneLog::create(directory.clone(), log_path, self.place.log_settings, base, epoch).await?;
         if old != Old::Voteless {
-            self.reach_history(&mut log).await?;
+            self.reach_history(&mut copying, &mut log).await?;
         }
         Ok((state, log))
     }
@@ -88,9 +121,7 @@ impl<M: Machine> Keeper<M> {
     async fn snapshot(&self) -> Result<(View, Base), Failure> {
         let end = Instant::now() + self.settings.look_timeout;
         while Instant::now() < end {
-            let (reply, answer) = oneshot::channel();
-            self.events.send(Event::Snapshot(reply)).map_err(gone)?;
-            if let Some(taken) = answer.await.map_err(gone)? {
+            if let Some(taken) = self.ask(|reply| Event::Snapshot(Source::Newest, reply)).await? {
                 return Ok(taken);
             }
             // No zone that is linked has applied anything yet.
@@ -99,73 +130,135 @@ impl<M: Machine> Keeper<M> {
         Err(Failure::Retry("no other zone can be read from".to_owned()))
     }
 
-    /// A copy that `gives_way` is given up as soon as writes need this zone's vote.
-    async fn copy_rows(
-        &mut self,
-        view: View,
-        state: &dyn KeyValue,
-        directory: &ZoneDirectory,
-        reason: &str,
-        gives_way: bool,
-    ) -> Result<(), Failure> {
-        let unfinished = Applied { index: 0, epoch: 0, checksum: 0 };
-        let (mut rows, mut looked) = (0, Instant::now());
-        for table in (Table::MINIMUM..=Table::MAXIMUM).map(Table::new) {
-            let mut writes = Vec::new();
-            for row in view.snapshot.range(table, Bound::Unbounded, Bound::Unbounded) {
-                let (key, value) = row.map_err(|error| self.unreadable(&view.state, &error))?;
-                writes.push(Write::Put { table, key, value });
-                rows += 1;
-                if writes.len() >= self.settings.copy_rows {
-                    state.apply(&writes, unfinished).map_err(failed)?;
-                    writes.clear();
-                    self.tell(ZonePhase::Rebuilding { reason: reason.to_owned(), rows }, None);
-                    directory.check_present().await?;
-                    if gives_way && looked.elapsed() >= self.settings.retry_min {
-                        looked = Instant::now();
-                        if !self.can_be_spared().await? {
-                            return Err(Failure::Retry("its catalog is copied later: writes need its vote now".to_owned()));
-                        }
+    /// Another zone's rows, once they are as new as this batch: logs are held only from the first source's batch on. None where there is no such zone.
+    async fn other_snapshot(
+        &self,
+        copying: &mut Copying<'_>,
+        source: &Weak<dyn KeyValue>,
+        index: u64,
+    ) -> Result<Option<(View, Base)>, Failure> {
+        let end = Instant::now() + self.settings.source_timeout;
+        while Instant::now() < end {
+            match self.ask(|reply| Event::Snapshot(Source::OtherThan(source.clone()), reply)).await? {
+                Some((_, base)) if base.position.index < index => {}
+                taken => return Ok(taken),
+            }
+            self.give_way(copying).await?;
+            tokio::time::sleep(self.settings.retry_min).await;
+        }
+        Ok(None)
+    }
+
+    /// Copies all rows, beginning with this view of them, and says which batch they are of in the end.
+    async fn copy_state(&mut self, copying: &mut Copying<'_>, mut view: View, mut base: Base) -> Result<Base, Failure> {
+        let first = base.position.index;
+        let mut failed_at = None;
+        loop {
+            let source = view.state.clone();
+            let why = match self.copy_rows(copying, view).await? {
+                Stop::Finished => break,
+                Stop::Closed => "the catalog that it was copied from is closed".to_owned(),
+                Stop::Unreadable(error) => {
+                    // Clients must not stay with these rows either.
+                    if let Some(source) = source.upgrade() {
+                        let _ = self.events.send(Event::ReadElsewhere(source));
                     }
-                    tokio::task::yield_now().await;
+                    let why = format!("the catalog that it was copied from cannot be read: {error}");
+                    if failed_at.replace(copying.place.clone()).is_some_and(|before| before == copying.place) {
+                        return Err(Failure::Retry(why));
+                    }
+                    why
+                }
+            };
+            let Some(other) = self.other_snapshot(copying, &source, base.position.index).await? else {
+                return Err(Failure::Retry(why));
+            };
+            (view, base) = other;
+            tracing::warn!(zone = %self.place.names[self.place.zone.get()], reason = why, "its catalog is copied on from another zone");
+        }
+        let (mut next, mut copy_bytes) = (first + 1, self.settings.copy_bytes);
+        while next <= base.position.index {
+            let batches = self.batches_from(copying, next, &mut copy_bytes).await?;
+            for batch in batches.iter().take_while(|batch| batch.position.index <= base.position.index) {
+                let writes = writes::decode(batch.payload()).map_err(|error| Failure::Retry(error.to_string()))?;
+                self.write(copying, &writes).await?;
+                next += 1;
+            }
+        }
+        Ok(base)
+    }
+
+    /// Copies the rows from where the copy has come to.
+    async fn copy_rows(&mut self, copying: &mut Copying<'_>, view: View) -> Result<Stop, Failure> {
+        let (mut writes, mut stop) = (Vec::new(), Stop::Finished);
+        'tables: for number in copying.place.0..=Table::MAXIMUM {
+            if number != copying.place.0 {
+                copying.place = (number, None);
+            }
+            let (table, after) = (Table::new(number), copying.place.1.clone());
+            for row in view.snapshot.range(table, after.as_deref().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded) {
+                let Ok((key, value)) = row.map_err(|error| stop = Stop::Unreadable(error)) else { break 'tables };
+                copying.place.1 = Some(key.clone());
+                copying.rows += 1;
+                writes.push(Write::Put { table, key, value });
+                if writes.len() >= self.settings.copy_rows {
+                    self.write(copying, &writes).await?;
+                    writes.clear();
+                    if view.state.strong_count() == 0 {
+                        return Ok(Stop::Closed);
+                    }
                 }
             }
-            if !writes.is_empty() {
-                state.apply(&writes, unfinished).map_err(failed)?;
+        }
+        self.write(copying, &writes).await?;
+        Ok(stop)
+    }
+
+    /// Adds to the copy, and sees whether it may go on.
+    async fn write(&mut self, copying: &mut Copying<'_>, writes: &[Write]) -> Result<(), Failure> {
+        copying.state.apply(writes, UNFINISHED).map_err(failed)?;
+        self.tell(ZonePhase::Rebuilding { reason: copying.reason.to_owned(), rows: copying.rows }, None);
+        copying.directory.check_present().await?;
+        tokio::task::yield_now().await;
+        self.give_way(copying).await
+    }
+
+    /// Ends a copy that can wait, if writes need this zone's vote.
+    async fn give_way(&self, copying: &mut Copying<'_>) -> Result<(), Failure> {
+        if copying.gives_way && copying.asked.elapsed() >= self.settings.retry_min {
+            copying.asked = Instant::now();
+            if !self.can_be_spared().await? {
+                return Err(Failure::Retry("its catalog is copied later: writes need its vote now".to_owned()));
             }
         }
         Ok(())
-    }
-
-    /// Sees to it that the next try copies another zone, which holds the same rows.
-    fn unreadable(&self, source: &Weak<dyn KeyValue>, error: &KeyValueError) -> Failure {
-        if let Some(source) = source.upgrade() {
-            let _ = self.events.send(Event::ReadElsewhere(source));
-        }
-        Failure::Retry(format!("the catalog that it was copied from cannot be read: {error}"))
     }
 
     /// Gives the new log all batches that there are by now, and so all that the old one may hold. With less the zone would vote without what it has
     /// acknowledged, or pass for an old copy of itself (L7).
-    async fn reach_history(&self, log: &mut ZoneLog) -> Result<(), Failure> {
+    async fn reach_history(&self, copying: &mut Copying<'_>, log: &mut ZoneLog) -> Result<(), Failure> {
         let end = self.history().await?.last.index;
+        let mut copy_bytes = self.settings.copy_bytes;
         while log.last().index < end {
-            let history = self.history().await?;
-            let next = log.last().index + 1;
-            let mut batches: Vec<_> = history.recent.iter().skip_while(|batch| batch.position.index != next).cloned().collect();
-            for (_, source) in &history.sources {
-                if batches.is_empty() {
-                    let read = tokio::time::timeout(self.settings.source_timeout, source.read(next, self.settings.copy_bytes));
-                    batches = read.await.ok().and_then(Result::ok).unwrap_or_default();
-                }
-            }
-            if batches.is_empty() {
-                return Err(Failure::Retry(format!("no other zone's log gives batch {next}")));
-            }
-            log.append(&batches).await?;
+            log.append(&self.batches_from(copying, log.last().index + 1, &mut copy_bytes).await?).await?;
             log.sync().await?;
         }
         Ok(())
+    }
+
+    /// Some batches from this one on, from memory or from other zones' logs; perhaps none at this try.
+    async fn batches_from(&self, copying: &mut Copying<'_>, next: u64, copy_bytes: &mut u64) -> Result<Vec<Arc<Batch>>, Failure> {
+        self.give_way(copying).await?;
+        let history = self.history().await?;
+        let recent: Vec<_> = history.recent.iter().skip_while(|batch| batch.position.index != next).cloned().collect();
+        if !recent.is_empty() {
+            return Ok(recent);
+        }
+        self.read_other_logs(&history, next, copy_bytes).await.map_err(|failure| match failure {
+            // It is the copy that is too old, not the zone.
+            Failure::TooFarBehind => Failure::Retry(format!("no other zone's log holds batch {next} any more")),
+            other => other,
+        })
     }
 }
 

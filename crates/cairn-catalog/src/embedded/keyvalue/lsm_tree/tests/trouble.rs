@@ -44,6 +44,27 @@ fn l11_damage_is_found_in_files_that_nobody_reads() {
     }
 }
 
+/// The first page of a process's memory is not mapped, so that reading it fails as a bad sector does.
+#[cfg(target_os = "linux")]
+#[test]
+fn l11_a_sector_that_cannot_be_read_is_damage() {
+    let directory = tempfile::tempdir().unwrap();
+    filled(directory.path(), &small());
+    settle(directory.path(), &small());
+    let store = LsmTreeStore::open(&small(), directory.path()).unwrap();
+    let merge_fails = || KeyValueError::Io { file: directory.path().to_owned(), source: rustix::io::Errno::IO.into() };
+    assert!(matches!(store.inner.with_bad_sector_found(merge_fails()), KeyValueError::Io { .. }), "all files can be read");
+    let victim = files(&store.inner.directory.join("blobs")).pop().unwrap();
+    std::fs::remove_file(&victim).unwrap();
+    std::os::unix::fs::symlink("/proc/self/mem", &victim).unwrap();
+    for error in [store.inner.with_bad_sector_found(merge_fails()), store.inner.scrub_once().unwrap_err()] {
+        assert!(
+            matches!(&error, KeyValueError::Damaged { file, detail } if *file == victim && detail.contains("os error 5")),
+            "{error}"
+        );
+    }
+}
+
 #[test]
 fn l11_no_copy_is_asked_for_that_could_fill_the_disk() {
     static FREE_BYTES: AtomicU64 = AtomicU64::new(LEFT_FOR_DELETIONS_BYTES);
@@ -119,6 +140,22 @@ fn l11_damage_that_a_reader_has_met_is_remembered() {
             snapshot.range(Table::new(1), Bound::Unbounded, Bound::Unbounded).any(|row| row.is_err())
         };
         assert!(is_refused && matches!(store.trouble(), Some(KeyValueError::Damaged { .. })), "by key: {by_key}");
+    }
+}
+
+/// A second search would find the list of files damaged before anything else.
+#[test]
+fn only_the_first_reader_that_meets_damage_looks_for_the_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = LsmTreeStore::open(&small(), directory.path()).unwrap();
+    store.apply(&[put(1, 20_000)], at(1)).unwrap();
+    store.persist().unwrap();
+    let _merging = store.inner.merging.lock();
+    let victim = files(&store.inner.directory.join("blobs")).remove(0);
+    for flipped in [victim.clone(), store.inner.directory.join("current")] {
+        flip(&flipped);
+        let read = store.get(Table::new(1), &1_u32.to_be_bytes());
+        assert!(matches!(&read, Err(KeyValueError::Damaged { file, .. }) if *file == victim), "{read:?}");
     }
 }
 

@@ -1,0 +1,251 @@
+//! A zone whose key-value store is damaged, or lost, gets a copy of the others' (L11), whatever else happens meanwhile.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cairn_catalog::embedded::keyvalue::model::ModelEngine;
+use cairn_catalog::embedded::log::keeper::ZonePhase;
+use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZonePlace};
+use cairn_catalog::embedded::log::sequencer::SequencerSettings;
+use cairn_disk::Environment;
+use cairn_disk::zone_directory::Identity;
+use cairn_testkit::sim_disk::Operation;
+use cairn_testkit::sim_environment::{SimExecutor, environment_with, simulate};
+use cairn_types::{Incarnation, ZoneIndex};
+
+use crate::machine::{Append, Lists, read};
+use crate::trouble::{Trouble, TroubleIn, all_vote, identity_of};
+use crate::world::{World, ZONES, path, places, settings};
+
+/// Three zones on real files and threads, all voting, with the switches of each.
+async fn troubled_lists(directory: &Path) -> (Replicated<Lists>, [Arc<Trouble>; 3]) {
+    let places = ZONES.map(|zone| ZonePlace { name: zone.parse().unwrap(), path: directory.join(zone) });
+    let troubles = places.each_ref().map(|place| (place.path.clone(), Arc::<Trouble>::default()));
+    let engine = Arc::new(TroubleIn(ModelEngine::new(), troubles.to_vec()));
+    let mut own = Settings { sequencer: Settings::default().sequencer, ..settings() };
+    own.keeper.empty_grace = Duration::from_hours(1);
+    let store = Replicated::open(Environment::real(), places, own, engine, Lists).await.unwrap();
+    all_vote(&store).await;
+    (store, troubles.map(|(_, trouble)| trouble))
+}
+
+/// The number of the catalog that is in force in a zone's directory.
+fn catalog_in(directory: &Path, zone: usize) -> u64 {
+    Identity::decode(&std::fs::read(directory.join(ZONES[zone]).join("identity")).unwrap()).unwrap().catalog
+}
+
+async fn until_copied(store: &Replicated<Lists>, zone: usize) {
+    let mut status = store.zones()[zone].clone();
+    let copied = status.wait_for(|status| status.directory.as_ref().is_some_and(|directory| directory.identity().catalog > 0));
+    assert!(matches!(tokio::time::timeout(Duration::from_secs(60), copied).await, Ok(Ok(_))), "the zone gets no new catalog");
+}
+
+/// L11: writes need the damaged zone while another is away.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_zone_votes_until_it_can_be_spared() {
+    let directory = tempfile::tempdir().unwrap();
+    let (store, troubles) = troubled_lists(directory.path()).await;
+    let (home, aside) = (directory.path().join(ZONES[2]), directory.path().join("aside"));
+    std::fs::rename(&home, &aside).unwrap();
+    store.zones()[2].clone().wait_for(|status| status.phase != ZonePhase::Voting).await.unwrap();
+    troubles[0].found_damage.store(true, Ordering::Release);
+    for number in 0..10 {
+        store.submit(Append { list: 0, number }).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert_eq!(catalog_in(directory.path(), 0), 0);
+    std::fs::rename(&aside, &home).unwrap();
+    until_copied(&store, 0).await;
+    store.stop().await;
+}
+
+const LIST_COUNT: u8 = 6;
+
+/// Three zones on the simulated disk, all voting, with the switches of each and a row for each list. Copies take a moment for each row.
+async fn troubled_zones(world: &World, sequencer: SequencerSettings) -> (Replicated<Lists>, [Arc<Trouble>; 3]) {
+    let troubles = [0, 1, 2].map(|zone| (path(zone), Arc::<Trouble>::default()));
+    let environment = environment_with(&world.disk, world.clock.clone(), 7, SimExecutor::default());
+    let engine = Arc::new(TroubleIn(world.engine.boot(&world.disk), troubles.to_vec()));
+    let mut own = Settings { sequencer, ..settings() };
+    (own.keeper.copy_rows, own.keeper.retry_min) = (1, Duration::from_millis(10));
+    let store = Replicated::open(environment, places(), own, engine, Lists).await.unwrap();
+    all_vote(&store).await;
+    for list in 0..LIST_COUNT {
+        store.submit(Append { list, number: 0 }).await.unwrap();
+    }
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    (store, troubles.map(|(_, trouble)| trouble))
+}
+
+/// The same, with the switches of the first.
+async fn troubled_geneva(world: &World) -> (Replicated<Lists>, Arc<Trouble>) {
+    let (store, [trouble, ..]) = troubled_zones(world, SequencerSettings::default()).await;
+    (store, trouble)
+}
+
+/// All lists, as the catalog that is in force in a zone has them.
+fn lists_in(world: &World, zone: usize) -> Vec<Vec<u32>> {
+    let checkpoint = path(zone).join(format!("checkpoint-{}", identity_of(world, zone).catalog));
+    let state = world.engine.store(&checkpoint).expect("a store");
+    (0..LIST_COUNT).map(|list| read(&*state, list).unwrap()).collect()
+}
+
+/// L11: a zone is lost, and each of the other two has rows that it cannot read. Every row is changed after the first was copied, so that those of the
+/// second source are newer. What came in between is still in memory, or only in the logs.
+#[test]
+fn a_lost_zone_is_copied_from_two_that_are_damaged_in_different_rows() {
+    for recent_bytes_max in [1 << 20, 1] {
+        simulate(async {
+            let world = World::new(8);
+            let (store, troubles) = troubled_zones(&world, SequencerSettings { recent_bytes_max, ..Default::default() }).await;
+            *troubles[1].rotten_keys.lock() = vec![2, 4];
+            *troubles[2].rotten_keys.lock() = vec![3, 5];
+            store.retire(ZoneIndex(0), Incarnation(1)).await.unwrap();
+            let mut status = store.zones()[0].clone();
+            status.wait_for(|status| matches!(status.phase, ZonePhase::Rebuilding { rows: 1.., .. })).await.unwrap();
+            let slow = world.disk.hang(&path(0), &[Operation::Lookup]);
+            for list in 0..LIST_COUNT {
+                store.submit(Append { list, number: 1 }).await.unwrap();
+            }
+            assert!(matches!(status.borrow().phase, ZonePhase::Rebuilding { rows: 1 | 2, .. }), "the copy has not waited");
+            world.disk.lift(slow);
+            all_vote(&store).await;
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            assert_eq!(lists_in(&world, 0), vec![vec![0, 1]; LIST_COUNT.into()]);
+        });
+    }
+}
+
+/// The zone that reads come from.
+fn primary(store: &Replicated<Lists>) -> usize {
+    usize::try_from(store.reader().unwrap().statistics().table_files).unwrap()
+}
+
+/// L11: the source cannot be let go while the lost zone has no vote, but clients need not read from it.
+#[test]
+fn reads_leave_a_source_that_a_copy_could_not_read() {
+    simulate(async {
+        let world = World::new(10);
+        let (store, troubles) = troubled_zones(&world, SequencerSettings::default()).await;
+        let source = primary(&store);
+        troubles[source].rotten_keys.lock().push(2);
+        store.retire(ZoneIndex::ALL[(source + 1) % 3], Incarnation(1)).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        all_vote(&store).await;
+        assert_ne!(primary(&store), source);
+    });
+}
+
+/// L11: a view keeps a store's files locked, so a source that was away for a moment would have no vote until the copy's end, nor the store two.
+#[test]
+fn a_copy_lets_go_of_a_source_that_was_closed() {
+    simulate(async {
+        let world = World::new(11);
+        let (store, troubles) = troubled_zones(&world, SequencerSettings::default()).await;
+        let source = primary(&store);
+        let lost = (source + 1) % 3;
+        store.retire(ZoneIndex::ALL[lost], Incarnation(1)).await.unwrap();
+        store.zones()[lost]
+            .clone()
+            .wait_for(|status| matches!(status.phase, ZonePhase::Rebuilding { rows: 1.., .. }))
+            .await
+            .unwrap();
+        let slow = world.disk.hang(&path(lost), &[Operation::Lookup]);
+        let away = world.disk.fail(&path(source), &[Operation::Lookup], ErrorKind::TimedOut, 1);
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let walked = troubles[source].rows_walked.load(Ordering::SeqCst);
+        world.disk.lift(slow);
+        world.disk.lift(away);
+        all_vote(&store).await;
+        assert_eq!(troubles[source].rows_walked.load(Ordering::SeqCst), walked, "it has read on");
+        assert_eq!(lists_in(&world, lost), vec![vec![0]; LIST_COUNT.into()]);
+    });
+}
+
+/// L11: a row that neither source can read ends the copy. The zone votes again, and is not let go time and again for a copy that cannot be made.
+#[test]
+fn after_a_copy_that_found_no_source_a_damaged_zone_votes_for_a_while() {
+    simulate(async {
+        let world = World::new(9);
+        let (store, [own, sources @ ..]) = troubled_zones(&world, SequencerSettings::default()).await;
+        for source in &sources {
+            source.rotten_keys.lock().push(3);
+        }
+        own.found_damage.store(true, Ordering::Release);
+        let mut status = store.zones()[0].clone();
+        let fails = status.wait_for(|status| matches!(&status.phase, ZonePhase::Away(why) if why.contains("cannot be read")));
+        assert!(tokio::time::timeout(Duration::from_secs(60), fails).await.is_ok(), "the copy does not end");
+        status.wait_for(|status| status.phase == ZonePhase::Voting).await.unwrap();
+        assert_eq!(identity_of(&world, 0).catalog, 0);
+
+        own.found_damage.store(true, Ordering::Release);
+        assert!(tokio::time::timeout(Duration::from_mins(4), status.changed()).await.is_err(), "it is let go again");
+        sources[0].rotten_keys.lock().clear();
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        until_copied(&store, 0).await;
+        assert_eq!(lists_in(&world, 0), vec![vec![0]; LIST_COUNT.into()]);
+    });
+}
+
+/// L11 and L7: the zone alone has a batch that is not committed yet, and is interrupted just when its new catalog is in force.
+#[test]
+fn a_zone_with_a_new_catalog_does_not_pass_for_an_old_copy() {
+    simulate(async {
+        let world = World::new(5);
+        let (store, trouble) = troubled_geneva(&world).await;
+        let slow = [1, 2].map(|zone| world.disk.hang(&path(zone), &[Operation::Write]));
+        let interrupting = async {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            let stays = world.disk.fail(&path(0).join("log-0"), &[Operation::Name], ErrorKind::TimedOut, 1);
+            trouble.found_damage.store(true, Ordering::Release);
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            assert_eq!(identity_of(&world, 0).catalog, 1);
+            slow.into_iter().chain([stays]).for_each(|fault| world.disk.lift(fault));
+        };
+        tokio::join!(store.submit(Append { list: 0, number: 1 }), interrupting).0.unwrap();
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        all_vote(&store).await;
+        assert_eq!(store.incarnation(ZoneIndex(0)), Incarnation(1), "all its chunks were given up");
+    });
+}
+
+/// L11: a zone goes away while the damaged one is copied.
+#[test]
+fn a_copy_that_can_wait_gives_way_to_writes() {
+    simulate(async {
+        let world = World::new(6);
+        let (store, trouble) = troubled_geneva(&world).await;
+        trouble.found_damage.store(true, Ordering::Release);
+        let mut status = store.zones()[0].clone();
+        status.wait_for(|status| matches!(status.phase, ZonePhase::Rebuilding { rows: 1.., .. })).await.unwrap();
+        let slow = world.disk.hang(&path(0), &[Operation::Lookup]);
+        world.disk.fail(&path(2), &[Operation::Lookup], ErrorKind::TimedOut, 1);
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        world.disk.lift(slow);
+        status.wait_for(|status| status.phase == ZonePhase::Voting).await.unwrap();
+        assert_eq!(identity_of(&world, 0).catalog, 0, "it has copied on");
+        assert_eq!(world.disk.files(&path(0).join("checkpoint-1")), []);
+        store.submit(Append { list: 0, number: 1 }).await.unwrap();
+    });
+}
+
+/// L11 and L9: damage is found, and another directory lies at the zone's path when the copy is to begin.
+#[test]
+fn no_catalog_is_copied_into_a_directory_that_was_swapped_in() {
+    simulate(async {
+        let world = World::new(7);
+        let (store, trouble) = troubled_geneva(&world).await;
+        let other = world.disk.backup(&path(1));
+        let slow = world.disk.hang(&path(0), &[Operation::Lookup, Operation::Read]);
+        trouble.found_damage.store(true, Ordering::Release);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        world.disk.restore(&path(0), &other);
+        world.disk.lift(slow);
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        assert!(matches!(store.zones()[0].borrow().phase, ZonePhase::Refused(_)), "{:?}", store.zones()[0].borrow().phase);
+        assert_eq!(identity_of(&world, 0).catalog, 0);
+    });
+}

@@ -1,0 +1,143 @@
+//! Key-value stores with switches for what can go wrong with them, and how tests look at the zones that have them.
+
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_catalog::embedded::keyvalue::{
+    Applied, KeyValue, KeyValueEngine, KeyValueError, Rows, Snapshot, Statistics, Table, Write,
+};
+use cairn_catalog::embedded::log::keeper::ZonePhase;
+use cairn_catalog::embedded::log::replicated::Replicated;
+use cairn_catalog::embedded::log::sequencer::Machine;
+use cairn_disk::zone_directory::Identity;
+use parking_lot::Mutex;
+
+use crate::world::{World, path};
+
+pub async fn all_vote<M: Machine>(store: &Replicated<M>) {
+    for zone in store.zones() {
+        let mut zone = zone.clone();
+        let voting = zone.wait_for(|status| status.phase == ZonePhase::Voting);
+        tokio::time::timeout(Duration::from_secs(60), voting).await.expect("a zone does not vote within a minute").unwrap();
+    }
+}
+
+pub fn identity_of(world: &World, zone: usize) -> Identity {
+    Identity::decode(&world.disk.backup(&path(zone))[Path::new("identity")]).unwrap()
+}
+
+/// What goes wrong with a store while the switches are on.
+#[derive(Default)]
+pub struct Trouble {
+    pub reads_hang: AtomicBool,
+    /// In the middle of a walk over rows.
+    pub walks_hang: AtomicBool,
+    /// Walks that hang now: each holds a thread.
+    pub walks_held: AtomicUsize,
+    /// Rows that walks have given.
+    pub rows_walked: AtomicUsize,
+    /// Walks compute, and come to no row.
+    pub walks_toil: AtomicBool,
+    pub applies_hang: AtomicBool,
+    pub applies_fail: AtomicBool,
+    /// It says that it holds another batch than it does.
+    pub lies: AtomicBool,
+    /// It has found a file damaged, until it is opened again.
+    pub found_damage: AtomicBool,
+    /// Walks fail at the rows of these keys.
+    pub rotten_keys: Mutex<Vec<u8>>,
+}
+
+struct Troubled(Arc<dyn KeyValue>, Arc<Trouble>, u64);
+
+fn damaged() -> KeyValueError {
+    KeyValueError::Damaged { file: "table".into(), detail: "a bit".to_owned() }
+}
+
+fn wait_while(switch: &AtomicBool) {
+    while switch.load(Ordering::Acquire) {
+        // Seldom: a thread that waits for a disk does not wake at all.
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+impl KeyValue for Troubled {
+    fn applied(&self) -> Option<Applied> {
+        let lie = u128::from(self.1.lies.load(Ordering::Acquire));
+        self.0.applied().map(|applied| Applied { checksum: applied.checksum ^ lie, ..applied })
+    }
+    fn apply(&self, writes: &[Write], applied: Applied) -> Result<(), KeyValueError> {
+        wait_while(&self.1.applies_hang);
+        if self.1.applies_fail.load(Ordering::Acquire) {
+            return Err(damaged());
+        }
+        self.0.apply(writes, applied)
+    }
+    fn persist(&self) -> Result<Option<Applied>, KeyValueError> {
+        self.0.persist()
+    }
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KeyValueError> {
+        wait_while(&self.1.reads_hang);
+        self.0.get(table, key)
+    }
+    fn snapshot(&self) -> Box<dyn Snapshot> {
+        Box::new(TroubledView(self.0.snapshot(), self.1.clone()))
+    }
+    fn trouble(&self) -> Option<KeyValueError> {
+        self.1.found_damage.load(Ordering::Acquire).then(damaged)
+    }
+    /// Tells which zone's store this is.
+    fn statistics(&self) -> Statistics {
+        Statistics { table_files: self.2, ..Statistics::default() }
+    }
+}
+
+struct TroubledView(Box<dyn Snapshot>, Arc<Trouble>);
+
+impl Snapshot for TroubledView {
+    fn applied(&self) -> Option<Applied> {
+        self.0.applied()
+    }
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KeyValueError> {
+        wait_while(&self.1.reads_hang);
+        self.0.get(table, key)
+    }
+    fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Rows<'_> {
+        let trouble = &self.1;
+        while trouble.walks_toil.load(Ordering::Acquire) {
+            std::hint::spin_loop();
+        }
+        let rows = self.0.range(table, from, to).map(|row| match row {
+            Ok((key, _)) if trouble.rotten_keys.lock().iter().any(|rotten| *key == [*rotten]) => Err(damaged()),
+            row => row,
+        });
+        Box::new(rows.inspect(move |_| {
+            trouble.rows_walked.fetch_add(1, Ordering::SeqCst);
+            trouble.walks_held.fetch_add(1, Ordering::SeqCst);
+            wait_while(&trouble.walks_hang);
+            trouble.walks_held.fetch_sub(1, Ordering::SeqCst);
+        }))
+    }
+}
+
+/// In the stores of each of these directories, apart.
+pub struct TroubleIn<E>(pub E, pub Vec<(PathBuf, Arc<Trouble>)>);
+
+impl<E: KeyValueEngine> KeyValueEngine for TroubleIn<E> {
+    fn open(&self, directory: &Path) -> Result<Arc<dyn KeyValue>, KeyValueError> {
+        let inner = self.0.open(directory)?;
+        let place = self.1.iter().position(|(path, _)| directory.starts_with(path));
+        Ok(match place {
+            Some(number) => {
+                let trouble = self.1[number].1.clone();
+                trouble.found_damage.store(false, Ordering::Release);
+                Arc::new(Troubled(inner, trouble, number as u64))
+            }
+            None => inner,
+        })
+    }
+}
