@@ -44,6 +44,9 @@ pub struct Arguments {
     /// Which services, of cairn, seaweedfs and garage (which is built first, and that takes long).
     #[arg(long, value_name = "PEER", value_delimiter = ',', default_value = "cairn,seaweedfs")]
     peers: Vec<String>,
+    /// Measure beside all peers, Garage too.
+    #[arg(long, conflicts_with_all = ["peers", "size", "compaction", "clusters"])]
+    long: bool,
     /// How long one measurement begins new requests, seconds.
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
@@ -79,7 +82,8 @@ pub struct Arguments {
 /// Where a service cannot be had or does not come up, or a file cannot be written.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let cases = cases::select(&arguments.only, &arguments.connections)?;
-    let peers = arguments.peers.iter().map(|name| Peer::named(name)).collect::<anyhow::Result<Vec<_>>>()?;
+    let mut peers = arguments.peers.iter().map(|name| Peer::named(name)).collect::<anyhow::Result<Vec<_>>>()?;
+    peers.extend(arguments.long.then_some(Peer::Garage));
     ensure!(!peers.is_empty() && arguments.rounds > 0, "nothing to measure");
     let (mut context, log_path) = Context::of_command("bench", workspace, HOURS_MAX * 60)?;
     println!("building, and providing the peer; its output is in {}", log_path.display());
