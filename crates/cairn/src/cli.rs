@@ -4,8 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cairn_catalog::embedded::keyvalue::lsm_tree::LsmTreeOptions;
 use cairn_replica::compact::CompactionConfig;
 use cairn_replica::condemned::CondemnedConfig;
+use cairn_replica::scrub::ScrubConfig;
 use cairn_s3::observe::{AccessLogConfig, Form, Which};
 use cairn_types::ZoneName;
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -100,6 +102,15 @@ pub struct ServeOptions {
     /// Chunks that compaction moves in each zone a second, 1 to 1000000. The rate rises while chunks wait; all zones together move 16 MiB/s at most.
     #[arg(long, env = "CAIRN_GARBAGE_MOVES_PER_SECOND", value_name = "COUNT", default_value_t = CompactionConfig::default().moves_per_second, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     pub garbage_moves_per_second: u64,
+    /// How fast the scrub reads the copies of chunks, all zones together; MiB a second, 1 to 65536.
+    #[arg(long, env = "CAIRN_SCRUB_MIB_PER_SECOND", value_name = "MIB", default_value_t = ScrubConfig::default().bytes_per_second >> 20, value_parser = clap::value_parser!(u64).range(1..=65_536))]
+    pub scrub_mib_per_second: u64,
+    /// How fast each zone that is a directory reads the files of its catalog; MiB a second, 1 to 4000.
+    #[arg(long, env = "CAIRN_SCRUB_CATALOG_MIB_PER_SECOND", value_name = "MIB", default_value_t = LsmTreeOptions::default().scrub_bytes_per_second >> 20, value_parser = clap::value_parser!(u32).range(1..=4000))]
+    pub scrub_catalog_mib_per_second: u32,
+    /// How long each of the two rests after it has read everything; seconds, 1 to 31536000.
+    #[arg(long, env = "CAIRN_SCRUB_REST_S", value_name = "S", default_value_t = ScrubConfig::default().pause.as_secs(), value_parser = clap::value_parser!(u64).range(1..=31_536_000))]
+    pub scrub_rest_s: u64,
     /// For how many days a bucket that was deleted with what it held can be had back, 0 to 3650.
     #[arg(long, env = "CAIRN_TRASH_DAYS", value_name = "DAYS", default_value_t = 7, value_parser = clap::value_parser!(u64).range(0..=3650))]
     pub trash_days: u64,

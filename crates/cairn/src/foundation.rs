@@ -50,7 +50,14 @@ impl Foundation {
             scans_max: usize::try_from(options.listings_max).unwrap_or(ReadSettings::SCANS_MAX),
             ..ReadSettings::default()
         };
-        let rows = LsmTreeOptions { cache_bytes: options.catalog_cache_mib << 20, ..LsmTreeOptions::default() };
+        let (scrub_rest, usual) = (Duration::from_secs(options.scrub_rest_s), LsmTreeOptions::default());
+        let rows = LsmTreeOptions {
+            cache_bytes: options.catalog_cache_mib << 20,
+            scrub_after: usual.scrub_after.min(scrub_rest),
+            scrub_rest,
+            scrub_bytes_per_second: options.scrub_catalog_mib_per_second << 20,
+            ..usual
+        };
         let key_value = Arc::new(LsmTreeEngine::new(rows));
         let settings = EngineSettings { key_value, limits, reads, ..EngineSettings::default() };
         Ok(Self::Directories(data_directory::zone_places(data, options)?, Box::new(settings)))

@@ -180,6 +180,8 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     }
     config.condemned.deletes_per_second = options.garbage_deletes_per_second;
     config.compaction.moves_per_second = options.garbage_moves_per_second;
+    config.scrub.bytes_per_second = options.scrub_mib_per_second << 20;
+    config.scrub.pause = Duration::from_secs(options.scrub_rest_s);
     config.trash.keep_for = Duration::from_hours(24 * options.trash_days);
     if options.trash_days == 0 {
         config.trash.look_every = TRASH_EMPTIED_EVERY;

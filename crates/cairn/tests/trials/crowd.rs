@@ -45,7 +45,7 @@ async fn get(address: SocketAddr, target: &str) -> Answer {
 }
 
 /// What the metrics say of one thing.
-async fn metric(service: &Service, name: &str, labels: &[(&str, &str)]) -> u64 {
+pub async fn metric(service: &Service, name: &str, labels: &[(&str, &str)]) -> u64 {
     let answer = get(service.told("Metrics are at"), "/metrics").await;
     assert_eq!(answer.status, 200);
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is a count")]
@@ -53,7 +53,8 @@ async fn metric(service: &Service, name: &str, labels: &[(&str, &str)]) -> u64 {
     value
 }
 
-async fn at_last(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+/// Waits until something holds.
+pub async fn at_last(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let end = tokio::time::Instant::now() + AT_LAST;
     while !holds().await {
         assert!(tokio::time::Instant::now() < end, "{what}: not within {AT_LAST:?}");

@@ -11,6 +11,7 @@ use rustix::process::{Signal, kill_process};
 use scene::{Scene, contents, copy, flip, flip_one_bit, replace, zone};
 
 use crate::connection::Connection;
+use crate::crowd::{at_last, metric};
 use crate::service::{Home, Service, remove};
 
 const LENGTHS: [usize; 3] = [100, 100_000, 8_500_000];
@@ -158,6 +159,20 @@ async fn a_zone_is_lost_and_a_small_object_has_rotted_in_another() {
         service.until_whole(scene.lives).await;
         scene.whole_in_three(service, lucerne).await;
     }
+}
+
+/// L11: no client asks for what is damaged. The scrubs would rest for a day, if they were not told otherwise.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_small_object_has_rotted_and_nobody_reads_it() {
+    let (scene, service) = Scene::new("rotten-unread").await;
+    service.stop().await;
+    let gland = zone("gland");
+    flip_one_bit(&scene.home.zone(gland).join("checkpoint-0/tree/blobs"));
+    let options = ["--scrub-rest-s", "1", "--scrub-mib-per-second", "1000", "--metrics-listen", "127.0.0.1:0"];
+    let service = Service::start_with(&scene.home, &options).await;
+    scene.until_logged("the zone's catalog is copied from another zone=gland").await;
+    at_last("chunks are scrubbed again", async || metric(&service, "cairn_scrub_walks_total", &[]).await >= 2).await;
+    scene.whole_in_three(service, gland).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
