@@ -20,6 +20,15 @@ var checkValues = map[types.ChecksumAlgorithm]string{
 	types.ChecksumAlgorithmCrc64nvme: "rosUhgp5mIg=",
 	types.ChecksumAlgorithmSha1:      "98O8HYCOBHMq32eZZczDTKeuNEE=",
 	types.ChecksumAlgorithmSha256:    "FeKw08M4keuw8e9gnsQZQgwg4yDOlMZfvIwzEkSOsiU=",
+	types.ChecksumAlgorithmSha512:    "2eZ2LdHI6vbWGzxhkvxAjU1tXxF20MKRabwk5xw/J0rSf81YEbMT1oH35V7ALXPUmclUVba1u1A6z1dPuo/+hQ==",
+}
+
+// The algorithms that the SDK names and does not compute: a program gives their values.
+var givenValues = map[types.ChecksumAlgorithm]string{
+	types.ChecksumAlgorithmMd5:       "JfnnlDI7RTiF9RgfG2JNCw==",
+	types.ChecksumAlgorithmXxhash64:  "jLhB20DmroM=",
+	types.ChecksumAlgorithmXxhash3:   "ctyxi2ehff8=",
+	types.ChecksumAlgorithmXxhash128: "MxGUd+3l3NXpcWQnaB1YYA==",
 }
 
 // of gives what a head says of each algorithm.
@@ -30,6 +39,11 @@ func of(head *s3.HeadObjectOutput) map[types.ChecksumAlgorithm]*string {
 		types.ChecksumAlgorithmCrc64nvme: head.ChecksumCRC64NVME,
 		types.ChecksumAlgorithmSha1:      head.ChecksumSHA1,
 		types.ChecksumAlgorithmSha256:    head.ChecksumSHA256,
+		types.ChecksumAlgorithmSha512:    head.ChecksumSHA512,
+		types.ChecksumAlgorithmMd5:       head.ChecksumMD5,
+		types.ChecksumAlgorithmXxhash64:  head.ChecksumXXHASH64,
+		types.ChecksumAlgorithmXxhash3:   head.ChecksumXXHASH3,
+		types.ChecksumAlgorithmXxhash128: head.ChecksumXXHASH128,
 	}
 }
 
@@ -70,6 +84,18 @@ func TestChecksums(t *testing.T) {
 				stored(t, client, bucket, algorithm, expected)
 			})
 		}
+		for algorithm, expected := range givenValues {
+			t.Run(name+" "+string(algorithm)+" that is given", func(t *testing.T) {
+				given := map[types.ChecksumAlgorithm]*string{algorithm: &expected}
+				_, err := client.PutObject(t.Context(), &s3.PutObjectInput{
+					Bucket: bucket, Key: aws.String("key"), Body: strings.NewReader(checked),
+					ChecksumMD5: given[types.ChecksumAlgorithmMd5], ChecksumXXHASH64: given[types.ChecksumAlgorithmXxhash64],
+					ChecksumXXHASH3: given[types.ChecksumAlgorithmXxhash3], ChecksumXXHASH128: given[types.ChecksumAlgorithmXxhash128],
+				})
+				must(t, err)
+				stored(t, client, bucket, algorithm, expected)
+			})
+		}
 		t.Run(name+" a wrong one is refused", func(t *testing.T) {
 			_, err := client.PutObject(t.Context(), &s3.PutObjectInput{
 				Bucket: bucket, Key: aws.String("wrong"), Body: strings.NewReader("other"),
@@ -81,6 +107,9 @@ func TestChecksums(t *testing.T) {
 		})
 	}
 
+	t.Run("no algorithm is left out", func(t *testing.T) {
+		equal(t, "algorithms", len(types.ChecksumAlgorithm("").Values()), len(checkValues)+len(givenValues))
+	})
 	t.Run("the default stores CRC32", func(t *testing.T) {
 		put(t, supported, bucket, "key", checked)
 		stored(t, supported, bucket, types.ChecksumAlgorithmCrc32, checkValues[types.ChecksumAlgorithmCrc32])
@@ -119,6 +148,7 @@ func checksumsOfParts(t *testing.T, client *s3.Client, bucket *string) {
 		types.ChecksumAlgorithmCrc64nvme: {full},
 		types.ChecksumAlgorithmSha1:      {composite},
 		types.ChecksumAlgorithmSha256:    {composite},
+		types.ChecksumAlgorithmSha512:    {composite},
 	}
 	bodies := [][]byte{someBytes(5 * mib), someBytes(100)}
 	for algorithm, ofAlgorithm := range kinds {
@@ -140,6 +170,7 @@ func checksumsOfParts(t *testing.T, client *s3.Client, bucket *string) {
 					parts = append(parts, types.CompletedPart{
 						PartNumber: number, ETag: part.ETag, ChecksumCRC32: part.ChecksumCRC32, ChecksumCRC32C: part.ChecksumCRC32C,
 						ChecksumCRC64NVME: part.ChecksumCRC64NVME, ChecksumSHA1: part.ChecksumSHA1, ChecksumSHA256: part.ChecksumSHA256,
+						ChecksumSHA512: part.ChecksumSHA512,
 					})
 				}
 				_, err = client.CompleteMultipartUpload(t.Context(), &s3.CompleteMultipartUploadInput{

@@ -176,18 +176,17 @@ func TestPaginatorsGiveEverythingOnce(t *testing.T) {
 	}
 	equal(t, "versions", len(expected), versions)
 
-	names := 0
-	buckets := s3.NewListBucketsPaginator(client, &s3.ListBucketsInput{Prefix: bucket})
+	ours := []string{*bucket, *newBucket(t, client)}
+	slices.Sort(ours)
+	var names []string
+	buckets := s3.NewListBucketsPaginator(client, &s3.ListBucketsInput{Prefix: aws.String("go-"), MaxBuckets: aws.Int32(1)})
 	for buckets.HasMorePages() {
 		page, err := buckets.NextPage(t.Context())
 		must(t, err)
-		for _, entry := range page.Buckets {
-			if *entry.Name == *bucket {
-				names++
-			}
-		}
+		equal(t, "buckets in a page", 1, len(page.Buckets))
+		names = append(names, *page.Buckets[0].Name)
 	}
-	equal(t, "buckets of the name", 1, names)
+	equal(t, "buckets", strings.Join(ours, " "), strings.Join(names, " "))
 }
 
 func TestWaitersSeeWhatIsThereAndWhatIsGone(t *testing.T) {

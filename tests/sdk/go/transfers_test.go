@@ -148,12 +148,20 @@ func TestUploadsByHand(t *testing.T) {
 
 	small := begin()
 	fails(t, 400, "EntityTooSmall", complete(small, send(small, 1, []byte("x")), send(small, 2, []byte("y"))))
-	uploads, err := client.ListMultipartUploads(t.Context(), &s3.ListMultipartUploadsInput{Bucket: bucket})
-	must(t, err)
-	equal(t, "uploads that run", 1, len(uploads.Uploads))
-	equal(t, "its id", *small, *uploads.Uploads[0].UploadId)
-	_, err = client.AbortMultipartUpload(t.Context(), &s3.AbortMultipartUploadInput{Bucket: bucket, Key: key, UploadId: small})
-	must(t, err)
+	begun := []string{*small, *begin(), *begin()}
+	var running []string
+	uploads := s3.NewListMultipartUploadsPaginator(client, &s3.ListMultipartUploadsInput{Bucket: bucket, MaxUploads: aws.Int32(1)})
+	for uploads.HasMorePages() {
+		page, err := uploads.NextPage(t.Context())
+		must(t, err)
+		equal(t, "uploads in a page", 1, len(page.Uploads))
+		running = append(running, *page.Uploads[0].UploadId)
+	}
+	equal(t, "uploads that run, oldest first", true, slices.Equal(begun, running))
+	for _, id := range running {
+		_, err = client.AbortMultipartUpload(t.Context(), &s3.AbortMultipartUploadInput{Bucket: bucket, Key: key, UploadId: &id})
+		must(t, err)
+	}
 	fails(t, 404, "NoSuchUpload", complete(small, copied))
 }
 

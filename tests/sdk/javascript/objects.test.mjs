@@ -128,11 +128,14 @@ test("paginators give everything once", async (t) => {
   }
   assert.equal(versions, expected.length);
 
+  // Other programs of the test may have buckets meanwhile.
+  const ours = [Bucket, await newBucket(t, client)].sort();
   const buckets = [];
-  for await (const page of paginateListBuckets({ client }, { Prefix: Bucket })) {
+  for await (const page of paginateListBuckets({ client, pageSize: 1 }, {})) {
+    assert.ok(page.Buckets.length <= 1);
     buckets.push(...page.Buckets.map(({ Name }) => Name));
   }
-  assert.equal(buckets.filter((name) => name === Bucket).length, 1);
+  assert.deepEqual(buckets.filter((name) => ours.includes(name)), ours);
 });
 
 test("waiters see what is there and what is gone", async (t) => {

@@ -7,6 +7,7 @@ import { Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import test from "node:test";
 import {
+  ChecksumAlgorithm as Algorithms,
   CompleteMultipartUploadCommand,
   CreateMultipartUploadCommand,
   GetObjectCommand,
@@ -29,10 +30,18 @@ const CHECK_VALUES = {
   SHA1: "98O8HYCOBHMq32eZZczDTKeuNEE=",
   SHA256: "FeKw08M4keuw8e9gnsQZQgwg4yDOlMZfvIwzEkSOsiU=",
 };
+// The algorithms that the SDK names and does not compute: a program gives their values.
+const GIVEN_VALUES = {
+  MD5: "JfnnlDI7RTiF9RgfG2JNCw==",
+  SHA512: "2eZ2LdHI6vbWGzxhkvxAjU1tXxF20MKRabwk5xw/J0rSf81YEbMT1oH35V7ALXPUmclUVba1u1A6z1dPuo/+hQ==",
+  XXHASH64: "jLhB20DmroM=",
+  XXHASH3: "ctyxi2ehff8=",
+  XXHASH128: "MxGUd+3l3NXpcWQnaB1YYA==",
+};
 
 function checksums(said) {
   return Object.fromEntries(
-    Object.keys(CHECK_VALUES).flatMap((name) => (said[`Checksum${name}`] === undefined ? [] : [[name, said[`Checksum${name}`]]])),
+    Object.values(Algorithms).flatMap((name) => (said[`Checksum${name}`] === undefined ? [] : [[name, said[`Checksum${name}`]]])),
   );
 }
 
@@ -59,11 +68,24 @@ test("checksums", async (t) => {
         await stored(client, { [algorithm]: value });
       });
     }
+    for (const [algorithm, value] of Object.entries(GIVEN_VALUES)) {
+      await t.test(`${name} ${algorithm} that is given`, async () => {
+        await put(client, Bucket, Key, CHECKED, { [`Checksum${algorithm}`]: value });
+        const verifiesInVain = client === supported && algorithm !== "MD5";
+        if (verifiesInVain) {
+          await assert.rejects(get(client, { Bucket, Key }), /is not supported by the client/);
+        }
+        await stored(verifiesInVain ? required : client, { [algorithm]: value });
+      });
+    }
     await t.test(`${name} a wrong one is refused`, async () => {
       await fails(400, "BadDigest", put(client, Bucket, "wrong", "other", { ChecksumCRC32: CHECK_VALUES.CRC32 }));
       await fails(404, "NotFound", client.send(new HeadObjectCommand({ Bucket, Key: "wrong" })), NotFound);
     });
   }
+  await t.test("no algorithm is left out", () => {
+    assert.deepEqual(Object.keys({ ...CHECK_VALUES, ...GIVEN_VALUES }).sort(), Object.values(Algorithms).sort());
+  });
   await t.test("the default stores CRC32", async () => {
     await put(supported, Bucket, Key, CHECKED);
     await stored(supported, { CRC32: CHECK_VALUES.CRC32 });

@@ -10,7 +10,7 @@ use std::process::Command;
 use anyhow::{Context as _, bail, ensure};
 
 use super::page::Page;
-use super::service::{DOMAIN, Keys, Scheme};
+use super::service::{DOMAIN, Keys};
 use super::tree;
 use super::{Suite, fresh_directory, with_each_scheme};
 use crate::process::Streams;
@@ -59,7 +59,8 @@ pub fn java(context: &mut Context<'_>) -> anyhow::Result<Counts> {
         let page = Page::open(suite, "sdk-java.md", &in_path("keytool")?)?;
         page.run_for_scheme(suite, "trust")?;
         page.was_run()?;
-        if suite.service.scheme() == Scheme::Https {
+        if let Some(authority) = suite.service.certificate_authority() {
+            command.env("SSL_CERT_FILE", authority);
             command.args(["-Djavax.net.ssl.trustStore=authorities.p12", "-Djavax.net.ssl.trustStorePassword=changeit"]);
         }
         command.args(["-XX:+UseSerialGC", "-Xshare:auto", "--class-path", &class_path]);

@@ -42,15 +42,25 @@ class ChecksumsTest {
             ChecksumAlgorithm.CRC32_C, "4waSgw==",
             ChecksumAlgorithm.CRC64_NVME, "rosUhgp5mIg=",
             ChecksumAlgorithm.SHA1, "98O8HYCOBHMq32eZZczDTKeuNEE=",
-            ChecksumAlgorithm.SHA256, "FeKw08M4keuw8e9gnsQZQgwg4yDOlMZfvIwzEkSOsiU=");
+            ChecksumAlgorithm.SHA256, "FeKw08M4keuw8e9gnsQZQgwg4yDOlMZfvIwzEkSOsiU=",
+            ChecksumAlgorithm.SHA512, "2eZ2LdHI6vbWGzxhkvxAjU1tXxF20MKRabwk5xw/J0rSf81YEbMT1oH35V7ALXPUmclUVba1u1A6z1dPuo/+hQ==",
+            ChecksumAlgorithm.MD5, "JfnnlDI7RTiF9RgfG2JNCw==",
+            ChecksumAlgorithm.XXHASH64, "jLhB20DmroM=",
+            ChecksumAlgorithm.XXHASH3, "ctyxi2ehff8=",
+            ChecksumAlgorithm.XXHASH128, "MxGUd+3l3NXpcWQnaB1YYA==");
 
     private static S3Client client(RequestChecksumCalculation mode) {
         return clientOnce(builder -> Service.checksums(builder, mode));
     }
 
+    /** All that the SDK names but MD5, which it does not compute. */
+    private static Stream<ChecksumAlgorithm> computed() {
+        return ChecksumAlgorithm.knownValues().stream().filter(algorithm -> algorithm != ChecksumAlgorithm.MD5);
+    }
+
     static Stream<Arguments> modesAndAlgorithms() {
         return Stream.of(RequestChecksumCalculation.values())
-                .flatMap(mode -> CHECK_VALUES.keySet().stream().sorted().map(algorithm -> Arguments.of(mode, algorithm)));
+                .flatMap(mode -> computed().map(algorithm -> Arguments.of(mode, algorithm)));
     }
 
     private static Map<String, String> checksums(HeadObjectResponse head) {
@@ -60,6 +70,11 @@ class ChecksumsTest {
         put(found, ChecksumAlgorithm.CRC64_NVME, head.checksumCRC64NVME());
         put(found, ChecksumAlgorithm.SHA1, head.checksumSHA1());
         put(found, ChecksumAlgorithm.SHA256, head.checksumSHA256());
+        put(found, ChecksumAlgorithm.SHA512, head.checksumSHA512());
+        put(found, ChecksumAlgorithm.MD5, head.checksumMD5());
+        put(found, ChecksumAlgorithm.XXHASH64, head.checksumXXHASH64());
+        put(found, ChecksumAlgorithm.XXHASH3, head.checksumXXHASH3());
+        put(found, ChecksumAlgorithm.XXHASH128, head.checksumXXHASH128());
         return found;
     }
 
@@ -92,6 +107,15 @@ class ChecksumsTest {
 
     @ParameterizedTest
     @EnumSource(RequestChecksumCalculation.class)
+    void anMd5ThatIsGivenIsStored(RequestChecksumCalculation mode) {
+        try (S3Client client = client(mode); Bucket bucket = new Bucket(client)) {
+            bucket.put("key", CHECKED, r -> r.checksumMD5(CHECK_VALUES.get(ChecksumAlgorithm.MD5)));
+            isStored(client, bucket, ChecksumAlgorithm.MD5);
+        }
+    }
+
+    @ParameterizedTest
+    @EnumSource(RequestChecksumCalculation.class)
     void aWrongOneIsRefused(RequestChecksumCalculation mode) {
         try (S3Client client = client(mode); Bucket bucket = new Bucket(client)) {
             String wrong = CHECK_VALUES.get(ChecksumAlgorithm.CRC32);
@@ -113,14 +137,11 @@ class ChecksumsTest {
     }
 
     static Stream<Arguments> algorithmsAndTypes() {
-        return Stream.of(
-                Arguments.of(ChecksumAlgorithm.CRC32, ChecksumType.COMPOSITE),
-                Arguments.of(ChecksumAlgorithm.CRC32, ChecksumType.FULL_OBJECT),
-                Arguments.of(ChecksumAlgorithm.CRC32_C, ChecksumType.COMPOSITE),
-                Arguments.of(ChecksumAlgorithm.CRC32_C, ChecksumType.FULL_OBJECT),
-                Arguments.of(ChecksumAlgorithm.CRC64_NVME, ChecksumType.FULL_OBJECT),
-                Arguments.of(ChecksumAlgorithm.SHA1, ChecksumType.COMPOSITE),
-                Arguments.of(ChecksumAlgorithm.SHA256, ChecksumType.COMPOSITE));
+        return Stream.concat(
+                computed().filter(algorithm -> algorithm != ChecksumAlgorithm.CRC64_NVME)
+                        .map(algorithm -> Arguments.of(algorithm, ChecksumType.COMPOSITE)),
+                Stream.of(ChecksumAlgorithm.CRC32, ChecksumAlgorithm.CRC32_C, ChecksumAlgorithm.CRC64_NVME)
+                        .map(algorithm -> Arguments.of(algorithm, ChecksumType.FULL_OBJECT)));
     }
 
     @ParameterizedTest
@@ -141,7 +162,9 @@ class ChecksumsTest {
                         RequestBody.fromBytes(body));
                 parts.add(CompletedPart.builder().partNumber(part).eTag(sent.eTag()).checksumCRC32(sent.checksumCRC32())
                         .checksumCRC32C(sent.checksumCRC32C()).checksumCRC64NVME(sent.checksumCRC64NVME())
-                        .checksumSHA1(sent.checksumSHA1()).checksumSHA256(sent.checksumSHA256()).build());
+                        .checksumSHA1(sent.checksumSHA1()).checksumSHA256(sent.checksumSHA256()).checksumSHA512(sent.checksumSHA512())
+                        .checksumXXHASH64(sent.checksumXXHASH64()).checksumXXHASH3(sent.checksumXXHASH3())
+                        .checksumXXHASH128(sent.checksumXXHASH128()).build());
             }
             client.completeMultipartUpload(r -> r.bucket(bucket).key("key").uploadId(upload).checksumType(type)
                     .multipartUpload(m -> m.parts(parts)));

@@ -19,6 +19,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -134,8 +135,11 @@ class ObjectsTest {
                     .filter(count -> count > 0).count());
             assertEquals(expected, client.listObjectVersionsPaginator(r -> r.bucket(bucket).maxKeys(7)).versions().stream()
                     .map(ObjectVersion::key).toList());
-            assertEquals(1, client.listBucketsPaginator(r -> r.prefix(bucket)).buckets().stream()
-                    .filter(entry -> entry.name().equals(bucket)).count());
+            try (Bucket other = new Bucket(client)) {
+                List<List<String>> pages = client.listBucketsPaginator(r -> r.prefix("java-").maxBuckets(1)).stream()
+                        .map(page -> page.buckets().stream().map(entry -> entry.name()).toList()).toList();
+                assertEquals(Stream.of(bucket, other.name).sorted().map(List::of).toList(), pages);
+            }
         }
     }
 

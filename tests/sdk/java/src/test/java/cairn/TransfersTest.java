@@ -50,27 +50,38 @@ class TransfersTest {
         assertEquals(List.of(), client.listMultipartUploads(r -> r.bucket(bucket)).uploads());
     }
 
+    /** With aws-crt on the class path this is the client of the AWS Common Runtime, which is written in C. */
     @Test
-    void theTransferManagerMovesAFile() throws IOException {
+    void theTransferManagerAsItComesMovesAFile() throws IOException {
+        try (S3TransferManager transfers = S3TransferManager.create()) {
+            movesAFile(transfers);
+        }
+    }
+
+    @Test
+    void theTransferManagerWithTheClientInJavaMovesAFile() throws IOException {
+        try (S3AsyncClient parts = Service.asynchronous(builder -> {});
+                S3TransferManager transfers = S3TransferManager.builder().s3Client(parts).build()) {
+            movesAFile(transfers);
+        }
+    }
+
+    private void movesAFile(S3TransferManager transfers) throws IOException {
         try (S3Client client = S3Client.create(); Bucket made = new Bucket(client)) {
             String bucket = made.name;
             Path film = scratch.resolve("film.mp4");
             Path back = scratch.resolve("back.mp4");
             byte[] body = someBytes(MEDIUM_BYTES);
             Files.write(film, body);
-            S3AsyncClient parts = Service.asynchronous(builder -> {});
             // page: transfer
-            try (S3TransferManager transfers = S3TransferManager.builder().s3Client(parts).build()) {
-                transfers.uploadFile(up -> up.source(film).putObjectRequest(put -> put.bucket(bucket).key("film.mp4")))
-                        .completionFuture().join();
-                transfers.downloadFile(down -> down.destination(back).getObjectRequest(get -> get.bucket(bucket).key("film.mp4")))
-                        .completionFuture().join();
-                transfers.copy(copy -> copy.copyObjectRequest(object -> object.sourceBucket(bucket).sourceKey("film.mp4")
-                                .destinationBucket(bucket).destinationKey("copy.mp4")))
-                        .completionFuture().join();
-            }
+            transfers.uploadFile(up -> up.source(film).putObjectRequest(put -> put.bucket(bucket).key("film.mp4")))
+                    .completionFuture().join();
+            transfers.downloadFile(down -> down.destination(back).getObjectRequest(get -> get.bucket(bucket).key("film.mp4")))
+                    .completionFuture().join();
+            transfers.copy(copy -> copy.copyObjectRequest(object -> object.sourceBucket(bucket).sourceKey("film.mp4")
+                            .destinationBucket(bucket).destinationKey("copy.mp4")))
+                    .completionFuture().join();
             // page end
-            parts.close();
             same(body, Files.readAllBytes(back));
             isOfParts(client, bucket, "film.mp4");
             same(body, client.getObjectAsBytes(r -> r.bucket(bucket).key("copy.mp4")).asByteArray());
@@ -123,9 +134,11 @@ class TransfersTest {
             List<CompletedPart> tooSmall =
                     List.of(send(client, bucket, small, 1, new byte[] {1}), send(client, bucket, small, 2, new byte[] {2}));
             fails(400, "EntityTooSmall", () -> complete(client, bucket, small, tooSmall));
-            var uploads = client.listMultipartUploadsPaginator(r -> r.bucket(bucket)).uploads().stream().toList();
-            assertEquals(List.of(small), uploads.stream().map(u -> u.uploadId()).toList());
-            client.abortMultipartUpload(r -> r.bucket(bucket).key("by hand").uploadId(small));
+            String later = client.createMultipartUpload(r -> r.bucket(bucket).key("by hand")).uploadId();
+            List<List<String>> pages = client.listMultipartUploadsPaginator(r -> r.bucket(bucket).maxUploads(1)).stream()
+                    .map(page -> page.uploads().stream().map(u -> u.uploadId()).toList()).toList();
+            assertEquals(List.of(List.of(small), List.of(later)), pages);
+            pages.forEach(page -> client.abortMultipartUpload(r -> r.bucket(bucket).key("by hand").uploadId(page.get(0))));
             fails(NoSuchUploadException.class, 404, "NoSuchUpload", () -> client.listParts(r -> r.bucket(bucket).key("by hand").uploadId(small)));
         }
     }
