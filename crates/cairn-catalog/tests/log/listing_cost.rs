@@ -251,6 +251,23 @@ async fn a_folder_costs_one_seek_however_much_is_in_it() {
     assert!(rows <= 1002 && seeks <= 4, "{rows} rows, {seeks} seeks");
 }
 
+/// Folders in folders, as deep as a key can be long. At each depth there are a key, a folder of 200 keys, and the folder in which it goes on.
+#[tokio::test(start_paused = true)]
+async fn a_deep_prefix_costs_what_the_root_does() {
+    let mut filled = Filled::new().await;
+    let prefixes = || (0..=500).map(|depth| "d/".repeat(depth));
+    filled.put(prefixes().map(|prefix| format!("{prefix}key")));
+    filled.put(prefixes().flat_map(|prefix| in_folders(1, 200).map(move |name| format!("{prefix}{name}"))));
+    for prefix in prefixes().take(500) {
+        let (page, rows, seeks) = filled.objects(filled.scope(&prefix, Some("/"), 1000), None);
+        let names: Vec<_> = page.entries.iter().map(name).collect();
+        assert_eq!(names, ["d/...", "f000/...", "key"].map(|name| format!("{prefix}{name}")));
+        assert_eq!((rows, seeks), (3, 4), "below {} bytes", prefix.len());
+        let (page, rows, seeks) = filled.objects(filled.scope(&format!("{prefix}f000/"), None, 1000), None);
+        assert_eq!((page.entries.len(), rows, seeks), (200, 200, 2), "below {} bytes", prefix.len());
+    }
+}
+
 /// A page costs what it shows: whether it is the first of a hundred or the last, whatever lies around it, and however much was deleted.
 #[tokio::test(start_paused = true)]
 async fn a_page_costs_what_it_shows() {

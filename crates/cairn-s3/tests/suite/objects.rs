@@ -186,9 +186,19 @@ async fn headers_are_kept_and_overridden() {
         }
         assert_eq!(got.header("x-amz-version-id"), None);
     }
-    let overridden = object("GET", "k").query("response-content-type", "a/b").query("response-cache-control", "no-store");
-    let got = fixture.send(&overridden).await;
-    assert_eq!((got.header("content-type"), got.header("cache-control")), (Some("a/b"), Some("no-store")));
+    let overrides = [
+        ("cache-control", "no-store"),
+        ("content-disposition", "attachment; filename=\"other name\""),
+        ("content-encoding", "br"),
+        ("content-language", "rm-CH"),
+        ("content-type", "a/b"),
+        ("expires", "Fri, 01 Jan 2100 00:00:00 GMT"),
+    ];
+    for (method, (name, value)) in ["GET", "HEAD"].into_iter().flat_map(|method| overrides.map(|pair| (method, pair))) {
+        let got = fixture.send(&object(method, "k").query(&format!("response-{name}"), value)).await;
+        let overridden: Vec<_> = overrides.into_iter().filter(|(name, value)| got.header(name) == Some(value)).collect();
+        assert_eq!(overridden, [(name, value)], "{method}");
+    }
     assert_eq!(
         fixture.outcome(&object("GET", "k").query("response-content-type", "a\r\nb: c")).await,
         refused(400, "InvalidArgument")
