@@ -1,5 +1,5 @@
 //! `cargo xtask bench --size`: what requests cost in a bucket of so many objects, beside what they cost in the first of the sizes. Buckets are
-//! filled through the catalog, past HTTP (`crates/cairn/examples/fill.rs` says how their keys look), and beside each stands one with a tenth as many
+//! filled through the catalog, past HTTP (`crates/cairn/examples/fill.rs` says how their keys look), and beside each stands one with as many
 //! versions, ten of each object.
 //!
 //! A service for each size runs all the time, and they take turns, case by case, so that whatever else the machine does hits all of them;
@@ -29,8 +29,6 @@ const FOLDERS: u64 = 91;
 const READ_OBJECTS: u64 = 10_000;
 /// Versions of each object in the bucket of versions.
 const VERSIONS: u64 = 10;
-/// The bucket of versions has so many times fewer versions than the other has objects.
-const VERSIONS_SHARE: u64 = 10;
 /// How long each case runs before it is measured, seconds: every size has then answered tens of thousands of HEADs.
 const WARM_UP_SECONDS: f64 = 4.0;
 /// A quiet service merges what its filling left in many files: it begins so long after the last writes, and is waited for.
@@ -103,7 +101,7 @@ fn cases(objects: u64) -> Vec<Case> {
         bucket,
         arguments: arguments.split(' ').map(ToOwned::to_owned).collect(),
     };
-    let (many, versioned) = (objects / 10, objects / VERSIONS_SHARE / VERSIONS);
+    let (many, versioned) = (objects / 10, objects / VERSIONS);
     vec![
         case(
             Phase::Settled,
@@ -204,7 +202,7 @@ fn start(context: &mut Context<'_>, scratch: &Path, objects: u64) -> anyhow::Res
     let began = clock::now();
     fill(context, &directory, &["--bucket", "bench", "--objects", &objects.to_string()])?;
     let fill_seconds = began.elapsed().as_secs_f64();
-    let (versions, of_each) = ((objects / VERSIONS_SHARE).to_string(), VERSIONS.to_string());
+    let (versions, of_each) = (objects.to_string(), VERSIONS.to_string());
     fill(context, &directory, &["--bucket", "versions", "--objects", &versions, "--versions", &of_each])?;
     // What starts first has to order what the filling left; it is killed once it has.
     let first = Service::start_on(context, Peer::Cairn, &directory, &[])?;
