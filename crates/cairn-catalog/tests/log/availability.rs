@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::machine::{Append, Lists, read};
-use crate::trouble::{Trouble, TroubleIn, all_vote, identity_of};
+use crate::trouble::{Trouble, TroubleIn, all_vote, identity_of, zone_read_from};
 use crate::world::{Life, World, ZONES, append, path, places, settings};
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::model::ModelEngine;
@@ -39,7 +39,7 @@ async fn writes_and_reads_leave_a_zone_that_hangs() {
         let store = Arc::new(Replicated::open(Environment::real(), places.clone(), own, engine, Lists).await.unwrap());
         all_vote(&store).await;
         store.submit(Append { list: 0, number: 1 }).await.unwrap();
-        let primary = store.reader().unwrap().statistics().table_files as usize;
+        let primary = zone_read_from(&store);
         let trouble = &troubles[primary].1;
         let switch = if in_apply { &trouble.applies_hang } else { &trouble.reads_hang };
         switch.store(true, Ordering::Release);
@@ -89,7 +89,7 @@ async fn reads_leave_a_zone_that_hangs_while_nothing_is_written() {
     let directory = tempfile::tempdir().unwrap();
     let (catalog, troubles) = troubled_catalog(directory.path()).await;
     let (log, own_idle) = (catalog.log(), Settings::default().sequencer.idle_mark_after);
-    let primary = log.reader().unwrap().statistics().table_files as usize;
+    let primary = zone_read_from(log);
     // The log's own last word about what was written.
     tokio::time::sleep(own_idle * 2).await;
     let written = log.reader().unwrap().applied();
@@ -144,7 +144,7 @@ async fn a_store_that_is_at_work_does_not_hang() {
     for is_command in [false, true] {
         let directory = tempfile::tempdir().unwrap();
         let (catalog, troubles) = troubled_catalog(directory.path()).await;
-        let zone_read = || catalog.log().reader().unwrap().statistics().table_files as usize;
+        let zone_read = || zone_read_from(catalog.log());
         let before = zone_read();
         let toil = &troubles[before].1.walks_toil;
         toil.store(true, Ordering::Release);
@@ -207,14 +207,14 @@ async fn walks_leave_zones_that_hang_and_hold_few_threads() {
     };
     let held = || troubles.iter().map(|(_, trouble)| trouble.walks_held.load(Ordering::SeqCst)).collect::<Vec<_>>();
     for hung in 1..=2 {
-        let primary = log.reader().unwrap().statistics().table_files as usize;
+        let primary = zone_read_from(&log);
         troubles[primary].1.walks_hang.store(true, Ordering::SeqCst);
         for asked in ask(40) {
             let mut listed = asked.await.unwrap().expect("another zone answers");
             listed.sort();
             assert_eq!(listed, names, "a walk went on, and not from where it was");
         }
-        assert_ne!(log.reader().unwrap().statistics().table_files as usize, primary);
+        assert_ne!(zone_read_from(&log), primary);
         let held = held();
         assert_eq!(held.iter().filter(|held| **held > 0).count(), hung, "{held:?}: nothing hung");
     }

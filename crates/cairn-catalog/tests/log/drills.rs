@@ -12,6 +12,7 @@ use cairn_catalog::embedded::log::rules::{Rule, take_out};
 use cairn_testkit::sim_disk::{FaultId, Operation};
 use cairn_testkit::sim_environment::simulate;
 
+use crate::trouble::all_vote;
 use crate::world::{Life, World, append, path};
 
 const ALL: [Operation; 5] = [Operation::Lookup, Operation::Name, Operation::Read, Operation::Write, Operation::Sync];
@@ -22,13 +23,6 @@ fn away(world: &World, zone: usize) -> FaultId {
 
 async fn start(world: &mut World) -> Life {
     world.start().await.unwrap_or_else(|error| panic!("{error}"))
-}
-
-async fn all_vote(life: &Life) {
-    for zone in life.store.zones() {
-        let mut zone = zone.clone();
-        zone.wait_for(|status| status.phase == ZonePhase::Voting).await.unwrap();
-    }
 }
 
 async fn some_appends(world: &World, life: &Life, count: u32) {
@@ -52,7 +46,7 @@ fn a_zone_restored_from_an_old_backup_does_not_vote() {
     with_and_without(Rule::L7, || async {
         let mut world = World::new(1);
         let life = start(&mut world).await;
-        all_vote(&life).await;
+        all_vote(&life.store).await;
         some_appends(&world, &life, 10).await;
         life.store.stop().await;
         world.end(life, true).await;
@@ -60,7 +54,7 @@ fn a_zone_restored_from_an_old_backup_does_not_vote() {
 
         // Lucerne takes part in much more; Geneva hears of it, then falls asleep before the last acknowledgements.
         let life = start(&mut world).await;
-        all_vote(&life).await;
+        all_vote(&life.store).await;
         some_appends(&world, &life, 10).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         let geneva = away(&world, 0);
@@ -96,7 +90,7 @@ fn rot_near_the_end_of_a_log_is_not_a_torn_tail() {
     with_and_without(Rule::L5, || async {
         let mut world = World::new(10);
         let life = start(&mut world).await;
-        all_vote(&life).await;
+        all_vote(&life.store).await;
         some_appends(&world, &life, 5).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         // Geneva and Gland acknowledge what Lucerne does not hear of, and an empty batch says that it is durable.
@@ -144,7 +138,7 @@ fn a_removed_zone_does_not_count_for_the_quorum() {
     with_and_without(Rule::L6, || async {
         let mut world = World::new(9);
         let life = start(&mut world).await;
-        all_vote(&life).await;
+        all_vote(&life.store).await;
         append(&life.store, &world.told, 0).await;
         let before = world.acknowledged();
         let gland = world.disk.hang(&path(1), &ALL);
@@ -166,7 +160,7 @@ fn an_epoch_is_never_used_twice() {
         for operations in 1..400 {
             let mut world = World::new(2);
             let life = start(&mut world).await;
-            all_vote(&life).await;
+            all_vote(&life.store).await;
             some_appends(&world, &life, 5).await;
             world.end(life, true).await;
 
@@ -209,7 +203,7 @@ fn a_batch_of_one_zone_only_gives_way_to_what_was_acknowledged_without_it() {
     simulate(async {
         let mut world = World::new(3);
         let life = start(&mut world).await;
-        all_vote(&life).await;
+        all_vote(&life.store).await;
         some_appends(&world, &life, 5).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         // Only Geneva writes now.
@@ -223,7 +217,7 @@ fn a_batch_of_one_zone_only_gives_way_to_what_was_acknowledged_without_it() {
         let life = start(&mut world).await;
         some_appends(&world, &life, 20).await;
         world.disk.lift(geneva);
-        all_vote(&life).await;
+        all_vote(&life.store).await;
         world.check(&life).await.unwrap();
         world.converge(&life).await.unwrap();
     });
@@ -280,7 +274,7 @@ fn a_zone_off_its_mount_is_refused() {
         let mut world = World::new(5);
         world.disk.mount(&path(2));
         let life = start(&mut world).await;
-        all_vote(&life).await;
+        all_vote(&life.store).await;
         append(&life.store, &world.told, 0).await;
         life.store.stop().await;
         world.end(life, true).await;
@@ -312,7 +306,7 @@ fn zones_of_another_store_and_swapped_ones_are_left_alone() {
 
         let mut world = World::new(7);
         let life = start(&mut world).await;
-        all_vote(&life).await;
+        all_vote(&life.store).await;
         append(&life.store, &world.told, 0).await;
         world.end(life, true).await;
         let own: Vec<_> = (0..3).map(|zone| world.disk.backup(&path(zone))).collect();
@@ -347,7 +341,7 @@ fn a_second_process_is_kept_out() {
     simulate(async {
         let mut world = World::new(8);
         let life = start(&mut world).await;
-        all_vote(&life).await;
+        all_vote(&life.store).await;
         let second = world.start().await.err().unwrap().to_string();
         assert!(second.contains("Nothing was changed."), "{second}");
         append(&life.store, &world.told, 0).await;

@@ -17,7 +17,7 @@ use cairn_testkit::sim_environment::{SimExecutor, environment_with, simulate};
 use cairn_types::{Incarnation, ZoneIndex};
 
 use crate::machine::{Append, Lists, read};
-use crate::trouble::{Trouble, TroubleIn, all_vote, identity_of};
+use crate::trouble::{Trouble, TroubleIn, all_vote, identity_of, zone_read_from};
 use crate::world::{World, ZONES, path, places, settings};
 
 /// Three zones on real files and threads, all voting, with the switches of each.
@@ -119,23 +119,18 @@ fn a_lost_zone_is_copied_from_two_that_are_damaged_in_different_rows() {
     }
 }
 
-/// The zone that reads come from.
-fn primary(store: &Replicated<Lists>) -> usize {
-    usize::try_from(store.reader().unwrap().statistics().table_files).unwrap()
-}
-
 /// L11: the source cannot be let go while the lost zone has no vote, but clients need not read from it.
 #[test]
 fn reads_leave_a_source_that_a_copy_could_not_read() {
     simulate(async {
         let world = World::new(10);
         let (store, troubles) = troubled_zones(&world, SequencerSettings::default()).await;
-        let source = primary(&store);
+        let source = zone_read_from(&store);
         troubles[source].rotten_keys.lock().push(2);
         store.retire(ZoneIndex::ALL[(source + 1) % 3], Incarnation(1)).await.unwrap();
         tokio::time::sleep(Duration::from_secs(10)).await;
         all_vote(&store).await;
-        assert_ne!(primary(&store), source);
+        assert_ne!(zone_read_from(&store), source);
     });
 }
 
@@ -145,7 +140,7 @@ fn a_copy_lets_go_of_a_source_that_was_closed() {
     simulate(async {
         let world = World::new(11);
         let (store, troubles) = troubled_zones(&world, SequencerSettings::default()).await;
-        let source = primary(&store);
+        let source = zone_read_from(&store);
         let lost = (source + 1) % 3;
         store.retire(ZoneIndex::ALL[lost], Incarnation(1)).await.unwrap();
         store.zones()[lost]

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crate::machine::{Append, Lists};
+use crate::trouble::{all_vote, identity_of};
 use crate::world::{Life, World, ZONES, append, path, places, settings};
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::{
@@ -36,25 +37,10 @@ async fn start(world: &mut World) -> Life {
     world.start().await.unwrap_or_else(|error| panic!("{error}"))
 }
 
-async fn all_vote<M: Machine>(store: &Replicated<M>) {
-    for zone in store.zones() {
-        let mut zone = zone.clone();
-        tokio::time::timeout(Duration::from_secs(60), zone.wait_for(|status| status.phase == ZonePhase::Voting))
-            .await
-            .expect("a zone does not vote within a minute")
-            .unwrap();
-    }
-}
-
 async fn some_appends(world: &World, life: &Life, count: u32) {
     for number in 0..count {
         append(&life.store, &world.told, (number % 3) as u8).await;
     }
-}
-
-fn identity_of(world: &World, zone: usize) -> Identity {
-    let files = world.disk.backup(&path(zone));
-    Identity::decode(&files[Path::new("identity")]).unwrap()
 }
 
 /// A machine that stores bodies, as the catalog stores small objects.

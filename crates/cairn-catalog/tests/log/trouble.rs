@@ -30,6 +30,11 @@ pub fn identity_of(world: &World, zone: usize) -> Identity {
     Identity::decode(&world.disk.backup(&path(zone))[Path::new("identity")]).unwrap()
 }
 
+/// The zone that reads come from, where its store has switches.
+pub fn zone_read_from<M: Machine>(store: &Replicated<M>) -> usize {
+    usize::try_from(store.reader().unwrap().statistics().table_files).unwrap()
+}
+
 /// What goes wrong with a store while the switches are on.
 #[derive(Default)]
 pub struct Trouble {
