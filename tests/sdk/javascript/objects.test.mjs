@@ -131,7 +131,7 @@ test("paginators give everything once", async (t) => {
   // Other programs of the test may have buckets meanwhile.
   const ours = [Bucket, await newBucket(t, client)].sort();
   const buckets = [];
-  for await (const page of paginateListBuckets({ client, pageSize: 1 }, {})) {
+  for await (const page of paginateListBuckets({ client, pageSize: 1 }, { Prefix: "javascript-" })) {
     assert.ok(page.Buckets.length <= 1);
     buckets.push(...page.Buckets.map(({ Name }) => Name));
   }

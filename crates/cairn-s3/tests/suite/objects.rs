@@ -186,6 +186,9 @@ async fn headers_are_kept_and_overridden() {
         }
         assert_eq!(got.header("x-amz-version-id"), None);
     }
+    let overridden = object("GET", "k").query("response-content-type", "a/b").query("response-cache-control", "no-store");
+    let got = fixture.send(&overridden).await;
+    assert_eq!((got.header("content-type"), got.header("cache-control")), (Some("a/b"), Some("no-store")));
     let overrides = [
         ("cache-control", "no-store"),
         ("content-disposition", "attachment; filename=\"other name\""),
