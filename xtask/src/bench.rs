@@ -10,6 +10,7 @@ mod cases;
 mod clusters;
 mod compaction;
 mod machine;
+mod page_cache;
 mod peers;
 mod report;
 mod size;
@@ -44,7 +45,7 @@ pub struct Arguments {
     /// Which services, of cairn, seaweedfs and garage (which is built first, and that takes long).
     #[arg(long, value_name = "PEER", value_delimiter = ',', default_value = "cairn,seaweedfs")]
     peers: Vec<String>,
-    /// Measure beside all peers, Garage too.
+    /// Measure beside all peers, Garage too: the program that `CAIRN_BENCH_GARAGE` names, or else one that is built first.
     #[arg(long, conflicts_with_all = ["peers", "size", "compaction", "clusters"])]
     long: bool,
     /// How long one measurement begins new requests, seconds.
@@ -106,7 +107,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
         provision::SEAWEEDFS.provide(&mut context).context("SeaweedFS cannot be had")?;
     }
     if peers.contains(&Peer::Garage) {
-        provision::GARAGE.provide(&mut context).context("Garage cannot be had")?;
+        peers::garage::provide(&mut context).context("Garage cannot be had")?;
     }
     let scratch = workspace.target().join("bench");
     crate::e2e::fresh_directory(&scratch)?;
@@ -278,13 +279,21 @@ fn ask_load(context: &mut Context<'_>, service: &Service, arguments: &[&str]) ->
     serde_json::from_str(&text).context("the load generator said something that is not JSON")
 }
 
-/// Bytes of the files in a directory and below it.
-fn bytes_below(directory: &Path) -> anyhow::Result<u64> {
-    let mut bytes = 0;
+/// The files in a directory and below it.
+fn files_below(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
-        let kind = entry.file_type()?;
-        bytes += if kind.is_dir() { bytes_below(&entry.path())? } else { entry.metadata()?.len() };
+        if entry.file_type()?.is_dir() {
+            files.extend(files_below(&entry.path())?);
+        } else {
+            files.push(entry.path());
+        }
     }
-    Ok(bytes)
+    Ok(files)
+}
+
+/// Their bytes. One that a running service has removed meanwhile has none.
+fn bytes_below(directory: &Path) -> anyhow::Result<u64> {
+    Ok(files_below(directory)?.iter().filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum())
 }

@@ -4,7 +4,7 @@
 //! names, Garage by a command, Cairn in its two variables. Cairn syncs before it answers and has no option not to; the others do not, as
 //! they come.
 
-mod garage;
+pub mod garage;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -21,10 +21,10 @@ use crate::process::{self, Running, Streams};
 use crate::steps::Context;
 use crate::{clock, http, provision};
 
-/// The key that both services are given. It opens nothing but services that live for one bench on loopback.
-pub const ACCESS_KEY_ID: &str = "AKIDCAIRNBENCH000001";
+/// The key that all services are given. It opens nothing but services that live for one bench on loopback. Garage 2.2 takes no other form.
+pub const ACCESS_KEY_ID: &str = "GK000000000000000000000001";
 /// Its secret.
-pub const SECRET_ACCESS_KEY: &str = "bench-secret-of-a-throwaway-service00000";
+pub const SECRET_ACCESS_KEY: &str = "00000000000000000000000000000000000000000000000000000000005ec2e7";
 
 /// How long a service may take until it takes objects, seconds.
 const READY_SECONDS_MAX: u64 = 60;
@@ -288,6 +288,18 @@ impl Service {
             total.1 += field("VmHWM:").context("no VmHWM")? * 1024;
         }
         Ok(total)
+    }
+
+    /// What the disk has read for its processes since they started, bytes: what the page cache had does not count.
+    ///
+    /// # Errors
+    /// Where a process has ended.
+    pub fn disk_read_bytes(&self) -> anyhow::Result<u64> {
+        let of = |process: &Running| {
+            let counts = std::fs::read_to_string(format!("/proc/{}/io", process.id()))?;
+            Ok(counts.lines().find_map(|line| line.strip_prefix("read_bytes: ")).context("no read_bytes")?.parse::<u64>()?)
+        };
+        self.processes.iter().map(of).sum()
     }
 
     /// Kills it, and leaves what it stored.

@@ -4,13 +4,14 @@
 //!
 //! A service for each size runs all the time, and they take turns, case by case, so that whatever else the machine does hits all of them;
 //! figures are medians of the rounds, ratios medians of the rounds' ratios. Reads come before writes, which leave something to look into besides.
-//! All are warm: their files are merged as a quiet service merges
-//! them, and each case has run for some seconds, with other objects than those that are measured then. (The smallest size allowed has its rows in
-//! memory all the same: the bodies that are read back overwrite all of its objects after the filling.) How long a start takes is measured after `kill -9`, first with
-//! what the filling left, and at the end with what the load left.
+//! All are warm: their files are merged as a quiet service merges them, and each case has run for some seconds, with other objects than those that are
+//! measured then. The files of the rows are read into the page cache before each measurement, but for the cases that say that they are dropped from it;
+//! what the disk had to read is shown for each. (The smallest size allowed has its rows in memory all the same: the bodies that are read back overwrite
+//! all of its objects after the filling.) How long a start takes is measured after `kill -9`, first with what the filling left, and at the end with what
+//! the load left.
 
 use std::fmt::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use serde_json::json;
 
 use super::peers::{ACCESS_KEY_ID, Peer, SECRET_ACCESS_KEY, Service};
 use super::report::median;
-use super::{Arguments, bytes_below, machine};
+use super::{Arguments, bytes_below, machine, page_cache};
 use crate::clock;
 use crate::steps::Context;
 
@@ -35,6 +36,8 @@ const WARM_UP_SECONDS: f64 = 4.0;
 const SETTLES_AFTER: Duration = Duration::from_secs(15);
 /// Most that one case may cost above the smallest size.
 const RATIO_MAX: f64 = 1.5;
+/// Where the disk reads less for a request at every size, the table has no row for it.
+const DISK_READ_KIB_SHOWN_MIN: f64 = 0.05;
 
 /// What a request costs.
 #[derive(Clone, Copy)]
@@ -43,6 +46,7 @@ struct Cost {
     p50_ms: f64,
     p99_ms: f64,
     cpu_ms: f64,
+    disk_read_kib: f64,
 }
 
 /// A figure of it.
@@ -53,6 +57,8 @@ type Figure = fn(&Cost) -> f64;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Settled,
+    /// Like [`Self::Settled`], with nothing of the rows in the page cache.
+    Uncached,
     Writes,
     AfterWrites,
     AfterDeletion,
@@ -69,6 +75,7 @@ struct Case {
 /// One size.
 struct Size {
     objects: u64,
+    directory: PathBuf,
     service: Service,
     /// By case, then by round.
     costs: Vec<Vec<Cost>>,
@@ -102,6 +109,7 @@ fn cases(objects: u64) -> Vec<Case> {
         arguments: arguments.split(' ').map(ToOwned::to_owned).collect(),
     };
     let (many, versioned) = (objects / 10, objects / VERSIONS);
+    let head = format!("head --filled {objects} --objects {objects}");
     vec![
         case(
             Phase::Settled,
@@ -116,13 +124,14 @@ fn cases(objects: u64) -> Vec<Case> {
             "versions",
             &format!("list-versions-at --prefix many/ --objects {versioned} --versions {VERSIONS}"),
         ),
-        case(Phase::Settled, "HEAD of any object", "bench", &format!("head --filled {objects} --objects {objects}")),
+        case(Phase::Settled, "HEAD of any object", "bench", &head),
         case(
             Phase::Settled,
             "GET 4 KiB",
             "bench",
             &format!("get --filled {objects} --objects {READ_OBJECTS} --stride {}", objects / READ_OBJECTS),
         ),
+        case(Phase::Uncached, "HEAD of any object, page cache emptied", "bench", &head),
         case(Phase::Writes, "PUT 4 KiB, new keys among the others", "bench", &format!("put-between --filled {objects}")),
         case(
             Phase::AfterWrites,
@@ -165,6 +174,7 @@ pub(super) fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Re
     }
     let phases = [
         (Phase::Settled, "reads"),
+        (Phase::Uncached, "reads from the disk"),
         (Phase::Writes, "writes"),
         (Phase::AfterWrites, "reads after writes"),
         (Phase::AfterDeletion, "reads after deletion"),
@@ -184,7 +194,7 @@ pub(super) fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Re
         }
     }
     for size in &mut sizes {
-        finish(&mut context, &scratch, size)?;
+        finish(&mut context, size)?;
     }
     std::fs::remove_dir_all(&scratch).with_context(|| format!("{} cannot be removed", scratch.display()))?;
     println!("\nMedians of {} rounds. {machine}.\n\n{}", arguments.rounds, markdown(&sizes));
@@ -217,6 +227,7 @@ fn start(context: &mut Context<'_>, scratch: &Path, objects: u64) -> anyhow::Res
     load(context, &service, "bench", &bodies)?;
     Ok(Size {
         objects,
+        directory,
         service,
         costs: cases(objects).iter().map(|_| Vec::new()).collect(),
         fill_seconds,
@@ -260,7 +271,10 @@ fn round(context: &mut Context<'_>, arguments: &Arguments, sizes: &mut [Size], r
                 load(context, &size.service, case.bucket, &words)?;
             }
             rustix::fs::sync();
+            let prepare = if phase == Phase::Uncached { page_cache::empty } else { page_cache::fill };
+            prepare(&size.directory.join("data")).context("the page cache cannot be prepared")?;
             let before = size.service.cpu_when_idle()?;
+            let read_before = size.service.disk_read_bytes()?;
             // Other objects than in the rounds before.
             let seed = (place * arguments.rounds + round + 1).to_string();
             let more_words = ["--seconds", &seconds, "--seed", &seed];
@@ -270,10 +284,10 @@ fn round(context: &mut Context<'_>, arguments: &Arguments, sizes: &mut [Size], r
             let more: &[&str] = if is_put { &["--first", &first] } else { &[] };
             let said = load(context, &size.service, case.bucket, &[&words, more].concat())?;
             let cpu = size.service.cpu_when_idle()?.saturating_sub(before);
-            let cost = cost(&said, cpu)?;
+            let cost = cost(&said, cpu, size.service.disk_read_bytes()?.saturating_sub(read_before))?;
             println!(
-                "  {:<44} {:>9}  p50 {:>7.3} ms  p99 {:>8.3} ms  CPU {:>7.3} ms",
-                case.name, size.objects, cost.p50_ms, cost.p99_ms, cost.cpu_ms
+                "  {:<44} {:>9}  p50 {:>7.3} ms  p99 {:>8.3} ms  CPU {:>7.3} ms  disk {:>6.1} KiB",
+                case.name, size.objects, cost.p50_ms, cost.p99_ms, cost.cpu_ms, cost.disk_read_kib
             );
             size.costs[place].push(cost);
         }
@@ -295,16 +309,15 @@ fn delete_largest_folder(context: &mut Context<'_>, size: &mut Size) -> anyhow::
 }
 
 /// What is held after the load, and what a start takes with what the load left.
-fn finish(context: &mut Context<'_>, scratch: &Path, size: &mut Size) -> anyhow::Result<()> {
+fn finish(context: &mut Context<'_>, size: &mut Size) -> anyhow::Result<()> {
     (size.resident_bytes, size.resident_bytes_max) = size.service.resident_bytes()?;
-    let directory = scratch.join(format!("size-{}", size.objects));
-    size.disk_bytes = bytes_below(&directory.join("data"))?;
+    size.disk_bytes = bytes_below(&size.directory.join("data"))?;
     // Right after writes, so that there is something to take up.
     let words = ["put-between", "--filled", &size.objects.to_string(), "--first", "999000000000", "--connections", "16"];
     load(context, &size.service, "bench", &[&words[..], &["--seconds", "2"]].concat())?;
     size.service.kill_in_place();
     let began = clock::now();
-    let again = Service::start_on(context, Peer::Cairn, &directory, &[])?;
+    let again = Service::start_on(context, Peer::Cairn, &size.directory, &[])?;
     size.start_after_load_ms = began.elapsed().as_secs_f64() * 1e3;
     let (_, resident_bytes_max) = again.resident_bytes()?;
     size.resident_bytes_max = size.resident_bytes_max.max(resident_bytes_max);
@@ -318,7 +331,7 @@ fn load(context: &mut Context<'_>, service: &Service, bucket: &str, arguments: &
     Ok(said)
 }
 
-fn cost(said: &serde_json::Value, cpu: Duration) -> anyhow::Result<Cost> {
+fn cost(said: &serde_json::Value, cpu: Duration, disk_read_bytes: u64) -> anyhow::Result<Cost> {
     let number = |name: &str| said[name].as_f64().unwrap_or(0.0);
     let requests = number("requests");
     ensure!(requests > 0.0, "no request succeeded: {said}");
@@ -328,6 +341,7 @@ fn cost(said: &serde_json::Value, cpu: Duration) -> anyhow::Result<Cost> {
         p50_ms: number("p50_us") / 1e3,
         p99_ms: number("p99_us") / 1e3,
         cpu_ms: cpu.as_secs_f64() * 1e3 / requests,
+        disk_read_kib: f64::from(u32::try_from(disk_read_bytes >> 10).unwrap_or(u32::MAX)) / requests,
     })
 }
 
@@ -347,6 +361,10 @@ fn markdown(sizes: &[Size]) -> String {
                 let mark = if ratio > RATIO_MAX { "**" } else { "" };
                 format!("{:.3} ({mark}{ratio:.2}{mark})", size.median(place, figure))
             });
+        }
+        let disk_read_kib = |size: &Size| size.median(place, |cost| cost.disk_read_kib);
+        if sizes.iter().any(|size| disk_read_kib(size) >= DISK_READ_KIB_SHOWN_MIN) {
+            row(&format!("\n| {}: read from the disk, KiB |", case.name), &|size| format!("{:.1}", disk_read_kib(size)));
         }
     }
     row("\n| ready after a start, killed while idle, s |", &|of| format!("{:.2}", of.start_ms / 1e3));
@@ -373,6 +391,7 @@ fn as_json(size: &Size) -> serde_json::Value {
             "p50_ms": size.median(place, |cost| cost.p50_ms),
             "p99_ms": size.median(place, |cost| cost.p99_ms),
             "cpu_ms": size.median(place, |cost| cost.cpu_ms),
+            "disk_read_kib": size.median(place, |cost| cost.disk_read_kib),
         })).collect::<Vec<_>>(),
         "start_ms": size.start_ms,
         "start_after_load_ms": size.start_after_load_ms,

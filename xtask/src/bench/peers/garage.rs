@@ -15,6 +15,24 @@ use crate::steps::Context;
 const RPC_SECRET: &str = "00000000000000000000000000000000000000000000000000000000ca112bec";
 /// What each node says it can hold. It only decides how much of the data each gets, and all get the same.
 const CAPACITY: &str = "100GB";
+/// Names a Garage 2 that is there already, by its absolute path: to build one takes longer than to measure it.
+const PROGRAM_VARIABLE: &str = "CAIRN_BENCH_GARAGE";
+
+/// Makes sure that there is a Garage, and says which.
+///
+/// # Errors
+/// Where it cannot be built or does not run.
+pub fn provide(context: &mut Context<'_>) -> anyhow::Result<()> {
+    if std::env::var_os(PROGRAM_VARIABLE).is_none() {
+        provision::GARAGE.provide(context)?;
+    }
+    print!("{}", process::capture(Command::new(program(context)).arg("--version"))?);
+    Ok(())
+}
+
+fn program(context: &Context<'_>) -> PathBuf {
+    std::env::var_os(PROGRAM_VARIABLE).map_or_else(|| provision::GARAGE.program(&context.workspace.tools()), PathBuf::from)
+}
 
 /// Starts the nodes, the first of which speaks S3 on this port, joins them, and lets the bench's key create its bucket.
 ///
@@ -57,7 +75,7 @@ pub fn start(service: &mut Service, context: &mut Context<'_>, port: u16) -> any
 }
 
 fn garage(service: &Service, context: &Context<'_>, number: usize, arguments: &[&str]) -> Command {
-    let mut command = Command::new(provision::GARAGE.program(&context.workspace.tools()));
+    let mut command = Command::new(program(context));
     command.args(["-c", &format!("node-{number}/garage.toml")]).args(arguments).current_dir::<&PathBuf>(&service.directory);
     command
 }
