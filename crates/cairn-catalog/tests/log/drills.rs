@@ -1,6 +1,5 @@
 //! Schedules that random ones rarely meet, each the reason of a rule; and each rule taken out to see the loss it prevents.
 
-use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,27 +8,11 @@ use cairn_catalog::embedded::log::batch::{FileHeader, FrameHeader};
 use cairn_catalog::embedded::log::keeper::ZonePhase;
 use cairn_catalog::embedded::log::replicated::StartError;
 use cairn_catalog::embedded::log::rules::{Rule, take_out};
-use cairn_testkit::sim_disk::{FaultId, Operation};
+use cairn_testkit::sim_disk::Operation;
 use cairn_testkit::sim_environment::simulate;
 
-use crate::trouble::all_vote;
-use crate::world::{Life, World, append, path};
-
-const ALL: [Operation; 5] = [Operation::Lookup, Operation::Name, Operation::Read, Operation::Write, Operation::Sync];
-
-fn away(world: &World, zone: usize) -> FaultId {
-    world.disk.fail(&path(zone), &ALL, ErrorKind::TimedOut, 1)
-}
-
-async fn start(world: &mut World) -> Life {
-    world.start().await.unwrap_or_else(|error| panic!("{error}"))
-}
-
-async fn some_appends(world: &World, life: &Life, count: u32) {
-    for number in 0..count {
-        append(&life.store, &world.told, (number % 3) as u8).await;
-    }
-}
+use crate::trouble::{ALL, all_vote, away, some_appends, start};
+use crate::world::{World, append, path};
 
 /// Runs the schedule with the rule and expects it to hold, then without and expects the loss.
 fn with_and_without<F: Future<Output = Result<(), String>>>(rule: Rule, schedule: impl Fn() -> F) {

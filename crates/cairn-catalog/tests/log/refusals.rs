@@ -1,7 +1,6 @@
 //! L9: a start that refuses says why and changes nothing, byte for byte, whatever it found.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -9,12 +8,10 @@ use cairn_catalog::embedded::log::batch::{FRAME_HEADER_LENGTH, FileHeader, Frame
 use cairn_catalog::embedded::log::keeper::ZonePhase;
 use cairn_catalog::embedded::log::replicated::StartError;
 use cairn_disk::zone_directory::Identity;
-use cairn_testkit::sim_disk::Operation;
 use cairn_testkit::sim_environment::simulate;
 
+use crate::trouble::{ALL, away};
 use crate::world::{World, append, path};
-
-const ALL: [Operation; 5] = [Operation::Lookup, Operation::Name, Operation::Read, Operation::Write, Operation::Sync];
 
 /// A store that has served and whose power went: with a torn tail, a half made file and a half made spare in every zone, all of which the
 /// next start would clear up.
@@ -92,7 +89,7 @@ fn a_refused_start_changes_nothing() {
     });
     refused(&["1 can", "geneva: cannot be read", "lucerne: has a log"], |world, _| {
         for zone in [0, 1] {
-            world.disk.fail(&path(zone), &ALL, ErrorKind::TimedOut, 1);
+            away(world, zone);
         }
     });
     refused(&["1 can", "geneva: cannot be read: it has not answered for"], |world, _| {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crate::machine::{Append, Lists};
-use crate::trouble::{all_vote, identity_of};
+use crate::trouble::{ALL, all_vote, away, identity_of, some_appends, start};
 use crate::world::{Life, World, ZONES, append, path, places, settings};
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::{
@@ -21,27 +21,11 @@ use cairn_catalog::embedded::log::sequencer::{Context, Machine};
 use cairn_catalog::embedded::log::zone_log::{Base, LogSettings, ZoneLog};
 use cairn_disk::Disk;
 use cairn_disk::zone_directory::{IDENTITY_FORMAT, Identity, ZoneDirectory, ZoneState};
-use cairn_testkit::sim_disk::{FaultId, Operation, SimDisk};
+use cairn_testkit::sim_disk::{Operation, SimDisk};
 use cairn_testkit::sim_engine::SimEngine;
 use cairn_testkit::sim_environment::{SimExecutor, environment_with, simulate};
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
 use parking_lot::Mutex;
-
-const ALL: [Operation; 5] = [Operation::Lookup, Operation::Name, Operation::Read, Operation::Write, Operation::Sync];
-
-fn away(world: &World, zone: usize) -> FaultId {
-    world.disk.fail(&path(zone), &ALL, ErrorKind::TimedOut, 1)
-}
-
-async fn start(world: &mut World) -> Life {
-    world.start().await.unwrap_or_else(|error| panic!("{error}"))
-}
-
-async fn some_appends(world: &World, life: &Life, count: u32) {
-    for number in 0..count {
-        append(&life.store, &world.told, (number % 3) as u8).await;
-    }
-}
 
 /// A machine that stores bodies, as the catalog stores small objects.
 struct Bodies;

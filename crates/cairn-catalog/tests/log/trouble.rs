@@ -1,5 +1,6 @@
-//! Key-value stores with switches for what can go wrong with them, and how tests look at the zones that have them.
+//! Key-value stores with switches for what can go wrong with them, and how tests start zones, take them away and look at them.
 
+use std::io::ErrorKind;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,9 +15,28 @@ use cairn_catalog::embedded::log::keeper::ZonePhase;
 use cairn_catalog::embedded::log::replicated::Replicated;
 use cairn_catalog::embedded::log::sequencer::Machine;
 use cairn_disk::zone_directory::Identity;
+use cairn_testkit::sim_disk::{FaultId, Operation};
 use parking_lot::Mutex;
 
-use crate::world::{World, path};
+use crate::world::{Life, World, append, path};
+
+/// Everything that a disk does.
+pub const ALL: [Operation; 5] = [Operation::Lookup, Operation::Name, Operation::Read, Operation::Write, Operation::Sync];
+
+/// The zone answers nothing but errors, until the fault is ended.
+pub fn away(world: &World, zone: usize) -> FaultId {
+    world.disk.fail(&path(zone), &ALL, ErrorKind::TimedOut, 1)
+}
+
+pub async fn start(world: &mut World) -> Life {
+    world.start().await.unwrap_or_else(|error| panic!("{error}"))
+}
+
+pub async fn some_appends(world: &World, life: &Life, count: u32) {
+    for number in 0..count {
+        append(&life.store, &world.told, (number % 3) as u8).await;
+    }
+}
 
 pub async fn all_vote<M: Machine>(store: &Replicated<M>) {
     for zone in store.zones() {

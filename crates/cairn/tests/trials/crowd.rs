@@ -2,19 +2,17 @@
 //! answered, not by how fast.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_testkit::exposition;
-use cairn_testkit::s3_client::{Answer, S3Client, S3Request, exchange, path, read_answer};
+use cairn_testkit::s3_client::{Answer, S3Client, S3Request, path, read_answer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
 use crate::connection::{Connection, Halves};
 use crate::seed;
-use crate::service::{Home, Service};
+use crate::service::{AT_LAST, Home, Service, at_last, get, metric};
 
 /// Connections that keep up, and as many that do not.
 const HALF: usize = 1000;
@@ -22,8 +20,6 @@ const HALF: usize = 1000;
 const REQUESTS_EACH: usize = 5;
 /// The object whose readers do not read: more than the kernel takes by itself.
 const LARGE_BYTES: usize = 16 << 20;
-/// How long anything may take that has to happen at some time.
-const AT_LAST: Duration = Duration::from_secs(300);
 
 /// Lets this process open as many files as it may: each connection is one.
 fn raise_open_files() {
@@ -37,29 +33,6 @@ async fn expect(connection: &mut Connection, request: S3Request, status: u16) ->
     let answer = connection.send(&request).await.unwrap();
     assert_eq!(answer.status, status, "{} {}: {}", request.method, request.path, answer.text());
     answer
-}
-
-async fn get(address: SocketAddr, target: &str) -> Answer {
-    let request = format!("GET {target} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
-    exchange(address, request.as_bytes(), false).await.unwrap()
-}
-
-/// What the metrics say of one thing.
-pub async fn metric(service: &Service, name: &str, labels: &[(&str, &str)]) -> u64 {
-    let answer = get(service.told("Metrics are at"), "/metrics").await;
-    assert_eq!(answer.status, 200);
-    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is a count")]
-    let value = exposition::parse(&answer.text()).unwrap().value(name, labels) as u64;
-    value
-}
-
-/// Waits until something holds.
-pub async fn at_last(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let end = tokio::time::Instant::now() + AT_LAST;
-    while !holds().await {
-        assert!(tokio::time::Instant::now() < end, "{what}: not within {AT_LAST:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
 }
 
 /// Those that are answered besides S3 go on answering.

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_disk::SystemClock;
-use cairn_testkit::s3_client::{S3Client, read_answer};
+use cairn_testkit::exposition;
+use cairn_testkit::s3_client::{Answer, S3Client, exchange, read_answer};
 use serde_json::Value;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -19,6 +20,8 @@ pub const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
 const START_MAX: Duration = Duration::from_secs(90);
 /// How long three zones may take to hold everything again.
 const WHOLE_MAX: Duration = Duration::from_secs(180);
+/// How long anything may take that has to happen at some time.
+pub const AT_LAST: Duration = Duration::from_secs(300);
 
 /// The binary on trial.
 pub fn binary() -> PathBuf {
@@ -280,5 +283,29 @@ pub fn remove(directory: &Path) {
             std::io::ErrorKind::NotFound => return,
             _ => panic!("{}: {error}", directory.display()),
         }
+    }
+}
+
+/// Asks without a signature, on a connection of its own.
+pub async fn get(address: SocketAddr, target: &str) -> Answer {
+    let request = format!("GET {target} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
+    exchange(address, request.as_bytes(), false).await.unwrap()
+}
+
+/// What the metrics say of one thing.
+pub async fn metric(service: &Service, name: &str, labels: &[(&str, &str)]) -> u64 {
+    let answer = get(service.told("Metrics are at"), "/metrics").await;
+    assert_eq!(answer.status, 200);
+    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is a count")]
+    let value = exposition::parse(&answer.text()).unwrap().value(name, labels) as u64;
+    value
+}
+
+/// Waits until something holds.
+pub async fn at_last(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let end = tokio::time::Instant::now() + AT_LAST;
+    while !holds().await {
+        assert!(tokio::time::Instant::now() < end, "{what}: not within {AT_LAST:?}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

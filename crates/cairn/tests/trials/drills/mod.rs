@@ -11,8 +11,7 @@ use rustix::process::{Signal, kill_process};
 use scene::{Scene, contents, copy, flip, flip_one_bit, replace, zone};
 
 use crate::connection::Connection;
-use crate::crowd::{at_last, metric};
-use crate::service::{Home, Service, remove};
+use crate::service::{Home, Service, at_last, metric, remove};
 
 const LENGTHS: [usize; 3] = [100, 100_000, 8_500_000];
 
