@@ -279,21 +279,7 @@ fn ask_load(context: &mut Context<'_>, service: &Service, arguments: &[&str]) ->
     serde_json::from_str(&text).context("the load generator said something that is not JSON")
 }
 
-/// The files in a directory and below it.
-fn files_below(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
-    let mut files = Vec::new();
-    for entry in std::fs::read_dir(directory)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            files.extend(files_below(&entry.path())?);
-        } else {
-            files.push(entry.path());
-        }
-    }
-    Ok(files)
-}
-
-/// Their bytes. One that a running service has removed meanwhile has none.
+/// Bytes of the files in a directory and below it.
 fn bytes_below(directory: &Path) -> anyhow::Result<u64> {
-    Ok(files_below(directory)?.iter().filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum())
+    Ok(crate::e2e::tree::files(directory)?.values().sum())
 }

@@ -5,7 +5,10 @@ use std::fs::File;
 use std::io::{self, BufReader, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use anyhow::ensure;
 use rustix::fs::{Advice, fadvise};
+
+use crate::e2e::tree;
 
 /// How the directories of a zone begin that hold the catalog's rows.
 const ROWS_PREFIX: &str = "checkpoint-";
@@ -16,7 +19,7 @@ const READ_BYTES: usize = 1 << 20;
 ///
 /// # Errors
 /// Where there are none, or one cannot be read.
-pub fn fill(data: &Path) -> io::Result<()> {
+pub fn fill(data: &Path) -> anyhow::Result<()> {
     each_file(data, |file| io::copy(&mut BufReader::with_capacity(READ_BYTES, file), &mut io::sink()).map(drop))
 }
 
@@ -24,21 +27,20 @@ pub fn fill(data: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// Where there are none, or the kernel refuses.
-pub fn empty(data: &Path) -> io::Result<()> {
+pub fn empty(data: &Path) -> anyhow::Result<()> {
     each_file(data, |file| Ok(fadvise(file, 0, None, Advice::DontNeed)?))
 }
 
-fn each_file(data: &Path, action: impl Fn(File) -> io::Result<()>) -> io::Result<()> {
-    let is_of_rows = |path: &PathBuf| {
-        path.strip_prefix(data).is_ok_and(|path| path.iter().any(|name| name.to_string_lossy().starts_with(ROWS_PREFIX)))
-    };
-    let paths: Vec<_> = super::files_below(data)?.into_iter().filter(is_of_rows).collect();
-    if paths.is_empty() {
-        return Err(io::Error::other(format!("no zone in {} has files in a directory {ROWS_PREFIX}*", data.display())));
+fn each_file(data: &Path, action: impl Fn(File) -> io::Result<()>) -> anyhow::Result<()> {
+    let is_of_rows = |path: &PathBuf| path.iter().any(|name| name.to_string_lossy().starts_with(ROWS_PREFIX));
+    let paths: Vec<_> = tree::files(data)?.into_keys().filter(is_of_rows).collect();
+    ensure!(!paths.is_empty(), "no zone in {} has files in a directory {ROWS_PREFIX}*", data.display());
+    for path in paths {
+        match File::open(data.join(path)) {
+            // It was merged into another meanwhile.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            file => action(file?)?,
+        }
     }
-    paths.iter().try_for_each(|path| match File::open(path) {
-        // It was merged into another meanwhile.
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        file => action(file?),
-    })
+    Ok(())
 }

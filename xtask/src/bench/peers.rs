@@ -223,6 +223,11 @@ impl Service {
         self.peer
     }
 
+    /// Where it keeps its data and its logs.
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
     /// Host and port where it speaks S3.
     pub fn endpoint(&self) -> &str {
         &self.endpoint

@@ -11,7 +11,7 @@
 //! the load left.
 
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
@@ -75,7 +75,6 @@ struct Case {
 /// One size.
 struct Size {
     objects: u64,
-    directory: PathBuf,
     service: Service,
     /// By case, then by round.
     costs: Vec<Vec<Cost>>,
@@ -227,7 +226,6 @@ fn start(context: &mut Context<'_>, scratch: &Path, objects: u64) -> anyhow::Res
     load(context, &service, "bench", &bodies)?;
     Ok(Size {
         objects,
-        directory,
         service,
         costs: cases(objects).iter().map(|_| Vec::new()).collect(),
         fill_seconds,
@@ -272,7 +270,7 @@ fn round(context: &mut Context<'_>, arguments: &Arguments, sizes: &mut [Size], r
             }
             rustix::fs::sync();
             let prepare = if phase == Phase::Uncached { page_cache::empty } else { page_cache::fill };
-            prepare(&size.directory.join("data")).context("the page cache cannot be prepared")?;
+            prepare(&size.service.directory().join("data")).context("the page cache cannot be prepared")?;
             let before = size.service.cpu_when_idle()?;
             let read_before = size.service.disk_read_bytes()?;
             // Other objects than in the rounds before.
@@ -311,13 +309,13 @@ fn delete_largest_folder(context: &mut Context<'_>, size: &mut Size) -> anyhow::
 /// What is held after the load, and what a start takes with what the load left.
 fn finish(context: &mut Context<'_>, size: &mut Size) -> anyhow::Result<()> {
     (size.resident_bytes, size.resident_bytes_max) = size.service.resident_bytes()?;
-    size.disk_bytes = bytes_below(&size.directory.join("data"))?;
+    size.disk_bytes = bytes_below(&size.service.directory().join("data"))?;
     // Right after writes, so that there is something to take up.
     let words = ["put-between", "--filled", &size.objects.to_string(), "--first", "999000000000", "--connections", "16"];
     load(context, &size.service, "bench", &[&words[..], &["--seconds", "2"]].concat())?;
     size.service.kill_in_place();
     let began = clock::now();
-    let again = Service::start_on(context, Peer::Cairn, &size.directory, &[])?;
+    let again = Service::start_on(context, Peer::Cairn, size.service.directory(), &[])?;
     size.start_after_load_ms = began.elapsed().as_secs_f64() * 1e3;
     let (_, resident_bytes_max) = again.resident_bytes()?;
     size.resident_bytes_max = size.resident_bytes_max.max(resident_bytes_max);
