@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{BufWriter, Read as _, Write as _};
+use std::io::{BufWriter, ErrorKind, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -200,7 +200,7 @@ fn fill(file: &mut File, buffer: &mut [u8]) -> anyhow::Result<usize> {
     Ok(filled)
 }
 
-/// The files below a directory, by their path from there, with their lengths.
+/// The files below a directory, by their path from there, with their lengths. One that a running service removes meanwhile is left out.
 ///
 /// # Errors
 /// Where a directory cannot be read.
@@ -210,10 +210,14 @@ pub fn files(root: &Path) -> anyhow::Result<BTreeMap<PathBuf, u64>> {
     while let Some(directory) = directories.pop() {
         for entry in std::fs::read_dir(&directory).with_context(|| format!("{} cannot be read", directory.display()))? {
             let entry = entry?;
-            if entry.file_type()?.is_dir() {
+            let metadata = match entry.metadata() {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                metadata => metadata?,
+            };
+            if metadata.is_dir() {
                 directories.push(entry.path());
             } else {
-                found.insert(entry.path().strip_prefix(root)?.to_path_buf(), entry.metadata()?.len());
+                found.insert(entry.path().strip_prefix(root)?.to_path_buf(), metadata.len());
             }
         }
     }

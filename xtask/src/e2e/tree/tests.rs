@@ -62,3 +62,20 @@ fn every_kind_of_difference_is_seen() {
     std::fs::rename(other.join("more"), one.join("more")).unwrap();
     assert_eq!(differ().unwrap(), "more is in the first only (2 files, 1)");
 }
+
+#[test]
+fn files_that_are_removed_while_they_are_listed_are_left_out() {
+    let scratch = Scratch::new("removed");
+    std::fs::write(scratch.join("stays"), "abc").unwrap();
+    let going: Vec<_> = (0..2000).map(|number| scratch.join(&number.to_string())).collect();
+    for path in &going {
+        std::fs::write(path, "").unwrap();
+    }
+    std::thread::scope(|scope| {
+        let removing = scope.spawn(|| going.iter().try_for_each(std::fs::remove_file).unwrap());
+        while !removing.is_finished() {
+            assert_eq!(files(&scratch.0).unwrap()[Path::new("stays")], 3);
+        }
+    });
+    assert_eq!(files(&scratch.0).unwrap().len(), 1);
+}
