@@ -150,8 +150,7 @@ async fn a_zone_is_lost_and_a_small_object_has_rotted_in_another() {
     // Which of the two is read from is the service's choice.
     for rotten in ["geneva", "gland"] {
         let (mut scene, service) = Scene::new(&format!("rotten-body-{rotten}")).await;
-        service.stop().await;
-        flip_one_bit(&scene.home.zone(zone(rotten)).join("checkpoint-0/tree/blobs"));
+        scene.stop_and_rot_small_object(service, zone(rotten)).await;
         remove(&scene.home.zone(lucerne));
         let service = Service::start(&scene.home).await;
         scene.lives[lucerne] = 2;
@@ -164,9 +163,8 @@ async fn a_zone_is_lost_and_a_small_object_has_rotted_in_another() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_small_object_has_rotted_and_nobody_reads_it() {
     let (scene, service) = Scene::new("rotten-unread").await;
-    service.stop().await;
     let gland = zone("gland");
-    flip_one_bit(&scene.home.zone(gland).join("checkpoint-0/tree/blobs"));
+    scene.stop_and_rot_small_object(service, gland).await;
     let options = ["--scrub-rest-s", "1", "--scrub-mib-per-second", "1000", "--metrics-listen", "127.0.0.1:0"];
     let service = Service::start_with(&scene.home, &options).await;
     scene.until_logged("the zone's catalog is copied from another zone=gland").await;

@@ -9,7 +9,7 @@ use md5::{Digest, Md5};
 
 use crate::connection::Connection;
 use crate::seed;
-use crate::service::{Home, Service, ZONES, remove};
+use crate::service::{Home, Service, ZONES, at_last, remove};
 
 /// How long a word may take to be said.
 const WORDS_MAX: Duration = Duration::from_secs(30);
@@ -84,6 +84,25 @@ impl Scene {
         let service = Service::start(&self.home).await;
         self.read(&service).await;
         service.stop().await;
+    }
+
+    /// Stops the service, and flips a bit of the small object in this zone's checkpoint.
+    ///
+    /// A zone that is not read from applies its log late, and a stop does not wait for that: after a short life the object may stand in its
+    /// log alone. The next start applies it.
+    pub async fn stop_and_rot_small_object(&self, service: Service, zone: usize) {
+        service.stop().await;
+        let bodies = self.home.zone(zone).join("checkpoint-0/tree/blobs");
+        at_last("the small object is in the checkpoint", async || {
+            if files(&bodies).is_empty() {
+                let service = Service::start(&self.home).await;
+                service.until_whole(self.lives).await;
+                service.stop().await;
+            }
+            !files(&bodies).is_empty()
+        })
+        .await;
+        flip_one_bit(&bodies);
     }
 
     /// Waits until the log of the service has words.
@@ -170,7 +189,8 @@ pub fn flip_one_bit(directory: &Path) {
         let bytes = std::fs::read(file).unwrap();
         bytes.iter().rposition(|byte| *byte != 0).unwrap_or_default()
     };
-    let file = files(directory).into_iter().max_by_key(written).unwrap();
+    let file = files(directory).into_iter().max_by_key(written);
+    let file = file.unwrap_or_else(|| panic!("there is no file below {}", directory.display()));
     let (middle, mut bytes) = (written(&file) / 2, std::fs::read(&file).unwrap());
     *bytes[middle..].iter_mut().find(|byte| **byte != 0).unwrap() ^= 0x10;
     std::fs::write(&file, bytes).unwrap();
