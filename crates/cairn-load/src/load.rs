@@ -77,6 +77,13 @@ pub struct Load {
     pub signed: bool,
 }
 
+impl Load {
+    /// The number of the object that is stored in this place, from 0.
+    fn stored_number(&self, place: u64) -> u64 {
+        self.first + place * self.stride
+    }
+}
+
 /// What was measured.
 #[derive(Default)]
 pub struct Measured {
@@ -115,10 +122,12 @@ impl Measured {
 /// Does it.
 pub fn run(load: &Load, address: &str, signer: impl Fn() -> Signer + Sync) -> Measured {
     let bodies = match load.operation {
-        Operation::Get => Bodies::new(load.bytes, false),
-        Operation::Put | Operation::PutBetween => Bodies::new(load.bytes, load.signed),
-        _ => Bodies::new(0, false),
+        Operation::Get | Operation::Put | Operation::PutBetween => Bodies::new(load.bytes),
+        _ => Bodies::new(0),
     };
+    if load.signed && matches!(load.operation, Operation::Put | Operation::PutBetween) {
+        bodies.hash_ahead((0..load.objects).map(|place| load.stored_number(place)));
+    }
     let next = AtomicU64::new(0);
     let barrier = Barrier::new(load.connections + 1);
     std::thread::scope(|scope| {
@@ -228,8 +237,9 @@ impl Worker<'_> {
 
     fn put(&mut self, key: impl Fn(&Keys, u64) -> String) -> anyhow::Result<ControlFlow<(), u64>> {
         let Some(next) = self.next() else { return Ok(ControlFlow::Break(())) };
-        let number = self.load.first + next * self.load.stride;
-        let (body, payload) = self.bodies.of(number);
+        let number = self.load.stored_number(next);
+        let body = self.bodies.of(number);
+        let payload = if self.load.signed { self.bodies.hash_of(number) } else { signature::UNSIGNED };
         let path = format!("/{}/{}", self.load.bucket, key(&self.load.keys, number));
         self.signer.head(&mut self.head, "PUT", &path, "", payload, Some(body.len() as u64));
         self.expect(200, body)?;
@@ -350,7 +360,7 @@ impl Worker<'_> {
         let key = self.load.keys.of(number);
         let path = format!("/{}/{key}", self.load.bucket);
         self.signer.head(&mut self.head, "GET", &path, "", signature::EMPTY, None);
-        let (expected, _) = self.bodies.of(number);
+        let expected = self.bodies.of(number);
         let mut place = 0;
         let status = self.connection.exchange(&self.head, b"", |status, piece| {
             if status != 200 {

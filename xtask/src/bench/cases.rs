@@ -12,6 +12,8 @@ pub const SMALL_OBJECTS: u64 = 200_000;
 pub const COPIED_OBJECTS: u64 = 2000;
 /// Bytes of a large object.
 const LARGE_BYTES: u64 = 10 << 20;
+/// Most large objects that one measurement stores.
+const LARGE_WRITTEN_MAX: u64 = 128;
 
 /// What a client asks for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -64,7 +66,7 @@ impl Operation {
         match self {
             Self::Put4K => u64::MAX,
             Self::Get4K | Self::List => SMALL_OBJECTS,
-            Self::Put10M => (2 * connections as u64).clamp(48, 128),
+            Self::Put10M => (2 * connections as u64).clamp(48, LARGE_WRITTEN_MAX),
             Self::Get10M => 32,
         }
     }
@@ -135,9 +137,10 @@ impl Load {
             .with("connections", if operation.is_small() { 64 } else { 8 })
     }
 
-    /// Stores a few large objects that nobody reads.
+    /// Stores a few large objects that nobody reads, with other bodies than those that are measured.
     pub fn warm_up() -> Self {
-        Self::new("put", true).with("prefix", "warm/").with("bytes", LARGE_BYTES).with("objects", 4).with("connections", 2)
+        let load = Self::new("put", true).with("prefix", "warm/").with("first", LARGE_WRITTEN_MAX);
+        load.with("bytes", LARGE_BYTES).with("objects", 4).with("connections", 2)
     }
 
     /// What a case measures. New keys are new in every round, and what is read at random is not what was read in the rounds before.
