@@ -68,6 +68,8 @@ pub trait Disk: Send + Sync + 'static {
     fn read_directory<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Vec<String>>>;
     /// Creates a directory (mode 0700) and its parents; succeeds where it exists already. Parents are not synced.
     fn create_directory<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>>;
+    /// The same without its parents: `NotFound` where the parent is not there. For what is made inside a zone, which may have been moved away.
+    fn create_subdirectory<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>>;
     /// Moves a name, replacing what the target names. Atomic.
     fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> BoxFuture<'a, io::Result<()>>;
     /// Removes a file's name.

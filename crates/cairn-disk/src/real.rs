@@ -92,6 +92,15 @@ impl Disk for RealDisk {
         Box::pin(async move { fs::DirBuilder::new().recursive(true).mode(0o700).create(path) })
     }
 
+    fn create_subdirectory<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async move {
+            match fs::DirBuilder::new().mode(0o700).create(path) {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
+                made => made,
+            }
+        })
+    }
+
     fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move { fs::rename(from, to) })
     }

@@ -400,7 +400,7 @@ pub async fn retire_contents(disk: &dyn Disk, path: &Path, label: &str) -> io::R
     if moved.is_empty() {
         return Ok(());
     }
-    disk.create_directory(&target).await?;
+    disk.create_subdirectory(&target).await?;
     for name in moved {
         disk.rename(&path.join(name), &target.join(name)).await?;
     }

@@ -385,20 +385,25 @@ fn a_zone_stays_locked_while_it_is_opened_again() {
     });
 }
 
+/// A store whose three zones vote, and that gives an empty directory as much time as a real one does.
+async fn start_with_default_grace(world: &mut World) -> Life {
+    let executor = SimExecutor::default();
+    let environment = environment_with(&world.disk, world.clock.clone(), 1, executor.clone());
+    let mut own = settings();
+    own.keeper.empty_grace = Settings::default().keeper.empty_grace;
+    let engine = Arc::new(world.engine.boot(&world.disk));
+    let store = Arc::new(Replicated::open(environment, places(), own, engine, Lists).await.unwrap());
+    all_vote(&store).await;
+    Life { store, executor }
+}
+
 /// A directory that is empty for a moment, as one that is being mounted or moved, is not rebuilt; one that stays empty is.
 #[test]
 fn a_directory_that_is_empty_for_a_moment_keeps_its_life() {
     for (moment, incarnation) in [(Duration::from_secs(1), 1), (Duration::from_secs(8), 2)] {
         simulate(async move {
             let mut world = World::new(6);
-            let executor = SimExecutor::default();
-            let environment = environment_with(&world.disk, world.clock.clone(), 1, executor.clone());
-            let mut own = settings();
-            own.keeper.empty_grace = Settings::default().keeper.empty_grace;
-            let engine = Arc::new(world.engine.boot(&world.disk));
-            let store = Arc::new(Replicated::open(environment, places(), own, engine, Lists).await.unwrap());
-            let life = Life { store, executor };
-            all_vote(&life.store).await;
+            let life = start_with_default_grace(&mut world).await;
             append(&life.store, &world.told, 0).await;
             let content = world.disk.backup(&path(2));
             world.wipe(2);
@@ -454,4 +459,53 @@ fn two_zones_that_are_gone_for_long_are_not_given_up() {
             assert_eq!([0, 1, 2].map(|zone| identity_of(&world, zone).incarnation), [Incarnation(1); 3], "killed: {killed}");
         });
     }
+}
+
+/// Of two directories that were gone for long, one is put back a moment after the other, as by two commands. Its grace begins when it could
+/// be given up, and has not run out while it could not.
+#[test]
+fn the_second_of_two_zones_that_come_back_has_its_grace() {
+    for gone_ms in [3000, 3500, 4000, 4500] {
+        simulate(async move {
+            let mut world = World::new(8);
+            let life = start_with_default_grace(&mut world).await;
+            append(&life.store, &world.told, 0).await;
+            let gone = [0, 2].map(|zone| (zone, world.disk.backup(&path(zone))));
+            for (zone, _) in &gone {
+                world.wipe(*zone);
+            }
+            tokio::time::sleep(Duration::from_millis(gone_ms)).await;
+            for (zone, content) in &gone {
+                tokio::time::sleep(Duration::from_millis(1500)).await;
+                assert_eq!(world.disk.files(&path(*zone)), [], "zone {zone} was made anew");
+                world.disk.restore(&path(*zone), content);
+            }
+            world.converge(&life).await.unwrap();
+            assert_eq!([0, 1, 2].map(|zone| identity_of(&world, zone).incarnation), [Incarnation(1); 3]);
+        });
+    }
+}
+
+/// L9: another zone's directory is put in the place of a lost one while the end of that one's life waits for its second sync.
+#[test]
+fn what_is_put_in_the_place_of_a_zone_that_is_being_given_up_is_left_alone() {
+    simulate(async move {
+        let mut world = World::new(9);
+        let life = world.start().await.unwrap_or_else(|error| panic!("{error}"));
+        all_vote(&life.store).await;
+        world.wipe(2);
+        append(&life.store, &world.told, 0).await;
+        let hang = world.disk.hang(&path(1), &[Operation::Sync]);
+        let mut status = life.store.zones()[2].clone();
+        status.wait_for(|status| matches!(status.phase, ZonePhase::Rebuilding { .. })).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        world.disk.restore(&path(2), &world.disk.backup(&path(0)));
+        let before = world.disk.backup(&path(2));
+        world.disk.lift(hang);
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert!(world.disk.backup(&path(2)) == before, "what is not this zone's was changed");
+        assert!(matches!(status.borrow().phase, ZonePhase::Refused(_)));
+        world.wipe(2);
+        world.converge(&life).await.unwrap();
+    });
 }

@@ -119,6 +119,13 @@ impl Disk for SimDisk {
         })
     }
 
+    fn create_subdirectory<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async move {
+            self.enter(path, Operation::Name).await?;
+            self.with(|machine| machine.state.create_subdirectory(path))
+        })
+    }
+
     fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
             self.enter(from, Operation::Name).await?;

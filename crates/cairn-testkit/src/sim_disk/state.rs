@@ -284,6 +284,11 @@ impl State {
         Ok(())
     }
 
+    pub(super) fn create_subdirectory(&mut self, path: &Path) -> io::Result<()> {
+        self.parent_of(path)?;
+        self.create_directory(path)
+    }
+
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let inode = self.lookup(from)?;
         let (from_parent, from_name) = self.parent_of(from)?;

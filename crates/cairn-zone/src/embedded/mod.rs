@@ -87,7 +87,7 @@ impl Presence for ZoneDirectory {
 pub struct Opening {
     /// Disk, randomness and threads.
     pub environment: Environment,
-    /// The zone's `segments` directory; made when it is not there. Whoever opens holds the zone's lock (L10).
+    /// The zone's `segments` directory; made when it is not there, but never its parent. Whoever opens holds the zone's lock (L10).
     pub directory: PathBuf,
     /// The store that the zone must belong to.
     pub store: StoreId,

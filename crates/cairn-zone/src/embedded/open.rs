@@ -5,6 +5,7 @@
 //! taken again by the next opening. Writing goes on in a new generation, whose base makes the decision final.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -44,7 +45,7 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
     let Opening { environment, directory, store, zone, incarnation, recorded_position, presence, settings } = opening;
     settings.check().map_err(OpenError::Refused)?;
     let owner = Owner { store, zone, incarnation };
-    let found = directory_id(&*environment.disk, &directory).await.ok();
+    let found = directory_found(&environment, &directory).await?;
     let inspected = inspect_all(&environment, &directory, owner, settings.open_parallelism).await?;
 
     let mut candidates = Vec::new();
@@ -96,7 +97,13 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
         let last = slot_max.map(file_name).unwrap_or_default();
         return Err(OpenError::Refused(format!("no zone gets as far as {last} or generation {generation_max}")));
     }
-    let settled = match settle(&candidates, recorded_position, !unreadable.is_empty(), settings.chunk_bytes_max).await? {
+    let settled = settle(&candidates, recorded_position, !unreadable.is_empty(), settings.chunk_bytes_max).await?;
+    // L6, L7: a zone that was moved away shows no files either, and has lost nothing.
+    presence.check().await?;
+    if directory_found(&environment, &directory).await? != found {
+        return Err(replaced(&directory));
+    }
+    let settled = match settled {
         Ok(settled) => settled,
         Err(behind) => return Ok(Err(behind)),
     };
@@ -116,7 +123,7 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
     prepare_directory(&environment, &directory).await?;
     let opened = directory_id(&*environment.disk, &directory).await?;
     if found.is_some_and(|found| found != opened) {
-        return Err(OpenError::Refused(format!("{} was replaced by another while it was opened", directory.display())));
+        return Err(replaced(&directory));
     }
     let shared = Shared::new(environment.clone(), directory, owner, settings, presence, opened, position);
     for slot in leftovers {
@@ -164,9 +171,21 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
     Ok(Ok(start))
 }
 
+/// Which directory the path leads to, if to any.
+async fn directory_found(environment: &Environment, directory: &Path) -> io::Result<Option<(u64, u64)>> {
+    match directory_id(&*environment.disk, directory).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+fn replaced(directory: &Path) -> OpenError {
+    OpenError::Refused(format!("{} was replaced by another while it was opened", directory.display()))
+}
+
 /// Makes the directory and its name durable.
 async fn prepare_directory(environment: &Environment, directory: &Path) -> Result<(), OpenError> {
-    environment.disk.create_directory(directory).await?;
+    environment.disk.create_subdirectory(directory).await?;
     environment.disk.sync_directory(directory).await?;
     if let Some(parent) = directory.parent() {
         environment.disk.sync_directory(parent).await?;

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use crate::common::{DIRECTORY, Here, Machine, ready, small};
 use cairn_disk::Disk;
-use cairn_testkit::sim_disk::Operation;
+use cairn_testkit::sim_disk::{Operation, SimDisk};
 use cairn_testkit::sim_environment::simulate;
 use cairn_testkit::zone_conformance::{WRITER, chunk_id, delete, expect, payload, put, walk};
 use cairn_zone::embedded::format::Place;
-use cairn_zone::embedded::{EmbeddedZone, Opening, Settings};
+use cairn_zone::embedded::{EmbeddedZone, OpenError, Opening, Presence, Settings};
 use cairn_zone::{Zone, ZoneError};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 
 fn no_reserve() -> Settings {
     Settings { reserve_bytes: 0, ..small() }
@@ -150,6 +150,55 @@ fn a_failed_sync_fails_everybody_who_changed_that_file() {
         });
     }
     assert!(confirmed > 50 && failed > 50, "{confirmed} confirmed and {failed} failed show nothing");
+}
+
+/// L6, L7: whether a zone that is gone has lost its memory is not for its segments to say. It may be back in a moment.
+#[test]
+fn a_directory_that_was_moved_away_is_neither_behind_nor_made_anew() {
+    simulate(async {
+        let mut machine = Machine::new(3);
+        let zone = machine.open(no_reserve()).await;
+        let locator = put(&zone, chunk_id(1), &payload(1, 10)).await;
+        zone.close().await;
+        let (place, aside) = (Path::new("/data/gland"), Path::new("/data/aside"));
+        machine.disk.boot().rename(place, aside).await.expect("moving it away");
+        // The record trails: of a young zone there is none yet.
+        for recorded_position in [1, 0] {
+            let opened = machine.try_open(no_reserve(), recorded_position).await;
+            assert!(matches!(opened, Err(OpenError::Io(_))), "judged in its absence, with {recorded_position} recorded");
+            assert!(machine.disk.boot().metadata(place).await.is_err(), "a directory was made in its place");
+        }
+        machine.disk.boot().rename(aside, place).await.expect("putting it back");
+        expect(&machine.open(no_reserve()).await, &locator, chunk_id(1), &payload(1, 10)).await;
+    });
+}
+
+/// Says that the zone is there, and moves a directory at that very moment.
+struct MovedWhenAsked(SimDisk, &'static Path, &'static Path);
+
+impl Presence for MovedWhenAsked {
+    fn check(&self) -> BoxFuture<'_, io::Result<()>> {
+        self.0.rename(self.1, self.2)
+    }
+}
+
+#[test]
+fn nor_is_one_that_comes_or_goes_while_it_is_opened() {
+    simulate(async {
+        let mut machine = Machine::new(3);
+        let zone = machine.open(no_reserve()).await;
+        let locator = put(&zone, chunk_id(1), &payload(1, 10)).await;
+        zone.close().await;
+        let (place, aside) = (Path::new("/data/gland"), Path::new("/data/aside"));
+        for recorded_position in [1, 0] {
+            for (from, to) in [(place, aside), (aside, place)] {
+                let presence = Arc::new(MovedWhenAsked(machine.disk.boot(), from, to));
+                let opened = EmbeddedZone::open(Opening { presence, recorded_position, ..machine.opening(no_reserve()) }).await;
+                assert!(matches!(opened, Err(OpenError::Refused(_))), "moved to {to:?}, with {recorded_position} recorded");
+            }
+        }
+        expect(&machine.open(no_reserve()).await, &locator, chunk_id(1), &payload(1, 10)).await;
+    });
 }
 
 #[test]

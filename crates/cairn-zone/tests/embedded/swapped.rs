@@ -23,6 +23,12 @@ struct Chunk {
     bytes: Bytes,
 }
 
+fn machine_of_two(seed: u64) -> Machine {
+    let machine = Machine::new(seed);
+    machine.disk.restore(Path::new("/data/lucerne"), &[("identity".into(), vec![1])].into());
+    machine
+}
+
 /// The second zone's, in another store or the same.
 fn open_as(machine: &mut Machine, two: Option<StoreId>, reserve_bytes: u64) -> Opening {
     let settings = Settings { reserve_bytes, open_files_max: 2, header_cache_max: 4, ..small() };
@@ -104,7 +110,7 @@ fn l6_no_new_segment_is_made_in_a_directory_that_was_swapped_in() {
     for reserve_bytes in [0, 1024 * 1024] {
         for seed in 0..4 {
             simulate(async move {
-                let mut machine = Machine::new(seed);
+                let mut machine = machine_of_two(seed);
                 let (one, _) = ready(open_as(&mut machine, None, reserve_bytes)).await;
                 let (two, _) = ready(open_as(&mut machine, Some(StoreId(0xca11)), reserve_bytes)).await;
                 let (of_one, of_two) = (fill(&one, 1000).await, fill(&two, 2000).await);
@@ -140,7 +146,7 @@ fn l9_swapped_directories_are_neither_believed_nor_changed() {
     for store in [StoreId(0xca11), StoreId(0xca12)] {
         for seed in 0..4 {
             simulate(async move {
-                let mut machine = Machine::new(seed);
+                let mut machine = machine_of_two(seed);
                 let reserve_bytes = if seed % 2 == 0 { 0 } else { 512 * 1024 };
                 let (one, _) = ready(open_as(&mut machine, None, reserve_bytes)).await;
                 let (two, _) = ready(open_as(&mut machine, Some(store), reserve_bytes)).await;

@@ -222,7 +222,11 @@ impl LsmTreeStore {
             let file = file.to_owned();
             |source| KeyValueError::Io { file, source }
         };
-        std::fs::create_dir_all(directory).map_err(io_error(directory))?;
+        // Never its parents: a zone that was moved away must find its place free when it is put back.
+        match std::fs::create_dir(directory) {
+            Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
+            made => made.map_err(io_error(directory))?,
+        }
         let lock = lock(directory)?;
         let tree_directory = directory.join("tree");
         manifest::check(&tree_directory)?;

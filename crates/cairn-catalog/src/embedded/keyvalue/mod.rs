@@ -278,7 +278,7 @@ pub trait Snapshot: Send {
 
 /// A kind of store which can be opened in a directory.
 pub trait KeyValueEngine: Send + Sync {
-    /// Opens the store in this directory, or creates an empty one if there is none.
+    /// Opens the store in this directory, or creates an empty one if there is none. The directory's parent must be there.
     fn open(&self, directory: &Path) -> Result<Arc<dyn KeyValue>, KeyValueError>;
 }
 

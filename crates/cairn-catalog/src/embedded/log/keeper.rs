@@ -253,8 +253,8 @@ impl<M: Machine> Keeper<M> {
         }
         let mark = history.marks[index];
         let identity = match &found {
-            Found::Empty => return self.lost("its directory is empty"),
-            Found::NoMemory(reason) => return self.lost(reason),
+            Found::Empty => return self.lost("its directory is empty").await,
+            Found::NoMemory(reason) => return self.lost(reason).await,
             Found::Away(reason) => return Task::LookAgain(ZonePhase::Away(reason.clone())),
             Found::Refused(reason) => return Task::LookAgain(ZonePhase::Refused(reason.clone())),
             Found::Member(member) => &member.identity,
@@ -296,8 +296,12 @@ impl<M: Machine> Keeper<M> {
         }
     }
 
-    /// Without memory: rebuilt, once it has been so for a while.
-    fn lost(&mut self, reason: &str) -> Task {
+    /// Without memory: rebuilt, once it has been so for a while in which the other two voted. Of two that were gone the second may be on its way back.
+    async fn lost(&mut self, reason: &str) -> Task {
+        if !self.can_be_spared().await.unwrap_or(false) {
+            self.empty_since = None;
+            return Task::LookAgain(ZonePhase::Away(reason.to_owned()));
+        }
         let since = *self.empty_since.get_or_insert_with(Instant::now);
         if since.elapsed() < self.settings.empty_grace {
             return Task::LookAgain(ZonePhase::Away(reason.to_owned()));
@@ -584,7 +588,6 @@ impl<M: Machine> Keeper<M> {
         let history = self.history().await?;
         let index = self.place.zone.get();
         let (disk, path) = (self.place.environment.disk.clone(), self.place.path.clone());
-        // Only what is surely without memory begins a new life: between the decision and now it may have come back.
         let old = Incarnation(history.marks[index].incarnation);
         let incarnation = if begun == Some(old) {
             // Nothing was ever kept under it: whoever ended the life before asked this keeper for the next.
@@ -595,6 +598,7 @@ impl<M: Machine> Keeper<M> {
                 .map_err(|error| Failure::Retry(error.to_string()))?
         };
         self.place.look_at_mount(&self.mount_points).await?;
+        self.place.check_own(self.store).await?;
         zone_directory::retire_contents(&*disk, &path, &old.to_string()).await?;
         let identity = Identity {
             format: IDENTITY_FORMAT,

@@ -91,6 +91,16 @@ impl Place {
         Ok(())
     }
 
+    /// Fails where what lies there now is somebody else's: it may have been put there since the last look, and is left alone (L9).
+    pub(super) async fn check_own(&self, store: StoreId) -> io::Result<()> {
+        let is_own = match self.inspect().await? {
+            Inspection::Identity(identity) => identity.store == store && identity.zone == self.names[self.zone.get()],
+            Inspection::Foreign(_) => false,
+            Inspection::Empty { .. } | Inspection::NoIdentity(_) => true,
+        };
+        if is_own || !holds(Rule::L9) { Ok(()) } else { Err(io::Error::other("another directory was put in its place")) }
+    }
+
     async fn look_locked(
         &self,
         store: Option<StoreId>,

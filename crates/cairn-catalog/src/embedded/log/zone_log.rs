@@ -182,7 +182,7 @@ impl ZoneLog {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        disk.create_directory(&path).await?;
+        disk.create_subdirectory(&path).await?;
         disk.sync_directory(directory.path()).await?;
         let spares = Spares::find(disk.clone(), path.clone(), settings).await?;
         let header = FileHeader {

@@ -105,6 +105,14 @@ fn a_second_opener_is_refused() {
 }
 
 #[test]
+fn the_directory_of_a_zone_that_is_gone_is_not_made_anew() {
+    let data = tempfile::tempdir().unwrap();
+    let zone = data.path().join("gland");
+    assert!(matches!(small().open(&zone.join("checkpoint-0")), Err(KeyValueError::Io { .. })));
+    assert!(!zone.exists());
+}
+
+#[test]
 fn snapshots_outlive_the_store() {
     let engine = small();
     let parent = tempfile::tempdir().unwrap();
