@@ -152,14 +152,19 @@ fn a_failed_sync_fails_everybody_who_changed_that_file() {
     assert!(confirmed > 50 && failed > 50, "{confirmed} confirmed and {failed} failed show nothing");
 }
 
+async fn closed_with_one_chunk() -> (Machine, cairn_types::Locator) {
+    let mut machine = Machine::new(3);
+    let zone = machine.open(no_reserve()).await;
+    let locator = put(&zone, chunk_id(1), &payload(1, 10)).await;
+    zone.close().await;
+    (machine, locator)
+}
+
 /// L6, L7: whether a zone that is gone has lost its memory is not for its segments to say. It may be back in a moment.
 #[test]
 fn a_directory_that_was_moved_away_is_neither_behind_nor_made_anew() {
     simulate(async {
-        let mut machine = Machine::new(3);
-        let zone = machine.open(no_reserve()).await;
-        let locator = put(&zone, chunk_id(1), &payload(1, 10)).await;
-        zone.close().await;
+        let (mut machine, locator) = closed_with_one_chunk().await;
         let (place, aside) = (Path::new("/data/gland"), Path::new("/data/aside"));
         machine.disk.boot().rename(place, aside).await.expect("moving it away");
         // The record trails: of a young zone there is none yet.
@@ -183,12 +188,9 @@ impl Presence for MovedWhenAsked {
 }
 
 #[test]
-fn nor_is_one_that_comes_or_goes_while_it_is_opened() {
+fn a_directory_that_comes_or_goes_while_it_is_opened_is_refused() {
     simulate(async {
-        let mut machine = Machine::new(3);
-        let zone = machine.open(no_reserve()).await;
-        let locator = put(&zone, chunk_id(1), &payload(1, 10)).await;
-        zone.close().await;
+        let (mut machine, locator) = closed_with_one_chunk().await;
         let (place, aside) = (Path::new("/data/gland"), Path::new("/data/aside"));
         for recorded_position in [1, 0] {
             for (from, to) in [(place, aside), (aside, place)] {
