@@ -94,11 +94,16 @@ impl Place {
     /// Fails where what lies there now is somebody else's: it may have been put there since the last look, and is left alone (L9).
     pub(super) async fn check_own(&self, store: StoreId) -> io::Result<()> {
         let is_own = match self.inspect().await? {
-            Inspection::Identity(identity) => identity.store == store && identity.zone == self.names[self.zone.get()],
+            Inspection::Identity(identity) => self.is_named_by(&identity, Some(store)),
             Inspection::Foreign(_) => false,
             Inspection::Empty { .. } | Inspection::NoIdentity(_) => true,
         };
         if is_own || !holds(Rule::L9) { Ok(()) } else { Err(io::Error::other("another directory was put in its place")) }
+    }
+
+    /// Whether the identity is that of this zone, and of this store where one is known.
+    fn is_named_by(&self, identity: &Identity, store: Option<StoreId>) -> bool {
+        identity.zone == self.names[self.zone.get()] && store.is_none_or(|store| store == identity.store)
     }
 
     async fn look_locked(
@@ -127,7 +132,7 @@ impl Place {
             Inspection::Empty { .. } => return only(Found::Empty),
             Inspection::NoIdentity(reason) => return only(Found::NoMemory(reason)),
         };
-        if identity.zone != self.names[self.zone.get()] || store.is_some_and(|store| store != identity.store) {
+        if !self.is_named_by(&identity, store) {
             // Decided on by its identity (L9); its log is not ours to open.
             return only(Found::Voteless(identity, "it is another zone or of another store".to_owned()));
         }
