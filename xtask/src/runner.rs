@@ -1,7 +1,7 @@
 //! Runs the parts of the test in order, keeps each one's output in a log of its own, and says at the end what each took. The last line
 //! is `N passed, N failed`, alone on its line: parts that are a test suite count their tests, the others count as one test.
 //!
-//! Parts that wait more than they compute run two at a time. A part whose tool cannot be had is skipped, and the report says so where nobody can miss it; where the environment says `CI=true`,
+//! Parts that wait more than they compute run two at a time, except at full size. A part whose tool cannot be had is skipped, and the report says so where nobody can miss it; where the environment says `CI=true`,
 //! it has failed.
 
 mod failures;
@@ -95,8 +95,8 @@ pub fn run(workspace: &Workspace, mode: Mode, only: &[String]) -> anyhow::Result
 /// Runs the parts in order; those that may run beside others, two at a time.
 fn run_all(workspace: &Workspace, mode: Mode, steps: &[&'static Step]) -> anyhow::Result<Vec<Row>> {
     let mut rows: Vec<Row> = Vec::new();
-    // Parts that are given one service would find each other's buckets in it.
-    let beside_max = if service_is_there() { 1 } else { BESIDE_MAX };
+    // Parts that are given one service would find each other's buckets in it. At full size a tool's part takes some 30 GiB of the disk.
+    let beside_max = if service_is_there() || mode.long { 1 } else { BESIDE_MAX };
     std::thread::scope(|scope| {
         let mut running = Vec::new();
         for &step in steps {

@@ -354,7 +354,7 @@ pub struct Step {
     pub needs: &'static [&'static provision::Tool],
     /// Parts that must have passed before; `--only` runs them too.
     pub after: &'static [&'static str],
-    /// Whether another part may run at the same time: for those that wait more than they compute. Nothing may have to come after it.
+    /// Whether another part may run at the same time, except at full size: for those that wait more than they compute. Nothing may have to come after it.
     pub beside: bool,
     /// How long it may take, in minutes; past that it is stopped and has failed.
     pub minutes_max: u64,
