@@ -66,7 +66,14 @@ async fn fill(command: CommandLine) -> Result<(), String> {
     std::fs::create_dir_all(&command.data).map_err(in_words)?;
     let places = places.try_into().map_err(|_| "three places")?;
     let engines = Engines::open(&environment, &places, EngineSettings::default()).await.map_err(in_words)?;
-    let bucket = bucket(&environment, &engines, &command).await?;
+    let filled = put_objects(&environment, &engines, &command).await;
+    // After an error too: the engines' threads panic where the runtime ends before them.
+    engines.close().await;
+    filled
+}
+
+async fn put_objects(environment: &Environment, engines: &Engines, command: &CommandLine) -> Result<(), String> {
+    let bucket = bucket(environment, engines, command).await?;
     let catalog = engines.catalog.as_ref();
     let session = catalog.open_session(OpenSession { gateway: "fill".to_owned() }).await.map_err(in_words)?;
     let keys = command.objects / command.versions;
@@ -102,7 +109,6 @@ async fn fill(command: CommandLine) -> Result<(), String> {
         .try_collect::<()>()
         .await?;
     catalog.close_session(session).await.map_err(in_words)?;
-    engines.close().await;
     Ok(())
 }
 
