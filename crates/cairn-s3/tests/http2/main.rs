@@ -484,7 +484,8 @@ async fn a_large_body_may_come_as_fast_as_the_line_allows() {
     // One connection's.
     limits.http2.wide_windows_bytes_max = 8 << 20;
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
-    let put = request(&signed(&fixture, &object("PUT", "k").body(vec![1; 6 << 20]))).unwrap();
+    // `h2` gives back what was read only once that is a third of the window, so of 8 MiB no more than 5.3 are sure to be open for the next body.
+    let put = request(&signed(&fixture, &object("PUT", "k").body(vec![1; 5 << 20]))).unwrap();
     // Sends a body once all of it may come at once; says whether it soon could.
     let store = async |sender: &mut h2::client::SendRequest<bytes::Bytes>, patience| {
         let (head, body) = put.clone();
