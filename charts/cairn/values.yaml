@@ -1,7 +1,7 @@
 # What can be said of an installation. values.schema.json refuses what is not here.
 
 image:
-  # No image is published yet: docs/kubernetes.md says how to build one. Say here where it is.
+  # No image is published yet: docs/getting-started/kubernetes.md says how to build one. Say here where it is.
   repository: ""
   # The chart's appVersion where it is empty.
   tag: ""
@@ -84,7 +84,7 @@ clusters:
     storageClass: ""
     resources:
       requests: {cpu: 500m, memory: 1Gi}
-    # Anything else of a Cluster's spec, such as its backups: docs/clusters.md says why there must be some.
+    # Anything else of a Cluster's spec, such as its backups: docs/getting-started/three-datacentres.md says why there must be some.
     spec: {}
 
 gateway:
@@ -95,7 +95,7 @@ gateway:
   rootCredentialsSecret: ""
   # "[::]" where pods have IPv6 addresses alone.
   listenAddress: 0.0.0.0
-  # Any setting of docs/configuration.md by its variable, such as CAIRN_MAX_CONNECTIONS: "20000".
+  # Any setting of docs/reference/configuration.md by its variable, such as CAIRN_MAX_CONNECTIONS: "20000".
   environment: {}
   resources:
     requests: {cpu: 500m, memory: 1Gi}
@@ -108,7 +108,7 @@ gateway:
 # The administration API, by which the operator works. Where nothing is given, the chart makes a token and a certificate. An installation by Argo CD or Flux makes new ones each
 # time: give it Secrets there.
 admin:
-  # A Secret with tokens, lines as docs/administration.md has them.
+  # A Secret with tokens, lines as docs/operations/administration.md has them.
   tokenSecret: ""
   # A Secret of the type kubernetes.io/tls, with ca.crt, for the names of the Service *-admin.
   tlsSecret: ""

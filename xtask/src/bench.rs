@@ -72,7 +72,7 @@ pub struct Arguments {
     /// Measure in three datacentres of a lab, on SeaweedFS and PostgreSQL, beside SeaweedFS's own gateways there. Needs root.
     #[arg(long, conflicts_with_all = ["size", "compaction", "write"])]
     clusters: bool,
-    /// Put the table and the machine's description between the markers in docs/performance.md.
+    /// Put the table and the machine's description between the markers in docs/reference/performance.md.
     #[arg(long)]
     write: bool,
 }
@@ -126,7 +126,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
             .with_context(|| format!("{} cannot be written", path.display()))?;
     }
     if arguments.write {
-        report::write_between_markers(&workspace.root().join("docs").join("performance.md"), &results.markdown())?;
+        report::write_between_markers(&workspace.root().join("docs/reference/performance.md"), &results.markdown())?;
     }
     Ok(if results.failed(Peer::Cairn) == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

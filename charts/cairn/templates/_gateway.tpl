@@ -15,7 +15,7 @@ spec:
   # It needs nothing of Kubernetes.
   automountServiceAccountToken: false
   enableServiceLinks: false
-  # What runs may end; then the longest drain of docs/limits.md, and a little.
+  # What runs may end; then the longest drain of docs/reference/limits.md, and a little.
   terminationGracePeriodSeconds: 60
   {{- with .image.pullSecrets }}
   imagePullSecrets: {{ toYaml . | nindent 4 }}
@@ -109,7 +109,7 @@ spec:
     - {name: s3-tls, secret: {secretName: {{ .s3.tlsSecret }}, defaultMode: 0400}}
     {{- end }}
     {{- if eq .mode "clusters" }}
-    - {name: master-key, secret: {secretName: {{ required "clusters.masterKeySecret: make the master key once, and keep it (docs/kubernetes.md)" .clusters.masterKeySecret }}, defaultMode: 0400}}
+    - {name: master-key, secret: {secretName: {{ required "clusters.masterKeySecret: make the master key once, and keep it (docs/getting-started/kubernetes.md)" .clusters.masterKeySecret }}, defaultMode: 0400}}
     {{- if include "cairn.hasDatabase" $root }}
     - {name: postgresql, secret: {secretName: {{ include "cairn.name" $root }}-catalog-app, defaultMode: 0400}}
     - {name: postgresql-ca, secret: {secretName: {{ include "cairn.name" $root }}-catalog-ca, defaultMode: 0400, items: [{key: ca.crt, path: ca.crt}]}}

@@ -16,7 +16,7 @@ helm.sh/chart: {{ printf "%s-%s" .root.Chart.Name .root.Chart.Version }}
 {{- end }}
 
 {{- define "cairn.image" -}}
-{{ required "image.repository: no image is published yet; build one (docs/kubernetes.md) and say where it is" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{ required "image.repository: no image is published yet; build one (docs/getting-started/kubernetes.md) and say where it is" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
 
 {{- define "cairn.podSecurity" -}}

@@ -2,7 +2,7 @@
 {{- $labels := include "cairn.labels" (dict "root" . "component" "gateway") -}}
 {{- $selector := include "cairn.selector" (dict "root" . "component" "gateway") -}}
 {{- /* The other mode is another store, and it would be an empty one under this one's name. */ -}}
-{{- $words := "this release has a store in the other mode. Another one takes another release; docs/moving.md says how what is in it gets there" -}}
+{{- $words := "this release has a store in the other mode. Another one takes another release; docs/how-to/migrate.md says how what is in it gets there" -}}
 {{- if eq .Values.mode "directories" -}}
 {{- range (lookup "apps/v1" "Deployment" .Release.Namespace "").items -}}
 {{- if and (eq (dig "metadata" "labels" "app.kubernetes.io/instance" "" .) $.Release.Name) (eq (dig "metadata" "labels" "app.kubernetes.io/component" "" .) "gateway") }}{{ fail $words }}{{ end -}}

@@ -44,7 +44,7 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   replicas: {{ $replicas }}
-  # All zones at one time would be none. Whoever upgrades deletes the pods of one zone after the other (docs/kubernetes.md).
+  # All zones at one time would be none. Whoever upgrades deletes the pods of one zone after the other (docs/getting-started/kubernetes.md).
   updateStrategy: {type: OnDelete}
   serviceName: {{ $name }}
   podManagementPolicy: Parallel

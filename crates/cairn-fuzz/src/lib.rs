@@ -9,7 +9,7 @@
 //!
 //! `cargo xtask test --only fuzz` runs each target over its seeds and their mutations from a seeded generator; with `--long` it also lets
 //! libFuzzer look for inputs that reach new code, by the program in `fuzz/`, for `--fuzz-seconds` of processor time each. Neither needs a
-//! nightly compiler. `cargo xtask fuzz` does that for hours, and keeps what it finds (`docs/fuzzing.md`). Inputs that once broke a
+//! nightly compiler. `cargo xtask fuzz` does that for hours, and keeps what it finds (`docs/development/fuzzing.md`). Inputs that once broke a
 //! promise stand in `regressions/`, one directory for each target, and run every time.
 
 pub mod edits;

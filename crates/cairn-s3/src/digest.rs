@@ -1,7 +1,7 @@
 //! SHA-1, SHA-256 and SHA-512 of bodies and requests, from the library that TLS brings along (aws-lc).
 //!
 //! Each byte of a signed body goes through SHA-256. On a processor without instructions for it (`sha_ni`) the portable implementation of the `sha2` crate took
-//! more time than all the rest of a gateway together; this one takes about half as long there (`docs/performance.md`).
+//! more time than all the rest of a gateway together; this one takes about half as long there (`docs/reference/performance.md`).
 
 use aws_lc_rs::digest::{self, Context};
 

@@ -45,7 +45,7 @@ pub enum Command {
 /// How to serve.
 #[derive(Debug, Clone, Args)]
 pub struct ServeOptions {
-    /// A file with settings (docs/configuration.md). Flags and variables go before what stands in it.
+    /// A file with settings (docs/reference/configuration.md). Flags and variables go before what stands in it.
     #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Where the three zones' directories, the root key and the administration socket are.
@@ -175,7 +175,7 @@ impl ServeOptions {
             (true, true, true) | (false, false, false) => Ok(()),
             (false, true, _) => Err("zones on SeaweedFS go with a catalog on PostgreSQL; give --postgresql, too".to_owned()),
             (true, false, _) => Err(
-                "--postgresql was given, and the zones are directories: a catalog on PostgreSQL goes with zones on SeaweedFS, which the configuration file names (docs/clusters.md)".to_owned(),
+                "--postgresql was given, and the zones are directories: a catalog on PostgreSQL goes with zones on SeaweedFS, which the configuration file names (docs/getting-started/three-datacentres.md)".to_owned(),
             ),
             (true, true, false) => Err("gateways of one store share their master key; give --master-key-file, too".to_owned()),
             (false, false, true) => {

@@ -1,4 +1,4 @@
-//! What clients may make the service do: every bound of the S3 front is an option (`docs/limits.md`, which a test holds against this).
+//! What clients may make the service do: every bound of the S3 front is an option (`docs/reference/limits.md`, which a test holds against this).
 
 use std::time::Duration;
 
@@ -121,7 +121,7 @@ mod tests {
 
     use super::*;
 
-    const PAGE: &str = include_str!("../../../docs/limits.md");
+    const PAGE: &str = include_str!("../../../docs/reference/limits.md");
 
     #[derive(Debug, clap::Parser)]
     struct Command {
@@ -148,7 +148,7 @@ mod tests {
         let rows: Vec<String> = command.get_arguments().map(row).collect();
         assert_eq!(rows.len(), 21);
         for row in &rows {
-            assert!(PAGE.contains(row.as_str()), "docs/limits.md lacks {row}");
+            assert!(PAGE.contains(row.as_str()), "docs/reference/limits.md lacks {row}");
         }
         assert_eq!(
             PAGE.lines().filter(|line| line.starts_with("| `--")).count(),

@@ -1,4 +1,4 @@
-//! The operator against a real Kubernetes API, and the real gateway: what a user of `kubectl` and of the Secrets sees. The lines that users type are those of `docs/kubernetes.md`.
+//! The operator against a real Kubernetes API, and the real gateway: what a user of `kubectl` and of the Secrets sees. The lines that users type are those of `docs/getting-started/kubernetes.md`.
 
 mod chart;
 mod cluster;
@@ -291,7 +291,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     contract::scenarios(&world, suite)?;
     faults::scenarios(&mut world, suite)?;
     chart::scenarios(&mut world, suite)?;
-    suite.check("the lines of docs/kubernetes.md do what it says", |suite| page(&world, suite))?;
+    suite.check("the lines of docs/getting-started/kubernetes.md do what it says", |suite| page(&world, suite))?;
     if let Some(mut operator) = world.operator.take() {
         let ended = operator.stop()?;
         suite.check("the operator ends well when it is asked to stop", |_| {
@@ -441,7 +441,7 @@ fn page(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         match block.kind {
             Kind::Run(name) if name.starts_with("settings") => settings.push_str(&block.text),
             Kind::Run(name) if name != contract::HEALTH => {
-                suite.context.say(&format!("docs/kubernetes.md: {name}"))?;
+                suite.context.say(&format!("docs/getting-started/kubernetes.md: {name}"))?;
                 let mut command = world.command(suite, &format!("{settings}{}", block.text));
                 suite.output(command.env("RCLONE_CA_CERT", &authority))?;
                 ran += 1;

@@ -61,7 +61,7 @@ pub struct Shape {
     /// project's own program.
     #[arg(long, value_name = "COMMAND", default_value = gateway::CAIRN)]
     pub gateway: String,
-    /// The configuration file of the gateways, with words such as {zone} where datacentres differ (docs/lab.md has all of them).
+    /// The configuration file of the gateways, with words such as {zone} where datacentres differ (docs/development/lab.md has all of them).
     #[arg(long, value_name = "FILE")]
     pub gateway_config: Option<PathBuf>,
     /// How many databases the catalog is divided among, each a schema in the lab's PostgreSQL.

@@ -172,7 +172,7 @@ impl Drop for Trial<'_, '_> {
 
 impl Trial<'_, '_> {
     fn check(&mut self, what: &str, scenario: impl FnOnce(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        // For whoever works on one of them (docs/lab.md).
+        // For whoever works on one of them (docs/development/lab.md).
         if std::env::var(ONLY).is_ok_and(|only| !only.split(',').any(|word| what.contains(word))) {
             return Ok(());
         }

@@ -62,7 +62,10 @@ fn root_key_seeds() -> Vec<Vec<u8>> {
 
 /// The files that the pages show.
 fn configuration_seeds() -> Vec<Vec<u8>> {
-    let pages = [include_str!("../../../../docs/configuration.md"), include_str!("../../../../docs/clusters.md")];
+    let pages = [
+        include_str!("../../../../docs/reference/configuration.md"),
+        include_str!("../../../../docs/getting-started/three-datacentres.md"),
+    ];
     let blocks = pages.into_iter().flat_map(|page| page.split("```toml\n").skip(1));
     blocks.filter_map(|block| Some(block.split_once("```")?.0.into())).collect()
 }

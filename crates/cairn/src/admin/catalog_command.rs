@@ -73,7 +73,7 @@ fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
         text,
         "ATTENTION: the catalog may lack something that was acknowledged: it was restored, or a server was promoted that lacked some of it.\n\
          Until you have looked, nothing that nobody names is removed from the zones, so that it can still be found; they may grow meanwhile.\n\
-         Look whether objects are missing (docs/clusters.md), and whether another gateway serves from an earlier copy of this database. Then:\n\
+         Look whether objects are missing (docs/getting-started/three-datacentres.md), and whether another gateway serves from an earlier copy of this database. Then:\n\
          \n  cairn admin catalog reviewed {}{timeline}{database}\n",
         status.generation
     );

@@ -1,6 +1,6 @@
 //! The API as an OpenAPI 3.1 document, from the table of operations and the types of their documents.
 //!
-//! `docs/openapi.json` is this document as the last commit has it, and a test holds it to be: whoever changes the API sees the change there.
+//! `docs/reference/openapi.json` is this document as the last commit has it, and a test holds it to be: whoever changes the API sees the change there.
 
 use std::collections::BTreeMap;
 

@@ -67,7 +67,7 @@ impl ClusteredSettings {
         let Some(connection) = &options.postgresql.connection else { return Ok(None) };
         let zones = options.file_zones.iter().map(zone).collect::<Result<Vec<_>, _>>()?;
         let zones = <[ClusteredZone; ZONE_COUNT]>::try_from(zones).map_err(|_| {
-            ServeError("a catalog on PostgreSQL goes with zones on SeaweedFS: name the three zones and their masters in the configuration file (docs/clusters.md)".to_owned())
+            ServeError("a catalog on PostgreSQL goes with zones on SeaweedFS: name the three zones and their masters in the configuration file (docs/getting-started/three-datacentres.md)".to_owned())
         })?;
         let key_file = options.master_key_file.as_deref().ok_or_else(|| {
             ServeError(
@@ -187,7 +187,7 @@ fn postgres(connection: &str, options: &PostgresqlOptions) -> Result<PostgresSet
 fn zone(zone: &ZoneSettings) -> Result<ClusteredZone, ServeError> {
     let Some(settings) = &zone.cluster else {
         return Err(ServeError(format!(
-            "the zone {} has no masters: with a catalog on PostgreSQL each zone is a SeaweedFS cluster (docs/clusters.md)",
+            "the zone {} has no masters: with a catalog on PostgreSQL each zone is a SeaweedFS cluster (docs/getting-started/three-datacentres.md)",
             zone.name
         )));
     };

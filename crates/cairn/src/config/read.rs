@@ -104,7 +104,7 @@ fn unknown(table: &str, name: &str) -> String {
         let place = if key.table.is_empty() { "above all tables".to_owned() } else { format!("in [{}]", key.table) };
         words += &did_you_mean(Some(format!("{} {place}", key.name)));
     } else if ["secret", "password", "token", "access_key"].iter().any(|secret| name.contains(secret)) {
-        words += " Secrets do not stand in this file: give them by files or variables (docs/configuration.md).";
+        words += " Secrets do not stand in this file: give them by files or variables (docs/reference/configuration.md).";
     }
     words
 }

@@ -5,7 +5,7 @@ use clap::CommandFactory;
 use super::*;
 use crate::cli::ServeOptions;
 
-const PAGE: &str = include_str!("../../../../docs/configuration.md");
+const PAGE: &str = include_str!("../../../../docs/reference/configuration.md");
 
 fn settings(text: &str) -> Result<FileSettings, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -45,11 +45,11 @@ fn the_page_has_every_key_and_no_other() {
         let name = if key.table.is_empty() { key.name.to_owned() } else { format!("{}.{}", key.table, key.name) };
         let variable = argument.get_env().unwrap().to_str().unwrap();
         let row = format!("| `{name}` | `--{}` | `{variable}` |", argument.get_long().unwrap());
-        assert!(PAGE.contains(&row), "docs/configuration.md lacks {row}");
+        assert!(PAGE.contains(&row), "docs/reference/configuration.md lacks {row}");
     }
     assert_eq!(PAGE.lines().filter(|line| line.contains("` | `--")).count(), KEYS.len(), "the page has a key that is none");
     for name in zones::KEYS.into_iter().chain(databases::KEYS) {
-        assert!(PAGE.contains(&format!("| `{name}` |")), "docs/configuration.md lacks {name}");
+        assert!(PAGE.contains(&format!("| `{name}` |")), "docs/reference/configuration.md lacks {name}");
     }
 }
 

@@ -58,7 +58,7 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
             "zones",
             error.0,
             "`cairn serve` does not start with this configuration.",
-            "Put right what is said; docs/configuration.md has every setting.",
+            "Put right what is said; docs/reference/configuration.md has every setting.",
         )),
     }
     findings.push(open_files());

@@ -74,7 +74,7 @@ async fn database(settings: &PostgresSettings) -> Vec<Finding> {
                 "database",
                 format!("The catalog's database cannot be used: {error}."),
                 "No gateway with this configuration serves, and those that run make their clients wait.",
-                "Put right what is said; docs/clusters.md has what the database needs.",
+                "Put right what is said; docs/getting-started/three-datacentres.md has what the database needs.",
             )];
         }
     };

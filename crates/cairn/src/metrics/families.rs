@@ -1,4 +1,4 @@
-//! Every metric: its name, its labels and what it says. `docs/observing.md` shows this list, and a test holds the two together.
+//! Every metric: its name, its labels and what it says. `docs/operations/monitoring.md` shows this list, and a test holds the two together.
 
 use cairn_metrics::{Family, Kind};
 

@@ -8,7 +8,7 @@ use super::families::ALL;
 use super::*;
 
 /// The page that lists the metrics.
-const PAGE: &str = include_str!("../../../../docs/observing.md");
+const PAGE: &str = include_str!("../../../../docs/operations/monitoring.md");
 
 fn table() -> String {
     let mut table = String::from("| metric | kind | labels | what it says |\n|---|---|---|---|\n");
@@ -23,7 +23,7 @@ fn table() -> String {
 #[test]
 fn the_page_lists_what_there_is() {
     let listed = PAGE.split("<!-- metrics: begin -->\n\n").nth(1).and_then(|rest| rest.split("\n<!-- metrics: end -->").next());
-    assert_eq!(listed, Some(table().as_str()), "put this table into docs/observing.md:\n\n{}", table());
+    assert_eq!(listed, Some(table().as_str()), "put this table into docs/operations/monitoring.md:\n\n{}", table());
 }
 
 #[test]

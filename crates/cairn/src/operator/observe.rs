@@ -77,12 +77,12 @@ mod tests {
     fn each_metric_is_told_and_documented() {
         let tally = Tally::default();
         tally.saw("Done", Duration::from_millis(7));
-        let (told, page) = (text(&tally), include_str!("../../../../docs/kubernetes.md"));
+        let (told, page) = (text(&tally), include_str!("../../../../docs/getting-started/kubernetes.md"));
         for Family { name, kind, help, .. } in ALL {
             assert!(told.contains(&format!("# TYPE {name} {}", kind.name())), "{told}");
             assert!(
                 page.contains(&format!("| `{name}` | {} |", kind.name())) && page.contains(help),
-                "docs/kubernetes.md: {name}"
+                "docs/getting-started/kubernetes.md: {name}"
             );
         }
         assert!(told.contains(r#"cairn_operator_reconciliations_total{outcome="Done"} 1"#), "{told}");

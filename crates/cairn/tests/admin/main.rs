@@ -292,7 +292,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(ran.success());
 }
 
-// K1: any two shares make the master key; without it nothing is changed. As docs/administration.md says.
+// K1: any two shares make the master key; without it nothing is changed. As docs/operations/administration.md says.
 #[tokio::test]
 async fn the_master_key_is_had_from_two_shares_and_the_store_from_a_backup() {
     let service = Service::start();

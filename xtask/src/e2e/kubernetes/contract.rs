@@ -15,7 +15,7 @@ use crate::{clock, process};
 const FLOOD: usize = 500;
 /// How long they may take until all are ready, seconds.
 const FLOOD_SECONDS_MAX: f64 = 60.0;
-/// The block of `docs/kubernetes.md` that Argo CD runs.
+/// The block of `docs/getting-started/kubernetes.md` that Argo CD runs.
 pub const HEALTH: &str = "the health of a Bucket";
 
 /// Runs every scenario.

@@ -25,7 +25,7 @@ const LOAD_SECONDS: u64 = 25;
 const LONG_LOAD_SECONDS: u64 = 75;
 /// How long they have written before anything happens.
 const BEFORE: Duration = Duration::from_secs(4);
-/// The longest that a request waits for another primary (docs/clusters.md), seconds, and what a busy machine and a client that tries again add.
+/// The longest that a request waits for another primary (docs/getting-started/three-datacentres.md), seconds, and what a busy machine and a client that tries again add.
 const WAIT_SECONDS_MAX: f64 = 45.0 + 15.0;
 
 /// How long a key may go on after it was revoked, seconds.

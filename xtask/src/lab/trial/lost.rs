@@ -1,4 +1,4 @@
-//! Disks are lost for good in one datacentre: those of a volume, and those of the whole cluster. An operator says so (docs/clusters.md), and what
+//! Disks are lost for good in one datacentre: those of a volume, and those of the whole cluster. An operator says so (docs/getting-started/three-datacentres.md), and what
 //! they held is made anew from the other two.
 
 use std::path::{Path, PathBuf};

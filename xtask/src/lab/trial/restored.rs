@@ -1,4 +1,4 @@
-//! The catalog's database is restored from a backup, as docs/clusters.md says, while the clusters have gone on since.
+//! The catalog's database is restored from a backup, as docs/getting-started/three-datacentres.md says, while the clusters have gone on since.
 
 use std::time::Duration;
 

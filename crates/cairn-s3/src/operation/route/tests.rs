@@ -3,7 +3,7 @@ use http::HeaderValue;
 use super::*;
 use crate::observe::OperationLabel as Label;
 
-const PAGE: &str = include_str!("../../../../../docs/s3.md");
+const PAGE: &str = include_str!("../../../../../docs/reference/s3-compatibility.md");
 
 /// The names of operations in a piece of the page.
 fn names(text: &str) -> Vec<&str> {

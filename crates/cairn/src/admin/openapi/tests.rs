@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 
-const GOLDEN: &str = include_str!("../../../../../docs/openapi.json");
+const GOLDEN: &str = include_str!("../../../../../docs/reference/openapi.json");
 
 /// Every `$ref` in a document.
 fn references(value: &Value, found: &mut BTreeSet<String>) {
@@ -21,7 +21,11 @@ fn references(value: &Value, found: &mut BTreeSet<String>) {
 /// A change of the API is seen in the change of this file.
 #[test]
 fn the_document_that_is_published_is_this_one() {
-    assert_eq!(text(), GOLDEN, "the API is another than docs/openapi.json says: `cairn admin openapi > docs/openapi.json`");
+    assert_eq!(
+        text(),
+        GOLDEN,
+        "the API is another than docs/reference/openapi.json says: `cairn admin openapi > docs/reference/openapi.json`"
+    );
 }
 
 #[test]

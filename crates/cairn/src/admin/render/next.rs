@@ -53,7 +53,7 @@ fn step(zone: &Zone, voting: usize) -> Option<String> {
             )
         }
         ZonePhase::Unproven { .. } => {
-            "it is looked at again every few seconds; if all of its volume servers are there, see docs/clusters.md".to_owned()
+            "it is looked at again every few seconds; if all of its volume servers are there, see docs/getting-started/three-datacentres.md".to_owned()
         }
         ZonePhase::Voting | ZonePhase::Serving if zone.is_full && !zone.takes_writes => {
             "make room on its disk, or delete objects; it is tried every second, and what it missed is copied to it".to_owned()
