@@ -9,7 +9,7 @@ metadata:
     cairn/zone: {{ $.zone.name | quote }}
     {{- end }}
   annotations:
-    checksum/configuration: {{ include (print $root.Template.BasePath "/configuration.yaml") $root | sha256sum }}
+    checksum/configuration: {{ include (print $root.Template.BasePath "/configmap.yaml") $root | sha256sum }}
     {{- with .gateway.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
   # It needs nothing of Kubernetes.
