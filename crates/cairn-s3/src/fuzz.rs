@@ -125,8 +125,8 @@ pub fn fuzz_form(data: &[u8]) {
     let whole = read_form(&boundary, form, form.len());
     assert_eq!(whole, read_form(&boundary, form, usize::from(*piece)));
     if let Ok(Some((head, file))) = whole {
-        let fields: usize = head.fields.iter().map(|(name, value)| name.len() + value.len()).sum();
-        assert!(fields + head.file_name.len() + file <= form.len());
+        let fields: usize = head.fields.iter().map(|(name, value)| name.chars().count() + value.chars().count()).sum();
+        assert!(fields + head.file_name.chars().count() + file <= form.len());
     }
 }
 

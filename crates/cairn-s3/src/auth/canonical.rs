@@ -4,11 +4,13 @@
 //! It is made from what the server has understood (decoded and encoded again), not from the raw bytes, so that a signature over one
 //! request cannot be used for another one that is read differently.
 
+use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::Request;
 use crate::error::{S3Error, S3Result, code};
-use crate::text::{hexadecimal, percent};
+use crate::http::origin::without_default_port;
+use crate::text::{hexadecimal, latin1, percent};
 
 /// What clients write in two ways when they sign. Both mean the same request, so either may have been signed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -18,16 +20,44 @@ pub struct Form {
     pub keeps_slashes: bool,
     /// Whether a tab in a header stands as it is, as the SDK for Go has it; else as a space, as botocore does.
     pub keeps_tabs: bool,
+    /// Whether ISO 8859-1 header values were signed as UTF-8. Node.js clients hash the text as UTF-8 and send it as ISO 8859-1.
+    pub signs_utf8: bool,
+    /// The default port that was signed, if it differs from `Host`: `""`, `":80"` or `":443"`. SDKs omit a default port when they
+    /// sign, while some HTTP clients send it and some proxies remove it.
+    pub default_port: Option<&'static str>,
 }
 
 impl Form {
-    /// The forms worth trying for a request.
+    /// Returns the variants that could apply to a request, at most 24. The first is the standard one.
     pub fn of(request: &Request<'_>) -> impl Iterator<Item = Self> {
-        let has_slash = request.raw_path.as_bytes().windows(3).any(|window| window.eq_ignore_ascii_case(b"%2f"));
-        let has_tab = request.headers.values().any(|value| value.as_bytes().contains(&b'\t'));
-        let forms = [(false, false), (true, false), (false, true), (true, true)].into_iter();
-        let forms = forms.map(|(keeps_slashes, keeps_tabs)| Self { keeps_slashes, keeps_tabs });
-        forms.filter(move |form| (has_slash || !form.keeps_slashes) && (has_tab || !form.keeps_tabs))
+        // The alternatives are computed lazily, so a request with a standard signature does not pay for them.
+        std::iter::once(Self::default()).chain(std::iter::once_with(|| Self::alternatives(request)).flatten())
+    }
+
+    fn alternatives(request: &Request<'_>) -> Vec<Self> {
+        let any_value = |test: fn(&[u8]) -> bool| request.headers.values().any(|value| test(value.as_bytes()));
+        let mut all = vec![Self::default()];
+        if request.raw_path.as_bytes().windows(3).any(|window| window.eq_ignore_ascii_case(b"%2f")) {
+            all.extend(all.clone().into_iter().map(|base| Self { keeps_slashes: true, ..base }));
+        }
+        if any_value(|value| value.contains(&b'\t')) {
+            all.extend(all.clone().into_iter().map(|base| Self { keeps_tabs: true, ..base }));
+        }
+        if any_value(|value| std::str::from_utf8(value).is_err()) {
+            all.extend(all.clone().into_iter().map(|base| Self { signs_utf8: true, ..base }));
+        }
+        let host = request.headers.get(HOST).map(HeaderValue::as_bytes).unwrap_or_default();
+        let ports: &[&str] = if without_default_port(host) != host {
+            &[""]
+        } else if host.ends_with(b"]") || !host.contains(&b':') {
+            &[":443", ":80"]
+        } else {
+            &[]
+        };
+        for base in all.clone() {
+            all.extend(ports.iter().map(|port| Self { default_port: Some(port), ..base }));
+        }
+        all.split_off(1)
     }
 }
 
@@ -36,11 +66,10 @@ pub fn require_signed(headers: &HeaderMap, signed_headers: &str) -> S3Result<()>
     let names = sorted_names(headers, signed_headers)?;
     let is_signed = |name: &str| names.binary_search(&name).is_ok();
     // The digest of the payload is part of what is signed anyway, whether its header is or not.
-    let must_be =
-        |name: &HeaderName| (name.as_str().starts_with("x-amz-") && name != "x-amz-content-sha256") || name == http::header::HOST;
+    let must_be = |name: &HeaderName| (name.as_str().starts_with("x-amz-") && name != "x-amz-content-sha256") || name == HOST;
     let mut missing: Vec<&str> =
         headers.keys().filter(|name| must_be(name) && !is_signed(name.as_str())).map(HeaderName::as_str).collect();
-    if !headers.contains_key(http::header::HOST) && !is_signed("host") {
+    if !headers.contains_key(HOST) && !is_signed("host") {
         missing.push("host");
     }
     if missing.is_empty() {
@@ -150,9 +179,19 @@ fn write_header_values(out: &mut Vec<u8>, headers: &HeaderMap, name: &str, form:
         if place > 0 {
             out.push(b',');
         }
+        let mut value = value.as_bytes().trim_ascii();
+        if let Some(port) = form.default_port.filter(|_| name == HOST) {
+            out.extend_from_slice(without_default_port(value));
+            out.extend_from_slice(port.as_bytes());
+            continue;
+        }
+        let utf8 = form.signs_utf8.then(|| latin1::decode_unless_utf8(value));
+        if let Some(text) = &utf8 {
+            value = text.as_bytes();
+        }
         // Spaces around are dropped, runs of spaces inside become one.
         let mut space_waits = false;
-        for byte in value.as_bytes().trim_ascii() {
+        for byte in value {
             if *byte == b' ' || *byte == b'\t' && !form.keeps_tabs {
                 space_waits = true;
                 continue;

@@ -33,7 +33,7 @@ pub use signing_key::{SigningKey, SigningKeyCache};
 
 use crate::error::{S3Error, S3Result, code};
 use crate::http::query::Query;
-use crate::text::{date, hexadecimal};
+use crate::text::{date, hexadecimal, latin1};
 
 /// How far a client's clock may be off, seconds (AWS: 15 minutes).
 pub const CLOCK_SKEW_SECONDS_MAX: u64 = 15 * 60;
@@ -106,6 +106,18 @@ pub struct Request<'a> {
     pub virtual_bucket: Option<&'a str>,
 }
 
+impl<'a> Request<'a> {
+    /// Returns the value of an optional header. An empty header counts as absent.
+    fn non_empty_header(&self, name: &str) -> Option<&'a [u8]> {
+        self.headers.get(name).map(http::HeaderValue::as_bytes).filter(|value| !value.is_empty())
+    }
+
+    /// Returns the payload mode of a request for which `x-amz-content-sha256` is optional.
+    fn optional_payload_mode(&self) -> S3Result<PayloadMode> {
+        self.non_empty_header("x-amz-content-sha256").map_or(Ok(PayloadMode::Unsigned), PayloadMode::parse)
+    }
+}
+
 /// Checks signatures.
 #[derive(Default)]
 pub struct Authenticator {
@@ -116,14 +128,14 @@ impl Authenticator {
     /// Finds out who sent a request. `now` is wall time, seconds since 1970.
     pub async fn authenticate(&self, store: &dyn ObjectStore, request: &Request<'_>, now: u64) -> S3Result<Authenticated> {
         let by_query = is_presigned(request.query);
-        match (request.headers.get(AUTHORIZATION), by_query) {
+        match (request.non_empty_header(AUTHORIZATION.as_str()), by_query) {
             (Some(value), true) => Err(S3Error::invalid_argument(
                 "Authorization",
-                mechanism(value.as_bytes()),
+                mechanism(value),
                 "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature query string parameter or the \
                  Authorization header should be specified",
             )),
-            (Some(value), false) => self.by_header(store, request, value.as_bytes(), now).await,
+            (Some(value), false) => self.by_header(store, request, value, now).await,
             (None, true) => self.by_query(store, request, now).await,
             (None, false) => anonymous(request),
         }
@@ -162,9 +174,9 @@ impl Authenticator {
         let presigned = parse_presigned_query(request.query)?;
         presigned.authorization.scope.check(credential::Place::Query)?;
         presigned.check_time(now)?;
-        let payload_text = match request.headers.get("x-amz-content-sha256") {
-            Some(value) => value.as_bytes(),
-            None => request.query.get("X-Amz-Content-Sha256").unwrap_or("UNSIGNED-PAYLOAD").as_bytes(),
+        let payload_text = match request.non_empty_header("x-amz-content-sha256") {
+            Some(value) => value,
+            None => request.query.get_filled("X-Amz-Content-Sha256").unwrap_or("UNSIGNED-PAYLOAD").as_bytes(),
         };
         let payload = PayloadMode::parse(payload_text)?;
         let moment_text = date::compact(presigned.moment);
@@ -187,15 +199,14 @@ impl Authenticator {
             return Err(S3Error::new(&code::INVALID_ACCESS_KEY_ID).field("AWSAccessKeyId", access_key_id));
         };
         let signing_key = self.signing_keys.get(&key, authorization.scope.date, authorization.scope.region);
-        let (mut canonical, mut to_sign) = (Vec::new(), Vec::new());
-        let matches = canonical::Form::of(request).any(|form| {
-            canonical = canonical_request(request, authorization.signed_headers, payload_text, form);
-            to_sign = string_to_sign(moment, &authorization.scope, &canonical);
-            signing_key.verify(&to_sign, &authorization.signature)
-        });
-        if !matches {
+        let signed_texts = |form| {
+            let canonical = canonical_request(request, authorization.signed_headers, payload_text, form);
+            (string_to_sign(moment, &authorization.scope, &canonical), canonical)
+        };
+        if !canonical::Form::of(request).any(|form| signing_key.verify(&signed_texts(form).0, &authorization.signature)) {
+            let (to_sign, canonical) = signed_texts(Form::default());
             return Err(does_not_match(access_key_id, &to_sign, &hexadecimal::to_string(&authorization.signature))
-                .field("CanonicalRequest", String::from_utf8_lossy(&canonical))
+                .field("CanonicalRequest", latin1::decode_unless_utf8(&canonical))
                 .field("CanonicalRequestBytes", spaced_digits(&canonical)));
         }
         let signed_stream = matches!(payload, PayloadMode::StreamingSigned | PayloadMode::StreamingSignedTrailer);
@@ -207,7 +218,7 @@ impl Authenticator {
 
 /// Cairn issues no session tokens, so no token can be valid. An empty one is none: clients send it where a variable for it is set and empty.
 fn refuse_token(request: &Request<'_>, parameter: &str) -> S3Result<()> {
-    let header = request.headers.get("x-amz-security-token").is_some_and(|token| !token.is_empty());
+    let header = request.non_empty_header("x-amz-security-token").is_some();
     if header || request.query.get_filled(parameter).is_some() {
         return Err(S3Error::new(&code::INVALID_TOKEN));
     }
@@ -217,10 +228,7 @@ fn refuse_token(request: &Request<'_>, parameter: &str) -> S3Result<()> {
 async fn by_query_v2(store: &dyn ObjectStore, request: &Request<'_>, now: u64) -> S3Result<Authenticated> {
     let presigned = parse_presigned_v2(request.query)?;
     presigned.check_time(now)?;
-    let payload = match request.headers.get("x-amz-content-sha256") {
-        None => PayloadMode::Unsigned,
-        Some(value) => PayloadMode::parse(value.as_bytes())?,
-    };
+    let payload = request.optional_payload_mode()?;
     if matches!(payload, PayloadMode::StreamingSigned | PayloadMode::StreamingSignedTrailer) {
         return Err(S3Error::invalid_request("Signed chunks need Signature Version 4."));
     }
@@ -236,10 +244,7 @@ async fn by_query_v2(store: &dyn ObjectStore, request: &Request<'_>, now: u64) -
 }
 
 fn anonymous(request: &Request<'_>) -> S3Result<Authenticated> {
-    let payload = match request.headers.get("x-amz-content-sha256") {
-        None => PayloadMode::Unsigned,
-        Some(value) => PayloadMode::parse(value.as_bytes())?,
-    };
+    let payload = request.optional_payload_mode()?;
     if matches!(payload, PayloadMode::StreamingSigned | PayloadMode::StreamingSignedTrailer) {
         return Err(S3Error::invalid_request(
             "Anonymous requests don't support this x-amz-content-sha256 value. Please use UNSIGNED-PAYLOAD or STREAMING-UNSIGNED-PAYLOAD-TRAILER.",
@@ -251,14 +256,21 @@ fn anonymous(request: &Request<'_>) -> S3Result<Authenticated> {
 /// The key that a request says it was signed with; nothing is verified.
 #[must_use]
 pub fn claimed_access_key_id<'a>(query: &'a Query<'_>, authorization: Option<&'a str>) -> Option<&'a str> {
-    let credential = match query.get("X-Amz-Credential") {
-        Some(credential) => Some(credential),
-        None => authorization.and_then(|text| text.split_once("Credential=")).map(|(_, rest)| rest),
-    };
-    match credential {
+    match claimed_credential(query, authorization) {
         Some(credential) => credential.split('/').next(),
         None => query.get("AWSAccessKeyId"),
     }
+}
+
+/// Returns the region in the request's credential scope, without verifying the signature.
+#[must_use]
+pub fn claimed_region<'a>(query: &'a Query<'_>, authorization: Option<&'a str>) -> Option<&'a str> {
+    claimed_credential(query, authorization)?.split('/').nth(2)
+}
+
+/// Returns text that starts with the request's Signature Version 4 credential.
+fn claimed_credential<'a>(query: &'a Query<'_>, authorization: Option<&'a str>) -> Option<&'a str> {
+    query.get("X-Amz-Credential").or_else(|| Some(authorization?.split_once("Credential=")?.1))
 }
 
 /// When a request says that it was signed, seconds since 1970: `x-amz-date`, else `Date`.

@@ -15,7 +15,7 @@ use super::presigned::EXPIRES_SECONDS_MAX;
 use super::{CLOCK_SKEW_SECONDS_MAX, Request, seconds_iso8601};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::query::Query;
-use crate::text::base64;
+use crate::text::{base64, latin1};
 
 /// The parameters that are signed, in their order.
 const SIGNED: &[&str] = &[
@@ -110,29 +110,38 @@ impl PresignedV2<'_> {
     /// Whether the signature is that of the request. `virtual_bucket` is the bucket where the host names it.
     #[must_use]
     pub fn verify(&self, request: &Request<'_>, virtual_bucket: Option<&str>, secret: &[u8]) -> bool {
-        let text = self.string_to_sign(request, virtual_bucket);
-        let Ok(mut state) = Hmac::<Sha1>::new_from_slice(secret) else { return false };
-        state.update(text.as_bytes());
-        let expected: [u8; 20] = state.finalize().into_bytes().into();
-        expected.ct_eq(&self.signature).into()
+        // ISO 8859-1 header values may be signed as they were sent or as UTF-8, as with Signature Version 4.
+        [false, true].into_iter().any(|signs_utf8| {
+            let Ok(mut state) = Hmac::<Sha1>::new_from_slice(secret) else { return false };
+            state.update(&self.signed_headers(request, signs_utf8));
+            state.update(Self::canonical_resource(request, virtual_bucket).as_bytes());
+            let expected: [u8; 20] = state.finalize().into_bytes().into();
+            expected.ct_eq(&self.signature).into()
+        })
     }
 
-    fn string_to_sign(&self, request: &Request<'_>, virtual_bucket: Option<&str>) -> String {
-        // A header that is sent counts before one in the query.
-        let effective = |name: &str| -> String {
-            let sent =
-                request.headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()).trim().to_owned());
-            let sent: Vec<String> = sent.collect();
-            if sent.is_empty() { request.query.get(name).unwrap_or_default().trim().to_owned() } else { sent.join(",") }
+    /// Returns the first part of the string to sign: the method, the expiry time and the headers.
+    fn signed_headers(&self, request: &Request<'_>, signs_utf8: bool) -> Vec<u8> {
+        // A header takes precedence over a query parameter of the same name.
+        let effective = |name: &str| -> Vec<u8> {
+            let sent = request.headers.get_all(name).iter().map(|value| value.as_bytes().trim_ascii());
+            let sent: Vec<Vec<u8>> = sent
+                .map(|value| if signs_utf8 { latin1::decode_unless_utf8(value).into_owned().into() } else { value.into() })
+                .collect();
+            if sent.is_empty() { request.query.get(name).unwrap_or_default().trim().into() } else { sent.join(&b',') }
         };
-        let mut text =
-            format!("{}\n{}\n{}\n{}\n", request.method, effective("content-md5"), effective("content-type"), self.expires_text);
+        let mut lines =
+            vec![request.method.into(), effective("content-md5"), effective("content-type"), self.expires_text.into()];
         for name in amazon_headers(request.headers, request.query) {
-            text.push_str(&name);
-            text.push(':');
-            text.push_str(&effective(&name));
-            text.push('\n');
+            lines.push([name.as_bytes(), b":", &effective(&name)].concat());
         }
+        lines.push(Vec::new());
+        lines.join(&b'\n')
+    }
+
+    /// Returns the second part of the string to sign: the path and the subresources.
+    fn canonical_resource(request: &Request<'_>, virtual_bucket: Option<&str>) -> String {
+        let mut text = String::new();
         if let Some(bucket) = virtual_bucket {
             text.push('/');
             text.push_str(bucket);

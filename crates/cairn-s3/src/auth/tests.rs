@@ -161,10 +161,10 @@ async fn malformed_urls_are_told_apart() {
 }
 
 /// Signs the path and query of a `GET` with version 2, as Amazon's page says.
-fn version_2(text: &str, target: &str) -> String {
+fn version_2(text: impl AsRef<[u8]>, target: &str) -> String {
     use hmac::{Hmac, KeyInit, Mac};
     let mut state = Hmac::<sha1::Sha1>::new_from_slice(SECRET.as_bytes()).unwrap();
-    state.update(text.as_bytes());
+    state.update(text.as_ref());
     let signature = crate::text::base64::encode(&state.finalize().into_bytes());
     let separator = if target.contains('?') { '&' } else { '?' };
     let signature = crate::text::percent::encode(&signature, false).into_owned();
@@ -174,7 +174,7 @@ fn version_2(text: &str, target: &str) -> String {
 #[tokio::test]
 async fn urls_of_version_2_are_taken_where_all_of_them_is_signed() {
     let expires = NOW + 100;
-    let good = version_2(&format!("GET\n\n\n{expires}\n/b/a%20b"), "/b/a%20b");
+    let good = version_2(format!("GET\n\n\n{expires}\n/b/a%20b"), "/b/a%20b");
     assert_eq!(code(NOW, "GET", &good, &[("host", "any")]).await, "");
     assert_eq!(code(NOW + 100, "GET", &good, &[]).await, "");
     assert_eq!(code(NOW + 101, "GET", &good, &[]).await, "AccessDenied");
@@ -485,5 +485,33 @@ fn a_date_is_read_in_every_form_that_signers_write() {
     }
     for text in ["", "Fri, 24 May 2013 00:00:00 +0200", "2013-05-24T00:00:00Z"] {
         assert_eq!(moment(text), None, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn latin1_header_values_may_be_signed_as_sent_or_as_utf8() {
+    let names = "host;x-amz-content-sha256;x-amz-date;x-amz-meta-a";
+    let scope = CredentialScope { access_key_id: KEY, date: "20130524", region: "us-east-1", service: "s3", terminal: "" };
+    for (signed, sent, is_valid) in [
+        (&b"caf\xe9"[..], &b"caf\xe9"[..], true),
+        ("café".as_bytes(), b"caf\xe9", true),
+        ("café".as_bytes(), b"caf\xe8", false),
+        ("caf\u{fffd}".as_bytes(), b"caf\xe9", false),
+    ] {
+        let mut headers = map(&[("host", "h")]);
+        headers.insert("x-amz-meta-a", HeaderValue::from_bytes(sent).unwrap());
+        let text = [format!("GET\n\n\n{}\nx-amz-meta-a:", NOW + 100).as_bytes(), signed, b"\n/b/k"].concat();
+        assert_eq!(check_at(NOW, "GET", &version_2(text, "/b/k"), &headers).await.is_ok(), is_valid, "V2: {signed:?} {sent:?}");
+
+        let start = "GET\n/b/k\n\nhost:h\nx-amz-content-sha256:UNSIGNED-PAYLOAD\nx-amz-date:20130524T000000Z\nx-amz-meta-a:";
+        let canonical = [start.as_bytes(), signed, format!("\n\n{names}\nUNSIGNED-PAYLOAD").as_bytes()].concat();
+        let key = SigningKey::derive(SECRET.as_bytes(), scope.date, scope.region);
+        let signature = hexadecimal::to_string(&key.sign(&string_to_sign(b"20130524T000000Z", &scope, &canonical)));
+        headers.extend(map(&[
+            ("x-amz-content-sha256", "UNSIGNED-PAYLOAD"),
+            ("x-amz-date", "20130524T000000Z"),
+            ("authorization", &format!("{CREDENTIAL},SignedHeaders={names},Signature={signature}")),
+        ]));
+        assert_eq!(check_at(NOW, "GET", "/b/k", &headers).await.is_ok(), is_valid, "V4: {signed:?} {sent:?}");
     }
 }

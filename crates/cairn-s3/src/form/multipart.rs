@@ -5,6 +5,8 @@
 
 use bytes::{Buf as _, Bytes, BytesMut};
 
+use crate::text::latin1;
+
 /// The longest boundary (RFC 2046).
 pub const BOUNDARY_BYTES_MAX: usize = 70;
 
@@ -148,8 +150,7 @@ impl FormDecoder {
                     self.state = State::Boundary;
                     match self.name.take() {
                         Some(name) => {
-                            let value = String::from_utf8(value.to_vec()).map_err(|_| FormError::Malformed)?;
-                            self.head.fields.push((name, value));
+                            self.head.fields.push((name, latin1::decode_unless_utf8(&value).into_owned()));
                         }
                         // A preamble is for readers that do not know forms; browsers send none.
                         None if value.is_empty() => {}
@@ -260,7 +261,7 @@ struct Disposition {
 
 /// Reads a part's headers, of which only `Content-Disposition` means anything.
 fn disposition(headers: &[u8]) -> Result<Disposition, FormError> {
-    let text = std::str::from_utf8(headers).map_err(|_| FormError::Malformed)?;
+    let text = latin1::decode_unless_utf8(headers);
     let mut found = None;
     for line in text.split("\r\n") {
         let (name, value) = line.split_once(':').ok_or(FormError::Malformed)?;

@@ -32,6 +32,7 @@ use tokio::time::Instant;
 
 use sending::{Piece, UNSENT_BYTES_MAX, Unsent, send_body};
 
+use super::origin::without_default_port;
 use super::patience::Patience;
 use super::response::S3Response;
 use super::server::{Connection, stopped};
@@ -336,7 +337,7 @@ async fn answer(
 fn name_host(parts: &mut http::request::Parts) -> bool {
     let Some(authority) = parts.uri.authority() else { return true };
     match parts.headers.get(HOST) {
-        Some(host) => host.as_bytes() == authority.as_str().as_bytes(),
+        Some(host) => without_default_port(host.as_bytes()) == without_default_port(authority.as_str().as_bytes()),
         None => match HeaderValue::from_str(authority.as_str()) {
             Ok(host) => {
                 parts.headers.insert(HOST, host);

@@ -5,6 +5,7 @@ pub mod condition;
 pub mod cors;
 mod http1;
 pub(crate) mod http2;
+pub(crate) mod origin;
 pub mod patience;
 pub mod query;
 pub mod range;

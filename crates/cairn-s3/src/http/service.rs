@@ -160,7 +160,7 @@ impl S3Service {
         let (parts, mut inbound) = request.into_parts();
         let mut observed = Observed::begin(&self.0, &parts, request_id, peer);
         let is_head = parts.method == Method::HEAD;
-        let expects_continue = parts.headers.contains_key(EXPECT);
+        let expects_continue = parts.headers.get(EXPECT).is_some_and(|value| !value.is_empty());
         let had_body = !inbound.is_at_end();
         let about = OnceLock::new();
         let limits = &shared.config.limits;

@@ -5,7 +5,7 @@
 use cairn_types::{ObjectKey, object::InvalidObjectKey};
 
 use crate::error::{S3Error, S3Result, code};
-use crate::text::percent;
+use crate::text::{latin1, percent};
 
 /// What a request is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,9 +83,8 @@ pub struct CopySource {
 
 /// Reads `x-amz-copy-source`: `[/]BUCKET/KEY[?versionId=ID]`, encoded as forms are: other than in a path, `+` is a space (AWS, `CopyObject`).
 pub fn parse_copy_source(value: &[u8]) -> S3Result<CopySource> {
-    let shown = || String::from_utf8_lossy(value).into_owned();
-    let invalid = |message: &'static str| S3Error::invalid_argument("x-amz-copy-source", shown(), message);
-    let text = std::str::from_utf8(value).map_err(|_| invalid("Invalid copy source encoding"))?;
+    let text = &*latin1::decode_unless_utf8(value);
+    let invalid = |message: &'static str| S3Error::invalid_argument("x-amz-copy-source", text, message);
     // A `?` of the key is encoded, so that the last one begins the version.
     let (path, version_id) = match text.rsplit_once("?versionId=") {
         Some((path, version)) => (path, Some(version)),

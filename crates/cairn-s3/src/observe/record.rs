@@ -14,6 +14,7 @@ use crate::error::S3Error;
 use crate::http::request_id::RequestId;
 use crate::http::service::{RequestPermit, Shared};
 use crate::http::target::parse_target;
+use crate::text::latin1;
 
 /// The status that the log tells where the client went away before there was an answer (no such status is ever sent).
 const STATUS_ABANDONED: u16 = 499;
@@ -97,7 +98,7 @@ impl<'a> Observed<'a> {
         let target = parse_target(self.shared.virtual_bucket(self.parts), self.parts.uri.path()).ok();
         // Who claimed to have signed a request that was refused, where the error says it.
         let claimed = || error?.fields().iter().find(|(name, _)| *name == "AWSAccessKeyId").map(|(_, value)| value.as_str());
-        let user_agent = self.parts.headers.get(USER_AGENT).map(|value| String::from_utf8_lossy(value.as_bytes()));
+        let user_agent = self.parts.headers.get(USER_AGENT).map(|value| latin1::decode_unless_utf8(value.as_bytes()));
         let entry = Entry {
             wall: self.shared.clock.wall(),
             request_id: self.request_id.as_str(),

@@ -31,7 +31,7 @@ pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
 /// Reads a `VersioningConfiguration`.
 pub fn parse_versioning(document: &[u8]) -> S3Result<Versioning> {
     let root = reader::parse(document, "VersioningConfiguration")?;
-    if root.child_text("MfaDelete").is_some_and(|text| text != "Disabled") {
+    if root.child_text("MfaDelete").is_some_and(|text| !matches!(text, "" | "Disabled")) {
         return Err(S3Error::not_implemented("MFA delete"));
     }
     if root.child("ExcludedPrefixes").is_some() || root.child("ExcludeFolders").is_some() {

@@ -264,11 +264,11 @@ fn parse_object_checksum(algorithm: ChecksumAlgorithm, value: &[u8]) -> Option<(
 
 fn answer(call: &Call<'_>, bucket: &Bucket, written: &Written) -> S3Response {
     let key = call.key.as_ref().map(cairn_types::ObjectKey::as_str).unwrap_or_default();
-    let host = call.header("host").map(String::from_utf8_lossy).unwrap_or_default();
+
     let mut writer = XmlWriter::new(640 + key.len() * 2);
     writer.open_root("CompleteMultipartUploadResult");
-    let scheme = if call.shared.config.is_tls { "https" } else { "http" };
-    writer.text("Location", &format!("{scheme}://{host}{}", call.parts.uri.path()));
+
+    writer.text("Location", &call.absolute_url(call.parts.uri.path()));
     writer.text("Bucket", bucket.name.as_str());
     writer.text("Key", key);
     writer.etag("ETag", written.etag);

@@ -3,12 +3,12 @@
 use cairn_store::api::{CreateBucket, LockConfiguration, StoreError, Tags};
 use cairn_types::BucketName;
 use http::StatusCode;
-use http::header::LOCATION;
+use http::header::{AUTHORIZATION, LOCATION};
 
 use super::bucket_access::ownership_named;
 use super::tagging::{TagsOf, parse_tag_set};
 use super::{Call, head_bucket};
-use crate::auth::authorizer::Action;
+use crate::auth::{self, authorizer::Action};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, S3Response};
 use crate::xml::reader;
@@ -25,10 +25,7 @@ pub(super) async fn run(call: &mut Call<'_>) -> S3Result<S3Response> {
     let name: BucketName = call.bucket_name.parse().map_err(|_| invalid())?;
     let document = call.document(call.limits().xml_bytes_max).await?;
     let NewBucket { location, tags } = parse_configuration(&document)?;
-    if let Some(location) = location
-        && location != call.shared.config.region
-        && !(location == "EU" && call.shared.config.region == "eu-west-1")
-    {
+    if let Some(location) = location.filter(|location| !is_accepted_location(call, location)) {
         // The oldest region knows every place; the others know themselves (AWS, "CreateBucket").
         if call.shared.config.region != OLDEST_REGION {
             let message = format!(
@@ -63,6 +60,22 @@ pub(super) async fn run(call: &mut Call<'_>) -> S3Result<S3Response> {
     response::set(response.headers_mut(), LOCATION, format!("/{}", call.bucket_name));
     head_bucket::set_bucket(call, response.headers_mut());
     Ok(response)
+}
+
+/// Whether a `LocationConstraint` is this store's region, the region that the client signs for, or shaped like an AWS region.
+///
+/// Clients send their configured region. A store has one region, so the constraint is validated and then ignored.
+fn is_accepted_location(call: &Call<'_>, location: &str) -> bool {
+    let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase());
+    let is_aws_style = location
+        .rsplit_once('-')
+        .is_some_and(|(area, number)| area.contains('-') && area.split('-').all(is_word) && number.parse::<u8>().is_ok());
+    let authorization = call.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+    is_aws_style
+        // The legacy names of eu-west-1 and us-east-1.
+        || matches!(location, "EU" | "US")
+        || location == call.shared.config.region
+        || Some(location) == auth::claimed_region(call.query, authorization)
 }
 
 /// Many tools make sure of a bucket before they write into it. Whoever may write into this one is told that it is there; others learn nothing.

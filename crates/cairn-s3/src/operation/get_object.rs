@@ -47,7 +47,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, wants: Wants) -> S3Res
     if part_number.is_some() && call.headers.contains_key(RANGE) {
         return Err(S3Error::invalid_request("Cannot specify both Range header and partNumber query parameter"));
     }
-    let has_overrides = OVERRIDES.iter().any(|(name, _)| call.query.has(name));
+    let has_overrides = OVERRIDES.iter().any(|(name, _)| call.query.get_filled(name).is_some());
     if has_overrides && call.access_key().is_none() {
         return Err(S3Error::invalid_request("Request specific response headers cannot be used for anonymous GET requests."));
     }
@@ -94,7 +94,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, wants: Wants) -> S3Res
     }
     if has_overrides {
         for (name, header) in &OVERRIDES {
-            if let Some(value) = call.query.get(name) {
+            if let Some(value) = call.query.get_filled(name) {
                 let value = header_value(value.to_owned())
                     .ok_or_else(|| S3Error::invalid_argument(name, value, "The value cannot be a header."))?;
                 headers.insert(header.clone(), value);

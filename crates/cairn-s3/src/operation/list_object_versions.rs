@@ -60,7 +60,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
 
 fn position(listing: &Listing<'_>, key: Option<&str>, version: Option<&str>) -> S3Result<Option<VersionPosition>> {
     match (key, version) {
-        (None, None) => Ok(None),
+        (None, None | Some("")) => Ok(None),
         (None, Some(version)) => Err(S3Error::invalid_argument(
             "version-id-marker",
             version,

@@ -15,6 +15,7 @@ mod create_multipart_upload;
 mod delete_bucket;
 mod delete_object;
 mod delete_objects;
+mod empty_headers;
 mod get_bucket_location;
 mod get_object;
 mod get_object_attributes;
@@ -37,6 +38,7 @@ mod unsupported;
 mod upload_part;
 mod upload_part_copy;
 
+use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -61,6 +63,7 @@ use crate::body::{Expectations, Inbound, VerifiedBody};
 use crate::checksum::headers::Promised;
 use crate::config::Limits;
 use crate::error::{DeleteMarker, S3Error, S3Result, code};
+use crate::http::origin;
 use crate::http::query::Query;
 use crate::http::response::S3Response;
 use crate::http::service::{RequestPermit, Shared};
@@ -108,7 +111,7 @@ struct Call<'a> {
 pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
     let Incoming { shared, parts, query, authenticated, target, inbound, permit, notes, about } = incoming;
     let merged = unsupported::hoisted_headers(parts, query)?;
-    let headers = merged.as_ref().unwrap_or(&parts.headers);
+    let headers = &*empty_headers::remove(merged.map_or(Cow::Borrowed(&parts.headers), Cow::Owned));
     let operation = route(&parts.method, target.bucket.is_some(), target.key.is_some(), query, headers)?;
     notes.operation = Some(operation.into());
     unsupported::refuse(headers, operation)?;
@@ -266,6 +269,11 @@ impl Call<'_> {
         parse_part_number(text).ok_or_else(|| {
             S3Error::invalid_argument("partNumber", text, "Part number must be an integer between 1 and 10000, inclusive")
         })
+    }
+
+    /// Returns the URL at which the client can reach `path`.
+    fn absolute_url(&self, path: &str) -> String {
+        origin::absolute_url(&self.parts.headers, self.shared.config.is_tls, path)
     }
 
     /// The time, in seconds since 1970.

@@ -3,17 +3,18 @@
 //! The form itself is signed, not the request: its policy says what may be uploaded, and everything in the form is held against it before
 //! a byte of the file is stored. The file goes the way of every other body.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use cairn_store::api::{Bucket, PutObject, Written};
 use cairn_types::{ChecksumAlgorithm, ObjectKey};
-use http::header::{CONTENT_TYPE, HOST, HeaderName, LOCATION};
+use http::header::{CONTENT_TYPE, HeaderName, LOCATION};
 use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::put_object::DEFAULT_CHECKSUM;
 use super::tagging::{self, TagsOf};
-use super::{Call, Operation, body_or_store_error, metadata, object_headers, object_lock, too_large, unsupported};
+use super::{Call, Operation, body_or_store_error, empty_headers, metadata, object_headers, object_lock, too_large, unsupported};
 use crate::auth::authorizer::Action;
 use crate::auth::{Authenticated, PayloadMode};
 use crate::body::{Expectations, FormInbound, Inbound, VerifiedBody};
@@ -103,12 +104,15 @@ impl Form {
             let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
             headers.insert(header, value);
         }
-        Ok(headers)
+        Ok(empty_headers::remove(Cow::Owned(headers)).into_owned())
     }
 
     /// Where the browser is sent afterwards; what is no address means nothing (AWS).
     fn redirect(&self) -> Option<&str> {
-        let target = self.value("success_action_redirect").or_else(|| self.value("redirect"))?;
+        let target = ["success_action_redirect", "redirect"]
+            .into_iter()
+            .filter_map(|name| self.value(name))
+            .find(|url| !url.is_empty())?;
         let is_address = ["http://", "https://"].iter().any(|scheme| target.starts_with(scheme));
         (is_address && HeaderValue::from_str(target).is_ok()).then_some(target)
     }
@@ -232,9 +236,7 @@ fn checksum(headers: &HeaderMap) -> S3Result<(Promised, ChecksumAlgorithm)> {
 
 /// The object's address.
 fn location(call: &Call<'_>, key: &ObjectKey) -> String {
-    let scheme = if call.shared.config.is_tls { "https" } else { "http" };
-    let host = call.parts.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    format!("{scheme}://{host}{}/{}", call.parts.uri.path().trim_end_matches('/'), percent::encode(key.as_str(), true))
+    call.absolute_url(&format!("{}/{}", call.parts.uri.path().trim_end_matches('/'), percent::encode(key.as_str(), true)))
 }
 
 fn answer(form: &Form, bucket: &Bucket, key: &ObjectKey, written: &Written, location: &str) -> S3Response {

@@ -63,7 +63,9 @@ impl Unless {
         let is_known = self.known.is_empty() || self.known.contains(&text.as_ref());
         match (self.name, is_known) {
             ("x-amz-acl", true) => no_access_lists(operation),
-            ("x-amz-acl", false) => S3Error::invalid_argument(self.name, text, ""),
+            ("x-amz-acl", false) => {
+                S3Error::invalid_argument(self.name, text, "The x-amz-acl header must name a canned ACL, such as private.")
+            }
             ("x-amz-object-ownership", false) => {
                 let message = format!("Invalid x-amz-object-ownership header: {text}");
                 S3Error::with_message(&code::INVALID_ARGUMENT, message).field("ArgumentName", self.name)
@@ -166,7 +168,7 @@ pub(super) fn hoisted_headers(parts: &Parts, query: &Query<'_>) -> S3Result<Opti
 }
 
 /// Whether a header promises something of the body's bytes.
-fn is_digest(name: &str) -> bool {
+pub(super) fn is_digest(name: &str) -> bool {
     name == "x-amz-sdk-checksum-algorithm"
         || name.strip_prefix("x-amz-checksum-").is_some_and(|of| !matches!(of, "algorithm" | "mode" | "type"))
 }

@@ -3,8 +3,7 @@
 
 use bytes::Bytes;
 
-use super::base64;
-use super::hexadecimal;
+use super::{base64, hexadecimal, latin1};
 
 /// A value of user metadata as it is answered: as it is where that is printable ASCII, else as one encoded word of its UTF-8. What came as an
 /// encoded word is shown by the same rule: one that holds printable ASCII only is shown as that text.
@@ -15,7 +14,8 @@ pub fn show(value: &Bytes) -> Bytes {
     if is_printable(text) {
         return if decoded.is_some() { Bytes::copy_from_slice(text) } else { value.clone() };
     }
-    encode(&String::from_utf8_lossy(text)).into()
+    // An encoded word declares UTF-8, so only a raw value can be ISO 8859-1.
+    encode(&if decoded.is_some() { String::from_utf8_lossy(text) } else { latin1::decode_unless_utf8(text) }).into()
 }
 
 fn is_printable(text: &[u8]) -> bool {
@@ -98,6 +98,7 @@ mod tests {
         ] {
             assert_eq!(shown(value), expected, "{value}");
         }
-        assert_eq!(show(&Bytes::from_static(b"caf\xe9")), "=?UTF-8?Q?caf=EF=BF=BD?=".as_bytes());
+        assert_eq!(show(&Bytes::from_static(b"caf\xe9")), "=?UTF-8?Q?caf=C3=A9?=".as_bytes());
+        assert_eq!(shown("=?UTF-8?Q?caf=E9?="), "=?UTF-8?Q?caf=EF=BF=BD?=");
     }
 }

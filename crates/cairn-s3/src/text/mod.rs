@@ -5,4 +5,5 @@ pub mod base64;
 pub mod date;
 pub mod encoded_word;
 pub mod hexadecimal;
+pub mod latin1;
 pub mod percent;

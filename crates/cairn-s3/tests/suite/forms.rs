@@ -19,7 +19,7 @@ impl Form {
         Self { fields, file: Some(b"hello".to_vec()), file_name: "a b.txt".to_owned(), behind: String::new() }
     }
 
-    fn field(mut self, name: &str, value: &str) -> Self {
+    pub(crate) fn field(mut self, name: &str, value: &str) -> Self {
         self.fields.push((name.to_owned(), value.to_owned()));
         self
     }
@@ -53,11 +53,11 @@ impl Form {
 const ANY_KEY: &str = r#"{"bucket": "bucket"}, ["starts-with", "$key", ""]"#;
 
 impl Fixture {
-    async fn post(&self, form: &Form) -> Answer {
+    pub(crate) async fn post(&self, form: &Form) -> Answer {
         self.post_bytes(form.body()).await
     }
 
-    async fn post_bytes(&self, body: Vec<u8>) -> Answer {
+    pub(crate) async fn post_bytes(&self, body: Vec<u8>) -> Answer {
         let request = bucket("POST").header("content-type", "multipart/form-data; boundary=bOuNdArY").body(body);
         self.client.send_raw(&self.client.anonymous(&request), false).await.unwrap()
     }

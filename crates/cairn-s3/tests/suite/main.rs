@@ -1,6 +1,7 @@
 //! The S3 front over a store in memory, asked by HTTP/1.1. One program, because each takes its time to build and link.
 
 mod answers;
+mod client_requests;
 mod common;
 mod configuration;
 mod connections;

@@ -96,7 +96,6 @@ fn what_is_no_form_is_refused_and_a_head_is_bounded() {
         (&b"preamble\r\n--xYzZY\r\n"[..], FormError::Malformed),
         (b"--xYzZY--\r\n", FormError::NoFile),
         (b"--xYzZYz\r\n", FormError::Malformed),
-        (b"--xYzZY\r\nContent-Disposition: form-data; name=\"a\"\r\n\r\n\xff\r\n--xYzZY", FormError::Malformed),
         (b"--xYzZY\r\n\r\n\r\n\r\n", FormError::Malformed),
     ] {
         assert_eq!(read(bytes, 3, 1000), Err(expected), "{}", String::from_utf8_lossy(bytes));
