@@ -10,6 +10,8 @@ use cairn_store::api::{LockRefusal, StoreError};
 use cairn_types::VersionId;
 use http::StatusCode;
 
+use crate::feature::Feature;
+
 /// What an operation gives.
 pub type S3Result<T> = Result<T, S3Error>;
 
@@ -31,6 +33,8 @@ macro_rules! codes {
         pub mod code {
             use super::{Code, StatusCode};
             $($(#[$attribute])* pub static $constant: Code = Code { name: $name, status: StatusCode::$status, message: $message };)*
+
+            $(const _: () = assert!(!$message.is_empty(), "every error code has a message");)*
         }
     };
 }
@@ -111,7 +115,6 @@ codes! {
         "The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.";
     NO_SUCH_VERSION = "NoSuchVersion", NOT_FOUND, "The specified version does not exist.";
     NO_SUCH_WEBSITE_CONFIGURATION = "NoSuchWebsiteConfiguration", NOT_FOUND, "The specified bucket does not have a website configuration";
-    NOT_IMPLEMENTED = "NotImplemented", NOT_IMPLEMENTED, "A header you provided implies functionality that is not implemented";
     NOT_MODIFIED = "NotModified", NOT_MODIFIED, "Not Modified";
     OBJECT_LOCK_CONFIGURATION_NOT_FOUND = "ObjectLockConfigurationNotFoundError", NOT_FOUND,
         "Object Lock configuration does not exist for this bucket";
@@ -139,6 +142,9 @@ codes! {
     X_AMZ_CONTENT_SHA256_MISMATCH = "XAmzContentSHA256Mismatch", BAD_REQUEST,
         "The provided 'x-amz-content-sha256' header does not match what was computed.";
 }
+
+/// Kept out of [`code`], so that only [`S3Error::not_implemented`] can build a 501 response.
+static NOT_IMPLEMENTED: Code = Code { name: "NotImplemented", status: StatusCode::NOT_IMPLEMENTED, message: "Not Implemented" };
 
 /// An S3 error on its way to the client.
 #[derive(Clone)]
@@ -181,7 +187,10 @@ impl S3Error {
     #[must_use]
     pub fn with_message(code: &'static Code, message: impl Into<Cow<'static, str>>) -> Self {
         let mut error = Self::new(code);
-        error.0.message = message.into();
+        let message = message.into();
+        if !message.trim().is_empty() {
+            error.0.message = message;
+        }
         error
     }
 
@@ -197,17 +206,17 @@ impl S3Error {
         Self::with_message(&code::INVALID_REQUEST, message)
     }
 
-    /// `NotImplemented` that names what is missing.
+    /// Returns `NotImplemented` for `what` the client requested. The message names the feature and its alternative.
     #[must_use]
-    pub fn not_implemented(what: impl fmt::Display) -> Self {
-        Self::with_message(&code::NOT_IMPLEMENTED, format!("{what} is not implemented."))
+    pub fn not_implemented(what: impl fmt::Display, feature: &Feature) -> Self {
+        let Feature { name, alternative } = feature;
+        Self::with_message(&NOT_IMPLEMENTED, format!("{what} is not implemented: Cairn does not support {name}. {alternative}"))
     }
 
-    /// `NotImplemented` for a header, with the header's name in the field that AWS uses.
+    /// Returns `NotImplemented` for a header, and names the header in the field that AWS uses.
     #[must_use]
-    pub fn header_not_implemented(header: &str) -> Self {
-        Self::with_message(&code::NOT_IMPLEMENTED, format!("The header {header} implies functionality that is not implemented."))
-            .field("Header", header)
+    pub fn header_not_implemented(header: &str, feature: &Feature) -> Self {
+        Self::not_implemented(format_args!("This use of the {header} header"), feature).field("Header", header)
     }
 
     /// Adds a field to the XML, in the order of the calls.
@@ -325,5 +334,17 @@ impl From<StoreError> for S3Error {
             answer = answer.about_delete_marker(DeleteMarker { version_id, last_modified_ms });
         }
         if code.status.is_server_error() { answer.detail(error.to_string()) } else { answer }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_blank_message_falls_back_to_the_default_message() {
+        assert_eq!(S3Error::invalid_argument("name", "value", "").message(), "Invalid Argument");
+        assert_eq!(S3Error::invalid_request(" ").message(), "Invalid Request");
+        assert_eq!(S3Error::from(StoreError::BucketState("")).message(), code::INVALID_BUCKET_STATE.message);
     }
 }

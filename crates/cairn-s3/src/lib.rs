@@ -16,6 +16,7 @@ pub mod checksum;
 pub mod config;
 pub mod digest;
 pub mod error;
+pub mod feature;
 pub mod form;
 pub mod fuzz;
 pub mod http;

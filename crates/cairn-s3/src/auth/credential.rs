@@ -1,6 +1,7 @@
 //! The `Authorization` header of Signature Version 4, and the credential scope in it.
 
 use crate::error::{S3Error, S3Result, code};
+use crate::feature;
 use crate::text::hexadecimal;
 
 /// The only algorithm.
@@ -120,7 +121,7 @@ pub fn parse_authorization_header(value: &[u8]) -> S3Result<AuthorizationHeader<
                 "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256.",
             ));
         }
-        "AWS4-ECDSA-P256-SHA256" => return Err(S3Error::not_implemented("Signature Version 4A")),
+        "AWS4-ECDSA-P256-SHA256" => return Err(S3Error::not_implemented("AWS4-ECDSA-P256-SHA256", &feature::SIGNATURE_V4A)),
         other => return Err(S3Error::invalid_argument("Authorization", other, "Unsupported Authorization Type")),
     }
     if rest.split(',').count() != 3 {

@@ -32,6 +32,7 @@ pub use signature::{ChunkSigner, EMPTY_SHA256_HEXADECIMAL, string_to_sign};
 pub use signing_key::{SigningKey, SigningKeyCache};
 
 use crate::error::{S3Error, S3Result, code};
+use crate::feature;
 use crate::http::query::Query;
 use crate::text::{date, hexadecimal, latin1};
 
@@ -67,7 +68,7 @@ impl PayloadMode {
             b"STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER" => Ok(Self::StreamingSignedTrailer),
             b"STREAMING-UNSIGNED-PAYLOAD-TRAILER" => Ok(Self::StreamingUnsignedTrailer),
             b"STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD" | b"STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD-TRAILER" => {
-                Err(S3Error::not_implemented("Signature Version 4A"))
+                Err(S3Error::not_implemented("AWS4-ECDSA-P256-SHA256", &feature::SIGNATURE_V4A))
             }
             _ => hexadecimal::decode_lower(value).map(Self::Sha256).ok_or_else(|| {
                 S3Error::invalid_argument(

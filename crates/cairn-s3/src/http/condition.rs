@@ -5,6 +5,7 @@ use cairn_types::ETag;
 use http::header::{HeaderMap, HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE};
 
 use crate::error::{S3Error, S3Result, code};
+use crate::feature;
 use crate::text::date;
 
 /// What the conditions of a read come to.
@@ -112,22 +113,24 @@ pub fn parse_etag(text: &str) -> Option<ETag> {
 pub fn write_condition(headers: &HeaderMap) -> S3Result<WriteCondition> {
     for unsupported in [IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE] {
         if headers.contains_key(&unsupported) {
-            return Err(S3Error::header_not_implemented(unsupported.as_str()));
+            return Err(S3Error::header_not_implemented(unsupported.as_str(), &feature::OTHER_CONDITIONS));
         }
     }
     let single = |name: &HeaderName| {
         let mut values = headers.get_all(name).iter();
         let value = values.next();
-        if values.next().is_some() { Err(S3Error::header_not_implemented(name.as_str())) } else { Ok(value) }
+        if values.next().is_some() {
+            Err(S3Error::header_not_implemented(name.as_str(), &feature::OTHER_CONDITIONS))
+        } else {
+            Ok(value)
+        }
     };
     match (single(&IF_MATCH)?, single(&IF_NONE_MATCH)?) {
         (None, None) => Ok(WriteCondition::None),
         (None, Some(value)) if value.as_bytes().trim_ascii() == b"*" => Ok(WriteCondition::Absent),
-        (None, Some(_)) => Err(S3Error::new(&code::NOT_IMPLEMENTED)
-            .field("Header", "If-None-Match")
+        (None, Some(_)) => Err(S3Error::header_not_implemented("If-None-Match", &feature::OTHER_CONDITIONS)
             .field("additionalMessage", "We don't accept the provided value of If-None-Match header for this API")),
-        (Some(_), Some(_)) => Err(S3Error::new(&code::NOT_IMPLEMENTED)
-            .field("Header", "If-Match,If-None-Match")
+        (Some(_), Some(_)) => Err(S3Error::header_not_implemented("If-Match,If-None-Match", &feature::OTHER_CONDITIONS)
             .field("additionalMessage", "Multiple conditional request headers present in the request")),
         (Some(value), None) => match value.to_str().map(str::trim) {
             // AWS knows this one of deletions only; here it means of writes what it means there.

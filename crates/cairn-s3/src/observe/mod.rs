@@ -11,7 +11,7 @@
 
 pub mod access_log;
 mod buckets;
-mod labels;
+
 mod line;
 mod record;
 
@@ -20,9 +20,9 @@ use std::time::Duration;
 
 use cairn_metrics::{Counter, Histogram};
 
+pub use crate::operation::OperationLabel;
 pub use access_log::{AccessLog, AccessLogConfig, Form, Which};
 pub use buckets::{BucketCounts, BucketSlot, BucketTable};
-pub use labels::OperationLabel;
 pub(crate) use record::{Notes, Observed, RequestRecord};
 
 /// How requests ended.

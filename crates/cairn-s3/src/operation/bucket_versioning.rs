@@ -5,6 +5,7 @@ use http::StatusCode;
 
 use super::Call;
 use crate::error::{S3Error, S3Result, code};
+use crate::feature;
 use crate::http::response::{self, S3Response};
 use crate::xml::reader;
 use crate::xml::writer::XmlWriter;
@@ -32,10 +33,10 @@ pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
 pub fn parse_versioning(document: &[u8]) -> S3Result<Versioning> {
     let root = reader::parse(document, "VersioningConfiguration")?;
     if root.child_text("MfaDelete").is_some_and(|text| !matches!(text, "" | "Disabled")) {
-        return Err(S3Error::not_implemented("MFA delete"));
+        return Err(S3Error::not_implemented("MfaDelete", &feature::MFA_DELETE));
     }
     if root.child("ExcludedPrefixes").is_some() || root.child("ExcludeFolders").is_some() {
-        return Err(S3Error::not_implemented("Keeping no versions of some prefixes, which is MinIO's,"));
+        return Err(S3Error::not_implemented("Excluding prefixes or folders", &feature::PREFIX_EXCLUSION));
     }
     match root.child_text("Status") {
         Some("Enabled") => Ok(Versioning::Enabled),

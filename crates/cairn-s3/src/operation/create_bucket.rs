@@ -7,9 +7,10 @@ use http::header::{AUTHORIZATION, LOCATION};
 
 use super::bucket_access::ownership_named;
 use super::tagging::{TagsOf, parse_tag_set};
-use super::{Call, head_bucket};
+use super::{Call, Operation, head_bucket};
 use crate::auth::{self, authorizer::Action};
 use crate::error::{S3Error, S3Result, code};
+use crate::feature;
 use crate::http::response::{self, S3Response};
 use crate::xml::reader;
 
@@ -17,7 +18,7 @@ use crate::xml::reader;
 const OLDEST_REGION: &str = "us-east-1";
 
 pub(super) async fn run(call: &mut Call<'_>) -> S3Result<S3Response> {
-    if !call.is_allowed(Action::CreateBucket, None, None) {
+    if !call.is_allowed(Operation::CreateBucket.action(false), None, None) {
         return Err(refused(call).await?);
     }
     let Some(owner) = call.access_key().map(|key| key.account) else { return Err(S3Error::new(&code::ACCESS_DENIED)) };
@@ -107,7 +108,12 @@ pub fn parse_configuration(document: &[u8]) -> S3Result<NewBucket> {
     for child in &root.children {
         match child.name.as_str() {
             "LocationConstraint" | "Tags" => {}
-            other => return Err(S3Error::not_implemented(format!("{other} of CreateBucketConfiguration"))),
+            other => {
+                return Err(S3Error::not_implemented(
+                    format!("{other} in CreateBucketConfiguration"),
+                    &feature::DIRECTORY_BUCKETS,
+                ));
+            }
         }
     }
     let location = root.child_text("LocationConstraint").filter(|text| !text.is_empty()).map(str::to_owned);

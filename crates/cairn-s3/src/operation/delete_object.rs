@@ -6,12 +6,13 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::{Call, object_lock};
 use crate::error::S3Result;
+use crate::feature;
 use crate::http::condition::write_condition;
 use crate::http::response::{self, S3Response};
 
 pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     if call.headers.contains_key(http::header::IF_NONE_MATCH) {
-        return Err(crate::error::S3Error::header_not_implemented("If-None-Match"));
+        return Err(crate::error::S3Error::header_not_implemented("If-None-Match", &feature::OTHER_CONDITIONS));
     }
     // About the current version, whichever version is named (AWS, "How to perform conditional deletes").
     let target = DeleteTarget {

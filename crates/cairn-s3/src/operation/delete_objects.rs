@@ -7,6 +7,7 @@ use super::{Call, object_lock};
 use crate::auth::authorizer::Action;
 use crate::checksum::headers::Promised;
 use crate::error::{S3Error, S3Result, code};
+use crate::feature;
 use crate::http::condition::parse_etag;
 use crate::http::response::{self, S3Response};
 use crate::xml::reader::{self, Element};
@@ -135,7 +136,7 @@ fn parse_target(object: &Element, key: &str, version_id: Option<&str>) -> S3Resu
     };
     for unsupported in ["LastModifiedTime", "Size"] {
         if object.child(unsupported).is_some() {
-            return Err(S3Error::not_implemented(format!("{unsupported} of DeleteObjects")));
+            return Err(S3Error::not_implemented(format!("{unsupported} in DeleteObjects"), &feature::OTHER_CONDITIONS));
         }
     }
     let condition = match object.child_text("ETag") {

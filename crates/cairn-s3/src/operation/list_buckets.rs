@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cairn_store::api::{Bucket, ListBuckets};
 
-use super::Call;
+use super::{Call, Operation};
 use crate::auth::authorizer::Action;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, S3Response};
@@ -17,7 +17,7 @@ const BUCKETS_MAX: u32 = 10_000;
 const PAGE: u32 = 1000;
 
 pub(super) async fn run(call: &Call<'_>) -> S3Result<S3Response> {
-    call.require(Action::ListAllMyBuckets, None, None)?;
+    call.require(Operation::ListBuckets.action(false), None, None)?;
     let Some(key) = call.access_key() else { return Err(S3Error::new(&code::ACCESS_DENIED)) };
     let limit = match call.query.get_filled("max-buckets") {
         None => BUCKETS_MAX,

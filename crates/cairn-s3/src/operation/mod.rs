@@ -32,6 +32,7 @@ mod object_lock;
 mod post_object;
 mod put_object;
 mod route;
+mod table;
 mod tagging;
 mod unconfigured;
 mod unsupported;
@@ -54,7 +55,8 @@ pub use complete_multipart_upload::parse_part_list;
 pub use create_bucket::parse_configuration;
 pub use delete_objects::parse_delete;
 pub use object_lock::{parse_legal_hold, parse_lock_configuration, parse_retention};
-pub use route::{Operation, route};
+pub use route::route;
+pub use table::{Operation, OperationLabel};
 pub use tagging::{TagsOf, parse_tagging, parse_tagging_header};
 
 use crate::auth::authorizer::{Action, Target as AuthorizationTarget};
@@ -122,76 +124,25 @@ pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
             "The value of x-amz-content-sha256 header is invalid: streaming is for object data.",
         ));
     }
-    let bucket = match operation {
-        Operation::ListBuckets => return list_buckets::run(&call).await,
-        Operation::CreateBucket => return create_bucket::run(&mut call).await,
-        // The form says who sends it.
-        Operation::PostObject => return post_object::run(&mut call, notes, about).await,
-        _ => {
-            let found = call.allowed_bucket(operation.action(query.has("versionId"))).await;
-            // A client that asks again, because it did not hear the first answer, takes this for "deleted".
-            if operation == Operation::DeleteBucket && found.as_ref().is_err_and(|error| error.code() == &code::NO_SUCH_BUCKET) {
-                call.store().until_deletions_are_known().await;
-            }
-            found?
-        }
-    };
-    notes.bucket = shared.metrics.buckets.slot(&bucket);
-    if bucket.cors.is_some() {
-        about.get_or_init(|| Arc::clone(&bucket));
-    }
-    let outcome = match operation {
-        Operation::HeadBucket => head_bucket::run(&call),
-        Operation::DeleteBucket => delete_bucket::run(&call, &bucket).await,
-        Operation::GetBucketCors => bucket_cors::get(&call, &bucket),
-        Operation::PutBucketCors => bucket_cors::put(&mut call, &bucket).await,
-        Operation::DeleteBucketCors => bucket_cors::delete(&call, &bucket).await,
-        Operation::GetPublicAccessBlock => bucket_access::get_block(&call, &bucket),
-        Operation::PutPublicAccessBlock => bucket_access::put_block(&mut call, &bucket).await,
-        Operation::DeletePublicAccessBlock => bucket_access::delete_block(&call, &bucket).await,
-        Operation::GetBucketOwnershipControls => bucket_access::get_controls(&call, &bucket),
-        Operation::PutBucketOwnershipControls => bucket_access::put_controls(&mut call, &bucket).await,
-        Operation::DeleteBucketOwnershipControls => bucket_access::delete_controls(&call, &bucket).await,
-        Operation::GetObjectLockConfiguration => object_lock::get_configuration(&call, &bucket),
-        Operation::PutObjectLockConfiguration => object_lock::put_configuration(&mut call, &bucket).await,
-        Operation::GetBucketTagging => tagging::get_bucket(&call, &bucket).await,
-        Operation::PutBucketTagging => tagging::put_bucket(&mut call, &bucket).await,
-        Operation::DeleteBucketTagging => tagging::delete_bucket(&call, &bucket).await,
-        Operation::GetBucketLocation => get_bucket_location::run(&call),
-        Operation::GetBucketVersioning => Ok(bucket_versioning::get(&bucket)),
-        Operation::PutBucketVersioning => bucket_versioning::put(&mut call, &bucket).await,
-        Operation::ListObjects => list_objects::run(&call, &bucket, list_objects::Version::One).await,
-        Operation::ListObjectsV2 => list_objects::run(&call, &bucket, list_objects::Version::Two).await,
-        Operation::ListObjectVersions => list_object_versions::run(&call, &bucket).await,
-        Operation::ListMultipartUploads => list_multipart_uploads::run(&call, &bucket).await,
-        Operation::DeleteObjects => delete_objects::run(&mut call, &bucket).await,
-        Operation::GetObject => get_object::run(&call, &bucket, get_object::Wants::Bytes).await,
-        Operation::HeadObject => get_object::run(&call, &bucket, get_object::Wants::Head).await,
-        Operation::PutObject => put_object::run(&mut call, &bucket).await,
-        Operation::CopyObject => copy_object::run(&call, &bucket).await,
-        Operation::DeleteObject => delete_object::run(&call, &bucket).await,
-        Operation::GetObjectAttributes => get_object_attributes::run(&call, &bucket).await,
-        Operation::GetObjectTagging => tagging::get_object(&call, &bucket).await,
-        Operation::PutObjectTagging => tagging::put_object(&mut call, &bucket).await,
-        Operation::DeleteObjectTagging => tagging::delete_object(&call, &bucket).await,
-        Operation::GetObjectRetention => object_lock::get_retention(&call, &bucket).await,
-        Operation::PutObjectRetention => object_lock::put_retention(&mut call, &bucket).await,
-        Operation::GetObjectLegalHold => object_lock::get_legal_hold(&call, &bucket).await,
-        Operation::PutObjectLegalHold => object_lock::put_legal_hold(&mut call, &bucket).await,
-        Operation::CreateMultipartUpload => create_multipart_upload::run(&call, &bucket).await,
-        Operation::UploadPart => upload_part::run(&mut call, &bucket).await,
-        Operation::UploadPartCopy => upload_part_copy::run(&call, &bucket).await,
-        Operation::CompleteMultipartUpload => complete_multipart_upload::run(&mut call, &bucket).await,
-        Operation::AbortMultipartUpload => abort_multipart_upload::run(&call, &bucket).await,
-        Operation::ListParts => list_parts::run(&call, &bucket).await,
-        Operation::Unconfigured(what) => unconfigured::run(&mut call, &bucket, what).await,
-        Operation::NotImplemented(name) => Err(S3Error::not_implemented(name)),
-        Operation::ListBuckets | Operation::CreateBucket | Operation::PostObject => Err(S3Error::new(&code::INTERNAL_ERROR)),
-    };
-    outcome.map_err(|error| call.explain(error))
+    operation.dispatch(&mut call, notes, about).await
 }
 
 impl Call<'_> {
+    /// Looks up the request's bucket, checks the operation's IAM action on it, and records the bucket for metrics and CORS.
+    async fn authorize(&self, operation: Operation, notes: &mut Notes, about: &OnceLock<Arc<Bucket>>) -> S3Result<Arc<Bucket>> {
+        let found = self.allowed_bucket(operation.action(self.query.has("versionId"))).await;
+        // A client that retries DeleteBucket treats NoSuchBucket as success, so every gateway must know of the deletion first.
+        if operation == Operation::DeleteBucket && found.as_ref().is_err_and(|error| error.code() == &code::NO_SUCH_BUCKET) {
+            self.store().until_deletions_are_known().await;
+        }
+        let bucket = found?;
+        notes.bucket = self.shared.metrics.buckets.slot(&bucket);
+        if bucket.cors.is_some() {
+            about.get_or_init(|| Arc::clone(&bucket));
+        }
+        Ok(bucket)
+    }
+
     fn store(&self) -> &dyn ObjectStore {
         &*self.shared.store
     }

@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use super::{Call, object_headers, tagging};
 use crate::auth::authorizer::Action;
 use crate::error::{S3Error, S3Result, code};
+use crate::feature;
 use crate::http::response::{self, S3Response};
 use crate::text::date;
 use crate::xml::reader::{self, Element};
@@ -61,7 +62,7 @@ pub fn parse_lock_configuration(document: &[u8]) -> S3Result<LockConfiguration> 
     let Some(rule) = root.child("Rule") else { return Ok(LockConfiguration::default()) };
     let retention = rule.child("DefaultRetention").ok_or_else(reader::malformed)?;
     if retention.child("DefaultEventHold").is_some() {
-        return Err(S3Error::not_implemented("DefaultEventHold of ObjectLockConfiguration"));
+        return Err(S3Error::not_implemented("DefaultEventHold", &feature::EVENT_HOLDS));
     }
     let mode = retention.child_text("Mode").and_then(RetentionMode::parse).ok_or_else(reader::malformed)?;
     let period = match (retention.child("Days"), retention.child("Years")) {
@@ -126,7 +127,7 @@ pub fn parse_retention(document: &[u8]) -> S3Result<Option<Retention>> {
         return Ok(None);
     }
     if root.child("EventHold").is_some() || root.child("EventHoldDuration").is_some() {
-        return Err(S3Error::not_implemented("EventHold of Retention"));
+        return Err(S3Error::not_implemented("EventHold", &feature::EVENT_HOLDS));
     }
     let mode = root.child_text("Mode").and_then(RetentionMode::parse).ok_or_else(reader::malformed)?;
     let until = root.child_text("RetainUntilDate").and_then(date::parse_iso8601).ok_or_else(reader::malformed)?;

@@ -20,6 +20,7 @@ use crate::auth::{Authenticated, PayloadMode};
 use crate::body::{Expectations, FormInbound, Inbound, VerifiedBody};
 use crate::checksum::headers::{Promised, invalid_value, requested};
 use crate::error::{S3Error, S3Result, code};
+use crate::feature;
 use crate::form::multipart::{FormDecoder, FormHead, boundary_of};
 use crate::form::policy::{Fields, Policy};
 use crate::http::condition::{precondition_failed, write_condition};
@@ -121,7 +122,7 @@ impl Form {
 pub(super) async fn run(call: &mut Call<'_>, notes: &mut Notes, about: &OnceLock<Arc<Bucket>>) -> S3Result<S3Response> {
     if call.authenticated.key.is_some() || call.authenticated.payload != PayloadMode::Unsigned {
         // Whatever was signed beside the form would have to be held against it.
-        return Err(S3Error::not_implemented("A form in a request that is signed itself"));
+        return Err(S3Error::not_implemented("A form inside a signed request", &feature::SIGNED_POST));
     }
     let content_type = call.parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let boundary = boundary_of(content_type)
@@ -174,7 +175,7 @@ async fn upload(
     if let Some(bucket) = call.store().bucket(call.tenant(), call.bucket_name).await? {
         about.get_or_init(|| bucket);
     }
-    let bucket = call.allowed_bucket(Action::PutObject).await?;
+    let bucket = call.allowed_bucket(Operation::PostObject.action(false)).await?;
     notes.bucket = shared.metrics.buckets.slot(&bucket);
     // A form without a policy was allowed without one: anybody may write here.
     let policy = form.value("policy").map(Policy::parse).transpose()?;

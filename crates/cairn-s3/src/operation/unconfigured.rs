@@ -2,10 +2,11 @@
 //! buckets on which nothing was configured; where that answer is the truth here as well, it is given. Setting any of it to something else is `NotImplemented`.
 
 use cairn_store::api::{Bucket, GetObject, StoreError};
-use http::{Method, StatusCode};
+use http::StatusCode;
 
 use super::{Call, delete_marker_error};
 use crate::error::{Code, S3Error, S3Result, code};
+use crate::feature;
 use crate::http::response::{self, S3Response};
 use crate::xml::reader;
 use crate::xml::writer::XmlWriter;
@@ -53,47 +54,6 @@ impl Unconfigured {
     #[must_use]
     pub fn is_change(self) -> bool {
         matches!(self, Self::AlreadyRemoved | Self::NotNamed | Self::Settle(_))
-    }
-
-    /// The answer for a bucket's subresource, if there is a true one.
-    pub(super) fn of_bucket(method: &Method, subresource: &str) -> Option<Self> {
-        match (method, subresource) {
-            (&Method::GET, "abac") => Some(Self::Abac),
-            (&Method::GET, "acl") => Some(Self::Acl),
-            (&Method::GET, "accelerate") => Some(Self::Empty("AccelerateConfiguration")),
-            (&Method::GET, "encryption") => Some(Self::Absent(&code::SERVER_SIDE_ENCRYPTION_CONFIGURATION_NOT_FOUND)),
-            (&Method::GET, "lifecycle") => Some(Self::Absent(&code::NO_SUCH_LIFECYCLE_CONFIGURATION)),
-            (&Method::GET, "logging") => Some(Self::Empty("BucketLoggingStatus")),
-            (&Method::GET, "metadataConfiguration" | "metadataTable") => {
-                Some(Self::Absent(&code::METADATA_CONFIGURATION_NOT_FOUND))
-            }
-            (&Method::GET, "notification") => Some(Self::Empty("NotificationConfiguration")),
-            (&Method::GET, "policy" | "policyStatus") => Some(Self::Absent(&code::NO_SUCH_BUCKET_POLICY)),
-            (&Method::GET, "replication") => Some(Self::Absent(&code::REPLICATION_CONFIGURATION_NOT_FOUND)),
-            (&Method::GET, "requestPayment") => Some(Self::RequestPayment),
-            (&Method::GET, "analytics") => Some(Self::NoneNamed("ListBucketAnalyticsConfigurationResult")),
-            (&Method::GET, "intelligent-tiering") => Some(Self::NoneNamed("ListBucketIntelligentTieringConfigurationsOutput")),
-            (&Method::GET, "inventory") => Some(Self::NoneNamed("ListInventoryConfigurationsResult")),
-            (&Method::GET, "metrics") => Some(Self::NoneNamed("ListMetricsConfigurationsResult")),
-            (&Method::PUT, "acl") => Some(Self::Settle(Settled::Acl)),
-            (&Method::PUT, "abac") => Some(Self::Settle(Settled::Abac)),
-            (&Method::PUT, "logging") => Some(Self::Settle(Settled::Logging)),
-            (&Method::PUT, "notification") => Some(Self::Settle(Settled::Notification)),
-            (&Method::PUT, "requestPayment") => Some(Self::Settle(Settled::RequestPayment)),
-            (&Method::GET, "website") => Some(Self::Absent(&code::NO_SUCH_WEBSITE_CONFIGURATION)),
-            (&Method::DELETE, "analytics" | "intelligent-tiering" | "inventory" | "metrics") => Some(Self::NotNamed),
-            (&Method::DELETE, "encryption" | "lifecycle" | "policy" | "replication" | "website") => Some(Self::AlreadyRemoved),
-            _ => None,
-        }
-    }
-
-    /// The like for an object's subresource.
-    pub(super) fn of_object(method: &Method, subresource: &str) -> Option<Self> {
-        match (method, subresource) {
-            (&Method::GET, "acl") => Some(Self::Acl),
-            (&Method::PUT, "acl") => Some(Self::Settle(Settled::Acl)),
-            _ => None,
-        }
     }
 }
 
@@ -166,35 +126,25 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket, what: Unconfigured
 
 /// Answers success only where what is asked for is what holds already.
 async fn settle(call: &mut Call<'_>, bucket: &Bucket, what: Settled) -> S3Result<S3Response> {
-    if what == Settled::Acl {
-        return settle_acl(call, bucket).await;
-    }
-    let document = call.document(call.limits().xml_bytes_max).await?;
-    let (operation, holds) = match what {
-        Settled::Acl => ("PutBucketAcl", false),
-        Settled::Abac => {
-            let root = reader::parse(&document, "AbacStatus")?;
-            match root.child_text("Status") {
-                Some("Disabled") => ("PutBucketAbac", true),
-                Some("Enabled") => ("PutBucketAbac", false),
-                _ => return Err(reader::malformed()),
-            }
-        }
-        // Empty, it says that there shall be none (AWS).
-        Settled::Logging => ("PutBucketLogging", reader::parse(&document, "BucketLoggingStatus")?.children.is_empty()),
-        Settled::Notification => {
-            ("PutBucketNotificationConfiguration", reader::parse(&document, "NotificationConfiguration")?.children.is_empty())
-        }
-        Settled::RequestPayment => {
-            let root = reader::parse(&document, "RequestPaymentConfiguration")?;
-            match root.child_text("Payer") {
-                Some("BucketOwner") => ("PutBucketRequestPayment", true),
-                Some("Requester") => ("PutBucketRequestPayment", false),
-                _ => return Err(reader::malformed()),
-            }
-        }
+    let (operation, feature, root_name) = match what {
+        Settled::Acl => return settle_acl(call, bucket).await,
+        Settled::Abac => ("PutBucketAbac", &feature::ABAC, "AbacStatus"),
+        Settled::Logging => ("PutBucketLogging", &feature::LOGGING, "BucketLoggingStatus"),
+        Settled::Notification => ("PutBucketNotificationConfiguration", &feature::NOTIFICATIONS, "NotificationConfiguration"),
+        Settled::RequestPayment => ("PutBucketRequestPayment", &feature::REQUESTER_PAYS, "RequestPaymentConfiguration"),
     };
-    if holds { Ok(response::empty(StatusCode::OK)) } else { Err(S3Error::not_implemented(operation)) }
+    let root = reader::parse(&call.document(call.limits().xml_bytes_max).await?, root_name)?;
+    let is_off = |element: &str, off: &str, on: &str| match root.child_text(element) {
+        Some(value) if value == off || value == on => Ok(value == off),
+        _ => Err(reader::malformed()),
+    };
+    let is_default = match what {
+        Settled::Abac => is_off("Status", "Disabled", "Enabled")?,
+        Settled::RequestPayment => is_off("Payer", "BucketOwner", "Requester")?,
+        // An empty document turns the feature off (AWS).
+        _ => root.children.is_empty(),
+    };
+    if is_default { Ok(response::empty(StatusCode::OK)) } else { Err(S3Error::not_implemented(operation, feature)) }
 }
 
 /// `PutBucketAcl`, `PutObjectAcl`: a canned list that gives nobody else anything, or the same as a document. (Headers that say anything

@@ -5,75 +5,52 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::Operation;
+use super::bucket_access::ownership_named;
 use crate::auth;
 use crate::error::{S3Error, S3Result, code};
+use crate::feature::{self, Feature};
 use crate::http::query::Query;
+use crate::text::latin1;
 
-/// Headers refused wherever they stand.
-const ALWAYS: &[&str] = &[
-    "x-amz-server-side-encryption",
-    "x-amz-copy-source-server-side-encryption",
-    "x-amz-object-lock-event-hold",
-    "x-amz-if-match-",
-    "x-amz-rename-source",
-    "x-amz-write-offset-bytes",
+/// Name prefixes of the headers that are rejected on every operation.
+static UNSUPPORTED_HEADERS: &[(&str, &Feature)] = &[
+    ("x-amz-server-side-encryption", &feature::ENCRYPTION),
+    ("x-amz-copy-source-server-side-encryption", &feature::ENCRYPTION),
+    ("x-amz-object-lock-event-hold", &feature::EVENT_HOLDS),
+    ("x-amz-if-match-", &feature::OTHER_CONDITIONS),
+    ("x-amz-rename-source", &feature::RENAME),
+    ("x-amz-write-offset-bytes", &feature::APPEND),
 ];
 
-/// A header that is refused unless its value says what is done anyway.
-struct Unless {
-    name: &'static str,
-    /// What is done anyway.
-    allowed: &'static [&'static str],
-    /// What S3 knows beside that; empty where that does not matter.
-    known: &'static [&'static str],
-}
-
-const UNLESS: &[Unless] = &[
-    Unless {
-        name: "x-amz-acl",
-        allowed: &["private", "bucket-owner-full-control"],
-        known: &[
-            "authenticated-read",
-            "aws-exec-read",
-            "bucket-owner-read",
-            "log-delivery-write",
-            "public-read",
-            "public-read-write",
-        ],
-    },
-    Unless {
-        name: "x-amz-object-ownership",
-        allowed: &["BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWriter"],
-        known: &["BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWriter"],
-    },
-    Unless {
-        name: "x-amz-storage-class",
-        // What is stored here is at hand at once and in three places, which is as much as any of these promises. What has to be restored before it is
-        // read is not among them: whoever asks for that asks for its price.
-        allowed: &["STANDARD", "STANDARD_IA", "ONEZONE_IA", "REDUCED_REDUNDANCY", "INTELLIGENT_TIERING", "GLACIER_IR"],
-        known: &["DEEP_ARCHIVE", "EXPRESS_ONEZONE", "GLACIER", "SNOW"],
-    },
-];
-
-impl Unless {
-    /// The error of another value. Access lists are disabled in every bucket here (`BucketOwnerEnforced`), and AWS has an error for that
-    /// ("Controlling ownership of objects and disabling ACLs").
-    fn refused(&self, value: &[u8], operation: Operation) -> S3Error {
-        let text = String::from_utf8_lossy(value);
-        let is_known = self.known.is_empty() || self.known.contains(&text.as_ref());
-        match (self.name, is_known) {
-            ("x-amz-acl", true) => no_access_lists(operation),
-            ("x-amz-acl", false) => {
-                S3Error::invalid_argument(self.name, text, "The x-amz-acl header must name a canned ACL, such as private.")
+/// Validates the headers for which Cairn supports only some of AWS's values.
+fn check_value(name: &str, value: &[u8], operation: Operation) -> S3Result<()> {
+    let value = || latin1::decode_unless_utf8(value);
+    let error = match name {
+        "x-amz-acl" => match &*value() {
+            "private" | "bucket-owner-full-control" => return Ok(()),
+            // ACLs are disabled on every bucket, and AWS has an error for that ("Controlling ownership of objects and disabling
+            // ACLs").
+            "authenticated-read" | "aws-exec-read" | "bucket-owner-read" | "log-delivery-write" | "public-read"
+            | "public-read-write" => no_access_lists(operation),
+            other => {
+                S3Error::invalid_argument("x-amz-acl", other, "The x-amz-acl header must name a canned ACL, such as private.")
             }
-            ("x-amz-object-ownership", false) => {
-                let message = format!("Invalid x-amz-object-ownership header: {text}");
-                S3Error::with_message(&code::INVALID_ARGUMENT, message).field("ArgumentName", self.name)
-            }
-            ("x-amz-storage-class", false) => S3Error::new(&code::INVALID_STORAGE_CLASS).field("StorageClassRequested", text),
-            _ => S3Error::header_not_implemented(self.name),
+        },
+        "x-amz-object-ownership" if ownership_named(&value()).is_none() => {
+            let message = format!("Invalid x-amz-object-ownership header: {}", value());
+            S3Error::with_message(&code::INVALID_ARGUMENT, message).field("ArgumentName", name)
         }
-    }
+        "x-amz-storage-class" => match &*value() {
+            // A client that asks for an archive class wants its lower price, which Cairn cannot offer.
+            "DEEP_ARCHIVE" | "GLACIER" | "SNOW" => S3Error::header_not_implemented(name, &feature::ARCHIVE),
+            "EXPRESS_ONEZONE" => S3Error::header_not_implemented(name, &feature::DIRECTORY_BUCKETS),
+            // Every object is readable at once and stored in three zones, which meets the promises of the other classes.
+            class if StorageClass::ALL.iter().any(|known| known.name() == class) => return Ok(()),
+            other => S3Error::new(&code::INVALID_STORAGE_CLASS).field("StorageClassRequested", other),
+        },
+        _ => return Ok(()),
+    };
+    Err(error)
 }
 
 /// The storage class that a write names, after [`refuse`].
@@ -104,14 +81,10 @@ pub(super) fn refuse(headers: &HeaderMap, operation: Operation) -> S3Result<()> 
                 no_access_lists(operation)
             });
         }
-        if ALWAYS.iter().any(|prefix| name.starts_with(prefix)) {
-            return Err(S3Error::header_not_implemented(name));
+        if let Some((_, feature)) = UNSUPPORTED_HEADERS.iter().find(|(prefix, _)| name.starts_with(prefix)) {
+            return Err(S3Error::header_not_implemented(name, feature));
         }
-        if let Some(unless) = UNLESS.iter().find(|unless| unless.name == name)
-            && !unless.allowed.iter().any(|allowed| value.as_bytes() == allowed.as_bytes())
-        {
-            return Err(unless.refused(value.as_bytes(), operation));
-        }
+        check_value(name, value.as_bytes(), operation)?;
     }
     let copies = matches!(operation, Operation::CopyObject | Operation::UploadPartCopy);
     for name in ["x-amz-copy-source", "x-amz-copy-source-range"] {

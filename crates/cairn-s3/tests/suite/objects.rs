@@ -320,6 +320,7 @@ async fn what_is_not_implemented_says_so_and_changes_nothing() {
         let answer = fixture.send(&object("PUT", "k").body("new").header(name, value)).await;
         assert_eq!((answer.status, answer.code()), refused(501, "NotImplemented"), "{name}");
         assert_eq!(answer.element("Header").as_deref(), Some(name));
+        assert!(answer.element("Message").unwrap().contains("Cairn does not support"), "{name}");
         let presigned = fixture.client.presigned_request(&object("PUT", "k").query(name, value), 60);
         assert_eq!(fixture.client.send_raw(&presigned, false).await.unwrap().status, 501, "{name} in the query");
     }

@@ -2,6 +2,7 @@ use http::HeaderValue;
 
 use super::*;
 use crate::observe::OperationLabel as Label;
+use crate::operation::unconfigured::Unconfigured;
 
 const PAGE: &str = include_str!("../../../../../docs/reference/s3-compatibility.md");
 
@@ -14,14 +15,22 @@ fn names(text: &str) -> Vec<&str> {
 
 #[test]
 fn the_page_says_what_is_done_and_what_is_refused() {
-    let (done, refused) = PAGE.split_once("## What is refused").unwrap();
+    let (done, refused) = PAGE.split_once("## Unsupported features").unwrap();
     let others = [Label::Unconfigured, Label::NotImplemented, Label::Preflight, Label::Unknown];
     let mut all: Vec<_> = Label::ALL.into_iter().filter(|label| !others.contains(label)).map(Label::name).collect();
-    let mut told = names(done.split_once("## What is done").unwrap().1);
+    let mut told = names(done.split_once("## Supported operations").unwrap().1.split("\n## ").next().unwrap());
     all.sort_unstable();
     told.sort_unstable();
     assert_eq!(told, all);
 
+    let documented = names(refused);
+    let mut rejected = Vec::new();
+    for stub in STUBS {
+        if let Operation::NotImplemented(name, _) = stub.operation {
+            assert!(documented.contains(&name), "the page does not list {name}");
+            rejected.push(name);
+        }
+    }
     let errors = [
         "NotImplemented",
         "AccessControlListNotSupported",
@@ -29,23 +38,48 @@ fn the_page_says_what_is_done_and_what_is_refused() {
         "InvalidToken",
         "InvalidRequest",
     ];
-    // These are refused but for what holds anyway.
-    let in_part = ["PutBucketAcl", "PutObjectAcl", "PutBucketNotificationConfiguration", "PutBucketLogging"];
-    let by_query = [("POST", "/b/k?restore", "RestoreObject"), ("POST", "/b/k?select", "SelectObjectContent")];
-    for name in names(refused).into_iter().filter(|name| !errors.contains(name)) {
-        let rows = [(BUCKET_SUBRESOURCES, "/b"), (OBJECT_SUBRESOURCES, "/b/k")].into_iter();
-        let found = rows.flat_map(|(table, path)| table.iter().map(move |row| (path, row))).find_map(
-            |(path, (subresource, get, put, delete))| {
-                let method = [("GET", get), ("PUT", put), ("DELETE", delete)].into_iter().find(|(_, own)| **own == name)?.0;
-                Some(find(method, &format!("{path}?{subresource}"), false))
-            },
-        );
-        let by_query = by_query.iter().find(|(_, _, own)| *own == name).map(|(method, path, _)| find(method, path, false));
-        match found.or(by_query) {
-            Some(Ok(Operation::NotImplemented(_))) => {}
-            Some(Ok(Operation::Unconfigured(_))) if in_part.contains(&name) => {}
-            other => panic!("the page says that {name} is refused: {other:?}"),
-        }
+    // These succeed only with the default configuration.
+    let in_part = [
+        "PutBucketAcl",
+        "PutObjectAcl",
+        "PutBucketNotificationConfiguration",
+        "PutBucketLogging",
+        "PutBucketAbac",
+        "PutBucketRequestPayment",
+    ];
+    for name in documented {
+        assert!([&rejected[..], &errors, &in_part].concat().contains(&name), "the page says that {name} is rejected");
+    }
+}
+
+#[test]
+fn no_route_is_shadowed_by_another() {
+    for route in ROUTES.iter().chain(STUBS) {
+        let parameters = route.conditions.iter().filter_map(|condition| match condition {
+            Condition::Subresource(name) | Condition::Parameter(name) => Some((*name).to_owned()),
+            Condition::ParameterIs(name, value) => Some(format!("{name}={value}")),
+            Condition::Header(_) => None,
+        });
+        let target = format!("{}?{}", path_of(route.resource), parameters.collect::<Vec<_>>().join("&"));
+        let is_copy = route.conditions.contains(&Condition::Header("x-amz-copy-source"));
+        assert_eq!(find(route.method.as_str(), &target, is_copy), Ok(route.operation), "{route:?}");
+    }
+}
+
+#[test]
+fn labels_are_numbered_in_order_and_named_after_operations() {
+    for (index, label) in Label::ALL.into_iter().enumerate() {
+        assert_eq!(label as usize, index, "{}", label.name());
+    }
+    assert_eq!(Label::from(Operation::GetObject).name(), "GetObject");
+    assert_eq!(Label::from(Operation::NotImplemented("RenameObject", &feature::RENAME)), Label::NotImplemented);
+}
+
+fn path_of(resource: Resource) -> &'static str {
+    match resource {
+        Resource::Service => "/",
+        Resource::Bucket => "/b",
+        Resource::Object => "/b/k",
     }
 }
 
@@ -80,7 +114,7 @@ fn every_operation_is_found() {
         ("GET", "/b/k", O::GetObject),
         ("GET", "/b/k?unknown=1", O::GetObject),
         ("GET", "/b/k?cache-buster", O::GetObject),
-        ("GET", "/b?events=s3:ObjectCreated:*&prefix=", O::NotImplemented("ListenNotification")),
+        ("GET", "/b?events=s3:ObjectCreated:*&prefix=", O::NotImplemented("ListenNotification", &feature::NOTIFICATIONS)),
         ("HEAD", "/b/k", O::HeadObject),
         ("PUT", "/b/k", O::PutObject),
         ("DELETE", "/b/k?versionId=null", O::DeleteObject),
@@ -90,8 +124,8 @@ fn every_operation_is_found() {
         ("DELETE", "/b/k?uploadId=x", O::AbortMultipartUpload),
         ("GET", "/b/k?uploadId=x", O::ListParts),
         ("PUT", "/b?acl", O::Unconfigured(Unconfigured::Settle(super::super::unconfigured::Settled::Acl))),
-        ("PUT", "/b?encryption", O::NotImplemented("PutBucketEncryption")),
-        ("PUT", "/b?policy", O::NotImplemented("PutBucketPolicy")),
+        ("PUT", "/b?encryption", O::NotImplemented("PutBucketEncryption", &feature::ENCRYPTION)),
+        ("PUT", "/b?policy", O::NotImplemented("PutBucketPolicy", &feature::BUCKET_POLICIES)),
         ("GET", "/b?policy", O::Unconfigured(Unconfigured::Absent(&code::NO_SUCH_BUCKET_POLICY))),
         ("GET", "/b?publicAccessBlock", O::GetPublicAccessBlock),
         ("PUT", "/b?publicAccessBlock", O::PutPublicAccessBlock),
@@ -107,7 +141,7 @@ fn every_operation_is_found() {
         ("DELETE", "/b?tagging", O::DeleteBucketTagging),
         ("GET", "/b/k?tagging", O::GetObjectTagging),
         ("PUT", "/b/k?tagging&versionId=null", O::PutObjectTagging),
-        ("POST", "/b/k?select&select-type=2", O::NotImplemented("SelectObjectContent")),
+        ("POST", "/b/k?select&select-type=2", O::NotImplemented("SelectObjectContent", &feature::SELECT)),
         ("POST", "/b", O::PostObject),
         ("GET", "/b/k?attributes", O::GetObjectAttributes),
         ("DELETE", "/b/k?tagging", O::DeleteObjectTagging),
@@ -115,21 +149,22 @@ fn every_operation_is_found() {
         assert_eq!(find(method, path, false), Ok(operation), "{method} {path}");
     }
     assert_eq!(find("PUT", "/b/k", true), Ok(Operation::CopyObject));
+    assert_eq!(find("PUT", "/b/k?append", true), Ok(Operation::CopyObject));
     assert_eq!(find("PUT", "/b/k?partNumber=1&uploadId=x", true), Ok(Operation::UploadPartCopy));
 }
 
 #[test]
 fn a_subresource_never_falls_through_to_the_object() {
     // A PUT of tags that became a PUT of the object would destroy it; a DELETE of a policy the bucket.
-    for (table, path) in [(BUCKET_SUBRESOURCES, "/b"), (OBJECT_SUBRESOURCES, "/b/k")] {
-        for (name, get, put, delete) in table {
-            for (method, own) in [("GET", get), ("PUT", put), ("POST", &""), ("DELETE", delete), ("HEAD", &"")] {
-                let found = find(method, &format!("{path}?{name}"), false).unwrap();
-                assert!(
-                    matches!(found, Operation::NotImplemented(_) | Operation::Unconfigured(_)) || format!("{found:?}") == *own,
-                    "{method} {path}?{name}: {found:?}"
-                );
-            }
+    for route in ROUTES.iter().chain(STUBS) {
+        let Some(name) = route.subresource() else { continue };
+        for method in ["GET", "PUT", "POST", "DELETE", "HEAD"] {
+            let found = find(method, &format!("{}?{name}", path_of(route.resource)), false).unwrap();
+            let is_its_own = |own: &Route| own.operation == found && own.method == method && own.subresource() == Some(name);
+            assert!(
+                matches!(found, Operation::NotImplemented(..)) || routes_of(route.resource).any(is_its_own),
+                "{method} ?{name}: {found:?}"
+            );
         }
     }
 }

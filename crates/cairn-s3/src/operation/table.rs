@@ -1,0 +1,336 @@
+//! The table of S3 operations. Each operation is declared here once, with its route, IAM action and handler. Its name is its
+//! metric label.
+//!
+//! To implement an operation, add a row to [`operations!`] and remove its row from [`STUBS`], if it has one.
+
+use std::sync::{Arc, OnceLock};
+
+use cairn_store::api::Bucket;
+use http::Method;
+
+use super::get_object::Wants;
+use super::list_objects::Version;
+use super::route::Condition::{Header, Parameter, ParameterIs, Subresource};
+use super::route::{Condition, Resource, Route};
+use super::unconfigured::Unconfigured::{self, Absent, AlreadyRemoved, Empty, NoneNamed, NotNamed, Settle};
+use super::unconfigured::{self, Settled};
+use super::{
+    Call, abort_multipart_upload, bucket_access, bucket_cors, bucket_versioning, complete_multipart_upload, copy_object,
+    create_bucket, create_multipart_upload, delete_bucket, delete_object, delete_objects, get_bucket_location, get_object,
+    get_object_attributes, head_bucket, list_buckets, list_multipart_uploads, list_object_versions, list_objects, list_parts,
+    object_lock, post_object, put_object, tagging, upload_part, upload_part_copy,
+};
+use crate::auth::authorizer::Action;
+use crate::error::{S3Error, S3Result, code};
+use crate::feature::{self, Feature};
+use crate::http::response::S3Response;
+use crate::observe::Notes;
+
+/// Generates [`Operation`], [`OperationLabel`], [`ROUTES`] and the dispatch from rows of this shape:
+///
+/// ```text
+/// Name: METHOD Resource [conditions] Action (/ Action if the request has a versionId) => handler;
+/// ```
+///
+/// The macro authorizes the action and looks up the bucket before the handler runs. A handler in the `self_authorizing` group
+/// must call [`Operation::action`] and authorize the request itself.
+macro_rules! operations {
+    (
+        self_authorizing($call:ident, $notes:ident, $about:ident) {
+            $($own:ident: $own_method:ident $own_resource:ident $own_conditions:tt $own_action:ident => $own_handler:expr;)*
+        }
+        authorized($bucket_call:ident, $bucket:ident) {
+            $($name:ident: $method:ident $resource:ident $conditions:tt $action:ident $(/ $versioned:ident)? => $handler:expr;)*
+        }
+    ) => {
+        operations!(@types $($own)* $($name)*);
+
+        /// The routes of the implemented operations.
+        pub(super) static ROUTES: &[Route] = &[
+            $(route(Method::$own_method, Resource::$own_resource, &$own_conditions, Operation::$own),)*
+            $(route(Method::$method, Resource::$resource, &$conditions, Operation::$name),)*
+        ];
+
+        impl Operation {
+            /// Returns the IAM action that the operation requires. Naming a version can require a different action.
+            #[must_use]
+            pub fn action(self, names_version: bool) -> Action {
+                match self {
+                    $(Self::$own => Action::$own_action,)*
+                    $($(Self::$name if names_version => Action::$versioned,)? Self::$name => Action::$action,)*
+                    Self::Unconfigured(what) if what.is_change() => Action::PutBucketConfiguration,
+                    // A client that may not read the bucket does not learn what is implemented.
+                    Self::Unconfigured(_) | Self::NotImplemented(..) => Action::GetBucketConfiguration,
+                }
+            }
+
+            /// Authorizes the request and runs the operation's handler.
+            pub(super) async fn dispatch(
+                self,
+                $call: &mut Call<'_>,
+                $notes: &mut Notes,
+                $about: &OnceLock<Arc<Bucket>>,
+            ) -> S3Result<S3Response> {
+                let bucket = match self {
+                    $(Self::$own => return $own_handler,)*
+                    _ => $call.authorize(self, $notes, $about).await?,
+                };
+                let ($bucket_call, $bucket) = ($call, &*bucket);
+                let result = match self {
+                    $(Self::$name => $handler,)*
+                    Self::Unconfigured(what) => unconfigured::run($bucket_call, $bucket, what).await,
+                    Self::NotImplemented(name, feature) => Err(S3Error::not_implemented(name, feature)),
+                    $(Self::$own)|* => Err(S3Error::new(&code::INTERNAL_ERROR)),
+                };
+                result.map_err(|error| $bucket_call.explain(error))
+            }
+        }
+    };
+    (@types $($name:ident)*) => {
+        /// An S3 operation, named as in the AWS API reference.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[allow(missing_docs, reason = "named as in the AWS API reference")]
+        pub enum Operation {
+            $($name,)*
+            /// A request about a configuration that Cairn does not store, and for which AWS has a default response.
+            Unconfigured(Unconfigured),
+            /// An operation that Cairn rejects with 501: its name, and the feature that it belongs to.
+            NotImplemented(&'static str, &'static Feature),
+        }
+
+        impl From<Operation> for OperationLabel {
+            fn from(operation: Operation) -> Self {
+                match operation {
+                    $(Operation::$name => Self::$name,)*
+                    Operation::Unconfigured(_) => Self::Unconfigured,
+                    Operation::NotImplemented(..) => Self::NotImplemented,
+                }
+            }
+        }
+
+        operations!(@labels $($name)* Unconfigured NotImplemented Preflight Unknown);
+    };
+    (@labels $($name:ident)*) => {
+        /// The `operation` label of metrics and the access log.
+        ///
+        /// There is one for each [`Operation`]. `Preflight` is a CORS preflight, and `Unknown` is a request that was rejected
+        /// before it was routed.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[repr(u8)]
+        #[allow(missing_docs, reason = "named as in the AWS API reference")]
+        pub enum OperationLabel {
+            $($name,)*
+        }
+
+        impl OperationLabel {
+            /// All labels, in the order of their discriminants.
+            pub const ALL: [Self; [$(Self::$name),*].len()] = [$(Self::$name),*];
+
+            /// Returns the label's text.
+            #[must_use]
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$name => stringify!($name),)*
+                }
+            }
+        }
+    };
+}
+
+const COPY: Condition = Header("x-amz-copy-source");
+const UPLOAD: Condition = Parameter("uploadId");
+
+operations! {
+    self_authorizing(call, notes, about) {
+        // These have no existing bucket to look up, or their credentials are in the request body.
+        ListBuckets: GET Service [] ListAllMyBuckets => list_buckets::run(call).await;
+        CreateBucket: PUT Bucket [] CreateBucket => create_bucket::run(call).await;
+        PostObject: POST Bucket [] PutObject => post_object::run(call, notes, about).await;
+    }
+    authorized(call, bucket) {
+        HeadBucket: HEAD Bucket [] ListBucket => head_bucket::run(call);
+        DeleteBucket: DELETE Bucket [] DeleteBucket => delete_bucket::run(call, bucket).await;
+        GetBucketLocation: GET Bucket [Parameter("location")] GetBucketLocation => get_bucket_location::run(call);
+
+        GetBucketVersioning: GET Bucket [Parameter("versioning")] GetBucketVersioning => Ok(bucket_versioning::get(bucket));
+        PutBucketVersioning: PUT Bucket [Parameter("versioning")] PutBucketVersioning
+            => bucket_versioning::put(call, bucket).await;
+
+        GetBucketCors: GET Bucket [Subresource("cors")] GetBucketCors => bucket_cors::get(call, bucket);
+        PutBucketCors: PUT Bucket [Subresource("cors")] PutBucketCors => bucket_cors::put(call, bucket).await;
+        DeleteBucketCors: DELETE Bucket [Subresource("cors")] PutBucketCors => bucket_cors::delete(call, bucket).await;
+
+        GetBucketTagging: GET Bucket [Subresource("tagging")] GetBucketTagging => tagging::get_bucket(call, bucket).await;
+        PutBucketTagging: PUT Bucket [Subresource("tagging")] PutBucketTagging => tagging::put_bucket(call, bucket).await;
+        DeleteBucketTagging: DELETE Bucket [Subresource("tagging")] PutBucketTagging
+            => tagging::delete_bucket(call, bucket).await;
+
+        GetPublicAccessBlock: GET Bucket [Subresource("publicAccessBlock")] GetBucketConfiguration
+            => bucket_access::get_block(call, bucket);
+        PutPublicAccessBlock: PUT Bucket [Subresource("publicAccessBlock")] PutBucketConfiguration
+            => bucket_access::put_block(call, bucket).await;
+        DeletePublicAccessBlock: DELETE Bucket [Subresource("publicAccessBlock")] PutBucketConfiguration
+            => bucket_access::delete_block(call, bucket).await;
+
+        GetBucketOwnershipControls: GET Bucket [Subresource("ownershipControls")] GetBucketConfiguration
+            => bucket_access::get_controls(call, bucket);
+        PutBucketOwnershipControls: PUT Bucket [Subresource("ownershipControls")] PutBucketConfiguration
+            => bucket_access::put_controls(call, bucket).await;
+        DeleteBucketOwnershipControls: DELETE Bucket [Subresource("ownershipControls")] PutBucketConfiguration
+            => bucket_access::delete_controls(call, bucket).await;
+
+        GetObjectLockConfiguration: GET Bucket [Subresource("object-lock")] GetBucketObjectLockConfiguration
+            => object_lock::get_configuration(call, bucket);
+        PutObjectLockConfiguration: PUT Bucket [Subresource("object-lock")] PutBucketObjectLockConfiguration
+            => object_lock::put_configuration(call, bucket).await;
+
+        ListObjectVersions: GET Bucket [Parameter("versions")] ListBucketVersions
+            => list_object_versions::run(call, bucket).await;
+        ListMultipartUploads: GET Bucket [Parameter("uploads")] ListBucketMultipartUploads
+            => list_multipart_uploads::run(call, bucket).await;
+        ListObjectsV2: GET Bucket [ParameterIs("list-type", "2")] ListBucket
+            => list_objects::run(call, bucket, Version::Two).await;
+        ListObjects: GET Bucket [] ListBucket => list_objects::run(call, bucket, Version::One).await;
+        DeleteObjects: POST Bucket [Parameter("delete")] DeleteObject => delete_objects::run(call, bucket).await;
+
+        GetObject: GET Object [] GetObject / GetObjectVersion => get_object::run(call, bucket, Wants::Bytes).await;
+        HeadObject: HEAD Object [] GetObject / GetObjectVersion => get_object::run(call, bucket, Wants::Head).await;
+        PutObject: PUT Object [] PutObject => put_object::run(call, bucket).await;
+        CopyObject: PUT Object [COPY] PutObject => copy_object::run(call, bucket).await;
+        DeleteObject: DELETE Object [] DeleteObject / DeleteObjectVersion => delete_object::run(call, bucket).await;
+        GetObjectAttributes: GET Object [Subresource("attributes")] GetObject / GetObjectVersion
+            => get_object_attributes::run(call, bucket).await;
+
+        GetObjectTagging: GET Object [Subresource("tagging")] GetObjectTagging / GetObjectVersionTagging
+            => tagging::get_object(call, bucket).await;
+        PutObjectTagging: PUT Object [Subresource("tagging")] PutObjectTagging / PutObjectVersionTagging
+            => tagging::put_object(call, bucket).await;
+        DeleteObjectTagging: DELETE Object [Subresource("tagging")] DeleteObjectTagging / DeleteObjectVersionTagging
+            => tagging::delete_object(call, bucket).await;
+
+        GetObjectRetention: GET Object [Subresource("retention")] GetObjectRetention
+            => object_lock::get_retention(call, bucket).await;
+        PutObjectRetention: PUT Object [Subresource("retention")] PutObjectRetention
+            => object_lock::put_retention(call, bucket).await;
+        GetObjectLegalHold: GET Object [Subresource("legal-hold")] GetObjectLegalHold
+            => object_lock::get_legal_hold(call, bucket).await;
+        PutObjectLegalHold: PUT Object [Subresource("legal-hold")] PutObjectLegalHold
+            => object_lock::put_legal_hold(call, bucket).await;
+
+        CreateMultipartUpload: POST Object [Parameter("uploads")] PutObject => create_multipart_upload::run(call, bucket).await;
+        UploadPart: PUT Object [UPLOAD] PutObject => upload_part::run(call, bucket).await;
+        UploadPartCopy: PUT Object [UPLOAD, COPY] PutObject => upload_part_copy::run(call, bucket).await;
+        CompleteMultipartUpload: POST Object [UPLOAD] PutObject => complete_multipart_upload::run(call, bucket).await;
+        AbortMultipartUpload: DELETE Object [UPLOAD] AbortMultipartUpload => abort_multipart_upload::run(call, bucket).await;
+        ListParts: GET Object [UPLOAD] ListMultipartUploadParts => list_parts::run(call, bucket).await;
+    }
+}
+
+/// Generates [`STUBS`]. A row ends in `default(response)` or in `unsupported(FEATURE)`.
+macro_rules! stubs {
+    ($($name:ident: $method:ident $resource:ident $conditions:tt $kind:ident($($argument:tt)*);)*) => {
+        /// The routes of the operations that have no handler.
+        ///
+        /// Each either returns AWS's response for a bucket without that configuration, or fails with 501.
+        pub(super) static STUBS: &[Route] =
+            &[$(route(Method::$method, Resource::$resource, &$conditions, stubs!(@$kind $name $($argument)*)),)*];
+    };
+    (@default $name:ident $response:expr) => { Operation::Unconfigured($response) };
+    (@unsupported $name:ident $feature:ident) => { Operation::NotImplemented(stringify!($name), &feature::$feature) };
+}
+
+stubs! {
+    GetBucketAbac: GET Bucket [Subresource("abac")] default(Unconfigured::Abac);
+    PutBucketAbac: PUT Bucket [Subresource("abac")] default(Settle(Settled::Abac));
+
+    GetBucketAccelerateConfiguration: GET Bucket [Subresource("accelerate")] default(Empty("AccelerateConfiguration"));
+    PutBucketAccelerateConfiguration: PUT Bucket [Subresource("accelerate")] unsupported(TRANSFER_ACCELERATION);
+
+    GetBucketAcl: GET Bucket [Subresource("acl")] default(Unconfigured::Acl);
+    PutBucketAcl: PUT Bucket [Subresource("acl")] default(Settle(Settled::Acl));
+    GetObjectAcl: GET Object [Subresource("acl")] default(Unconfigured::Acl);
+    PutObjectAcl: PUT Object [Subresource("acl")] default(Settle(Settled::Acl));
+
+    GetBucketAnalyticsConfiguration: GET Bucket [Subresource("analytics")]
+        default(NoneNamed("ListBucketAnalyticsConfigurationResult"));
+    PutBucketAnalyticsConfiguration: PUT Bucket [Subresource("analytics")] unsupported(BUCKET_REPORTS);
+    DeleteBucketAnalyticsConfiguration: DELETE Bucket [Subresource("analytics")] default(NotNamed);
+
+    GetBucketEncryption: GET Bucket [Subresource("encryption")]
+        default(Absent(&code::SERVER_SIDE_ENCRYPTION_CONFIGURATION_NOT_FOUND));
+    PutBucketEncryption: PUT Bucket [Subresource("encryption")] unsupported(ENCRYPTION);
+    DeleteBucketEncryption: DELETE Bucket [Subresource("encryption")] default(AlreadyRemoved);
+    UpdateObjectEncryption: PUT Object [Subresource("encryption")] unsupported(ENCRYPTION);
+
+    GetBucketIntelligentTieringConfiguration: GET Bucket [Subresource("intelligent-tiering")]
+        default(NoneNamed("ListBucketIntelligentTieringConfigurationsOutput"));
+    PutBucketIntelligentTieringConfiguration: PUT Bucket [Subresource("intelligent-tiering")] unsupported(INTELLIGENT_TIERING);
+    DeleteBucketIntelligentTieringConfiguration: DELETE Bucket [Subresource("intelligent-tiering")] default(NotNamed);
+
+    GetBucketInventoryConfiguration: GET Bucket [Subresource("inventory")] default(NoneNamed("ListInventoryConfigurationsResult"));
+    PutBucketInventoryConfiguration: PUT Bucket [Subresource("inventory")] unsupported(INVENTORY);
+    DeleteBucketInventoryConfiguration: DELETE Bucket [Subresource("inventory")] default(NotNamed);
+
+    GetBucketLifecycleConfiguration: GET Bucket [Subresource("lifecycle")] default(Absent(&code::NO_SUCH_LIFECYCLE_CONFIGURATION));
+    PutBucketLifecycleConfiguration: PUT Bucket [Subresource("lifecycle")] unsupported(LIFECYCLE);
+    DeleteBucketLifecycle: DELETE Bucket [Subresource("lifecycle")] default(AlreadyRemoved);
+
+    GetBucketLogging: GET Bucket [Subresource("logging")] default(Empty("BucketLoggingStatus"));
+    PutBucketLogging: PUT Bucket [Subresource("logging")] default(Settle(Settled::Logging));
+
+    GetBucketMetadataConfiguration: GET Bucket [Subresource("metadataConfiguration")]
+        default(Absent(&code::METADATA_CONFIGURATION_NOT_FOUND));
+    CreateBucketMetadataConfiguration: POST Bucket [Subresource("metadataConfiguration")] unsupported(INVENTORY);
+    DeleteBucketMetadataConfiguration: DELETE Bucket [Subresource("metadataConfiguration")] unsupported(INVENTORY);
+    GetBucketMetadataTableConfiguration: GET Bucket [Subresource("metadataTable")]
+        default(Absent(&code::METADATA_CONFIGURATION_NOT_FOUND));
+    CreateBucketMetadataTableConfiguration: POST Bucket [Subresource("metadataTable")] unsupported(INVENTORY);
+    DeleteBucketMetadataTableConfiguration: DELETE Bucket [Subresource("metadataTable")] unsupported(INVENTORY);
+
+    GetBucketMetricsConfiguration: GET Bucket [Subresource("metrics")] default(NoneNamed("ListMetricsConfigurationsResult"));
+    PutBucketMetricsConfiguration: PUT Bucket [Subresource("metrics")] unsupported(BUCKET_REPORTS);
+    DeleteBucketMetricsConfiguration: DELETE Bucket [Subresource("metrics")] default(NotNamed);
+
+    GetBucketNotificationConfiguration: GET Bucket [Subresource("notification")] default(Empty("NotificationConfiguration"));
+    PutBucketNotificationConfiguration: PUT Bucket [Subresource("notification")] default(Settle(Settled::Notification));
+    ListenNotification: GET Bucket [Subresource("events")] unsupported(NOTIFICATIONS);
+
+    GetBucketPolicy: GET Bucket [Subresource("policy")] default(Absent(&code::NO_SUCH_BUCKET_POLICY));
+    PutBucketPolicy: PUT Bucket [Subresource("policy")] unsupported(BUCKET_POLICIES);
+    DeleteBucketPolicy: DELETE Bucket [Subresource("policy")] default(AlreadyRemoved);
+    GetBucketPolicyStatus: GET Bucket [Subresource("policyStatus")] default(Absent(&code::NO_SUCH_BUCKET_POLICY));
+
+    GetBucketReplication: GET Bucket [Subresource("replication")] default(Absent(&code::REPLICATION_CONFIGURATION_NOT_FOUND));
+    PutBucketReplication: PUT Bucket [Subresource("replication")] unsupported(REPLICATION);
+    DeleteBucketReplication: DELETE Bucket [Subresource("replication")] default(AlreadyRemoved);
+
+    GetBucketRequestPayment: GET Bucket [Subresource("requestPayment")] default(Unconfigured::RequestPayment);
+    PutBucketRequestPayment: PUT Bucket [Subresource("requestPayment")] default(Settle(Settled::RequestPayment));
+
+    GetBucketWebsite: GET Bucket [Subresource("website")] default(Absent(&code::NO_SUCH_WEBSITE_CONFIGURATION));
+    PutBucketWebsite: PUT Bucket [Subresource("website")] unsupported(WEBSITES);
+    DeleteBucketWebsite: DELETE Bucket [Subresource("website")] default(AlreadyRemoved);
+
+    GetObjectAnnotation: GET Object [Subresource("annotation")] unsupported(ANNOTATIONS);
+    PutObjectAnnotation: PUT Object [Subresource("annotation")] unsupported(ANNOTATIONS);
+    DeleteObjectAnnotation: DELETE Object [Subresource("annotation")] unsupported(ANNOTATIONS);
+
+    CreateSession: GET Bucket [Subresource("session")] unsupported(DIRECTORY_BUCKETS);
+    RenameObject: PUT Object [Subresource("renameObject")] unsupported(RENAME);
+    GetObjectTorrent: GET Object [Subresource("torrent")] unsupported(TORRENT);
+    AppendObject: PUT Object [Parameter("append")] unsupported(APPEND);
+    SelectObjectContent: POST Object [Parameter("select")] unsupported(SELECT);
+    RestoreObject: POST Object [Parameter("restore")] unsupported(ARCHIVE);
+}
+
+const fn route(method: Method, resource: Resource, conditions: &'static [Condition], operation: Operation) -> Route {
+    Route { method, resource, conditions, operation }
+}
+
+impl Operation {
+    /// Whether the request body is object data. Only object data may be `aws-chunked`.
+    #[must_use]
+    pub fn takes_object_bytes(self) -> bool {
+        matches!(self, Self::PutObject | Self::UploadPart)
+    }
+}
