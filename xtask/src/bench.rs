@@ -104,7 +104,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
         return clusters::run(context, arguments);
     }
     if peers.contains(&Peer::SeaweedFs) {
-        provision::SEAWEEDFS.provide(&mut context).context("SeaweedFS cannot be had")?;
+        provision::SEAWEEDFS_LARGE_DISK.provide(&mut context).context("SeaweedFS cannot be had")?;
     }
     if peers.contains(&Peer::Garage) {
         peers::garage::provide(&mut context).context("Garage cannot be had")?;

@@ -183,7 +183,7 @@ impl Service {
         for name in ["master", "volume-1", "volume-2", "volume-3", "filer"] {
             std::fs::create_dir_all(self.directory.join(name))?;
         }
-        let mut command = Command::new(provision::SEAWEEDFS.program(&context.workspace.tools()));
+        let mut command = Command::new(provision::SEAWEEDFS_LARGE_DISK.program(&context.workspace.tools()));
         command.arg(part).args([format!("-port={port}"), format!("-port.grpc={grpc}")]).args(arguments);
         let name = format!("{part}-{port}");
         self.spawn(context, &name, &mut command)

@@ -1,122 +1,110 @@
-//! How each kind of tool is fetched and built. The clients of the registries keep the machine's environment: which registry they ask, and
-//! whose certificates they trust, is for the machine to say.
+//! Installs each kind of tool. Package managers inherit the machine's environment, which selects their registry and CA certificates.
 
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, bail, ensure};
 
+use crate::e2e::fresh_directory;
 use crate::process;
 use crate::steps::Context;
 
-/// How a Go program of this tree is built: with the modules and sums that stand beside it, whatever the machine prefers.
+/// Makes Go build with the project's `go.mod` and `go.sum`, whatever `GOFLAGS` the machine sets.
 pub const GO_FLAGS: &str = "-mod=readonly -trimpath -buildvcs=false";
 
-/// Builds a program of the Rust registry with the dependencies it was released with.
-pub fn cargo(context: &mut Context<'_>, package: &str, version: &str) -> anyhow::Result<()> {
-    let tools = context.workspace.tools();
+/// The next step after a Go command has failed.
+const NEEDS_GO: &str = "this tool needs Go: https://go.dev/dl";
+
+/// Builds a Rust program with its published lock file.
+pub fn cargo(context: &mut Context<'_>, build: &Path, package: &str, version: &str) -> anyhow::Result<()> {
     let mut command = context.workspace.cargo(&["install", "--locked", "--version", version, package, "--root"]);
-    // Its own directory, so that it neither waits for the workspace's builds nor leaves anything among them.
-    command.arg(&tools).env("CARGO_TARGET_DIR", tools.join("build").join(package));
+    // A separate build directory avoids waiting for the workspace's build lock.
+    command.arg(context.workspace.tools()).env("CARGO_TARGET_DIR", build);
     context.run(&mut command)?;
-    // What is left of the build is many times the program.
-    std::fs::remove_dir_all(tools.join("build").join(package)).context("the build directory cannot be removed")
+    // The build directory is many times the size of the program.
+    std::fs::remove_dir_all(build).context("cannot remove the build directory")
 }
 
-/// Makes a virtual environment with these packages.
+/// Creates a Python virtual environment with these packages.
 pub fn python(context: &mut Context<'_>, environment: &Path, packages: &[&str]) -> anyhow::Result<()> {
-    let mut make = Command::new("python3");
-    make.args(["-m", "venv", "--clear"]).arg(environment);
-    context
-        .run(&mut make)
-        .context("no virtual environment could be made; it needs python3 with its module venv (Debian: python3-venv)")?;
+    let mut create = Command::new("python3");
+    create.args(["-m", "venv", "--clear"]).arg(environment);
+    context.run(&mut create).context("this tool needs python3 with the venv module (Debian: python3-venv)")?;
     let mut install = Command::new(environment.join("bin").join("python"));
     install.args(["-m", "pip", "install", "--disable-pip-version-check", "--no-input", "--progress-bar=off"]).args(packages);
     context.run(&mut install)
 }
 
-/// Builds a program of a Go module.
-///
-/// It is required by a module of our own, and not installed by name and version: that asks the registry only for what is built, not for
-/// what else there is and whether the author has withdrawn it.
-pub fn go(context: &mut Context<'_>, module: &str, package: &str, version: &str, program: &str) -> anyhow::Result<()> {
-    let tools = context.workspace.tools();
-    let own = tools.join("go").join(program);
-    std::fs::create_dir_all(&own)?;
-    std::fs::write(own.join("go.mod"), format!("module tools/{program}\n\ngo 1.24\n\nrequire {module} {version}\n"))?;
-    let mut command = Command::new("go");
-    command
-        .current_dir(&own)
-        .args(["build", "-o"])
-        .arg(tools.join("bin").join(program))
-        .arg(format!("{module}{package}"))
-        .env("GOFLAGS", "-mod=mod -trimpath -buildvcs=false")
-        .env("CGO_ENABLED", "0");
-    context.run(&mut command).context("it needs Go: https://go.dev/dl")
+/// Creates an environment with these conda-forge packages. Channels that the machine configures are ignored.
+pub fn conda(context: &mut Context<'_>, environment: &Path, packages: &[&str]) -> anyhow::Result<()> {
+    ensure!(
+        process::capture(Command::new("micromamba").arg("--version")).is_ok(),
+        "micromamba is not on PATH; install it (https://mamba.readthedocs.io) and run the command again"
+    );
+    if environment.exists() {
+        std::fs::remove_dir_all(environment).with_context(|| format!("cannot remove {}", environment.display()))?;
+    }
+    let mut command = Command::new("micromamba");
+    command.args(["create", "--yes", "--override-channels", "--channel", "conda-forge", "--prefix"]).arg(environment);
+    context.run(command.args(packages))
 }
 
-/// Fetches these packages at the versions of a program's `go.mod`, and builds them: they stay in Go's cache, so that building the program
-/// takes a second.
+/// Compiles these packages at the versions of a project's `go.mod`. They stay in Go's build cache, so the project itself then builds
+/// in a second.
 pub fn go_modules(context: &mut Context<'_>, directory: &Path, manifests: &[String], packages: &[&str]) -> anyhow::Result<()> {
     copy(context, directory, manifests)?;
-    let mut command = Command::new("go");
-    command.current_dir(directory).arg("build").args(packages).env("GOFLAGS", GO_FLAGS).env("CGO_ENABLED", "0");
-    context.run(&mut command).context("it needs Go: https://go.dev/dl")
+    context.run(go(directory).arg("build").args(packages)).context(NEEDS_GO)
 }
 
-/// Builds a program whose source and manifests are these files of the tree, and with it others of the modules that it requires: what they
-/// have in common is compiled once.
-pub fn go_program(
-    context: &mut Context<'_>,
-    files: &[String],
-    program: &str,
-    others: &[&str],
-    linker: &str,
-) -> anyhow::Result<()> {
-    let tools = context.workspace.tools();
-    let own = tools.join("go").join(program);
-    copy(context, &own, files)?;
-    std::fs::create_dir_all(tools.join("bin"))?;
-    let mut command = Command::new("go");
+/// Builds the Go project that consists of these files. One command also builds `others`, so shared packages are compiled once.
+pub fn go_program(context: &mut Context<'_>, directory: &Path, files: &[String], others: &[&str]) -> anyhow::Result<()> {
+    let programs = context.workspace.tools().join("bin");
+    copy(context, directory, files)?;
+    std::fs::create_dir_all(&programs)?;
+    let mut command = go(directory);
     command
-        .current_dir(&own)
-        .args(["build", "-ldflags", linker, "-o"])
-        // A directory: each is called as its package or module is.
-        .arg(tools.join("bin").join(""))
+        .args(["build", "-ldflags", "-s -w", "-o"])
+        // The trailing slash makes Go name each program after its package.
+        .arg(programs.join(""))
         .arg(".")
         .args(others)
-        .env("GOFLAGS", GO_FLAGS)
-        // Thousands of short processes: they end before they need collect much.
-        .env("GOGC", "400")
-        .env("CGO_ENABLED", "0");
-    context.run(&mut command).context("it needs Go: https://go.dev/dl")
+        // The compiler runs as thousands of short processes, which gain little from garbage collection.
+        .env("GOGC", "400");
+    context.run(&mut command).context(NEEDS_GO)
 }
 
-/// Puts files of a module's source into a directory.
+/// A `go` command for the project in `directory`.
+pub fn go(directory: &Path) -> Command {
+    let mut command = Command::new("go");
+    command.current_dir(directory).env("GOFLAGS", GO_FLAGS).env("CGO_ENABLED", "0");
+    command
+}
+
+/// Copies source files of a Go module into a directory.
 pub fn go_files(context: &mut Context<'_>, directory: &Path, module: &str, sum: &str, files: &[&str]) -> anyhow::Result<()> {
     let mut command = Command::new("go");
     command.args(["mod", "download", "-json", module]).current_dir(std::env::temp_dir());
     context.say(&process::shown(&command))?;
-    let told = process::capture(&mut command).context("it needs Go: https://go.dev/dl")?;
-    let told: serde_json::Value = serde_json::from_str(&told).context("what go says of the module")?;
-    ensure!(told["Sum"] == sum, "{module} is not what it was: its sum is {}, and should be {sum}", told["Sum"]);
-    let source = Path::new(told["Dir"].as_str().context("go does not say where the module is")?);
-    std::fs::create_dir_all(directory).with_context(|| format!("{} cannot be made", directory.display()))?;
+    let output = process::capture(&mut command).context(NEEDS_GO)?;
+    let download: serde_json::Value = serde_json::from_str(&output).context("cannot parse the output of go mod download")?;
+    ensure!(download["Sum"] == sum, "the checksum of {module} is {}, expected {sum}", download["Sum"]);
+    let source = Path::new(download["Dir"].as_str().context("go mod download reported no directory")?);
+    std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     for file in files {
-        let name = Path::new(file).file_name().context("a file has a name")?;
-        // Not copied as it is: the module's files may only be read.
+        let name = Path::new(file).file_name().context("the path has no file name")?;
+        // `fs::copy` would keep the read-only mode of Go's module cache.
         let text = std::fs::read(source.join(file)).with_context(|| format!("{module} has no {file}"))?;
         std::fs::write(directory.join(name), text)?;
     }
     Ok(())
 }
 
-/// Fetches the libraries that a `pom.xml` requires, and those that they require.
+/// Downloads the direct and transitive dependencies of a `pom.xml`.
 pub fn maven(context: &mut Context<'_>, directory: &Path, project: &str) -> anyhow::Result<()> {
     let libraries = directory.join("libraries");
-    // What an earlier version required must not stay among them.
+    // Libraries of an earlier version must not stay on the class path.
     if libraries.exists() {
-        std::fs::remove_dir_all(&libraries).context("the old libraries cannot be removed")?;
+        std::fs::remove_dir_all(&libraries).context("cannot remove the old libraries")?;
     }
     let mut command = Command::new("mvn");
     command
@@ -125,47 +113,59 @@ pub fn maven(context: &mut Context<'_>, directory: &Path, project: &str) -> anyh
         .arg(format!("-Dmaven.repo.local={}", directory.join("repository").display()))
         .arg("dependency:copy-dependencies")
         .arg(format!("-DoutputDirectory={}", libraries.display()));
-    context.run(&mut command).context("it needs Maven and a JDK (Debian: maven, openjdk-17-jdk-headless)")?;
-    // The programs run with the libraries alone; what fetched them is many times that.
-    std::fs::remove_dir_all(directory.join("repository")).context("the repository cannot be removed")
+    context.run(&mut command).context("this tool needs Maven and a JDK (Debian: maven, openjdk-17-jdk-headless)")?;
+    // The tests need only the libraries, and Maven's local repository is many times their size.
+    std::fs::remove_dir_all(directory.join("repository")).context("cannot remove Maven's local repository")
 }
 
-/// Installs the packages of a lock file, and runs nothing of theirs.
+/// Installs the packages of an npm lock file without running their install scripts.
 pub fn npm(context: &mut Context<'_>, directory: &Path, manifests: &[String]) -> anyhow::Result<()> {
     copy(context, directory, manifests)?;
     let mut command = Command::new("npm");
     command.current_dir(directory).args(["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--no-update-notifier"]);
-    context.run(&mut command).context("it needs Node 20 with npm: https://nodejs.org")
+    context.run(&mut command).context("this tool needs Node 20 with npm: https://nodejs.org")
 }
 
-/// Copies files of the tree into a directory.
+/// Copies files of this repository into a directory.
 fn copy(context: &Context<'_>, directory: &Path, files: &[String]) -> anyhow::Result<()> {
-    std::fs::create_dir_all(directory).with_context(|| format!("{} cannot be made", directory.display()))?;
+    std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     for file in files {
         let from = context.workspace.root().join(file);
-        let name = from.file_name().context("a file has a name")?;
-        std::fs::copy(&from, directory.join(name)).with_context(|| format!("{} cannot be copied", from.display()))?;
+        let name = from.file_name().context("the path has no file name")?;
+        std::fs::copy(&from, directory.join(name)).with_context(|| format!("cannot copy {}", from.display()))?;
     }
     Ok(())
 }
 
-/// Installs what is missing of these Debian packages.
+/// Installs those of the Debian packages that are missing.
 pub fn debian(context: &mut Context<'_>, packages: &[&str]) -> anyhow::Result<()> {
-    let missing: Vec<&str> = packages.iter().copied().filter(|package| !installed(package)).collect();
+    let missing: Vec<&str> = packages.iter().copied().filter(|package| !is_installed(package)).collect();
     if missing.is_empty() {
-        return context.say("installed already");
+        return context.say("already installed");
     }
     if !rustix::process::geteuid().is_root() {
-        bail!("only root may install it: apt-get install {}", missing.join(" "));
+        bail!("installing it needs root; run: sudo apt-get install {}", missing.join(" "));
     }
-    let mut install = apt(&["install", "--yes", "--no-install-recommends"]);
-    install.args(&missing);
-    if context.run(&mut install).is_ok() {
+    run_apt(context, apt(&["install", "--yes", "--no-install-recommends"]).args(&missing))
+}
+
+/// Unpacks a Debian package into a directory. Its maintainer scripts do not run, and its dependencies are not installed.
+pub fn debian_files(context: &mut Context<'_>, directory: &Path, package: &str) -> anyhow::Result<()> {
+    fresh_directory(directory)?;
+    run_apt(context, apt(&["download", package]).current_dir(directory))
+        .with_context(|| format!("cannot download {package}; run: sudo apt-get update"))?;
+    let archive = std::fs::read_dir(directory)?.next().context("apt-get downloaded no file")??.path();
+    context.run(Command::new("dpkg-deb").arg("--extract").arg(&archive).arg(directory))?;
+    Ok(std::fs::remove_file(archive)?)
+}
+
+/// Runs `apt-get`. After a failure it updates the package lists, which may be stale or missing, and retries once.
+fn run_apt(context: &mut Context<'_>, command: &mut Command) -> anyhow::Result<()> {
+    if context.run(command).is_ok() {
         return Ok(());
     }
-    // The lists of packages may be old, or not there at all.
     context.run(&mut apt(&["update"]))?;
-    context.run(&mut install)
+    context.run(command)
 }
 
 fn apt(arguments: &[&str]) -> Command {
@@ -174,7 +174,7 @@ fn apt(arguments: &[&str]) -> Command {
     command
 }
 
-fn installed(package: &str) -> bool {
+fn is_installed(package: &str) -> bool {
     process::capture(Command::new("dpkg-query").args(["--show", "--showformat=${db:Status-Status}", package]))
         .is_ok_and(|status| status == "installed")
 }

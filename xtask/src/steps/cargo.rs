@@ -77,11 +77,11 @@ pub fn unit(context: &mut Context<'_>) -> anyhow::Result<Counts> {
 }
 
 /// The zone on SeaweedFS, against real processes of it.
-pub fn seaweedfs(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn seaweedfs(context: &mut Context<'_>, build: &provision::Tool) -> anyhow::Result<Counts> {
     let mut command = tests(context, &["--test", "seaweedfs"])?;
     // They wait for heartbeats, most of the time.
     command.args(["--", "--ignored", "--skip=measures_", "--test-threads=4"]);
-    command.env("CAIRN_WEED", provision::SEAWEEDFS.program(&context.workspace.tools()));
+    command.env("CAIRN_WEED", build.program(&context.workspace.tools()));
     counted(context, &mut command)
 }
 

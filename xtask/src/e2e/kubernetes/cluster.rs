@@ -39,10 +39,9 @@ impl Cluster {
     pub fn start(suite: &mut Suite<'_, '_>) -> anyhow::Result<Self> {
         let directory = suite.scratch.join("kubernetes");
         fresh_directory(&directory)?;
-        // One program, which is what it is called.
-        let program = KUBERNETES.program(&suite.context.workspace.tools());
+        let kubectl = KUBERNETES.program(&suite.context.workspace.tools());
         for name in ["kube-apiserver", "kube-controller-manager", "kubectl"] {
-            std::os::unix::fs::symlink(&program, directory.join(name)).context("a name for the program")?;
+            std::os::unix::fs::symlink(kubectl.with_file_name(name), directory.join(name)).context("cannot link the program")?;
         }
         let made = certificate::make(&directory, &["127.0.0.1", "localhost"])?;
         std::fs::write(directory.join("tokens.csv"), format!("{TOKEN},admin,admin,system:masters\n"))?;

@@ -14,7 +14,7 @@ use super::chart;
 use super::cluster::Cluster;
 use crate::pages::{self, Block};
 use crate::process::{Running, Streams, capture};
-use crate::provision::{AWS_CLI_1, S3CMD};
+use crate::provision::{AWS_CLI_1, HELM, MC, RCLONE, RESTIC, S3CMD, VELERO};
 use crate::{clock, http, ports};
 
 /// How long anything may take until it is as it should be, in seconds.
@@ -131,10 +131,10 @@ impl World {
     /// The same, not yet started.
     pub fn command(&self, suite: &Suite<'_, '_>, lines: &str) -> Command {
         let tools = suite.context.workspace.tools();
-        let (aws, cairn, helm) = (AWS_CLI_1.program(&tools), suite.context.cairn(), tools.join("bin"));
-        let s3cmd = S3CMD.program(&tools);
-        let programs = [Some(self.cluster.programs()), cairn.parent(), aws.parent(), s3cmd.parent(), Some(helm.as_path())];
-        let mut path: Vec<String> = programs.into_iter().flatten().map(|path| path.display().to_string()).collect();
+        let mut files = [AWS_CLI_1, S3CMD, HELM, MC, RCLONE, RESTIC, VELERO].map(|tool| tool.program(&tools)).to_vec();
+        files.push(suite.context.cairn());
+        let programs = std::iter::once(Some(self.cluster.programs())).chain(files.iter().map(|file| file.parent()));
+        let mut path: Vec<String> = programs.flatten().map(|path| path.display().to_string()).collect();
         path.push("/usr/bin:/bin".to_owned());
         let mut command = suite.command("/bin/sh".as_ref());
         command.args(["-euc", lines]).env("PATH", path.join(":"));
