@@ -1,5 +1,5 @@
-//! `cargo xtask`: the project's own commands. Whatever a person or a machine runs to judge this tree is written here, in Rust, so that
-//! it is the same everywhere and needs no step that is not in the README.
+//! `cargo xtask`: the project's test, benchmark, fuzzing and lab commands. They are written in Rust so that they work the same way on
+//! every machine and in CI.
 
 mod bench;
 mod clock;
@@ -23,6 +23,7 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand};
 
 use crate::runner::Mode;
+use crate::steps::When;
 use crate::workspace::Workspace;
 
 /// The project's own commands.
@@ -33,34 +34,39 @@ struct CommandLine {
     task: Task,
 }
 
-/// What can be done.
 #[derive(Subcommand)]
 enum Task {
-    /// Judge the tree: run every part of the gate in order and say what each took.
+    /// Run the checks and test suites, and report the time of each.
     Test(TestArguments),
-    /// Measure Cairn beside stock SeaweedFS: rates, latencies and processor time per request, with ratios.
+    /// Compare Cairn with stock SeaweedFS: throughput, latency and CPU time per request.
     Bench(bench::Arguments),
-    /// Fuzz every parser, guided by coverage, until each target has had its time; goes on where any earlier run has stopped.
+    /// Run coverage-guided fuzzing until each target has had its CPU time. Resumes the previous run.
     Fuzz(fuzz::Arguments),
-    /// Make a container image of the service alone: target/image/cairn.tar, an OCI archive.
+    /// Build a container image that holds only Cairn: target/image/cairn.tar, an OCI archive.
     Image,
-    /// Run three datacentres on this machine, to use and to break: networks, SeaweedFS, PostgreSQL, gateways.
+    /// Run three datacentres on this machine and inject faults: networks, SeaweedFS, PostgreSQL, gateways.
     Lab(lab::Arguments),
 }
 
-/// Which parts of the test to run.
 #[derive(Args)]
+#[expect(clippy::struct_excessive_bools, reason = "command-line flags")]
 struct TestArguments {
-    /// Run the parts that take long too, and all parts at full size (`CAIRN_LONG=1` for what they start).
+    /// Run only the format and style checks, clippy, the unit tests and a smoke test.
+    #[arg(long, conflicts_with_all = ["long", "only"])]
+    quick: bool,
+    /// Run every suite at full size, one at a time. Sets `CAIRN_LONG=1` for the tests.
     #[arg(long)]
     long: bool,
-    /// Run only these parts, and those they need first.
-    #[arg(long, value_name = "PART", value_delimiter = ',')]
+    /// Run only these suites and their prerequisites.
+    #[arg(long, value_name = "SUITE", value_delimiter = ',')]
     only: Vec<String>,
-    /// With --long, the processor time that coverage-guided fuzzing gives to each target, seconds.
+    /// With --long, the CPU time of coverage-guided fuzzing for each target.
     #[arg(long, value_name = "SECONDS", default_value_t = steps::FUZZ_SECONDS)]
     fuzz_seconds: u32,
-    /// Name the parts, run nothing.
+    /// Install the external tools of the selected suites and exit.
+    #[arg(long)]
+    install_tools: bool,
+    /// List the suites and exit.
     #[arg(long)]
     list: bool,
 }
@@ -79,7 +85,7 @@ fn run(command_line: CommandLine) -> anyhow::Result<ExitCode> {
     let workspace = Workspace::find();
     process::stop_children_with_us()?;
     match command_line.task {
-        // Of a lab that is there nothing lies in the checkout, and its processes run anywhere.
+        // A running lab keeps no state in the checkout, so its commands also work outside one.
         Task::Lab(arguments) => lab::run(workspace, arguments),
         Task::Bench(arguments) => bench::run(&workspace?, &arguments),
         Task::Fuzz(arguments) => fuzz::run(&workspace?, &arguments),
@@ -90,7 +96,14 @@ fn run(command_line: CommandLine) -> anyhow::Result<ExitCode> {
         }
         Task::Test(arguments) => {
             let strict = std::env::var("CI").is_ok_and(|value| value == "true");
-            runner::run(&workspace?, Mode { long: arguments.long, strict, fuzz_seconds: arguments.fuzz_seconds }, &arguments.only)
+            let when = match (arguments.quick, arguments.long) {
+                (true, _) => When::Quick,
+                (_, true) => When::Long,
+                _ => When::Default,
+            };
+            let mode = Mode { when, strict, fuzz_seconds: arguments.fuzz_seconds };
+            let action = if arguments.install_tools { runner::install_tools } else { runner::run };
+            action(&workspace?, mode, &arguments.only)
         }
     }
 }

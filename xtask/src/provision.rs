@@ -146,6 +146,29 @@ pub const BUILDAH: Tool =
 pub const NAMESPACES: Tool =
     Tool { name: "namespaces", recipe: Recipe::Namespaces { packages: &["iproute2"], program: "/usr/sbin/ip" } };
 
+/// ruff, the linter for Python.
+pub const RUFF: Tool = Tool { name: "ruff", recipe: Recipe::Python { packages: &["ruff==0.17.8"], program: "ruff" } };
+
+/// mypy, the type checker for Python.
+pub const MYPY: Tool = Tool { name: "mypy", recipe: Recipe::Python { packages: &["mypy==2.5.0"], program: "mypy" } };
+
+/// ESLint, the linter for JavaScript.
+pub const ESLINT: Tool = Tool { name: "eslint", recipe: Recipe::Npm { project: "tests/lint" } };
+
+/// ShellCheck, the linter for shell scripts.
+pub const SHELLCHECK: Tool =
+    Tool { name: "shellcheck", recipe: Recipe::Conda { packages: &["shellcheck==0.11.0"], program: "shellcheck" } };
+
+/// Error context for a tool that cannot be installed. The test command skips a suite that returns it, or fails the suite in CI.
+#[derive(Debug)]
+pub struct Unavailable(pub &'static str);
+
+impl std::fmt::Display for Unavailable {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{} is unavailable", self.0)
+    }
+}
+
 /// An external tool.
 pub struct Tool {
     /// The name in the test report and below `target/tools`.

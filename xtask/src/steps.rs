@@ -1,8 +1,9 @@
-//! The parts of the test, in the order they run. A new part is a line in [`STEPS`] and a function that does it.
+//! The steps of the test command: static checks, the build and the test suites. To add one, write a function and list it in [`STEPS`].
 
 mod cargo;
 mod dependencies;
 mod fuzz;
+mod lint;
 mod trials;
 
 use std::fs::File;
@@ -17,232 +18,170 @@ use crate::workspace::Workspace;
 use crate::{clock, e2e, image, lab, process, provision, style};
 pub use fuzz::SECONDS_EACH as FUZZ_SECONDS;
 
-/// Every part, in the order they run.
+/// The defaults of a test suite.
+pub const SUITE: Step = Step {
+    name: "",
+    what: "",
+    when: When::Default,
+    needs: &[],
+    after: &["build"],
+    load: Load::Heavy,
+    minutes_max: 120,
+    run: |context| anyhow::bail!("the step {} has no function", context.name),
+};
+
+/// The defaults of a step that only reads or compiles the source.
+const CHECK: Step = Step { when: When::Quick, after: &[], load: Load::Static, minutes_max: 5, ..SUITE };
+
+/// Every step, in the order in which they start.
 pub const STEPS: &[Step] = &[
-    Step {
-        name: "format",
-        what: "rustfmt would change nothing",
-        when: When::Gate,
-        needs: &[],
-        after: &[],
-        beside: false,
-        minutes_max: 5,
-        run: cargo::format,
-    },
+    Step { name: "format", what: "rustfmt reports no change", run: cargo::format, ..CHECK },
     Step {
         name: "style",
-        what: "the project's own rules: layers, file sizes, module docs, rule numbers, nothing of the machine",
-        when: When::Gate,
-        needs: &[],
-        after: &[],
-        beside: false,
-        minutes_max: 5,
+        what: "the project's own rules: layers, file sizes, module docs, rule numbers, no machine-specific paths",
         run: style::check,
+        ..CHECK
     },
     Step {
         name: "deny",
-        what: "dependencies have licences we can keep and come from the registry",
-        when: When::Gate,
-        needs: &[],
-        after: &[],
-        beside: false,
-        minutes_max: 5,
+        what: "dependencies have permitted licences and come from the registry",
+        when: When::Default,
         run: dependencies::check,
-    },
-    Step {
-        name: "cargo-deny",
-        what: "the same by cargo-deny, which reads the texts of licences; known vulnerabilities are not looked up",
-        when: When::Long,
-        needs: &[&provision::CARGO_DENY],
-        after: &[],
-        beside: false,
-        minutes_max: 5,
-        run: dependencies::cargo_deny,
+        ..CHECK
     },
     Step {
         name: "build",
-        what: "everything that is tried, without a warning of the compiler or of clippy; with --long also the binary as it is released",
-        when: When::Gate,
-        needs: &[],
-        after: &[],
-        beside: false,
+        what: "all targets compile without a rustc or clippy warning; --long also builds the release binary",
         minutes_max: 40,
         run: cargo::build,
+        ..CHECK
+    },
+    Step {
+        name: "lint",
+        what: "ruff, mypy, eslint, go vet and shellcheck accept the files in other languages",
+        load: Load::Exclusive,
+        after: &[],
+        minutes_max: 30,
+        run: lint::run,
+        ..SUITE
+    },
+    Step {
+        name: "cargo-deny",
+        what: "cargo-deny, which also reads licence texts; it does not look up known vulnerabilities",
+        when: When::Long,
+        needs: &[&provision::CARGO_DENY],
+        after: &[],
+        minutes_max: 5,
+        run: dependencies::cargo_deny,
+        ..SUITE
     },
     Step {
         name: "unit",
-        what: "the crates' own tests",
-        when: When::Gate,
-        needs: &[],
+        what: "the unit tests of all crates",
+        when: When::Quick,
+        load: Load::Exclusive,
         after: &[],
-        beside: false,
-        minutes_max: 40,
         run: cargo::unit,
+        ..SUITE
     },
     Step {
-        name: "fuzz",
-        what: "what must hold for any bytes holds for mutations of valid ones; with --long also guided by coverage",
-        when: When::Gate,
-        needs: &[],
+        name: "smoke",
+        what: "the real binary stores, lists, returns and deletes objects",
+        when: When::Quick,
+        minutes_max: 5,
+        run: |context| trials::run(context, "smoke"),
+        ..SUITE
+    },
+    Step {
+        name: "integration",
+        what: "the integration tests of all crates that need no external tool",
+        load: Load::Exclusive,
         after: &[],
-        beside: false,
-        minutes_max: 120,
-        run: fuzz::run,
+        run: cargo::integration,
+        ..SUITE
     },
     Step {
         name: "simulation",
-        what: "the whole store on a simulated machine: acknowledged writes survive crashes and faults, and without any one sync they do not",
-        when: When::Gate,
-        needs: &[],
+        what: "the whole store on a simulated machine: acknowledged writes survive faults, and every fsync is needed",
+        load: Load::Exclusive,
         after: &[],
-        beside: false,
-        minutes_max: 60,
         run: cargo::simulation,
-    },
-    Step {
-        name: "crash",
-        what: "kill -9 at random moments under mixed load, a zone removed in half of the rounds: nothing acknowledged is lost",
-        when: When::Gate,
-        needs: &[],
-        after: &["build"],
-        beside: false,
-        minutes_max: 90,
-        run: trials::crash,
-    },
-    Step {
-        name: "race",
-        what: "64 writers under one condition: one wins, every time",
-        when: When::Gate,
-        needs: &[],
-        after: &["build"],
-        beside: false,
-        minutes_max: 30,
-        run: trials::race,
+        ..SUITE
     },
     Step {
         name: "memory",
         what: "64 uploads and 64 slow readers at once fit into 512 MiB",
-        when: When::Gate,
-        needs: &[],
-        after: &["build"],
-        beside: false,
+        load: Load::Exclusive,
         minutes_max: 30,
-        run: trials::memory,
+        run: |context| trials::run(context, "memory"),
+        ..SUITE
     },
     Step {
         name: "crowd",
-        what: "2,000 connections of which half are slow or silent, and bursts of ten times the capacity: the others are served",
-        when: When::Gate,
-        needs: &[],
-        after: &["build"],
-        beside: false,
+        what: "normal clients are served beside 1,000 slow or idle connections, and in bursts of ten times the capacity",
+        load: Load::Exclusive,
         minutes_max: 15,
-        run: trials::crowd,
+        run: |context| trials::run(context, "crowd"),
+        ..SUITE
     },
     Step {
-        name: "soak",
-        what: "mixed load on a store of bounded size, an hour of it with --long: what it takes levels off, and a full audit is clean",
-        when: When::Gate,
-        needs: &[],
-        after: &["build"],
-        beside: false,
-        minutes_max: 120,
-        run: trials::soak,
+        name: "crash",
+        what: "kill -9 under load, with a zone removed in half of the rounds: no acknowledged write is lost",
+        load: Load::Exclusive,
+        minutes_max: 90,
+        run: |context| trials::run(context, "crash"),
+        ..SUITE
     },
+    Step {
+        name: "image",
+        what: "the container image builds, and Cairn runs in it with only a volume",
+        when: When::Long,
+        needs: &[&provision::BUILDAH],
+        after: &[],
+        run: image::check,
+        ..SUITE
+    },
+    // The remaining suites run concurrently. The longest come first, so that short ones fill the gaps at the end.
     Step {
         name: "lab",
-        what: "three datacentres of real services under load: cut off, killed and hung, nothing acknowledged is lost, and all comes back whole",
-        when: When::Gate,
+        what: "three datacentres of real services are partitioned, killed and hung under load: no write is lost",
         needs: lab::TRIAL_NEEDS,
-        after: &["build"],
-        beside: true,
-        minutes_max: 120,
         run: lab::trial,
-    },
-    Step {
-        name: "drills",
-        what: "zones emptied, swapped, restored, damaged and taken away: what is said, what is kept, what comes back",
-        when: When::Gate,
-        needs: &[],
-        after: &["build"],
-        beside: true,
-        minutes_max: 15,
-        run: trials::drills,
+        ..SUITE
     },
     Step {
         name: "seaweedfs",
-        what: "the zone on SeaweedFS: the suite of every engine, and servers that die, hang, move, fill up and fail over",
-        when: When::Gate,
+        what: "the SeaweedFS zone: conformance, and servers that crash, hang, move, fill up and fail over",
         needs: &[&provision::SEAWEEDFS],
+        load: Load::Light,
         after: &[],
-        beside: true,
         minutes_max: 20,
         run: |context| cargo::seaweedfs(context, &provision::SEAWEEDFS),
+        ..SUITE
     },
     Step {
         name: "seaweedfs-large-disk",
         what: "the seaweedfs suite on the large-disk build of SeaweedFS",
         when: When::Long,
         needs: &[&provision::SEAWEEDFS_LARGE_DISK],
+        load: Load::Light,
         after: &[],
-        beside: true,
         minutes_max: 20,
         run: |context| cargo::seaweedfs(context, &provision::SEAWEEDFS_LARGE_DISK),
     },
     Step {
-        name: "postgres",
-        what: "the catalog on a real PostgreSQL: conformance, gateways that race, lost answers, lost primaries",
-        when: When::Gate,
-        needs: &[&provision::POSTGRESQL],
-        after: &[],
-        beside: true,
-        minutes_max: 60,
-        run: cargo::postgres,
-    },
-    Step {
         name: "patroni",
-        what: "a real Patroni hangs: its primary is left before the lock ends, and no acknowledged write is lost",
-        when: When::Gate,
+        what: "Patroni hangs: gateways leave its primary before the leader lease expires, and no write is lost",
         needs: &[&provision::POSTGRESQL, &provision::ETCD, &provision::PATRONI],
+        load: Load::Light,
         after: &[],
-        beside: true,
         minutes_max: 30,
         run: cargo::patroni,
-    },
-    Step {
-        name: "e2e-aws-1",
-        what: "AWS CLI 1: sync, cp, presign, rm",
-        when: When::Gate,
-        needs: &[&provision::AWS_CLI_1],
-        after: &["build"],
-        beside: true,
-        minutes_max: 120,
-        run: e2e::aws_first,
-    },
-    Step {
-        name: "e2e-aws-2",
-        what: "AWS CLI 2, as old as Debian has it: sync, cp, presign, rm",
-        when: When::Gate,
-        needs: &[&provision::AWS_CLI_2, &provision::AWS_CLI_1],
-        after: &["build"],
-        beside: true,
-        minutes_max: 120,
-        run: e2e::aws_second,
-    },
-    Step {
-        name: "e2e-boto3",
-        what: "boto3: every operation, with what goes wrong",
-        when: When::Gate,
-        needs: &[&provision::BOTO3, &provision::NGINX],
-        after: &["build"],
-        beside: true,
-        minutes_max: 60,
-        run: e2e::boto3,
+        ..SUITE
     },
     Step {
         name: "e2e-kubernetes",
-        what: "kubectl apply a Bucket: a real Kubernetes API, the operator, and what its Secrets open",
-        when: When::Gate,
+        what: "the chart and the operator against a real Kubernetes API server: a Bucket yields working Secrets",
         needs: &[
             &provision::ETCD,
             &provision::KUBERNETES,
@@ -256,204 +195,233 @@ pub const STEPS: &[Step] = &[
             &provision::S3CMD,
             &provision::LUA,
         ],
-        after: &["build"],
-        beside: true,
         minutes_max: 30,
         run: e2e::kubernetes,
+        ..SUITE
     },
     Step {
         name: "velero",
-        what: "Velero backs up a namespace into a Bucket, restores, schedules and deletes",
+        what: "Velero backs up a namespace into a Bucket, restores it, and schedules and deletes backups",
         when: When::Long,
         needs: &[&provision::ETCD, &provision::KUBERNETES, &provision::AWS_CLI_1, &provision::VELERO],
-        after: &["build"],
-        beside: true,
         minutes_max: 30,
         run: e2e::velero,
+        ..SUITE
     },
     Step {
-        name: "image",
-        what: "the container image: it is built, and the service runs in it with nothing but a volume",
-        when: When::Long,
-        needs: &[&provision::BUILDAH],
+        name: "postgres",
+        what: "the PostgreSQL catalog: conformance, concurrent gateways, lost responses, lost primaries",
+        needs: &[&provision::POSTGRESQL],
         after: &[],
-        beside: false,
-        minutes_max: 60,
-        run: image::check,
+        run: cargo::postgres,
+        ..SUITE
     },
     Step {
-        name: "e2e-rclone",
-        what: "rclone: sync, check --download",
-        when: When::Gate,
-        needs: &[&provision::RCLONE],
-        after: &["build"],
-        beside: true,
-        minutes_max: 120,
-        run: e2e::rclone,
+        name: "drills",
+        what: "zones are emptied, swapped, restored, corrupted and removed: Cairn reports it and recovers",
+        load: Load::Light,
+        minutes_max: 15,
+        run: |context| trials::run(context, "drills"),
+        ..SUITE
+    },
+    Step {
+        name: "e2e-boto3",
+        what: "boto3: every operation, with its errors",
+        needs: &[&provision::BOTO3],
+        run: e2e::boto3,
+        ..SUITE
+    },
+    Step {
+        name: "fuzz",
+        what: "parsers keep their invariants for mutated inputs; --long adds coverage-guided fuzzing",
+        after: &[],
+        run: fuzz::run,
+        ..SUITE
+    },
+    Step {
+        name: "e2e-aws-1",
+        what: "AWS CLI 1: sync, cp, presign, rm",
+        needs: &[&provision::AWS_CLI_1],
+        run: e2e::aws_first,
+        ..SUITE
+    },
+    Step {
+        name: "soak",
+        what: "mixed load on a store of bounded size, then a clean audit; with --long, resource use levels off in an hour",
+        load: Load::Light,
+        run: |context| trials::run(context, "soak"),
+        ..SUITE
+    },
+    Step {
+        name: "race",
+        what: "64 clients send the same conditional write, and exactly one succeeds",
+        minutes_max: 30,
+        run: |context| trials::run(context, "race"),
+        ..SUITE
     },
     Step {
         name: "e2e-restic",
-        what: "restic: backup, check --read-data and restore of files and of a PostgreSQL dump",
-        when: When::Gate,
+        what: "restic: backup, check --read-data and restore, of files and of a PostgreSQL dump",
         needs: &[&provision::RESTIC, &provision::POSTGRESQL],
-        after: &["build"],
-        beside: true,
-        minutes_max: 120,
         run: e2e::restic,
+        ..SUITE
     },
+    Step { name: "e2e-rclone", what: "rclone: sync, check --download", needs: &[&provision::RCLONE], run: e2e::rclone, ..SUITE },
     Step {
         name: "e2e-mc",
         what: "mc: mirror, diff, versions, share",
-        when: When::Gate,
         needs: &[&provision::MC, e2e::PLAIN],
-        after: &["build"],
-        beside: true,
-        minutes_max: 120,
         run: e2e::mc,
+        ..SUITE
     },
     Step {
         name: "e2e-s3cmd",
         what: "s3cmd: sync, multipart put, signurl",
-        when: When::Gate,
         needs: &[&provision::S3CMD, e2e::PLAIN],
-        after: &["build"],
-        beside: true,
-        minutes_max: 120,
         run: e2e::s3cmd,
-    },
-    Step {
-        name: "e2e-sdk-go",
-        what: "AWS SDK for Go 2: every operation a program needs, transfer manager, checksums",
-        when: When::Gate,
-        needs: &[&provision::SDK_GO],
-        after: &["build"],
-        beside: true,
-        minutes_max: 120,
-        run: e2e::sdk_go,
-    },
-    Step {
-        name: "e2e-sdk-java",
-        what: "AWS SDK for Java 2: the same, asynchronously too",
-        when: When::Gate,
-        needs: &[&provision::MAVEN, &provision::SDK_JAVA],
-        after: &["build"],
-        beside: true,
-        minutes_max: 120,
-        run: e2e::sdk_java,
+        ..SUITE
     },
     Step {
         name: "e2e-sdk-javascript",
-        what: "AWS SDK for JavaScript 3: the same",
-        when: When::Gate,
+        what: "AWS SDK for JavaScript 3: common operations, managed uploads, checksums",
         needs: &[&provision::SDK_JAVASCRIPT],
-        after: &["build"],
-        beside: true,
-        minutes_max: 120,
         run: e2e::sdk_javascript,
+        ..SUITE
+    },
+    Step {
+        name: "e2e-aws-2",
+        what: "AWS CLI 2 from Debian: sync, cp, presign, rm",
+        when: When::Long,
+        needs: &[&provision::AWS_CLI_2, &provision::AWS_CLI_1],
+        run: e2e::aws_second,
+        ..SUITE
+    },
+    Step {
+        name: "e2e-sdk-go",
+        what: "AWS SDK for Go 2: common operations, the transfer manager, checksums",
+        when: When::Long,
+        needs: &[&provision::SDK_GO],
+        run: e2e::sdk_go,
+        ..SUITE
+    },
+    Step {
+        name: "e2e-sdk-java",
+        what: "AWS SDK for Java 2: common operations, the asynchronous client, checksums",
+        when: When::Long,
+        needs: &[&provision::MAVEN, &provision::SDK_JAVA],
+        run: e2e::sdk_java,
+        ..SUITE
     },
 ];
 
-/// A part of the test.
+/// A step of the test command.
 pub struct Step {
-    /// What `--only` calls it.
+    /// The name for `--only`.
     pub name: &'static str,
-    /// What it shows when it passes.
+    /// What a pass shows.
     pub what: &'static str,
-    /// When it runs without being asked for by name.
+    /// The shortest run that includes the step.
     pub when: When,
-    /// Tools it drives, which are provided before it.
+    /// The external tools that it runs.
     pub needs: &'static [&'static provision::Tool],
-    /// Parts that must have passed before; `--only` runs them too.
+    /// Steps that must pass first. `--only` runs them too. They must not run concurrently with other steps.
     pub after: &'static [&'static str],
-    /// Whether another part may run at the same time, except at full size: for those that wait more than they compute. Nothing may have to come after it.
-    pub beside: bool,
-    /// How long it may take, in minutes; past that it is stopped and has failed.
+    /// Which steps may run at the same time.
+    pub load: Load,
+    /// After this time the step is stopped and fails.
     pub minutes_max: u64,
-    /// Does it. An error is a failure of the part as a whole.
+    /// Runs the step. An error counts as one failed test.
     pub run: fn(&mut Context<'_>) -> anyhow::Result<Counts>,
 }
 
-/// When a part runs without being asked for by name.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// The length of a run. Each run includes the steps of the shorter ones.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum When {
-    /// In every run.
-    Gate,
-    /// In runs at full size.
+    /// `--quick`: the inner loop.
+    Quick,
+    /// Every kind of test, at a small size.
+    Default,
+    /// `--long`: full sizes and every client tool.
     Long,
 }
 
-/// How many of a part's tests passed and failed.
+/// How much of the machine a step uses.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Load {
+    /// It runs alone, but has no timing to disturb, so tools are installed at the same time.
+    Static,
+    /// It uses every core, or its assertions need an idle machine.
+    Exclusive,
+    /// It keeps about one core busy.
+    Heavy,
+    /// It mostly waits for timeouts and heartbeats.
+    Light,
+}
+
+/// The number of tests that passed and failed.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Counts {
-    /// Tests that passed.
     pub passed: u64,
-    /// Tests that failed.
     pub failed: u64,
 }
 
 impl Counts {
-    /// One test that passed: for a part that is a single question.
+    /// The result of a successful step that is a single check.
     pub const ONE_PASSED: Self = Self { passed: 1, failed: 0 };
 
-    /// Both together.
+    /// The result of a single check.
+    pub fn of(passed: bool) -> Self {
+        Self { passed: u64::from(passed), failed: u64::from(!passed) }
+    }
+
+    /// The sum of both counts.
     pub fn and(self, other: Self) -> Self {
         Self { passed: self.passed + other.passed, failed: self.failed + other.failed }
     }
 }
 
-/// What a part has at hand while it runs.
+/// The settings and the log of a running step.
 pub struct Context<'run> {
-    /// What the part is called.
+    /// The name of the step.
     pub name: &'static str,
-    /// The checkout.
     pub workspace: &'run Workspace,
     /// Whether to run at full size.
     pub long: bool,
-    /// Whether the service is tried as it is released, or as tests are built, which takes no build of its own.
+    /// Whether to test the release binary. Otherwise tests use the debug binary, which needs no extra build.
     pub released: bool,
-    /// At full size, the processor time that coverage-guided fuzzing gives to each target, seconds.
+    /// With `--long`, the CPU time of coverage-guided fuzzing for each target.
     pub fuzz_seconds: u32,
-    /// When the part must have ended.
     pub deadline: Instant,
-    /// Where the part's output goes.
+    /// Receives the step's output.
     pub log: File,
 }
 
 impl<'run> Context<'run> {
-    /// For a command of its own, which tries the service as it is released; with the file that its output is added to.
-    ///
-    /// # Errors
-    /// Where that cannot be written.
+    /// The context of a command other than `test`, which uses the release binary. Also returns the path of the log that it appends to.
     pub fn of_command(name: &'static str, workspace: &'run Workspace, minutes_max: u64) -> anyhow::Result<(Self, PathBuf)> {
         std::fs::create_dir_all(workspace.logs())?;
         let path = workspace.logs().join(format!("{name}.log"));
-        let log = File::options().create(true).append(true).open(&path).context("the log cannot be written")?;
+        let log = File::options().create(true).append(true).open(&path).context("cannot open the log")?;
         let deadline = clock::now() + Duration::from_secs(minutes_max * 60);
         Ok((Self { name, workspace, long: false, released: true, fuzz_seconds: 0, deadline, log }, path))
     }
 }
 
 impl Context<'_> {
-    /// The service's program.
+    /// The path of the `cairn` binary under test.
     pub fn cairn(&self) -> PathBuf {
         self.workspace.target().join(if self.released { "release" } else { "debug" }).join("cairn")
     }
 
-    /// Writes a line to the part's log.
-    ///
-    /// # Errors
-    /// Where the log cannot be written.
+    /// Writes a line to the step's log.
     pub fn say(&mut self, line: &str) -> anyhow::Result<()> {
         writeln!(self.log, "{line}")?;
         Ok(())
     }
 
-    /// Runs a program to its end, its output going to the part's log.
-    ///
-    /// # Errors
-    /// Where it cannot be started, ends with a status that is not 0, or runs past the part's time limit.
+    /// Runs a program with its output in the step's log. Fails on a non-zero exit status and at the step's deadline.
     pub fn run(&mut self, command: &mut Command) -> anyhow::Result<()> {
-        // Colours are for a terminal, and this goes to a file.
+        // The output goes to a file.
         command.env("CARGO_TERM_COLOR", "never").env("NO_COLOR", "1").env("TERM", "dumb");
         if self.long {
             command.env("CAIRN_LONG", "1");

@@ -4,7 +4,7 @@ mod layers;
 mod pages;
 mod rules;
 mod rust;
-mod sources;
+pub mod sources;
 mod words;
 
 use std::path::Path;
@@ -54,8 +54,7 @@ pub fn check(context: &mut Context<'_>) -> anyhow::Result<Counts> {
         for finding in &findings {
             context.say(&format!("       {finding}"))?;
         }
-        let failed = u64::from(!findings.is_empty());
-        counts = counts.and(Counts { passed: 1 - failed, failed });
+        counts = counts.and(Counts::of(findings.is_empty()));
     }
     Ok(counts)
 }

@@ -20,13 +20,8 @@ use crate::steps::{Context, Counts};
 /// The SDK for Go 2.
 pub fn go(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let program = context.workspace.target().join("e2e").join("sdk-go.test");
-    let mut build = Command::new("go");
-    build
-        .current_dir(context.workspace.root().join("tests").join("sdk").join("go"))
-        .args(["test", "-c", "-o"])
-        .arg(&program)
-        .env("GOFLAGS", recipes::GO_FLAGS)
-        .env("CGO_ENABLED", "0");
+    let mut build = recipes::go(&context.workspace.root().join("tests").join("sdk").join("go"));
+    build.args(["test", "-c", "-o"]).arg(&program);
     context.run(&mut build).context("the test program does not build")?;
     with_each_scheme(context, |suite| {
         let program = suite.context.workspace.target().join("e2e").join("sdk-go.test");

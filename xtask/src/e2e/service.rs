@@ -192,8 +192,7 @@ impl Service {
         ];
         for (what, holds) in verdicts {
             context.say(&format!("{} {} {what}", if holds { "ok    " } else { "FAILED" }, self.scheme))?;
-            let failed = u64::from(!holds);
-            counts = counts.and(Counts { passed: 1 - failed, failed });
+            counts = counts.and(Counts::of(holds));
         }
         Ok(counts)
     }

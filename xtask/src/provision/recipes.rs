@@ -10,10 +10,10 @@ use crate::process;
 use crate::steps::Context;
 
 /// Makes Go build with the project's `go.mod` and `go.sum`, whatever `GOFLAGS` the machine sets.
-pub const GO_FLAGS: &str = "-mod=readonly -trimpath -buildvcs=false";
+const GO_FLAGS: &str = "-mod=readonly -trimpath -buildvcs=false";
 
 /// The next step after a Go command has failed.
-const NEEDS_GO: &str = "this tool needs Go: https://go.dev/dl";
+pub const NEEDS_GO: &str = "this tool needs Go: https://go.dev/dl";
 
 /// Builds a Rust program with its published lock file.
 pub fn cargo(context: &mut Context<'_>, build: &Path, package: &str, version: &str) -> anyhow::Result<()> {

@@ -10,7 +10,7 @@ const LINES_OF_A_PART_MAX: usize = 40;
 const LAST_LINES: usize = 12;
 
 /// The lines that say which tests failed and why: the beginning of what each of them printed, or else the end of the log.
-pub fn told(log: &str) -> Vec<&str> {
+pub fn excerpt(log: &str) -> Vec<&str> {
     let mut lines: Vec<&str> = Vec::new();
     let mut left = 0;
     for line in log.lines() {

@@ -1,34 +1,25 @@
 use std::time::Duration;
 
-use super::{Mode, Outcome, Row, after_what_failed, failures, report, select, tool_row, without_tools};
-use crate::provision;
-use crate::steps::{self, Counts, Step, When};
+use super::{Mode, Outcome, Row, failed_prerequisite, failures, missing_tool, outcome_of, report, select, tool_row};
+use crate::provision::{self, Unavailable};
+use crate::steps::{self, Counts, Load, Step, When};
 
 const fn step(name: &'static str, when: When, after: &'static [&'static str]) -> Step {
-    Step {
-        name,
-        what: "",
-        when,
-        needs: &[&provision::CARGO_DENY],
-        after,
-        beside: false,
-        minutes_max: 1,
-        run: |_| Ok(Counts::ONE_PASSED),
-    }
+    Step { name, when, needs: &[&provision::CARGO_DENY], after, ..steps::SUITE }
 }
 
 const STEPS: &[Step] = &[
-    step("first", When::Gate, &[]),
+    step("first", When::Default, &[]),
     step("build", When::Long, &[]),
     step("drill", When::Long, &["build"]),
     step("large", When::Long, &["drill"]),
 ];
-const LOOSE: Mode = Mode { long: false, strict: false, fuzz_seconds: 1 };
-const STRICT: Mode = Mode { long: false, strict: true, fuzz_seconds: 1 };
+const LOOSE: Mode = Mode { when: When::Default, strict: false, fuzz_seconds: 1 };
+const STRICT: Mode = Mode { strict: true, ..LOOSE };
 
-fn selected(long: bool, only: &[&str]) -> Vec<&'static str> {
+fn selected(steps: &'static [Step], when: When, only: &[&str]) -> Vec<&'static str> {
     let only: Vec<String> = only.iter().map(|name| (*name).to_owned()).collect();
-    select(STEPS, long, &only).unwrap().iter().map(|step| step.name).collect()
+    select(steps, when, &only).unwrap().iter().map(|step| step.name).collect()
 }
 
 fn row(name: &str, outcome: Outcome) -> Row {
@@ -36,30 +27,40 @@ fn row(name: &str, outcome: Outcome) -> Row {
 }
 
 #[test]
-fn a_part_brings_what_it_needs_first_in_the_order_of_the_table() {
-    assert_eq!(selected(false, &[]), ["first"]);
-    assert_eq!(selected(true, &[]), ["first", "build", "drill", "large"]);
-    assert_eq!(selected(false, &["drill", "first"]), ["first", "build", "drill"]);
-    assert!(select(STEPS, false, &["nothing".to_owned()]).is_err());
+fn selection_adds_prerequisites_in_table_order() {
+    assert_eq!(selected(STEPS, When::Default, &[]), ["first"]);
+    assert_eq!(selected(STEPS, When::Long, &[]), ["first", "build", "drill", "large"]);
+    assert_eq!(selected(STEPS, When::Default, &["drill", "first"]), ["first", "build", "drill"]);
+    assert!(select(STEPS, When::Default, &["nothing".to_owned()]).is_err());
 }
 
 #[test]
-fn a_missing_tool_skips_a_part_and_fails_it_where_that_is_asked() {
+fn the_quick_run_is_the_inner_loop_and_needs_no_external_tool() {
+    assert_eq!(selected(steps::STEPS, When::Quick, &[]), ["format", "style", "build", "unit", "smoke"]);
+    assert!(select(steps::STEPS, When::Quick, &[]).unwrap().iter().all(|step| step.needs.is_empty()));
+}
+
+#[test]
+fn a_missing_tool_skips_a_suite_and_fails_it_in_ci() {
     let rows = [row(&tool_row(&provision::CARGO_DENY), Outcome::Skipped("no network".to_owned()))];
-    let why = "cargo-deny cannot be had: no network".to_owned();
-    assert_eq!(without_tools(&STEPS[0], LOOSE, &rows), Some(Outcome::Skipped(why.clone())));
-    assert_eq!(without_tools(&STEPS[0], STRICT, &rows), Some(Outcome::failed(why)));
+    let reason = "cargo-deny is unavailable: no network".to_owned();
+    let found_by_the_suite = || Err(anyhow::anyhow!("no network").context(Unavailable("cargo-deny")));
+    for (mode, expected) in [(LOOSE, Outcome::Skipped(reason.clone())), (STRICT, Outcome::failed(reason))] {
+        assert_eq!(outcome_of(mode, found_by_the_suite()), expected);
+        assert_eq!(missing_tool(&STEPS[0], mode, &rows), Some(expected));
+    }
+    assert_eq!(outcome_of(LOOSE, Err(anyhow::anyhow!("it broke"))), Outcome::failed("it broke".to_owned()));
 }
 
 #[test]
-fn a_part_does_not_run_after_one_that_failed() {
-    assert_eq!(after_what_failed(&STEPS[2], &[row("build", Outcome::Passed(Counts::ONE_PASSED))]), None);
+fn a_step_does_not_run_after_a_failed_prerequisite() {
+    assert_eq!(failed_prerequisite(&STEPS[2], &[row("build", Outcome::Passed(Counts::ONE_PASSED))]), None);
     let rows = [row("build", Outcome::failed("it broke".to_owned()))];
-    assert_eq!(after_what_failed(&STEPS[2], &rows), Some(Outcome::failed("not run, because build failed".to_owned())));
+    assert_eq!(failed_prerequisite(&STEPS[2], &rows), Some(Outcome::failed("not run, because build failed".to_owned())));
 }
 
 #[test]
-fn tests_of_all_parts_are_added_up() {
+fn the_report_sums_the_tests_of_all_steps() {
     let rows = [
         row("+ tool", Outcome::Passed(Counts::default())),
         row("one", Outcome::Passed(Counts { passed: 4, failed: 0 })),
@@ -70,22 +71,23 @@ fn tests_of_all_parts_are_added_up() {
 }
 
 #[test]
-fn the_tests_that_failed_are_told_once_more() {
+fn the_report_repeats_failed_tests() {
     let ran = "test a ... ok\ntest b ... FAILED\n\nfailures:\n\n";
     let failed = "---- b stdout ----\nthread 'b' panicked at x.rs:1:\nboom\n\n\nfailures:\n    b\n\n";
     let log = format!("{ran}{failed}test result: FAILED. 1 passed; 1 failed\n");
-    assert_eq!(failures::told(&log), ["---- b stdout ----", "thread 'b' panicked at x.rs:1:", "boom"]);
+    assert_eq!(failures::excerpt(&log), ["---- b stdout ----", "thread 'b' panicked at x.rs:1:", "boom"]);
     let uncaptured = "test c ... going\nthread 'c' panicked at y.rs:2:\nbang\n\nFAILED\n\nfailures:\n\nfailures:\n    c\n";
-    assert_eq!(failures::told(uncaptured), ["thread 'c' panicked at y.rs:2:", "bang", "FAILED"]);
-    assert_eq!(failures::told("one\n\ntwo\n"), ["one", "two"]);
+    assert_eq!(failures::excerpt(uncaptured), ["thread 'c' panicked at y.rs:2:", "bang", "FAILED"]);
+    assert_eq!(failures::excerpt("one\n\ntwo\n"), ["one", "two"]);
 }
 
 #[test]
-fn what_others_need_first_runs_alone() {
-    // So that it has ended when they begin.
-    for step in steps::STEPS {
+fn prerequisites_and_tools_are_ready_before_a_step_starts() {
+    for (index, step) in steps::STEPS.iter().enumerate() {
         for name in step.after {
-            assert!(steps::STEPS.iter().any(|first| first.name == *name && !first.beside), "{name} before {}", step.name);
+            let runs_alone = |first: &Step| first.name == *name && matches!(first.load, Load::Static | Load::Exclusive);
+            assert!(steps::STEPS[..index].iter().any(runs_alone), "{name} before {}", step.name);
         }
+        assert!(step.load != Load::Static || step.needs.is_empty(), "{} does not wait for its tools", step.name);
     }
 }

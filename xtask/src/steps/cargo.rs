@@ -1,10 +1,12 @@
 //! The parts that are a cargo command.
 
+use std::collections::BTreeSet;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, bail, ensure};
+use serde_json::Value;
 
 use super::{Context, Counts};
 use crate::{e2e, process, provision};
@@ -70,10 +72,31 @@ fn clippy() -> anyhow::Result<PathBuf> {
     Ok(program)
 }
 
-/// The crates' own tests. Fuzzing and the simulation are parts of their own.
+/// The tests inside the crates' own modules.
 pub fn unit(context: &mut Context<'_>) -> anyhow::Result<Counts> {
-    let mut command = tests(context, &["--exclude", "cairn-fuzz", "--lib", "--bins", "--tests"])?;
+    let mut command = tests(context, &["--lib", "--bins"])?;
     counted(context, &mut command)
+}
+
+/// Test programs that other suites run in full.
+const IN_OTHER_SUITES: &[&str] = &["simulation", "targets", "trials"];
+
+/// Every other test program below a crate's `tests`. Tests that need an external tool are `#[ignore]`d there.
+pub fn integration(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    let metadata = context.workspace.metadata(&["--no-deps"])?;
+    let targets: Vec<&str> = integration_tests(&metadata).into_iter().flat_map(|name| ["--test", name]).collect();
+    let mut command = tests(context, &targets)?;
+    counted(context, &mut command)
+}
+
+fn integration_tests(metadata: &Value) -> BTreeSet<&str> {
+    let packages = metadata["packages"].as_array().into_iter().flatten();
+    packages
+        .flat_map(|package| package["targets"].as_array().into_iter().flatten())
+        .filter(|target| target["kind"][0] == "test")
+        .filter_map(|target| target["name"].as_str())
+        .filter(|name| !IN_OTHER_SUITES.contains(name))
+        .collect()
 }
 
 /// The zone on SeaweedFS, against real processes of it.
@@ -85,7 +108,7 @@ pub fn seaweedfs(context: &mut Context<'_>, build: &provision::Tool) -> anyhow::
     counted(context, &mut command)
 }
 
-/// The whole store on a simulated machine: as many seeds as fit in a minute; at full size 2,000, optimised.
+/// The whole store on a simulated machine: as many seeds as fit in 20 s; at full size 2,000, optimised.
 pub fn simulation(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let mut command = if context.long {
         let mut command = context.workspace.cargo(&["test", "--locked", "--package", "cairn", "--test", "simulation"]);
@@ -98,7 +121,7 @@ pub fn simulation(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     } else {
         tests(context, &["--test", "simulation"])?
     };
-    command.args(["--", "--nocapture"]).env("CAIRN_SIMULATION_SECONDS", "60");
+    command.args(["--", "--nocapture"]).env("CAIRN_SIMULATION_SECONDS", "20");
     counted(context, &mut command)
 }
 

@@ -20,7 +20,7 @@ fn by_coverage(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let mut counts = Counts::default();
     for name in fuzzer.targets()? {
         let held = fuzzer.run(&name, context.fuzz_seconds);
-        counts = counts.and(Counts { passed: u64::from(held.is_ok()), failed: u64::from(held.is_err()) });
+        counts = counts.and(Counts::of(held.is_ok()));
         let line = held.map_or_else(|error| format!("FAILED {name}: {error:#}"), |figures| format!("{name:<20} {figures}"));
         context.say(&line)?;
         println!("  {line}");

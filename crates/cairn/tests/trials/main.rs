@@ -19,4 +19,5 @@ mod memory;
 mod race;
 mod seed;
 mod service;
+mod smoke;
 mod soak;
