@@ -90,7 +90,7 @@ async fn certificates_are_replaced_while_it_serves() {
 /// The page's own line makes a certificate that strict clients take: for some, one of an authority is none of a service.
 #[tokio::test]
 async fn the_certificate_that_the_page_makes_is_good() {
-    const PAGE: &str = include_str!("../../../../docs/operations/administration.md");
+    const PAGE: &str = include_str!("../../../../docs/how-to/tls.md");
     let section = PAGE.split_once("\n## HTTPS\n").unwrap().1;
     let line: String = section
         .lines()
