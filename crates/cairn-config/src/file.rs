@@ -1,0 +1,176 @@
+//! Readers for text, secret and PEM files, as editors and shells on any platform save them.
+//!
+//! Every reader drops a byte order mark, decodes UTF-16 (which Windows PowerShell writes by default) and converts line endings to
+//! LF. Buffers are zeroed when they are dropped, and no error quotes the content.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use zeroize::Zeroizing;
+
+use crate::value::format_size;
+
+/// Size limit of a secret file.
+const SECRET_BYTES_MAX: u64 = 64 << 10;
+/// Size limit of a PEM file. A system's whole CA bundle is about 200 KiB.
+const PEM_BYTES_MAX: u64 = 16 << 20;
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// A file could not be used. The message starts with the path, so the caller can put the file's purpose in front of it.
+#[derive(Debug, thiserror::Error)]
+#[error("{} {cause}", path.display())]
+pub struct FileError {
+    /// The path, as it was given.
+    pub path: PathBuf,
+    /// Why the file could not be used.
+    pub cause: Cause,
+}
+
+/// Why a file could not be used.
+#[derive(Debug, thiserror::Error)]
+pub enum Cause {
+    /// Opening or reading failed.
+    #[error("cannot be read: {0}")]
+    Io(#[from] io::Error),
+    /// It is a directory, a device, or a pipe where [`Kind::Regular`] was required.
+    #[error("is not a file")]
+    NotAFile,
+    /// It exceeds this many bytes.
+    #[error("is larger than {}", format_size(*.0))]
+    TooLarge(u64),
+    /// It is binary, or in a legacy encoding.
+    #[error("is not UTF-8 or UTF-16 text; save it as UTF-8")]
+    Encoding,
+    /// It holds only white space.
+    #[error("is empty")]
+    Empty,
+    /// Another user owns the secret.
+    #[error("belongs to user {owner}; it must belong to the user who reads it ({reader}) or to root")]
+    Owner {
+        /// The file's owner.
+        owner: u32,
+        /// The effective user of this process.
+        reader: u32,
+    },
+    /// The secret's mode gives other users access.
+    #[error(
+        "can be read or changed by others (its mode is {0:04o}); run chmod 600 on it, and rotate the secret if it was exposed"
+    )]
+    Mode(u32),
+}
+
+/// Which file types [`read_secret`] accepts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// Regular files only, for secrets that are reloaded.
+    Regular,
+    /// Also pipes, such as a shell's `<(…)`.
+    OrPipe,
+}
+
+/// Reads a text file of at most `bytes_max` bytes. Line numbers are preserved.
+pub fn read_text(path: &Path, bytes_max: u64) -> Result<Zeroizing<String>, FileError> {
+    with_path(path, || decode(&read_bounded(File::open(path)?, bytes_max)?))
+}
+
+/// Reads a text file that other users can neither read nor change. Line numbers are preserved.
+pub fn read_secret(path: &Path, kind: Kind) -> Result<Zeroizing<String>, FileError> {
+    with_path(path, || {
+        let mut options = File::options();
+        options.read(true);
+        if kind == Kind::Regular {
+            // Opening a pipe would otherwise block until it has a writer.
+            options.custom_flags(rustix::fs::OFlags::NONBLOCK.bits().cast_signed());
+        }
+        let file = options.open(path)?;
+        let metadata = file.metadata()?;
+        if metadata.is_file() {
+            check_access(metadata.uid(), metadata.mode() & 0o777, rustix::process::geteuid().as_raw())?;
+        } else if !(metadata.file_type().is_fifo() && kind == Kind::OrPipe) {
+            return Err(Cause::NotAFile);
+        }
+        decode(&read_bounded(file, SECRET_BYTES_MAX)?)
+    })
+}
+
+/// Reads one key or password from a secret file or a pipe: the first line that is not blank, without surrounding white space.
+pub fn read_secret_line(path: &Path) -> Result<Zeroizing<String>, FileError> {
+    let text = read_secret(path, Kind::OrPipe)?;
+    let line = text.lines().map(str::trim).find(|line| !line.is_empty());
+    with_path(path, || Ok(Zeroizing::new(line.ok_or(Cause::Empty)?.to_owned())))
+}
+
+/// Reads a PEM file and normalizes it for a strict parser.
+///
+/// Lines lose their indentation and any byte order mark, which concatenated files have in the middle too. Text between the PEM
+/// blocks may be in any encoding.
+pub fn read_pem(path: &Path) -> Result<Zeroizing<String>, FileError> {
+    with_path(path, || {
+        let bytes = read_bounded(File::open(path)?, PEM_BYTES_MAX)?;
+        let text = decode(&bytes).unwrap_or_else(|_| Zeroizing::new(String::from_utf8_lossy(&bytes).into_owned()));
+        let mut pem = Zeroizing::new(String::with_capacity(text.len() + 1));
+        for line in text.lines() {
+            pem.push_str(line.trim_matches(|c: char| c.is_whitespace() || c == BYTE_ORDER_MARK));
+            pem.push('\n');
+        }
+        Ok(pem)
+    })
+}
+
+fn with_path<T>(path: &Path, read: impl FnOnce() -> Result<T, Cause>) -> Result<T, FileError> {
+    read().map_err(|cause| FileError { path: path.to_owned(), cause })
+}
+
+fn read_bounded(file: File, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>, Cause> {
+    // A buffer that grows leaves copies of a secret behind. A pipe reports a length of 0.
+    let capacity = file.metadata()?.len().max(SECRET_BYTES_MAX).min(bytes_max) as usize + 1;
+    let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
+    if file.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes)? as u64 > bytes_max {
+        return Err(Cause::TooLarge(bytes_max));
+    }
+    Ok(bytes)
+}
+
+/// Decodes UTF-8 or UTF-16. Without a byte order mark, UTF-16 is recognized by the zero byte of its first character.
+fn decode(bytes: &[u8]) -> Result<Zeroizing<String>, Cause> {
+    let code_unit: Option<fn([u8; 2]) -> u16> = match bytes {
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => Some(u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => Some(u16::from_be_bytes),
+        _ => None,
+    };
+    let mut decoded = Zeroizing::new(String::with_capacity(2 * bytes.len()));
+    match (code_unit, bytes.as_chunks()) {
+        (None, _) => decoded.push_str(str::from_utf8(bytes).map_err(|_| Cause::Encoding)?),
+        (Some(code_unit), (pairs, [])) => {
+            for character in char::decode_utf16(pairs.iter().copied().map(code_unit)) {
+                decoded.push(character.ok().filter(|character| *character != '\0').ok_or(Cause::Encoding)?);
+            }
+        }
+        (Some(_), _) => return Err(Cause::Encoding),
+    }
+    let mut text = Zeroizing::new(String::with_capacity(decoded.len()));
+    let mut characters = decoded.trim_start_matches(BYTE_ORDER_MARK).chars().peekable();
+    while let Some(character) = characters.next() {
+        match character {
+            '\r' if characters.peek() == Some(&'\n') => {}
+            '\r' => text.push('\n'),
+            other => text.push(other),
+        }
+    }
+    Ok(text)
+}
+
+/// Only the reader and root may have access. A file that root owns may be group-readable for another reader, because Kubernetes
+/// mounts Secrets that way for non-root users.
+fn check_access(owner: u32, mode: u32, reader: u32) -> Result<(), Cause> {
+    if owner != reader && owner != 0 {
+        return Err(Cause::Owner { owner, reader });
+    }
+    let forbidden = if owner == reader { 0o077 } else { 0o037 };
+    if mode & forbidden == 0 { Ok(()) } else { Err(Cause::Mode(mode)) }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,13 @@
+//! Input that administrators write by hand: option values ([`value`]) and text, secret and PEM files ([`file`](mod@file)).
+//!
+//! Flags, environment variables, the configuration file and admin commands share these parsers, so a spelling that works in one
+//! place works in all of them.
+
+pub mod file;
+pub mod value;
+
+/// Returns an environment variable without surrounding white space. A blank variable counts as unset.
+pub fn variable(name: &str) -> Option<String> {
+    let value = std::env::var_os(name)?;
+    Some(value.to_string_lossy().trim().to_owned()).filter(|value| !value.is_empty())
+}

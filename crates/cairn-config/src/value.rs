@@ -1,0 +1,184 @@
+//! One parser for each kind of option value. All of them ignore surrounding white space and work as a clap `value_parser`.
+
+use std::ffi::OsStr;
+use std::fmt::Display;
+use std::marker::PhantomData;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
+use jiff::{Span, SpanRelativeTo};
+
+/// A value was rejected. The message says what is expected; the caller names the option and the value.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidValue(String);
+
+fn expected(what: impl Display) -> InvalidValue {
+    InvalidValue(format!("expected {what}"))
+}
+
+/// Unit prefixes in ascending order, from kilo to exa.
+const PREFIXES: &str = "KMGTPE";
+
+/// Parses a size in bytes: `1048576`, `10GiB`, `10 GB`, `1.5G`, `2e9`.
+///
+/// `G` and `GB` are powers of 1000, and `Gi` and `GiB` powers of 1024, as in Kubernetes. Case is ignored. A fraction of a byte is
+/// dropped.
+pub fn size(text: &str) -> Result<u64, InvalidValue> {
+    size_or(text, 1)
+}
+
+/// Like [`size`], for an option whose bare numbers count units of `bare_unit` bytes.
+pub fn size_or(text: &str, bare_unit: u64) -> Result<u64, InvalidValue> {
+    let invalid = || expected("a size such as 512MiB or 10GB (K, M, G, T are powers of 1000; KiB, MiB, GiB, TiB powers of 1024)");
+    let text = text.trim();
+    let text = text.strip_prefix('+').unwrap_or(text);
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+    let factor = if unit.is_empty() { Some(bare_unit.into()) } else { size_factor(&unit.trim_start().to_ascii_uppercase()) };
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits: u128 = format!("{whole}{fraction}").parse().map_err(|_| invalid())?;
+    let scale = u32::try_from(fraction.len()).ok().and_then(|places| 10_u128.checked_pow(places)).ok_or_else(invalid)?;
+    let bytes = digits.checked_mul(factor.ok_or_else(invalid)?).and_then(|scaled| u64::try_from(scaled / scale).ok());
+    bytes.ok_or_else(|| expected("a size below 16EiB"))
+}
+
+/// The bytes in one `unit`, which is in upper case.
+fn size_factor(unit: &str) -> Option<u128> {
+    if let Some(exponent) = unit.strip_prefix('E').and_then(|exponent| exponent.parse().ok()) {
+        return 10_u128.checked_pow(exponent);
+    }
+    if matches!(unit, "B" | "BYTE" | "BYTES") {
+        return Some(1);
+    }
+    let (prefix, rest) = unit.split_at_checked(1)?;
+    let base: u128 = match rest {
+        "" | "B" => 1000,
+        "I" | "IB" => 1024,
+        _ => return None,
+    };
+    Some(base.pow(PREFIXES.find(prefix)? as u32 + 1))
+}
+
+/// Formats a size exactly, in the largest binary unit that divides it. [`size`] parses the result.
+pub fn format_size(bytes: u64) -> String {
+    match bytes.trailing_zeros() as usize / 10 {
+        power @ 1.. if bytes > 0 => format!("{}{}iB", bytes >> (10 * power), &PREFIXES[power - 1..power]),
+        _ => bytes.to_string(),
+    }
+}
+
+/// Parses a duration: `500ms`, `90s`, `1h30m`, `1.5h`, `7d`, `2 weeks`. A day is 24 hours. Only `0` needs no unit.
+pub fn duration(text: &str) -> Result<Duration, InvalidValue> {
+    let text = text.trim();
+    if text == "0" {
+        return Ok(Duration::ZERO);
+    }
+    // Elsewhere `1M` often means a month, so it is not read as a minute.
+    let text = if text.ends_with('M') { text.to_owned() } else { text.to_ascii_lowercase() };
+    let signed = text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+    let parsed = signed.ok().and_then(|signed| Duration::try_from(signed).ok());
+    parsed.ok_or_else(|| expected("a duration with a unit (ms, s, m, h, d or w), such as 90s, 1h30m or 7d"))
+}
+
+/// Like [`duration`], for an option whose bare numbers count `bare_unit`.
+pub fn duration_or(text: &str, bare_unit: Duration) -> Result<Duration, InvalidValue> {
+    let Ok(count) = text.trim().parse::<u64>() else { return duration(text) };
+    let millis = u64::try_from(bare_unit.as_millis().saturating_mul(count.into()));
+    millis.map(Duration::from_millis).map_err(|_| expected("a shorter duration"))
+}
+
+/// Formats a duration in the largest unit that divides it, down to milliseconds. [`duration`] parses the result.
+pub fn format_duration(duration: Duration) -> String {
+    let millis = duration.as_millis();
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s")];
+    match units.into_iter().find(|(length, _)| millis.is_multiple_of(*length)) {
+        _ if millis == 0 => "0".to_owned(),
+        Some((length, unit)) => format!("{}{unit}", millis / length),
+        None => format!("{millis}ms"),
+    }
+}
+
+/// Parses `true`, `yes`, `on`, `1` and their opposites, in any case.
+pub fn boolean(text: &str) -> Result<bool, InvalidValue> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "true" | "t" | "yes" | "y" | "on" | "1" => Ok(true),
+        "false" | "f" | "no" | "n" | "off" | "0" => Ok(false),
+        _ => Err(expected("true or false (or yes, no, on, off, 1, 0)")),
+    }
+}
+
+/// Parses a listen address: `IP:PORT`, `localhost:PORT` (127.0.0.1), or `:PORT` (every IPv4 address).
+///
+/// Other host names are rejected: a name can resolve to several addresses, and a listener binds only one.
+pub fn listen_address(text: &str) -> Result<SocketAddr, InvalidValue> {
+    let text = text.trim();
+    let named = || {
+        let (host, port) = text.split_once(':')?;
+        let ip = match host.to_ascii_lowercase().as_str() {
+            "" | "*" => Ipv4Addr::UNSPECIFIED,
+            "localhost" => Ipv4Addr::LOCALHOST,
+            _ => return None,
+        };
+        Some(SocketAddr::from((ip, port.parse().ok()?)))
+    };
+    let address = text.parse().ok().or_else(named);
+    address.ok_or_else(|| expected("IP:PORT, such as 127.0.0.1:9000 or [::1]:9000, localhost:PORT, or :PORT for all addresses"))
+}
+
+/// Returns a parser for whole numbers in `range`.
+pub fn count_in<T>(range: RangeInclusive<T>) -> impl Fn(&str) -> Result<T, InvalidValue> + Clone
+where
+    T: std::str::FromStr + PartialOrd + Display + Clone,
+{
+    move |text| {
+        let count = text.trim().parse().ok().filter(|count| range.contains(count));
+        count.ok_or_else(|| expected(format!("a whole number from {} to {}", range.start(), range.end())))
+    }
+}
+
+/// Returns a parser for a [`size`] in `range`.
+pub fn size_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, InvalidValue> + Clone {
+    move |text| match size(text)? {
+        bytes if range.contains(&bytes) => Ok(bytes),
+        _ if *range.end() == u64::MAX => Err(expected(format!("a size of at least {}", format_size(*range.start())))),
+        _ => Err(expected(format!("a size from {} to {}", format_size(*range.start()), format_size(*range.end())))),
+    }
+}
+
+/// Returns a parser for a [`duration`] in `range`.
+pub fn duration_in(range: RangeInclusive<Duration>) -> impl Fn(&str) -> Result<Duration, InvalidValue> + Clone {
+    move |text| match duration(text)? {
+        parsed if range.contains(&parsed) => Ok(parsed),
+        _ => Err(expected(format!("a duration from {} to {}", format_duration(*range.start()), format_duration(*range.end())))),
+    }
+}
+
+/// Returns a parser for the variants of `T`, in any case.
+pub fn choice<T: ValueEnum + Send + Sync + 'static>() -> impl TypedValueParser<Value = T> {
+    Choice(PhantomData)
+}
+
+#[derive(Clone)]
+struct Choice<T>(PhantomData<T>);
+
+impl<T: ValueEnum + Send + Sync + 'static> TypedValueParser for Choice<T> {
+    type Value = T;
+
+    fn parse_ref(&self, command: &clap::Command, arg: Option<&clap::Arg>, value: &OsStr) -> Result<T, clap::Error> {
+        match T::from_str(value.to_string_lossy().trim(), true) {
+            Ok(variant) => Ok(variant),
+            // clap's own parser produces the error that lists the variants.
+            Err(_) => EnumValueParser::new().parse_ref(command, arg, value),
+        }
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        Some(Box::new(T::value_variants().iter().filter_map(ValueEnum::to_possible_value)))
+    }
+}
+
+#[cfg(test)]
+mod tests;
