@@ -7,7 +7,7 @@
 //! - A warning that arrives while a commit is under way makes that commit's outcome unknown, whatever the answer says (P2): a server that stops
 //!   waiting for its standbys says so by a warning, in the language of its operator, and then reports success.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -104,7 +104,7 @@ impl Line {
     /// Opens one without looking at what it leads to: to make the schema, and to look.
     pub(super) async fn open(settings: &PostgresSettings, config: &Config) -> Result<Self, Failure> {
         let warned = Arc::new(AtomicBool::new(false));
-        let failed = |error: tokio_postgres::Error| Failure::Gone(format!("no server that takes writes: {}", describe(&error)));
+        let failed = |error: tokio_postgres::Error| Failure::Gone(describe(&error));
         let (client, driver) = if let Some(tls) = &settings.tls {
             let (client, connection) = config.connect(tls.clone()).await.map_err(failed)?;
             (client, tokio::spawn(drive(connection, warned.clone())))
@@ -200,8 +200,10 @@ impl Line {
 impl Connection {
     /// Opens a connection over the first of a host's addresses that leads to a server that is wanted.
     pub(super) async fn open(settings: &PostgresSettings, host: &Config, wanted: Wanted<'_>) -> Result<Self, Failure> {
-        let ways = ways(settings, host).await?;
-        first(ways.into_iter().map(|way| Self::open_on(settings, way, &wanted))).await
+        let ways = ways(settings, host).await.map_err(|failure| failure.at(&address(host)))?;
+        first(ways.into_iter().map(|way| Self::open_on(settings, way, &wanted)))
+            .await
+            .map_err(|failure| failure.at(&address(host)))
     }
 
     /// Opens a connection, looks at where it leads, and commits its lane.
@@ -307,6 +309,16 @@ fn place_of(config: &Config) -> Place {
     Place { host, port: config.get_ports().first().copied().unwrap_or(5432), address: None }
 }
 
+/// Formats a host as `host:port` for messages.
+pub(super) fn address(host: &Config) -> String {
+    let Place { host: name, port, .. } = place_of(host);
+    // In a URL whose password has an unescaped `@`, the rest of the password is parsed as the host.
+    if name.contains('@') || host.get_dbname().is_some_and(|database| database.contains('@')) {
+        return "the host in the URL (write an @ in the password as %40)".to_owned();
+    }
+    if name.contains(':') { format!("[{name}]:{port}") } else { format!("{name}:{port}") }
+}
+
 /// The ways to a host: one for each of its addresses, so that it is known which of them a server is at. A name may lead to several servers, and to another one tomorrow.
 pub(super) async fn ways(settings: &PostgresSettings, host: &Config) -> Result<Vec<Way>, Failure> {
     let place = place_of(host);
@@ -321,14 +333,14 @@ pub(super) async fn ways(settings: &PostgresSettings, host: &Config) -> Result<V
         return Ok(vec![with(Some(*address))]);
     }
     if let Some(Host::Tcp(name)) = host.get_hosts().first() {
-        let unknown = || Failure::Gone("the name of a host of the catalog database leads nowhere".to_owned());
+        let unknown = |cause: &dyn std::fmt::Display| Failure::Gone(format!("cannot resolve the host name: {cause}"));
         let found = tokio::time::timeout(settings.connect_wait_max, tokio::net::lookup_host((name.as_str(), place.port))).await;
         let mut addresses: Vec<IpAddr> =
-            found.map_err(|_| unknown())?.map_err(|_| unknown())?.map(|address| address.ip()).collect();
+            found.map_err(|_| unknown(&"timed out"))?.map_err(|error| unknown(&error))?.map(|address| address.ip()).collect();
         addresses.sort_unstable();
         addresses.dedup();
         return if addresses.is_empty() {
-            Err(unknown())
+            Err(unknown(&"it has no address"))
         } else {
             Ok(addresses.into_iter().map(|address| with(Some(address))).collect())
         };
@@ -430,18 +442,18 @@ pub(super) fn hosts(settings: &PostgresSettings) -> Result<Vec<Config>, Failure>
     if hosts.is_empty() { Err(refused().into()) } else { Ok(hosts) }
 }
 
-/// The first that succeeds; else why, what an administrator has to settle before all others.
+/// Returns the first attempt that succeeds. If all fail, returns an error that an administrator must resolve, or else every reason.
 pub(super) async fn first<T>(attempts: impl Iterator<Item = impl Future<Output = Result<T, Failure>>>) -> Result<T, Failure> {
     let mut attempts: FuturesUnordered<_> = attempts.collect();
-    let mut failure = Failure::Gone("no host is named".to_owned());
+    let (mut refusal, mut reasons) = (None, BTreeSet::new());
     while let Some(attempt) = attempts.next().await {
         match attempt {
             Ok(value) => return Ok(value),
-            Err(_) if matches!(failure, Failure::Answer(_)) => {}
-            Err(next) => failure = next,
+            Err(failure @ Failure::Answer(_)) => refusal = refusal.or(Some(failure)),
+            Err(failure) => drop(reasons.insert(failure.to_string())),
         }
     }
-    Err(failure)
+    Err(refusal.unwrap_or_else(|| Failure::Gone(Vec::from_iter(reasons).join("; "))))
 }
 
 /// A name as SQL takes it.

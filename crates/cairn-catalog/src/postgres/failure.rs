@@ -29,7 +29,24 @@ impl From<tokio_postgres::Error> for Failure {
     }
 }
 
+impl std::fmt::Display for Failure {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Again(reason) | Self::Gone(reason) | Self::Unknown(reason) => formatter.write_str(reason),
+            Self::Answer(error) => error.fmt(formatter),
+        }
+    }
+}
+
 impl Failure {
+    /// Prefixes a connection failure with the server's `address`. For logs and administrators only, never for S3 clients.
+    pub(super) fn at(self, address: &str) -> Self {
+        match self {
+            Self::Gone(reason) => Self::Gone(format!("{address}: {reason}")),
+            other => other,
+        }
+    }
+
     /// For a statement that is its own commit, or is followed by one that is on its way already.
     pub(super) fn of_commit(error: &tokio_postgres::Error) -> Self {
         if is_refusal(error) { Self::of_refused(error) } else { Self::Unknown(describe(error)) }
@@ -89,11 +106,11 @@ fn is_gone(code: &SqlState) -> bool {
         || *code == SqlState::READ_ONLY_SQL_TRANSACTION
 }
 
-/// In words, without addresses or secrets.
+/// Describes an error with its causes. The text can reach S3 clients, so it holds no address and no secret.
 pub(super) fn describe(error: &tokio_postgres::Error) -> String {
-    match error.as_db_error() {
-        Some(report) => report.message().to_owned(),
-        None if error.is_closed() => "the connection to the database is closed".to_owned(),
-        None => "the connection to the database failed".to_owned(),
+    if let Some(report) = error.as_db_error() {
+        return report.message().to_owned();
     }
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

@@ -13,7 +13,7 @@ use cairn_disk::Clock;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::connection::{Connection, Wanted, hosts};
+use super::connection::{Connection, Wanted, address, hosts};
 use super::failure::Failure;
 use super::pulse::{COUNTS_FOR, EVERY, Pulse};
 use super::settings::PostgresSettings;
@@ -40,6 +40,8 @@ struct Hearts {
     opening: BTreeSet<usize>,
     /// Why the last attempt at each host failed, where an administrator has to settle it.
     failed: BTreeMap<usize, Option<CatalogError>>,
+    /// The latest connection failure of each host, for the log.
+    reasons: BTreeMap<usize, String>,
     forget_next: Instant,
 }
 
@@ -60,6 +62,7 @@ pub(super) async fn beat_on(pulse: Arc<Pulse>, settings: PostgresSettings, clock
         openings: JoinSet::new(),
         opening: BTreeSet::new(),
         failed: BTreeMap::new(),
+        reasons: BTreeMap::new(),
         forget_next: Instant::now() + FORGET_EVERY,
     };
     let mut next = Instant::now();
@@ -104,7 +107,7 @@ impl Hearts {
                 self.idle.push(heart);
             }
             Err(failure) => {
-                tracing::warn!(?failure, "no heartbeat on the catalog database");
+                tracing::warn!(error = %failure, "a heartbeat to the catalog database failed");
                 if let Failure::Answer(error) = failure {
                     self.pulse.refuse(Some(error));
                 }
@@ -126,7 +129,12 @@ impl Hearts {
             self.openings.spawn(async move {
                 let open = Connection::open(&settings, &host, Wanted::AnyThat(&pulse));
                 let opened = tokio::time::timeout(OPENING_MAX, open).await;
-                (place, opened.unwrap_or_else(|_| Err(Failure::Gone("the catalog database lets nobody in".to_owned()))))
+                (
+                    place,
+                    opened.unwrap_or_else(|_| {
+                        Err(Failure::Gone("the connection attempt timed out".to_owned()).at(&address(&host)))
+                    }),
+                )
             });
         }
     }
@@ -136,15 +144,18 @@ impl Hearts {
         match opened {
             Ok(heart) => {
                 self.failed.remove(&place);
+                self.reasons.remove(&place);
                 if self.beats.len() + self.idle.len() < HEARTS_MAX {
                     self.beat(heart);
                 }
             }
             Err(failure) => {
-                tracing::debug!(?failure, place, "a host of the catalog database takes no heartbeats");
+                tracing::debug!(error = %failure, "cannot open a heartbeat connection");
+                self.reasons.insert(place, failure.to_string());
                 let is_last = self.failed.len() + 1 >= self.hosts.len() && self.beats.is_empty() && self.idle.is_empty();
                 if is_last {
-                    tracing::warn!(?failure, "no host of the catalog database takes heartbeats");
+                    let error = self.reasons.values().cloned().collect::<Vec<_>>().join("; ");
+                    tracing::warn!(error, "cannot reach a PostgreSQL primary");
                 }
                 let error = if let Failure::Answer(error) = failure { Some(error) } else { None };
                 self.failed.insert(place, error);

@@ -3,7 +3,7 @@
 //! Migrations only add: a version of the program serves on the schema of the next one, so gateways are replaced one by one. What a version no
 //! longer needs goes with the version after it.
 
-use super::connection::{Line, first, hosts, quoted, ways};
+use super::connection::{Line, address, first, hosts, quoted, ways};
 use super::failure::{Failure, describe};
 use super::settings::PostgresSettings;
 use crate::{CatalogError, CatalogResult};
@@ -66,8 +66,12 @@ pub async fn migrate(settings: &PostgresSettings) -> CatalogResult<()> {
 /// The first server that takes writes, keeps what it acknowledges, and is not known to be replaced.
 pub(super) async fn open(settings: &PostgresSettings) -> Result<Line, Failure> {
     let host = |host| async move {
-        let ways = ways(settings, &host).await?;
-        first(ways.into_iter().map(|way| Line::open_to_change(settings, way))).await
+        let opening =
+            async { first(ways(settings, &host).await?.into_iter().map(|way| Line::open_to_change(settings, way))).await };
+        opening.await.map_err(|failure| failure.at(&address(&host)))
     };
-    first(hosts(settings)?.into_iter().map(host)).await
+    first(hosts(settings)?.into_iter().map(host)).await.map_err(|failure| match failure {
+        Failure::Gone(reasons) => Failure::Gone(format!("cannot reach a PostgreSQL primary: {reasons}")),
+        other => other,
+    })
 }

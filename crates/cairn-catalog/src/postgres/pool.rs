@@ -125,6 +125,8 @@ impl Pool {
                 Ok(Err(Failure::Again(reason) | Failure::Gone(reason) | Failure::Unknown(reason))) => {
                     drop(place);
                     if Instant::now() + ASK_AGAIN_AFTER >= until {
+                        let (host, port) = (&primary.place.host, primary.place.port);
+                        tracing::warn!(host, port, error = reason, "cannot connect to the PostgreSQL primary");
                         return Err(CatalogError::Unavailable(reason));
                     }
                     tokio::time::sleep(ASK_AGAIN_AFTER).await;

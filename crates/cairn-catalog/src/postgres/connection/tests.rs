@@ -44,3 +44,27 @@ fn a_mistyped_connection_string_gets_an_example_and_is_not_repeated() {
     let words = error.to_string();
     assert!(words.contains("host=a,b,c") && !words.contains("sslmode") && !words.contains("hidden"), "{words}");
 }
+
+#[tokio::test]
+async fn a_failed_connection_names_every_host_with_its_port_and_cause() {
+    // Sockets that are bound but do not listen refuse connections.
+    let sockets = [(); 2].map(|()| tokio::net::TcpSocket::new_v4().unwrap());
+    let [first, second] = sockets.each_ref().map(|socket| {
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        socket.local_addr().unwrap().port()
+    });
+    let text = format!("host=127.0.0.1,127.0.0.1 port={first},{second} user=cairn password=hidden");
+    let message = crate::postgres::migrate(&PostgresSettings::new(ConnectionString::new(text))).await.unwrap_err().to_string();
+    for port in [first, second] {
+        assert!(message.contains(&format!("127.0.0.1:{port}: error connecting to server: Connection refused")), "{message}");
+    }
+    assert!(message.contains("cannot reach a PostgreSQL primary") && !message.contains("hidden"), "{message}");
+}
+
+#[test]
+fn an_address_never_shows_part_of_a_password() {
+    assert_eq!(address(&only("postgres://cairn:hidden@[::1]:5433/cairn")), "[::1]:5433");
+    for text in ["postgres://cairn:very@hidden@db/cairn", "postgres://cairn:very@hidden/too@db/cairn"] {
+        assert!(!address(&only(text)).contains("hidden"), "{text}");
+    }
+}
