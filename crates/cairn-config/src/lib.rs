@@ -4,6 +4,7 @@
 //! place works in all of them.
 
 pub mod file;
+pub mod tls;
 pub mod value;
 
 /// Returns an environment variable without surrounding white space. A blank variable counts as unset.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_admin_server::Open;
 use cairn_disk::Environment;
 use cairn_replica::works::Work;
 use cairn_store::api::ObjectStore;
@@ -12,7 +13,7 @@ use cairn_store::{Store, StoreConfig, StoreParts};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::admin::{Below, Open};
+use crate::admin::clustered_backend;
 use crate::foundation::Engines;
 
 /// When a gateway looks first for what others have left between two databases, and how often from then on.
@@ -75,7 +76,7 @@ impl Databases {
             further,
         };
         let further = self.further.iter().zip(engines.further());
-        let further = further.map(|(store, of_it)| one(store, of_it.catalog.clone(), Below::of_clusters(of_it), Vec::new()));
+        let further = further.map(|(store, of_it)| one(store, of_it.catalog.clone(), clustered_backend(of_it), Vec::new()));
         one(&self.first, engines.catalog(), engines.below(), further.collect())
     }
 

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_admin_server::Below;
 use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions};
 use cairn_catalog::embedded::log::replicated::ZonePlace;
 use cairn_catalog::embedded::machine::ReadSettings;
@@ -15,7 +16,7 @@ use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_zone::Zone;
 
-use crate::admin::{Below, Form};
+use crate::admin::{clustered_backend, embedded_backend};
 use crate::cli::ServeOptions;
 use crate::clustered::settings::ClusteredSettings;
 use crate::embedded::EngineSettings;
@@ -136,8 +137,8 @@ impl Engines {
     /// The engines, for administration.
     pub fn below(&self) -> Below {
         match self {
-            Self::Directories(engines) => Below { slots: engines.slots.clone(), form: Form::Directories(engines.log.clone()) },
-            Self::Clusters(engines, _) => Below::of_clusters(engines),
+            Self::Directories(engines) => embedded_backend(engines),
+            Self::Clusters(engines, _) => clustered_backend(engines),
         }
     }
 

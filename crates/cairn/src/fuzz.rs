@@ -1,9 +1,10 @@
 //! Entry points for fuzzing, one for each parser of bytes that administrators, or whoever reaches the administration's port, can write. They
 //! panic when a property does not hold that callers rely on; `cairn-fuzz` runs them.
 
+pub use cairn_admin_client::fuzz::endpoint;
+pub use cairn_admin_server::fuzz::{bearer_token, request, tokens};
 use cairn_operator::{ApiGroup, Endpoint, quantity};
 
-pub use crate::admin::fuzz::{bearer_token, endpoint, request, tokens};
 use crate::doctor::certificate::validity;
 use crate::{cli, clustered, config, root_key};
 

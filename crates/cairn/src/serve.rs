@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_admin_server::{Admin, Listeners};
 use cairn_catalog::{Catalog, SaveNote};
 use cairn_disk::Environment;
 use cairn_s3::{Config, GrantAuthorizer, Limits, S3Service, Server};
@@ -21,7 +22,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::access_log::Lines;
-use crate::admin::{Admin, Listeners, network};
+use crate::admin::{load_destination, network};
 use crate::cli::ServeOptions;
 use crate::data_directory::{self, DataDirectory};
 use crate::databases::Databases;
@@ -64,15 +65,15 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         }
         _ => None,
     };
-    let admin_api = network::Settings::from_options(&options)?;
+    let (admin_api, admin_certificates) = network::settings(&options)?.unzip();
     let listener = listen(options.listen, options.limits.max_connections).map_err(|error| {
         ServeError(format!("cannot listen on {}: {error}. Give another address with --listen.", options.listen))
     })?;
     let root = root_key::load(&data.path)?;
-    let admin = Admin::new(zones.clone());
-    let certificates: Vec<_> = tls.iter().chain(admin_api.as_ref().map(|api| &api.certificates)).cloned().collect();
+    let admin = Admin::new(zones.clone(), load_destination);
+    let certificates: Vec<_> = tls.iter().chain(&admin_certificates).cloned().collect();
     let observed = Observed::start(&admin, &certificates, options.observing.metrics_listen).await?;
-    let administration = Listeners::start(&admin, &data.path, options.admin_listen, admin_api).await?;
+    let administration = Listeners::start(&admin, &data.path, options.admin_listen, admin_api).await.map_err(ServeError)?;
     let engines = match foundation.open(&environment).await {
         Ok(engines) => engines,
         Err(error) => {

@@ -3,8 +3,6 @@
 //! What cannot be used replaces nothing: the last certificates that could be used stay in force, which the log and a metric say. S3's files are
 //! looked at every few seconds and when the process is sent SIGHUP ([`follow`]), administration's also at each connection.
 
-pub mod client;
-
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -4,13 +4,13 @@ use serde_json::Value;
 
 /// The crates from the ground up; those on one line do not know each other.
 const LAYERS: &[&[&str]] = &[
-    &["cairn-types", "cairn-metrics", "cairn-digest", "cairn-config"],
-    &["cairn-disk"],
+    &["cairn-types", "cairn-metrics", "cairn-digest", "cairn-config", "cairn-admin-api"],
+    &["cairn-disk", "cairn-admin-client"],
     &["cairn-zone", "cairn-catalog"],
     &["cairn-replica"],
     &["cairn-store"],
     &["cairn-s3"],
-    &["cairn-operator"],
+    &["cairn-operator", "cairn-admin-server"],
     &["cairn"],
 ];
 /// Serve tests only, and only tests (and this tool) may use them. The test kit may use every crate but the binary.

@@ -8,11 +8,11 @@ use cairn_types::ZoneName;
 use clap::Args;
 use serde::Serialize;
 
-use super::api::{Failure, FailureCode};
-use super::client::ClientResult;
-use super::output::Output;
 use crate::cli::parse_zone;
 use crate::data_directory::{DataDirectory, places};
+use cairn_admin_api::{Failure, FailureCode};
+use cairn_admin_client::ClientResult;
+use cairn_admin_client::output::Output;
 
 /// Which zones, and where all of them are.
 #[derive(Debug, Clone, Args)]

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use cairn_catalog::Limits;
 use cairn_catalog::postgres::{ConnectionString, Patroni, PatroniSettings, PostgresSettings, Replication, TlsSettings};
+use cairn_config::file::{Kind, read_secret};
+use cairn_config::tls;
 use cairn_store::secrets::{KeyRing, MASTER_KEY_LENGTH, MasterKey};
 use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
@@ -13,11 +15,9 @@ use cairn_zone::seaweedfs::{Cluster, Settings, SigningKeys, Tls};
 use tokio_rustls::rustls::pki_types::ServerName;
 use zeroize::Zeroizing;
 
-use crate::admin::network::secret_file::{self, Kind};
 use crate::cli::{PostgresqlOptions, PostgresqlReplication, ServeOptions};
 use crate::config::{ClusterSettings, DatabaseSettings, TlsFiles, ZoneSettings};
 use crate::serve::ServeError;
-use crate::tls::client;
 
 /// How far SeaweedFS's gRPC is from its HTTP where nothing else is said.
 const GRPC_OFFSET: u16 = 10_000;
@@ -96,7 +96,7 @@ fn read_file(what: &str, file: &Path) -> Result<Vec<u8>, ServeError> {
 
 /// The first line of a file that only its owner can read.
 fn secret(what: &str, file: &Path) -> Result<Zeroizing<String>, ServeError> {
-    let text = secret_file::read(file, Kind::OrPipe).map_err(|words| ServeError(format!("{what} {words}")))?;
+    let text = read_secret(file, Kind::OrPipe).map_err(|words| ServeError(format!("{what} {words}")))?;
     let line = text.lines().next().unwrap_or_default().trim();
     if line.is_empty() {
         return Err(ServeError(format!("{what} {} is empty", file.display())));
@@ -222,7 +222,7 @@ fn tls(files: &TlsFiles) -> Result<Option<Tls>, String> {
         (None, None) => None,
         _ => return Err("a client certificate and its key go together".to_owned()),
     };
-    let config = client::config(Some(ca), certificate).map_err(|error| error.to_string())?;
+    let config = tls::client_config(Some(ca), certificate).map_err(|error| error.to_string())?;
     let server_name =
         name.as_ref().map(|name| ServerName::try_from(name.clone()).map_err(|_| format!("{name:?} is no name of a server")));
     Ok(Some(Tls { config: Arc::new(config), server_name: server_name.transpose()? }))

@@ -4,6 +4,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cairn_admin_api::{FailureCode, StoreStatus, ZonePhase};
+use cairn_admin_client::Client;
 use cairn_catalog::embedded::log::replicated::ZonePlace;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::{self, IDENTITY_FORMAT, Inspection};
@@ -13,8 +15,6 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 
 use super::{Finding, certificate, clusters, disk};
-use crate::admin::api::{FailureCode, StoreStatus, ZonePhase};
-use crate::admin::client::Client;
 use crate::cli::ServeOptions;
 use crate::embedded::space::LEFT_FOR_DELETIONS_BYTES;
 use crate::foundation::Foundation;

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_admin_api::{self as api, ZonePhase};
+use cairn_admin_server::{Admin, Form, Open, TenantNames, zone_status};
 use cairn_metrics::Exposition;
 use cairn_s3::S3Service;
 use cairn_s3::observe::BucketCounts;
@@ -18,8 +20,6 @@ use tokio::time::Instant;
 use super::families::*;
 use super::process::Process;
 use crate::access_log::Lines;
-use crate::admin::api::{self, ZonePhase};
-use crate::admin::{Admin, Form, Open, TenantNames, zone_status};
 use crate::tls::Certificates;
 
 /// The bucket that stands for all without numbers of their own: no bucket can have this name.

@@ -11,6 +11,8 @@ mod process;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use cairn_admin_server::Admin;
+use cairn_admin_server::connections::{self, Answer};
 use cairn_metrics::CONTENT_TYPE;
 use cairn_s3::S3Service;
 use http::header::CONTENT_TYPE as CONTENT_TYPE_HEADER;
@@ -20,8 +22,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::access_log::Lines;
-use crate::admin::Admin;
-use crate::admin::connections::{self, Answer};
 use crate::tls::Certificates;
 
 /// The most connections at a time.

@@ -5,6 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_admin_api::DEFAULT_ACCOUNT;
+use cairn_admin_api::{
+    self as api, CreatedKey, ExpireKey, Failure, FailureCode, Grant, NewBucket, NewKey, NewTenant, Scope, SetVersioning,
+    Versioning,
+};
+use cairn_admin_client::{Client, encode};
+use cairn_config::tls;
 use cairn_disk::{Clock, Environment};
 use cairn_operator::Fuse;
 use cairn_operator::gateway::{Access, Answer, Credentials, Found, Gateway, GatewayError, Key, Probed, Quota, Tenant};
@@ -22,13 +29,6 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
-
-use crate::admin::DEFAULT_ACCOUNT;
-use crate::admin::api::{
-    self, CreatedKey, ExpireKey, Failure, FailureCode, Grant, NewBucket, NewKey, NewTenant, Scope, SetVersioning, Versioning,
-};
-use crate::admin::client::{Client, encode};
-use crate::tls::client as tls;
 
 /// How long a request of a probe may take.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -91,7 +91,7 @@ fn key(found: api::Key, now: &str) -> Key {
 impl AdministeredGateway {
     /// By this client of the administration API. S3 is trusted as this authority says.
     pub fn new(admin: Client, authority: Option<&Path>, fuse: Fuse) -> Result<Self, String> {
-        let config = tls::config(authority, None).map_err(|error| error.to_string())?;
+        let config = tls::client_config(authority, None).map_err(|error| error.to_string())?;
         Ok(Self { admin, connector: TlsConnector::from(Arc::new(config)), clock: Environment::real().clock, fuse })
     }
 

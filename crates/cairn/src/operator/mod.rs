@@ -8,13 +8,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_admin_client::Client;
+use cairn_admin_client::endpoint::{Endpoint as AdminEndpoint, Means, TOKEN_VARIABLE};
 use cairn_operator::{ApiGroup, Endpoint, Fuse, OperatorError, Settings, Tally, definition};
 use clap::Args;
 use tokio::sync::watch;
 
 use self::gateway::AdministeredGateway;
-use crate::admin::client::Client;
-use crate::admin::client::endpoint::{Endpoint as AdminEndpoint, Means, TOKEN_VARIABLE};
 use crate::serve::ServeError;
 
 /// Which gateway, and what users are told of it.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use cairn_admin_server::connections::{self, Answer};
 use cairn_metrics::{CONTENT_TYPE, Exposition, Family, Kind};
 use cairn_operator::Tally;
 use http::header::CONTENT_TYPE as CONTENT_TYPE_HEADER;
@@ -9,7 +10,6 @@ use http::{HeaderValue, Method, StatusCode};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::admin::connections::{self, Answer};
 use crate::metrics::families::families;
 
 /// The most connections at a time.

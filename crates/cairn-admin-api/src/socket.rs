@@ -1,0 +1,31 @@
+//! The address of the Unix socket `DIR/admin.sock`, which works however long `DIR` is.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
+
+/// The socket's name in the data directory.
+pub const SOCKET_NAME: &str = "admin.sock";
+/// The longest path that a socket's address holds: `sun_path` has 108 bytes, the last is 0 (unix(7)).
+const ADDRESS_LENGTH_MAX: usize = 107;
+
+/// A path to the socket that fits into an address. It leads there for as long as this lives.
+pub struct Address {
+    /// The path to bind or connect to.
+    pub path: PathBuf,
+    _directory: Option<File>,
+}
+
+impl Address {
+    /// Returns the address of the socket in a data directory.
+    pub fn of(directory: &Path) -> io::Result<Self> {
+        let path = directory.join(SOCKET_NAME);
+        if path.as_os_str().len() <= ADDRESS_LENGTH_MAX {
+            return Ok(Self { path, _directory: None });
+        }
+        let directory = File::open(directory)?;
+        let path = PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd())).join(SOCKET_NAME);
+        Ok(Self { path, _directory: Some(directory) })
+    }
+}

@@ -1,0 +1,52 @@
+use clap::Parser;
+
+use super::*;
+
+#[derive(Debug, Parser)]
+struct Line {
+    #[command(subcommand)]
+    command: KeyCommand,
+}
+
+fn parse(line: &str) -> Result<Line, clap::Error> {
+    Line::try_parse_from(line.split(' '))
+}
+
+fn new_key(line: &str) -> NewKey {
+    match parse(line).unwrap().command {
+        KeyCommand::Create { rights, root } => rights.key(root, None),
+        KeyCommand::Import { rights, access_key_id, secret_access_key } => {
+            let secret_access_key = secret_access_key.read(&b"from-input\r\nrest"[..]).unwrap();
+            rights.key(false, Some(Credentials { access_key_id, secret_access_key }))
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+fn grants(line: &str) -> Vec<(Scope, Option<String>, Access)> {
+    new_key(line).grants.into_iter().map(|grant| (grant.scope, grant.bucket, grant.access)).collect()
+}
+
+#[test]
+fn a_key_is_given_what_the_line_says_and_no_more() {
+    let bucket = |name: &str, access| (Scope::Bucket, Some(name.to_owned()), access);
+    assert_eq!(grants("key create --bucket photos"), [bucket("photos", Access::Write)]);
+    assert_eq!(grants("key create --bucket photos --readonly"), [bucket("photos", Access::Read)]);
+    assert_eq!(grants("key create --bucket a1b --bucket c2d"), [bucket("a1b", Access::Write), bucket("c2d", Access::Write)]);
+    assert_eq!(grants("key create --whole-tenant"), [(Scope::Tenant, None, Access::Administer)]);
+    assert_eq!(grants("key create --whole-tenant --readonly"), [(Scope::Tenant, None, Access::Read)]);
+    assert_eq!(grants("key create --root"), [(Scope::Store, None, Access::Administer)]);
+    let import = "key import --access-key-id AK --secret-access-key";
+    assert_eq!(grants(&format!("{import} s3cr3t-s3cr3t")), [(Scope::Tenant, None, Access::Administer)]);
+    assert_eq!(grants(&format!("{import} s3cr3t-s3cr3t --bucket photos --readonly")), [bucket("photos", Access::Read)]);
+}
+
+#[test]
+fn a_secret_comes_from_the_line_or_from_input_and_shows_itself_nowhere() {
+    let secret = |line: &str| new_key(line).credentials.unwrap().secret_access_key.0;
+    assert_eq!(secret("key import --access-key-id AK --secret-access-key s3cr3t-s3cr3t"), "s3cr3t-s3cr3t");
+    assert_eq!(secret("key import --access-key-id AK --secret-access-key -"), "from-input");
+    let options = parse("key import --access-key-id AK --secret-access-key s3cr3t-s3cr3t").unwrap();
+    assert!(!format!("{options:?}").contains("s3cr3t"));
+    assert!(HiddenText("-".to_owned()).read(&b"\n"[..]).is_err());
+}

@@ -1,0 +1,14 @@
+//! Fuzz entry points. They panic when a property that callers rely on does not hold.
+
+use crate::endpoint;
+
+/// The address of a service: nothing but HTTPS, and the same when it is written again.
+pub fn endpoint(data: &[u8]) {
+    let Ok(text) = std::str::from_utf8(data) else { return };
+    let Ok((name, port, host)) = endpoint::parse(text) else { return };
+    let is_tls = text.get(..8).is_some_and(|scheme| scheme.eq_ignore_ascii_case("https://"));
+    assert!(is_tls, "a token would be sent without TLS");
+    let host = host.to_str().unwrap_or_else(|error| panic!("{error}"));
+    let again = endpoint::parse(&format!("https://{host}")).map(|(again, port, _)| (again, port));
+    assert_eq!(again, Ok((name, port)), "an address is not what it was");
+}

@@ -1,0 +1,140 @@
+//! What a store stands on, as administration sees it: directories of this machine, or a database and clusters.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_catalog::Catalog;
+use cairn_catalog::embedded::log::keeper;
+use cairn_catalog::embedded::log::replicated::Replicated;
+use cairn_catalog::embedded::machine::CatalogMachine;
+use cairn_catalog::postgres::PostgresCatalog;
+use cairn_store::Store;
+use cairn_types::ids::ZONE_COUNT;
+use cairn_types::{StoreId, ZoneIndex};
+use cairn_zone::Zone;
+use futures::future::BoxFuture;
+
+use cairn_admin_api as api;
+
+/// A zone's chunk store.
+pub trait ZoneHandle: Zone {
+    /// The directories that hold the data of the zone's earlier incarnations, oldest first.
+    fn retired_directories(&self) -> Vec<String>;
+}
+
+/// A zone's SeaweedFS cluster, as of its last health check.
+pub trait Cluster: Send + Sync {
+    /// One of `Opening`, `Serving`, `Unreachable` and `Unproven`.
+    fn phase(&self) -> api::ZonePhase;
+    /// How long the cluster has been in this phase.
+    fn phase_duration(&self) -> Duration;
+    /// Problems with its volumes, one sentence each.
+    fn notices(&self) -> Vec<String>;
+    /// Volumes that no reachable volume server holds.
+    fn missing_volumes(&self) -> BTreeSet<u32>;
+    /// Declares missing volumes permanently lost. Fails for any other volume.
+    fn abandon_volumes<'a>(&'a self, volumes: &'a BTreeSet<u32>) -> BoxFuture<'a, Result<(), String>>;
+}
+
+/// Reads and validates the configuration file of a migration's destination store. Opens nothing.
+pub type LoadDestination = fn(&Path) -> Result<Box<dyn Destination>, String>;
+
+/// The destination store of a migration, before it is opened.
+pub trait Destination: Send {
+    /// Opens its engines, and waits for those that are unreachable. Dropping the future cancels the wait.
+    fn open(self: Box<Self>) -> BoxFuture<'static, Result<Box<dyn DestinationEngines>, String>>;
+}
+
+/// The open engines of a migration's destination store.
+pub trait DestinationEngines: Send + Sync {
+    /// Its catalog.
+    fn catalog(&self) -> Arc<dyn Catalog>;
+    /// Starts a store that runs no background jobs and has no chunk cache.
+    fn start_store(&self) -> BoxFuture<'_, Result<Arc<Store>, String>>;
+    /// Closes the engines and unlocks their directories.
+    fn close(self: Box<Self>) -> BoxFuture<'static, ()>;
+}
+
+/// The engines below a store.
+pub struct Below {
+    /// The zones' chunks.
+    pub slots: [Arc<dyn ZoneHandle>; ZONE_COUNT],
+    /// The rest.
+    pub form: Form,
+}
+
+/// The two forms of a store.
+pub enum Form {
+    /// Three directories, each with a log of the catalog.
+    Directories(Arc<Replicated<CatalogMachine>>),
+    /// A catalog in PostgreSQL, and three SeaweedFS clusters.
+    Clusters {
+        /// Whose store it is.
+        store: StoreId,
+        /// The catalog.
+        catalog: Arc<PostgresCatalog>,
+        /// How the clusters are.
+        states: [Arc<dyn Cluster>; ZONE_COUNT],
+    },
+}
+
+impl Below {
+    /// Whose store it is.
+    pub fn store(&self) -> StoreId {
+        match &self.form {
+            Form::Directories(log) => log.store(),
+            Form::Clusters { store, .. } => *store,
+        }
+    }
+
+    /// The logs of the catalog, where there are any.
+    pub fn log(&self) -> Option<&Replicated<CatalogMachine>> {
+        match &self.form {
+            Form::Directories(log) => Some(log),
+            Form::Clusters { .. } => None,
+        }
+    }
+
+    /// A zone's present life.
+    pub fn incarnation(&self, zone: ZoneIndex) -> u64 {
+        match self.log() {
+            Some(log) => log.incarnation(zone).0,
+            None => self.slots[zone.get()].incarnation().map_or(0, |incarnation| incarnation.0),
+        }
+    }
+
+    /// What a zone is doing.
+    pub fn phase(&self, zone: ZoneIndex) -> api::ZonePhase {
+        match &self.form {
+            Form::Directories(log) => match &log.zones()[zone.get()].borrow().phase {
+                keeper::ZonePhase::Opening => api::ZonePhase::Opening,
+                keeper::ZonePhase::CatchingUp { at, of } => api::ZonePhase::CatchingUp { at: *at, of: *of },
+                keeper::ZonePhase::Rebuilding { reason, rows } => {
+                    api::ZonePhase::Rebuilding { reason: reason.clone(), rows: *rows }
+                }
+                keeper::ZonePhase::Voting => api::ZonePhase::Voting,
+                keeper::ZonePhase::Away(reason) => api::ZonePhase::Away { reason: reason.clone() },
+                keeper::ZonePhase::Refused(reason) => api::ZonePhase::Refused { reason: reason.clone() },
+            },
+            Form::Clusters { states, .. } => states[zone.get()].phase(),
+        }
+    }
+
+    /// Whether as many zones may be written to as have to be, as far as is known of their clusters. What is known of directories shows in the store itself.
+    pub fn has_two_zones(&self) -> bool {
+        match &self.form {
+            Form::Directories(_) => true,
+            Form::Clusters { states, .. } => states.iter().filter(|state| state.phase() == api::ZonePhase::Serving).count() >= 2,
+        }
+    }
+
+    /// What is to be known of a zone's cluster, a sentence each.
+    pub fn notices(&self, zone: ZoneIndex) -> Vec<String> {
+        match &self.form {
+            Form::Directories(_) => Vec::new(),
+            Form::Clusters { states, .. } => states[zone.get()].notices(),
+        }
+    }
+}

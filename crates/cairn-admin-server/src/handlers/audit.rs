@@ -1,0 +1,136 @@
+//! `/v1/audit`, and `cairn admin audit`: a full look at everything that is stored ([`cairn_store::audit`]).
+
+use std::time::Duration;
+
+use cairn_store::audit::{AuditConfig, AuditEnd, AuditReport, AuditStep, Wrong, ZoneFindings};
+
+use crate::error::{ApiError, ApiResult};
+use crate::{Admin, Open};
+use cairn_admin_api::{self as api, AuditState, FailureCode, NewAudit};
+
+/// The longest pause before the second look.
+const SETTLE_SECONDS_MAX: u64 = 3600;
+
+/// `POST /v1/audit`.
+pub fn start(admin: &Admin, open: &Open, request: &NewAudit) -> ApiResult<api::Audit> {
+    let mut config = AuditConfig::default();
+    match request.bytes_per_second {
+        Some(0) => return Err(ApiError::invalid("bytesPerSecond is at least 1")),
+        Some(bytes) => config.bytes_per_second = bytes,
+        None => {}
+    }
+    match request.settle_seconds {
+        Some(seconds) if seconds > SETTLE_SECONDS_MAX => {
+            return Err(ApiError::invalid(format!("settleSeconds is at most {SETTLE_SECONDS_MAX}")));
+        }
+        Some(seconds) => config.settle = Duration::from_secs(seconds),
+        None => {}
+    }
+    config.bytes_per_second = (config.bytes_per_second / (1 + open.further.len() as u64)).max(1);
+    if open.databases().any(|database| database.store.audit().is_some_and(|report| report.end.is_none())) {
+        return Err(ApiError::new(FailureCode::Exists, "an audit runs already: look at it, or stop it"));
+    }
+    for database in open.databases() {
+        database.store.start_audit(config.clone());
+    }
+    get(admin, open)
+}
+
+/// `GET /v1/audit`.
+pub fn get(admin: &Admin, open: &Open) -> ApiResult<api::Audit> {
+    let none = || ApiError::new(FailureCode::NotFound, "there was no audit since the service started");
+    let names: Vec<String> = admin.places.iter().map(|(name, _)| name.to_string()).collect();
+    let mut reports = open.databases().filter_map(|database| database.store.audit()).map(|report| shown(&report, &names));
+    let mut all = reports.next().ok_or_else(none)?;
+    reports.for_each(|further| together(&mut all, further));
+    Ok(all)
+}
+
+/// Adds what was found of a further database: the whole is as far as the one that is behind.
+fn together(all: &mut api::Audit, further: api::Audit) {
+    let is_over = |state| matches!(state, AuditState::Done | AuditState::Stopped | AuditState::Failed);
+    if further.state == AuditState::Failed
+        || (is_over(all.state) && all.state != AuditState::Failed && further.state != AuditState::Done)
+    {
+        (all.state, all.reason) = (further.state, further.reason);
+    }
+    all.seconds = all.seconds.max(further.seconds);
+    all.whole &= further.whole;
+    all.objects.buckets += further.objects.buckets;
+    all.objects.versions += further.objects.versions;
+    all.objects.bytes += further.objects.bytes;
+    all.objects.broken += further.objects.broken;
+    all.chunks += further.chunks;
+    all.chunks_without_copy += further.chunks_without_copy;
+    all.findings.extend(further.findings);
+    for (zone, other) in all.zones.iter_mut().zip(further.zones) {
+        zone.good += other.good;
+        zone.good_bytes += other.good_bytes;
+        zone.absent += other.absent;
+        zone.damaged += other.damaged;
+        zone.replaced += other.replaced;
+        zone.unread += other.unread;
+        zone.listed = zone.listed.zip(other.listed).map(|(one, other)| one + other);
+        zone.listed_bytes += other.listed_bytes;
+        zone.waiting += other.waiting;
+        zone.waiting_bytes += other.waiting_bytes;
+        zone.left_over += other.left_over;
+        zone.left_over_bytes += other.left_over_bytes;
+    }
+}
+
+/// `DELETE /v1/audit`.
+pub fn stop(admin: &Admin, open: &Open) -> ApiResult<api::Audit> {
+    open.databases().for_each(|database| database.store.stop_audit());
+    get(admin, open)
+}
+
+fn shown(report: &AuditReport, names: &[String]) -> api::Audit {
+    let (state, reason) = match &report.end {
+        Some(AuditEnd::Done) => (AuditState::Done, None),
+        Some(AuditEnd::Stopped) => (AuditState::Stopped, None),
+        Some(AuditEnd::Failed(reason)) => (AuditState::Failed, Some(reason.clone())),
+        None => match report.step {
+            AuditStep::Objects => (AuditState::Objects, None),
+            AuditStep::Copies => (AuditState::Copies, None),
+            AuditStep::Zones => (AuditState::Zones, None),
+            AuditStep::SecondLook => (AuditState::SecondLook, None),
+        },
+    };
+    let zone = |(name, zone): (&String, &ZoneFindings)| api::AuditedZone {
+        name: name.clone(),
+        good: zone.good,
+        good_bytes: zone.good_bytes,
+        absent: zone.absent,
+        damaged: zone.damaged,
+        replaced: zone.replaced,
+        unread: zone.unread,
+        listed: zone.listed,
+        listed_bytes: zone.listed_bytes,
+        waiting: zone.waiting,
+        waiting_bytes: zone.waiting_bytes,
+        left_over: zone.left_over,
+        left_over_bytes: zone.left_over_bytes,
+    };
+    let wrong = |Wrong { zone, words }: &Wrong| match zone.and_then(|zone| names.get(zone.get())) {
+        Some(name) => format!("{name}: {words}"),
+        None => words.clone(),
+    };
+    let objects = &report.objects;
+    api::Audit {
+        state,
+        reason,
+        seconds: report.took.as_secs(),
+        whole: report.is_whole(),
+        objects: api::AuditedObjects {
+            buckets: objects.buckets,
+            versions: objects.versions,
+            bytes: objects.bytes,
+            broken: objects.broken,
+        },
+        chunks: report.copies.chunks,
+        chunks_without_copy: report.copies.without_copy,
+        zones: names.iter().zip(&report.copies.zones).map(zone).collect(),
+        findings: report.wrong.iter().map(wrong).collect(),
+    }
+}

@@ -1,0 +1,199 @@
+//! Buckets and what they hold.
+
+use cairn_store::Store;
+use cairn_store::administration as administered;
+use cairn_store::api::{self as stored, CreateBucket, ListBuckets, ObjectOwnership, StoreError, Tags};
+use cairn_types::BucketName;
+use cairn_types::records::UsageRecord;
+
+use super::directory::{default_account, find_account, find_tenant, moment};
+use crate::Open;
+use crate::error::{ApiError, ApiResult};
+use crate::routes::Named;
+use cairn_admin_api::{
+    Bucket, DefaultRetention, Empty, FailureCode, List, NewBucket, ObjectLock, Quota, RetentionMode, SetVersioning, Usage,
+    Versioning,
+};
+
+/// The most buckets in one answer: the usage of each is a read of its own.
+const PAGE_MAX: u32 = 200;
+
+/// The bucket of this name in a tenant.
+pub async fn find_bucket(store: &Store, tenant: &administered::Tenant, name: &str) -> ApiResult<stored::Bucket> {
+    let parsed: BucketName =
+        name.parse().map_err(|error: cairn_types::object::InvalidBucketName| ApiError::invalid(error.to_string()))?;
+    let found = store.find_bucket(tenant.id, &parsed).await?;
+    found.ok_or_else(|| ApiError::not_found(format!("the tenant {} has no bucket {name:?}", tenant.name)))
+}
+
+/// `GET /v1/buckets`, in the order of their names.
+pub async fn list(open: &Open, tenant: Option<&str>, after: Option<&str>, limit: u32) -> ApiResult<List<Bucket>> {
+    let tenant = find_tenant(&open.store, tenant).await?;
+    let after = after.map(str::to_owned);
+    let request = ListBuckets { tenant: tenant.id, prefix: String::new(), after, limit: limit.min(PAGE_MAX) };
+    let page = open.front.list_buckets(request).await?;
+    let next = if page.is_truncated { page.entries.last().map(|last| last.name.to_string()) } else { None };
+    let mut items = Vec::new();
+    for found in page.entries {
+        // One that has gone since is not listed.
+        items.extend(view(open, &tenant, &found).await?);
+    }
+    Ok(List { items, next })
+}
+
+/// `GET /v1/buckets/{name}`.
+pub async fn get(open: &Open, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
+    let tenant = find_tenant(&open.store, tenant).await?;
+    let found = find_bucket(&open.store, &tenant, name).await?;
+    view(open, &tenant, &found).await?.ok_or_else(|| ApiError::from(StoreError::NoSuchBucket))
+}
+
+/// `POST /v1/buckets`.
+pub async fn create(open: &Open, request: NewBucket) -> ApiResult<Bucket> {
+    // A restored catalog may lack a bucket whose objects are there: one of its name would hide them for good.
+    if open.catalog.generations().await.map_err(administered::AdministrationError::from)?.may_lack() {
+        let words = "the catalog may lack something since it was restored: no bucket is made before an administrator has looked (`cairn admin catalog status`). Nothing was changed.";
+        return Err(ApiError::new(FailureCode::Unavailable, words));
+    }
+    let tenant = find_tenant(&open.store, request.tenant.as_deref()).await?;
+    let name: BucketName =
+        request.name.parse().map_err(|error: cairn_types::object::InvalidBucketName| ApiError::invalid(error.to_string()))?;
+    let owner = match &request.account {
+        Some(account) => find_account(&open.store, &tenant, account).await?.id,
+        None => default_account(&open.store, &tenant).await?.id,
+    };
+    let request = CreateBucket {
+        tenant: tenant.id,
+        name,
+        owner,
+        tags: Tags::default(),
+        object_ownership: ObjectOwnership::default(),
+        lock: None,
+    };
+    let made = open.front.create_bucket(request).await.map_err(|error| match error {
+        StoreError::BucketExists { .. } => {
+            ApiError::new(FailureCode::Exists, "the tenant has a bucket of that name already. Nothing was changed.")
+        }
+        StoreError::QuotaExceeded => ApiError::new(
+            FailureCode::TooManyBuckets,
+            format!(
+                "the tenant {} has as many buckets as it may have. Nothing was changed. `cairn admin tenant set-quota` allows more.",
+                tenant.name
+            ),
+        ),
+        other => other.into(),
+    })?;
+    view(open, &tenant, &made).await?.ok_or_else(|| ApiError::from(StoreError::NoSuchBucket))
+}
+
+/// `POST /v1/buckets/{name}/versioning`.
+pub async fn set_versioning(open: &Open, tenant: Option<&str>, name: &str, request: SetVersioning) -> ApiResult<Bucket> {
+    let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
+    let versioning = if request.enabled { stored::Versioning::Enabled } else { stored::Versioning::Suspended };
+    open.front.set_versioning(found.id, versioning).await?;
+    get(open, tenant, name).await
+}
+
+/// `POST /v1/buckets/{name}/quota`.
+pub async fn set_quota(open: &Open, tenant: Option<&str>, name: &str, request: Quota) -> ApiResult<Bucket> {
+    let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
+    let Quota { objects, bytes } = request;
+    open.front.set_quota(found.id, stored::Quota { objects, bytes }).await?;
+    get(open, tenant, name).await
+}
+
+/// `POST /v1/buckets/{name}/object-lock`.
+pub async fn set_object_lock(open: &Open, tenant: Option<&str>, name: &str, request: ObjectLock) -> ApiResult<Bucket> {
+    let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
+    let default_retention = request.default_retention.map(|DefaultRetention { mode, days }| {
+        if !(1..=stored::RetentionPeriod::DAYS_MAX).contains(&days) {
+            let words = format!("a retention has 1 to {} days, and not {days}", stored::RetentionPeriod::DAYS_MAX);
+            return Err(ApiError::invalid(words));
+        }
+        let mode = match mode {
+            RetentionMode::Governance => stored::RetentionMode::Governance,
+            RetentionMode::Compliance => stored::RetentionMode::Compliance,
+        };
+        Ok(stored::DefaultRetention { mode, period: stored::RetentionPeriod::Days(days) })
+    });
+    let lock = stored::LockConfiguration { default_retention: default_retention.transpose()? };
+    open.front.set_object_lock(found.id, lock).await?;
+    get(open, tenant, name).await
+}
+
+/// The bucket that is meant, where its name may be another's by now.
+pub async fn find_named(open: &Open, named: &Named) -> ApiResult<stored::Bucket> {
+    let Named { tenant, name, created } = named;
+    let found = find_bucket(&open.store, &find_tenant(&open.store, tenant.as_deref()).await?, name).await?;
+    match created {
+        Some(created) if *created != moment(found.created_ms) => Err(ApiError::not_found(format!(
+            "the bucket {name} that was made at {created} is gone; there is another one of its name"
+        ))),
+        _ => Ok(found),
+    }
+}
+
+/// `DELETE /v1/buckets/{name}`.
+pub async fn delete(open: &Open, named: &Named) -> ApiResult<Empty> {
+    let found = find_named(open, named).await?;
+    match open.front.delete_bucket(found.id).await {
+        Err(StoreError::BucketNotEmpty) => {
+            let words = "the bucket holds objects, versions or delete markers; remove those first. Nothing was changed.";
+            Err(ApiError::new(FailureCode::InUse, words))
+        }
+        outcome => Ok(outcome.map(|()| Empty {})?),
+    }
+}
+
+/// What a bucket is and holds, as its own database says: the first one knows the name of those of others, and their owner.
+async fn view(open: &Open, tenant: &administered::Tenant, named: &stored::Bucket) -> ApiResult<Option<Bucket>> {
+    let looked = async {
+        if named.id.database() == 0 {
+            return Ok(Some((named.clone(), open.store.usage(named.id).await?)));
+        }
+        let found = open.front.bucket(named.tenant, named.name.as_str()).await?;
+        let Some(found) = found.filter(|found| found.id == named.id) else { return Ok(None) };
+        let usage = open.database_of(found.id).store.usage(found.id).await?;
+        Ok(Some((stored::Bucket::clone(&found), usage)))
+    };
+    let (found, usage, problem) = match looked.await {
+        Ok(Some((found, usage))) => (found, usage, None),
+        Ok(None) | Err(StoreError::NoSuchBucket) => return Ok(None),
+        // It takes only its own buckets with it.
+        Err(error) if named.id.database() != 0 => (named.clone(), UsageRecord::default(), Some(error.to_string())),
+        Err(error) => return Err(error.into()),
+    };
+    Ok(Some(Bucket {
+        name: found.name.to_string(),
+        tenant: tenant.name.to_string(),
+        owner: found.owner_name.to_string(),
+        owner_id: found.owner.to_string(),
+        versioning: match found.versioning {
+            stored::Versioning::Unversioned => Versioning::Unversioned,
+            stored::Versioning::Enabled => Versioning::Enabled,
+            stored::Versioning::Suspended => Versioning::Suspended,
+        },
+        object_lock: found.lock.map(|lock| ObjectLock {
+            default_retention: lock.default_retention.map(|default| DefaultRetention {
+                mode: match default.mode {
+                    stored::RetentionMode::Governance => RetentionMode::Governance,
+                    stored::RetentionMode::Compliance => RetentionMode::Compliance,
+                },
+                days: default.period.days(),
+            }),
+        }),
+        quota: Quota { objects: found.quota.objects, bytes: found.quota.bytes },
+        created: moment(found.created_ms),
+        usage: Usage {
+            objects: usage.objects,
+            object_bytes: usage.object_bytes,
+            noncurrent_versions: usage.noncurrent_versions,
+            noncurrent_bytes: usage.noncurrent_bytes,
+            delete_markers: usage.delete_markers,
+            uploads: usage.uploads,
+            part_bytes: usage.part_bytes,
+            total_bytes: usage.total_bytes(),
+        },
+        problem,
+    }))
+}

@@ -1,0 +1,217 @@
+//! What only a store on several machines has: a catalog that may have forgotten something (P5), and clusters that are lost for good (L7).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_catalog::{Generations, RetireIncarnation};
+use cairn_types::{Incarnation, ZoneIndex};
+
+use crate::error::{ApiError, ApiResult};
+use crate::{Admin, Cluster, Form, Open};
+use cairn_admin_api::{
+    self as api, CatalogStatus, Empty, FailureCode, GiveUpVolumes, ReplaceZone, RestoredCatalog, ReviewedCatalog, ZonePhase,
+    ZoneReplacement,
+};
+
+/// `GET /v1/catalog`: of all databases. One beside the first that does not answer is told as such.
+pub async fn catalog(open: &Open) -> ApiResult<CatalogStatus> {
+    let mut status = catalog_of(open).await?;
+    for further in &open.further {
+        let of_it = catalog_of(further).await;
+        status.further.push(of_it.unwrap_or_else(|error| CatalogStatus {
+            primary: None,
+            may_lack: true,
+            generation: 0,
+            reviewed: 0,
+            unattested: None,
+            problem: Some(error.to_string()),
+            further: Vec::new(),
+        }));
+    }
+    Ok(status)
+}
+
+async fn catalog_of(open: &Open) -> ApiResult<CatalogStatus> {
+    let seen = open.catalog.generations().await.map_err(failed)?;
+    let primary = match &open.below.form {
+        Form::Directories(_) => None,
+        Form::Clusters { catalog, .. } => catalog.machine().believed_primary().map(|primary| api::CatalogPrimary {
+            host: primary.place.host,
+            port: primary.place.port,
+            timeline: primary.life.timeline,
+        }),
+    };
+    let Generations { now, reviewed, unattested } = seen;
+    Ok(CatalogStatus {
+        primary,
+        may_lack: seen.may_lack(),
+        generation: now,
+        reviewed,
+        unattested,
+        problem: None,
+        further: Vec::new(),
+    })
+}
+
+/// The database that is meant. Where there are several, it has to be said: the wrong one would go on collecting.
+fn database(open: &Open, number: Option<usize>) -> ApiResult<&Open> {
+    let last = open.further.len();
+    match number {
+        None if last > 0 => {
+            Err(ApiError::invalid(format!("the store has several catalog databases: say which one is meant, 0 to {last}")))
+        }
+        number => {
+            let number = number.unwrap_or_default();
+            let none = || ApiError::invalid(format!("the store has no catalog database {number}: the last one is {last}"));
+            open.databases().nth(number).ok_or_else(none)
+        }
+    }
+}
+
+/// `POST /v1/catalog/restored`.
+pub async fn restored(open: &Open, request: RestoredCatalog) -> ApiResult<CatalogStatus> {
+    database(open, request.database)?.catalog.note_restored().await.map_err(failed)?;
+    catalog(open).await
+}
+
+/// `POST /v1/catalog/reviewed`: of what was seen, and of nothing later.
+pub async fn reviewed(open: &Open, request: ReviewedCatalog) -> ApiResult<CatalogStatus> {
+    let ReviewedCatalog { generation, unattested, database: number } = request;
+    let seen = Generations { now: generation, reviewed: 0, unattested };
+    database(open, number)?.catalog.note_reviewed(seen).await.map_err(failed)?;
+    catalog(open).await
+}
+
+fn failed(error: cairn_catalog::CatalogError) -> ApiError {
+    match error {
+        cairn_catalog::CatalogError::Refused(why) => ApiError::invalid(why),
+        cairn_catalog::CatalogError::OutcomeUnknown(why) => ApiError::new(FailureCode::OutcomeUnknown, why),
+        other => ApiError::unavailable(other.to_string()),
+    }
+}
+
+/// For so long a cluster must have been away before its zone is given up: a moment is no loss.
+const AWAY_MIN: Duration = Duration::from_secs(60);
+
+/// The zone of this name, and what is known of its cluster.
+fn find<'a>(admin: &Admin, open: &'a Open, name: &str) -> ApiResult<(ZoneIndex, &'a Arc<dyn Cluster>)> {
+    let place = admin.places.iter().position(|(zone, _)| zone.as_str() == name);
+    let zone = place.and_then(|place| ZoneIndex::ALL.get(place).copied());
+    let zone = zone.ok_or_else(|| ApiError::not_found(format!("there is no zone {name:?}")))?;
+    match &open.below.form {
+        Form::Clusters { states, .. } => Ok((zone, &states[zone.get()])),
+        Form::Directories(_) => Err(ApiError::invalid(
+            "a zone in a directory begins a new life by itself when its directory is empty, and has no volumes: there is nothing to say",
+        )),
+    }
+}
+
+fn refused<T>(words: &str) -> ApiResult<T> {
+    Err(ApiError::new(FailureCode::InUse, format!("{words}. Nothing was changed.")))
+}
+
+/// `POST /v1/zones/{name}/replace`: ends the life of a zone whose cluster is lost, in all databases. Refused where anything might lose its last copy by that.
+pub async fn replace(admin: &Admin, open: &Open, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
+    if open.further.is_empty() {
+        return replace_in(admin, open, name, request).await;
+    }
+    let (zone, _) = find(admin, open, name)?;
+    let mut lives = Vec::new();
+    for database in open.databases() {
+        lives.push(database.catalog.zones().await.map_err(failed)?.zones[zone.get()].incarnation.0);
+    }
+    // One that was left behind, by an interruption or a restore, follows the others.
+    let before = request.life.or_else(|| lives.iter().min().copied());
+    let of = |confirm| ReplaceZone { life: before, confirm };
+    let behind = || open.databases().zip(&lives).filter(|(_, life)| Some(**life) <= before).map(|(database, _)| database);
+    let mut answer = None;
+    for database in behind() {
+        answer = Some(replace_in(admin, database, name, of(false)).await?);
+    }
+    if request.confirm {
+        for database in behind() {
+            answer = Some(replace_in(admin, database, name, of(true)).await?);
+        }
+    }
+    let before = before.unwrap_or_default();
+    Ok(answer.unwrap_or_else(|| ZoneReplacement { name: name.to_owned(), done: true, before, next: before + 1 }))
+}
+
+async fn replace_in(admin: &Admin, open: &Open, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
+    let (zone, state) = find(admin, open, name)?;
+    let view = open.catalog.zones().await.map_err(failed)?;
+    let present = view.zones[zone.get()].incarnation;
+    let before = Incarnation(request.life.unwrap_or(present.0));
+    let next = Incarnation(before.0 + 1);
+    let answer = |done| ZoneReplacement { name: name.to_owned(), done, before: before.0, next: next.0 };
+    if present == next && request.confirm {
+        // Asked again, because the answer was lost.
+        return Ok(answer(true));
+    }
+    if present != before {
+        return refused(&format!("{name} lives its life {}, and not {}", present.0, before.0));
+    }
+    match state.phase() {
+        ZonePhase::Unreachable { .. } | ZonePhase::Unproven { .. } if state.phase_duration() >= AWAY_MIN => {}
+        ZonePhase::Serving => {
+            return refused(&format!(
+                "the cluster of {name} answers, and is its own. Volumes that are lost for good are given up by themselves: `cairn admin zone give-up-volume`"
+            ));
+        }
+        _ => {
+            let least = AWAY_MIN.as_secs();
+            return refused(&format!(
+                "the cluster of {name} was there less than {least} s ago, or this gateway has just begun: a moment is no loss"
+            ));
+        }
+    }
+    for other in ZoneIndex::ALL.into_iter().filter(|other| *other != zone) {
+        if open.below.phase(other) != ZonePhase::Serving || !open.below.notices(other).is_empty() {
+            let (other, _) = &admin.places[other.get()];
+            return refused(&format!("{other} is not whole, and would hold the only copies: see `cairn admin zone status`"));
+        }
+    }
+    if open.catalog.generations().await.map_err(failed)?.may_lack() {
+        return refused("the catalog may have forgotten something, and nobody has looked: see `cairn admin catalog status`");
+    }
+    if request.confirm {
+        // What other gateways commit meanwhile is judged in the commit itself.
+        let retire = RetireIncarnation { zone, incarnation: next, spares_last_copies: true };
+        open.catalog.retire_incarnation(retire).await.map_err(failed)?;
+    }
+    Ok(answer(request.confirm))
+}
+
+/// `POST /v1/zones/{name}/give-up-volumes`: what they held is made anew from other zones. Each volume belongs to one database.
+pub async fn give_up(admin: &Admin, open: &Open, name: &str, request: GiveUpVolumes) -> ApiResult<Empty> {
+    if request.volumes.is_empty() {
+        return Err(ApiError::invalid("no volume is named"));
+    }
+    let mut volumes: BTreeSet<u32> = request.volumes.into_iter().collect();
+    let mut of_each = Vec::new();
+    for database in open.databases() {
+        let (_, state) = find(admin, database, name)?;
+        let missing = state.missing_volumes();
+        let (its_own, others) = volumes.into_iter().partition::<BTreeSet<u32>, _>(|volume| missing.contains(volume));
+        volumes = others;
+        of_each.push((state, its_own));
+    }
+    if let Some(there) = volumes.first() {
+        return refused(&format!("volume {there} is not among those that no server has"));
+    }
+    let mut done = Vec::new();
+    for (state, volumes) in of_each.into_iter().filter(|(_, volumes)| !volumes.is_empty()) {
+        match state.abandon_volumes(&volumes).await {
+            Ok(()) => done.extend(volumes),
+            Err(why) if done.is_empty() => return refused(&why),
+            Err(why) => {
+                return Err(ApiError::new(
+                    FailureCode::InUse,
+                    format!("{why}. The volumes {done:?} were given up, the others were not."),
+                ));
+            }
+        }
+    }
+    Ok(Empty {})
+}

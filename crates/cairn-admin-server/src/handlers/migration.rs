@@ -1,0 +1,210 @@
+//! `/v1/migration`, and `cairn admin migrate`: the store moves to other engines while it serves ([`cairn_store::moving`]).
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use cairn_catalog::Catalog;
+use cairn_disk::Environment;
+use cairn_store::Store;
+use cairn_store::moving::{Move, MoveReport, MoveStep};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::error::{ApiError, ApiResult};
+use crate::{Admin, Destination, Open};
+use cairn_admin_api::{self as api, FailureCode, MigrationState, NewMigration};
+
+/// How long the other store's uploads and session may take to end.
+const STOP_MAX: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// A move, from the opening of the other store on.
+pub struct Migration {
+    configuration: PathBuf,
+    began: Instant,
+    /// There while the other store is open: it holds its directories.
+    running: Mutex<Option<Arc<Move>>>,
+    /// What it came to.
+    last: Mutex<Option<MoveReport>>,
+    /// How it ended.
+    ended: Mutex<Option<Ended>>,
+    ending: watch::Sender<bool>,
+    stop: watch::Sender<bool>,
+}
+
+#[derive(Clone)]
+struct Ended {
+    state: MigrationState,
+    problem: Option<String>,
+    seconds: u64,
+}
+
+/// `POST /v1/migration`. The configuration is read here, so only who is on this machine may name it.
+pub fn start(admin: &Admin, open: &Open, request: NewMigration) -> ApiResult<api::Migration> {
+    let mut slot = admin.migration.lock();
+    if let Some(present) = slot.as_ref()
+        && present.state() != MigrationState::Stopped
+        && present.state() != MigrationState::Failed
+    {
+        return Err(ApiError::new(
+            FailureCode::Exists,
+            "the store is being moved already, or was: see `cairn admin migrate status`",
+        ));
+    }
+    if !open.further.is_empty() {
+        return Err(ApiError::invalid(
+            "a store with several catalog databases is not moved yet: only one that has a single one is",
+        ));
+    }
+    let configuration = PathBuf::from(request.configuration);
+    if !configuration.is_absolute() {
+        return Err(ApiError::invalid("the configuration's path has to be absolute: it is read where the service runs"));
+    }
+    let destination = (admin.load_destination)(&configuration).map_err(ApiError::invalid)?;
+    let migration = Arc::new(Migration {
+        configuration,
+        began: Instant::now(),
+        running: Mutex::default(),
+        last: Mutex::default(),
+        ended: Mutex::default(),
+        ending: watch::Sender::new(false),
+        stop: watch::Sender::new(false),
+    });
+    let (store, name) = (open.store.clone(), open.below.store().to_string());
+    tokio::spawn(migration.clone().run(store, name, destination));
+    *slot = Some(migration.clone());
+    Ok(migration.shown())
+}
+
+fn present(admin: &Admin) -> ApiResult<Arc<Migration>> {
+    let none = || ApiError::not_found("the store is not being moved, and was not since the service started");
+    admin.migration.lock().clone().ok_or_else(none)
+}
+
+/// `GET /v1/migration`.
+pub fn get(admin: &Admin) -> ApiResult<api::Migration> {
+    Ok(present(admin)?.shown())
+}
+
+/// `POST /v1/migration/finish`.
+pub fn finish(admin: &Admin) -> ApiResult<api::Migration> {
+    let migration = present(admin)?;
+    if matches!(migration.state(), MigrationState::Stopped | MigrationState::Failed) {
+        return Err(ApiError::new(FailureCode::InUse, "the move has ended before it was done: start it again"));
+    }
+    migration.ending.send_replace(true);
+    if let Some(running) = &*migration.running.lock() {
+        running.end();
+    }
+    Ok(migration.shown())
+}
+
+/// `DELETE /v1/migration`.
+pub fn stop(admin: &Admin) -> ApiResult<api::Migration> {
+    let migration = present(admin)?;
+    if migration.state() == MigrationState::Done {
+        return Err(ApiError::new(FailureCode::InUse, "the store was moved already: there is nothing left to stop"));
+    }
+    migration.stop.send_replace(true);
+    Ok(migration.shown())
+}
+
+impl Migration {
+    fn state(&self) -> MigrationState {
+        if let Some(ended) = &*self.ended.lock() {
+            return ended.state;
+        }
+        match self.running.lock().as_ref().map(|running| running.report().step) {
+            None if self.last.lock().is_some() => MigrationState::Finishing,
+            None => MigrationState::Opening,
+            Some(MoveStep::Copying) => MigrationState::Copying,
+            Some(MoveStep::Following) => MigrationState::Following,
+            Some(MoveStep::Ending | MoveStep::Done) => MigrationState::Finishing,
+        }
+    }
+
+    fn shown(&self) -> api::Migration {
+        let ended = self.ended.lock().clone();
+        let report = self.running.lock().as_ref().map(|running| running.report()).or_else(|| self.last.lock().clone());
+        let seconds = ended.as_ref().map_or_else(|| self.began.elapsed().as_secs(), |ended| ended.seconds);
+        let problem = ended.and_then(|ended| ended.problem).or_else(|| report.as_ref()?.problem.clone());
+        let of = |read: fn(&MoveReport) -> u64| report.as_ref().map_or(0, read);
+        api::Migration {
+            state: self.state(),
+            configuration: self.configuration.display().to_string(),
+            seconds,
+            passes: of(|report| report.passes),
+            rows_compared: of(|report| report.rows_compared),
+            rows_changed: of(|report| report.rows_changed),
+            rows_changed_last: of(|report| report.rows_changed_last),
+            blobs_copied: of(|report| report.blobs_copied),
+            bytes_copied: of(|report| report.bytes_copied),
+            stood_still_ms: of(|report| u64::try_from(report.stood_still.as_millis()).unwrap_or(u64::MAX)),
+            problem,
+        }
+    }
+
+    async fn run(self: Arc<Self>, from: Arc<Store>, name: String, destination: Box<dyn Destination>) {
+        let (state, problem) = match self.move_into(from, &name, destination).await {
+            Ok(state) => (state, None),
+            Err(error) => (MigrationState::Failed, Some(error)),
+        };
+        tracing::info!(?state, problem, "the move has ended");
+        *self.ended.lock() = Some(Ended { state, problem, seconds: self.began.elapsed().as_secs() });
+    }
+
+    async fn move_into(&self, from: Arc<Store>, name: &str, destination: Box<dyn Destination>) -> Result<MigrationState, String> {
+        let mut stop = self.stop.subscribe();
+        // Engines that do not answer are waited for.
+        let engines = tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => return Ok(MigrationState::Stopped),
+            engines = destination.open() => engines?,
+        };
+        let store = match engines.start_store().await {
+            Ok(store) => store,
+            Err(error) => {
+                engines.close().await;
+                return Err(error);
+            }
+        };
+        let moving = Move::new(from, store.clone());
+        let begun = match check_clock(&*engines.catalog()).await {
+            Ok(()) => moving.begin(name).await.map_err(|error| error.to_string()),
+            Err(error) => Err(error),
+        };
+        let outcome = match begun {
+            Ok(()) => {
+                *self.running.lock() = Some(moving.clone());
+                if *self.ending.borrow() {
+                    moving.end();
+                }
+                let is_done = moving.run(stop).await;
+                Ok(if is_done { MigrationState::Done } else { MigrationState::Stopped })
+            }
+            Err(error) => Err(error),
+        };
+        // Only whoever lets go of everything lets another process open it.
+        *self.last.lock() = Some(moving.report());
+        *self.running.lock() = None;
+        drop(moving);
+        store.stop(STOP_MAX).await;
+        drop(store);
+        engines.close().await;
+        outcome
+    }
+}
+
+/// The other store's time goes on from what its catalog says, and never back (T1): one that is ahead would end locks and graces before their time.
+async fn check_clock(catalog: &dyn Catalog) -> Result<(), String> {
+    const AHEAD_MAX: std::time::Duration = std::time::Duration::from_secs(60);
+    let there = catalog.time().await.map_err(|error| format!("the other store's catalog: {error}"))?;
+    let ahead = std::time::Duration::from_millis(there.0).saturating_sub(Environment::real().clock.wall());
+    if ahead > AHEAD_MAX {
+        return Err(format!(
+            "the other store's clock is {} s ahead of this machine's: set them right. Nothing was moved.",
+            ahead.as_secs()
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,10 @@
+//! The operations of the API, one module per resource.
+
+pub mod audit;
+pub mod buckets;
+pub mod clusters;
+pub mod directory;
+pub mod keys;
+pub mod migration;
+pub mod trash;
+pub mod zones;

@@ -1,0 +1,93 @@
+//! Buckets that were deleted with what they held, and can be had back.
+
+use cairn_store::Store;
+use cairn_store::administration::{AdministrationError, TrashedBucket as Found};
+use cairn_store::api::{LockRefusal, StoreError};
+use cairn_types::{BucketId, BucketName, TenantId};
+
+use super::buckets::{self, find_named};
+use super::directory::moment;
+use crate::Open;
+use crate::error::{ApiError, ApiResult};
+use crate::routes::Named;
+use cairn_admin_api::{Bucket, FailureCode, List, RestoreBucket, TrashedBucket};
+
+/// `GET /v1/trash`, in the order in which they were made.
+pub async fn list(open: &Open, after: Option<&str>, limit: u32) -> ApiResult<List<TrashedBucket>> {
+    let page = open.store.trash(after.map(str::to_owned), limit).await?;
+    let next = if page.is_truncated { page.entries.last().map(|last| id_text(last.id)) } else { None };
+    let mut items = Vec::new();
+    for found in page.entries {
+        items.push(view(&open.store, found).await?);
+    }
+    Ok(List { items, next })
+}
+
+/// `POST /v1/buckets/{name}/trash`.
+pub async fn put(open: &Open, named: &Named) -> ApiResult<TrashedBucket> {
+    let (name, found) = (&named.name, find_named(open, named).await?);
+    match open.store.trash_bucket(found.id).await {
+        Ok(found) => view(&open.store, found).await,
+        Err(AdministrationError::Store(StoreError::ObjectLock(refusal))) => {
+            Err(ApiError::new(FailureCode::Retained, retained(name, refusal)))
+        }
+        Err(AdministrationError::Store(StoreError::BucketState(why))) => Err(ApiError::new(
+            FailureCode::InUse,
+            format!("the bucket {name} is not empty, and {why}: empty it first. Nothing was changed."),
+        )),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// `POST /v1/trash/{id}/restore`.
+pub async fn restore(open: &Open, id: &str, request: &RestoreBucket) -> ApiResult<Bucket> {
+    let unknown = || ApiError::not_found(format!("there is no bucket {id:?} in the trash"));
+    let bucket = id.strip_prefix("trash-").and_then(|id| id.parse().ok()).map(BucketId).ok_or_else(unknown)?;
+    let name = request.name.as_deref().map(str::parse::<BucketName>).transpose();
+    let name = name.map_err(|error| ApiError::invalid(error.to_string()))?;
+    let restored = open.store.restore_bucket(bucket, name).await.map_err(|error| match error {
+        AdministrationError::NotFound("bucket") => unknown(),
+        AdministrationError::NotFound(_) => {
+            ApiError::not_found("the tenant that the bucket was of is gone, and it cannot be had back")
+        }
+        AdministrationError::Store(StoreError::BucketExists { .. }) => {
+            ApiError::new(FailureCode::Exists, "its name was taken meanwhile: give it another one. Nothing was changed.")
+        }
+        other => other.into(),
+    })?;
+    let tenant = open.store.tenant(restored.tenant).await?.map(|tenant| tenant.name.to_string());
+    buckets::get(open, tenant.as_deref(), restored.name.as_str()).await
+}
+
+/// Why a bucket has to stay.
+fn retained(name: &str, refusal: LockRefusal) -> String {
+    match refusal {
+        LockRefusal::Locked { until: Some(until) } => format!(
+            "the bucket {name} holds versions that Object Lock may retain until {}. Nothing was changed.",
+            moment(until.0)
+        ),
+        _ => format!("the bucket {name} holds versions, and a legal hold was put on one: empty it first. Nothing was changed."),
+    }
+}
+
+fn id_text(id: BucketId) -> String {
+    format!("trash-{}", id.0)
+}
+
+async fn view(store: &Store, found: Found) -> ApiResult<TrashedBucket> {
+    let Found { id, tenant, name, since_ms } = found;
+    let usage = store.usage(id).await?;
+    Ok(TrashedBucket {
+        id: id_text(id),
+        name: name.to_string(),
+        tenant: tenant_name(store, tenant).await?,
+        deleted: moment(since_ms),
+        objects: usage.objects,
+        total_bytes: usage.total_bytes(),
+    })
+}
+
+/// Empty where it is gone.
+async fn tenant_name(store: &Store, id: TenantId) -> ApiResult<String> {
+    Ok(store.tenant(id).await?.map(|tenant| tenant.name.to_string()).unwrap_or_default())
+}

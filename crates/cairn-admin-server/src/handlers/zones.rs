@@ -1,0 +1,168 @@
+//! How the zones are doing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_catalog::ListIncomplete;
+use cairn_store::StoreStatus;
+use cairn_types::ZoneIndex;
+
+use crate::error::ApiResult;
+use crate::{Admin, Open};
+use cairn_admin_api::{self as api, ZonePhase};
+
+/// How long a zone is given to count its chunks.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long the catalog is given to say what lacks copies.
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
+/// Blobs that lack copies are counted up to so many.
+const INCOMPLETE_COUNTED_MAX: u32 = 1000;
+
+/// `GET /v1/zones`: all catalog databases together.
+pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
+    let open = admin.open()?;
+    let reason = admin.readiness().err();
+    let mut status = status_of(admin, open, reason).await;
+    for (number, further) in (1..).zip(&open.further) {
+        let reason = (!further.is_ready()).then(|| why_not_ready(admin, further));
+        together(&mut status, number, status_of(admin, further, reason).await);
+    }
+    Ok(status)
+}
+
+/// Adds what a further database has in the clusters to what is said of the first.
+fn together(all: &mut api::StoreStatus, number: usize, further: api::StoreStatus) {
+    let of_it = |words: &str| format!("catalog database {number}: {words}");
+    all.notices.extend(further.reason.iter().map(|reason| of_it(&format!("its buckets cannot be written to: {reason}"))));
+    for (zone, other) in all.zones.iter_mut().zip(further.zones) {
+        if zone.phase == ZonePhase::Serving {
+            zone.phase = other.phase;
+        }
+        zone.chunks = zone.chunks.zip(other.chunks).map(|(one, other)| api::Chunks {
+            count: one.count + other.count,
+            bytes: one.bytes + other.bytes,
+            free_bytes: one.free_bytes.or(other.free_bytes),
+        });
+        zone.chunks_reason = zone.chunks_reason.take().or_else(|| other.chunks_reason.as_deref().map(of_it));
+        zone.notices.extend(other.notices.iter().map(|notice| of_it(notice)));
+        zone.takes_writes &= other.takes_writes;
+        zone.takes_reads &= other.takes_reads;
+        zone.is_full |= other.is_full;
+    }
+    let (repair, other) = (&mut all.repair, further.repair);
+    repair.known &= other.known;
+    repair.rebuilding |= other.rebuilding;
+    repair.incomplete_blobs += other.incomplete_blobs;
+    repair.copies_made += other.copies_made;
+    repair.copied_bytes += other.copied_bytes;
+    repair.copies_failed += other.copies_failed;
+    repair.chunks_without_copy += other.chunks_without_copy;
+    repair.damage_found += other.damage_found;
+    repair.damage_waiting += other.damage_waiting;
+    repair.damage_cleared += other.damage_cleared;
+}
+
+async fn status_of(admin: &Admin, open: &Open, reason: Option<String>) -> api::StoreStatus {
+    let status = open.store.status();
+    let mut zones = Vec::new();
+    for (index, (name, path)) in ZoneIndex::ALL.into_iter().zip(&admin.places) {
+        let (chunks, chunks_reason) = match chunks(open, index).await {
+            Ok(chunks) => (Some(chunks), None),
+            Err(reason) => (None, Some(reason)),
+        };
+        let health = &status.zones[index.get()];
+        let is_open = health.incarnation.is_some();
+        let phase = open.below.phase(index);
+        // Nobody may have tried yet.
+        let is_kept_from_writes = matches!(phase, api::ZonePhase::Unproven { .. } | api::ZonePhase::Unreachable { .. });
+        zones.push(api::Zone {
+            name: name.to_string(),
+            path: path.clone(),
+            incarnation: open.below.incarnation(index),
+            phase,
+            chunks,
+            chunks_reason,
+            kept_aside: open.below.slots[index.get()].retired_directories(),
+            notices: open.below.notices(index),
+            takes_writes: is_open && health.writes_pass && !is_kept_from_writes,
+            takes_reads: is_open && health.reads_pass,
+            is_full: is_open && health.is_full,
+        });
+    }
+    let repair = repair(open, &status).await;
+    let store = open.below.store().to_string();
+    api::StoreStatus { store, ready: reason.is_none(), reason, notices: Vec::new(), zones, repair }
+}
+
+async fn chunks(open: &Open, zone: ZoneIndex) -> Result<api::Chunks, String> {
+    match tokio::time::timeout(USAGE_TIMEOUT, open.below.slots[zone.get()].usage()).await {
+        Ok(Ok(usage)) => Ok(api::Chunks { count: usage.chunks, bytes: usage.bytes, free_bytes: usage.free_bytes }),
+        Ok(Err(cairn_zone::ZoneError::Away(reason))) => Err(reason),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err("it does not answer".to_owned()),
+    }
+}
+
+/// What is incomplete is asked of the catalog in this moment (B2): repair's own count is as old as its last walk, and before the first one,
+/// or after a zone has just lost its memory, it would tell an administrator that nothing is to be repaired who then takes the next zone away.
+async fn incomplete(open: &Open) -> Option<(bool, u64)> {
+    let zones = ZoneIndex::ALL.into_iter().collect();
+    let asking = async {
+        let view = open.catalog.zones().await.ok()?;
+        let rebuilding = view.zones.iter().any(|zone| zone.rebuild.is_some());
+        let request = ListIncomplete { zones, from: None, limit: INCOMPLETE_COUNTED_MAX };
+        let page = open.catalog.incomplete_blobs(request).await.ok()?;
+        Some((rebuilding, page.blobs.len() as u64))
+    };
+    tokio::time::timeout(CATALOG_TIMEOUT, asking).await.ok().flatten()
+}
+
+async fn repair(open: &Open, status: &StoreStatus) -> api::Repair {
+    let progress = &status.repair;
+    let incomplete = incomplete(open).await;
+    api::Repair {
+        known: incomplete.is_some(),
+        rebuilding: incomplete.is_some_and(|(rebuilding, _)| rebuilding),
+        incomplete_blobs: incomplete.map_or(0, |(_, blobs)| blobs),
+        copies_made: progress.copies_made,
+        copied_bytes: progress.bytes_copied,
+        copies_failed: progress.copies_failed,
+        chunks_without_copy: progress.chunks_without_copy,
+        damage_waiting: progress.damage_waiting,
+        damage_found: status.counts.damage_found,
+        damage_cleared: progress.damage_cleared,
+    }
+}
+
+/// Why a store that is not ready is not. Anybody who reaches the health address may read it: no paths.
+pub fn why_not_ready(admin: &Admin, open: &Open) -> String {
+    let status = open.store.status();
+    let is_there = |index| matches!(open.below.phase(index), ZonePhase::Voting | ZonePhase::Serving);
+    let takes = |index: &ZoneIndex| {
+        let health = &status.zones[index.get()];
+        health.incarnation.is_some() && health.writes_pass && is_there(*index)
+    };
+    let taking = ZoneIndex::ALL.iter().filter(|index| takes(index)).count();
+    if taking >= 2 {
+        return "the store has no writer session yet".to_owned();
+    }
+    let mut reasons = Vec::new();
+    for (index, (name, _)) in ZoneIndex::ALL.into_iter().zip(&admin.places) {
+        let health = &status.zones[index.get()];
+        let reason = match open.below.phase(index) {
+            ZonePhase::Opening => "being opened",
+            ZonePhase::CatchingUp { .. } => "catching up",
+            ZonePhase::Rebuilding { .. } => "being rebuilt",
+            ZonePhase::Away { .. } | ZonePhase::Unreachable { .. } => "away",
+            ZonePhase::Refused { .. } => "left alone",
+            ZonePhase::Unproven { .. } => "not known to be this store's",
+            ZonePhase::Voting | ZonePhase::Serving if health.incarnation.is_none() => "without its chunks",
+            ZonePhase::Voting | ZonePhase::Serving if !health.writes_pass && health.is_full => "full",
+            ZonePhase::Voting | ZonePhase::Serving if !health.writes_pass => "too slow or failing",
+            ZonePhase::Voting | ZonePhase::Serving => continue,
+        };
+        reasons.push(format!("{name} is {reason}"));
+    }
+    format!("{taking} of three zones take writes, two are needed: {}", reasons.join(", "))
+}

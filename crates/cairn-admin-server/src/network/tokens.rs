@@ -1,0 +1,68 @@
+//! The tokens that the server accepts.
+//!
+//! Only their SHA-256 hashes are kept. No salt or slow hash is needed, because a token must hold at least 32 random bytes.
+
+use cairn_admin_api::tokens::parse;
+use sha2::{Digest, Sha256};
+use subtle::{Choice, ConditionallySelectable, ConstantTimeEq};
+
+/// Tokens that open, as hashes.
+pub struct Tokens(Vec<Known>);
+
+struct Known {
+    name: String,
+    hash: [u8; 32],
+}
+
+impl Tokens {
+    /// Those of a file's text.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let known = parse(text)?.into_iter().map(|token| {
+            let hash = hash(token.secret.as_bytes());
+            let name = token.name.unwrap_or_else(|| format!("#{}", hexadecimal(&hash[..4])));
+            Known { name, hash }
+        });
+        Ok(Self(known.collect()))
+    }
+
+    /// The name of the token that was sent, if it is one of these. How long it takes does not tell how near it came: hashes are compared, each
+    /// of them, and to their ends.
+    pub fn find(&self, sent: &[u8]) -> Option<&str> {
+        let sent = hash(sent);
+        let mut found = 0u64;
+        for (place, known) in (1u64..).zip(&self.0) {
+            let is_this: Choice = sent.as_slice().ct_eq(&known.hash);
+            found.conditional_assign(&place, is_this);
+        }
+        self.0.get(usize::try_from(found).ok()?.checked_sub(1)?).map(|known| known.name.as_str())
+    }
+}
+
+fn hash(token: &[u8]) -> [u8; 32] {
+    Sha256::digest(token).into()
+}
+
+/// Bytes in hexadecimal digits.
+pub fn hexadecimal(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |text, byte| text + &format!("{byte:02x}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HEX: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
+    const BASE64: &str = "q83vEjRWeJCrze8SNFZ4kKvN7xI0VniQq83vEjRWeJA=";
+
+    #[test]
+    fn only_an_exact_token_is_found() {
+        let text = format!("operator {HEX}\n{BASE64}\n");
+        let known = Tokens::parse(&text).unwrap();
+        assert_eq!(known.find(HEX.as_bytes()), Some("operator"));
+        let unnamed = known.find(BASE64.as_bytes()).unwrap();
+        assert!(unnamed.starts_with('#') && unnamed.len() == 9 && !BASE64.contains(&unnamed[1..]), "{unnamed}");
+        for other in ["", &HEX[..63], &format!("{HEX}0"), &HEX.to_uppercase(), &BASE64[..43], "operator"] {
+            assert_eq!(known.find(other.as_bytes()), None, "{other}");
+        }
+    }
+}

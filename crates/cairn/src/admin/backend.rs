@@ -1,0 +1,130 @@
+//! Implements the admin server's backend traits for this binary's engines.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_admin_api::ZonePhase;
+use cairn_admin_server::{Below, Cluster, Destination, DestinationEngines, Form, ZoneHandle};
+use cairn_catalog::Catalog;
+use cairn_disk::Environment;
+use cairn_store::{Store, StoreParts};
+use futures::future::BoxFuture;
+
+use crate::clustered::{self, ClusterState, Phase};
+use crate::data_directory::DataDirectory;
+use crate::embedded::{self, ZoneSlot};
+use crate::foundation::{Engines, Foundation};
+
+/// The admin server's view of an embedded store.
+pub fn embedded_backend(engines: &embedded::Engines) -> Below {
+    Below { slots: engines.slots.clone().map(|slot| slot as _), form: Form::Directories(engines.log.clone()) }
+}
+
+/// The admin server's view of one catalog database and its SeaweedFS clusters.
+pub fn clustered_backend(engines: &clustered::Engines) -> Below {
+    let states = engines.states.clone().map(|state| state as _);
+    let form = Form::Clusters { store: engines.store, catalog: engines.catalog.clone(), states };
+    Below { slots: engines.slots.clone().map(|slot| slot as _), form }
+}
+
+impl ZoneHandle for ZoneSlot {
+    fn retired_directories(&self) -> Vec<String> {
+        self.kept_aside()
+    }
+}
+
+impl Cluster for ClusterState {
+    fn phase(&self) -> ZonePhase {
+        match ClusterState::phase(self) {
+            Phase::Opening => ZonePhase::Opening,
+            Phase::Serving => ZonePhase::Serving,
+            Phase::Unreachable(reason) => ZonePhase::Unreachable { reason },
+            Phase::Unproven(reason) => ZonePhase::Unproven { reason },
+        }
+    }
+
+    fn phase_duration(&self) -> Duration {
+        self.lasts()
+    }
+
+    fn notices(&self) -> Vec<String> {
+        ClusterState::notices(self)
+    }
+
+    fn missing_volumes(&self) -> BTreeSet<u32> {
+        self.missing()
+    }
+
+    fn abandon_volumes<'a>(&'a self, volumes: &'a BTreeSet<u32>) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(self.give_up(volumes))
+    }
+}
+
+/// Reads the configuration file of a migration's destination store.
+pub fn load_destination(configuration: &Path) -> Result<Box<dyn Destination>, String> {
+    let options = crate::config::of_file(configuration)?;
+    let foundation = Foundation::of(&options.data, &options).map_err(|error| error.0)?;
+    if !options.file_databases.is_empty() {
+        return Err("all that is moved comes into one catalog database: leave [[further_databases]] out, and add them once the store was moved".to_owned());
+    }
+    Ok(Box::new(ConfiguredDestination { data: options.data, foundation }))
+}
+
+struct ConfiguredDestination {
+    data: PathBuf,
+    foundation: Foundation,
+}
+
+struct OpenDestination {
+    environment: Environment,
+    engines: Engines,
+    directory: Option<DataDirectory>,
+}
+
+impl Destination for ConfiguredDestination {
+    fn open(self: Box<Self>) -> BoxFuture<'static, Result<Box<dyn DestinationEngines>, String>> {
+        Box::pin(async move {
+            let environment = Environment::real();
+            // An embedded store is locked by this process for the whole migration. A clustered store keeps nothing that a
+            // migration needs in a gateway's data directory.
+            let directory = match &self.foundation {
+                Foundation::Directories(..) => Some(DataDirectory::open(&self.data).await.map_err(|error| error.0)?),
+                Foundation::Clusters(_) => None,
+            };
+            let engines = self.foundation.open(&environment).await.map_err(|error| error.0)?;
+            Ok(Box::new(OpenDestination { environment, engines, directory }) as _)
+        })
+    }
+}
+
+impl DestinationEngines for OpenDestination {
+    fn catalog(&self) -> Arc<dyn Catalog> {
+        self.engines.catalog()
+    }
+
+    fn start_store(&self) -> BoxFuture<'_, Result<Arc<Store>, String>> {
+        Box::pin(async move {
+            let Self { environment, engines, .. } = self;
+            let keys = engines.keys(environment).await.map_err(|error| error.0)?;
+            let mut config = engines.store_config();
+            config.works = false;
+            // Copies are verified against what is stored, not against a cache.
+            config.replicator.chunk_cache_memory = 0;
+            "a move into this store".clone_into(&mut config.gateway);
+            let (catalog, zones, random) = (engines.catalog(), engines.zones(), environment.random.clone());
+            let store = Store::start(StoreParts { catalog, zones, random, keys, config });
+            engines.serve(&store);
+            Ok(store)
+        })
+    }
+
+    fn close(self: Box<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Self { engines, directory, .. } = *self;
+            engines.close().await;
+            drop(directory);
+        })
+    }
+}
