@@ -1,4 +1,4 @@
-//! A dump of a real PostgreSQL database: made, filled and dumped by PostgreSQL's own programs, and gone afterwards.
+//! A temporary PostgreSQL server for one test, and a realistic database dump for backup tools.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -9,89 +9,100 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 
 use super::Suite;
-use crate::clock;
 use crate::process::{self, Running, Streams};
 use crate::provision::POSTGRESQL;
+use crate::steps::Context;
+use crate::{clock, ports};
 
 /// How long the server may take to start, in seconds.
 const START_SECONDS_MAX: u64 = 30;
 
 /// Writes to `path` the dump of a database with a table of `rows` rows.
-///
-/// # Errors
-/// Where one of PostgreSQL's programs fails.
 pub fn dump(suite: &mut Suite<'_, '_>, rows: u32, path: &Path) -> anyhow::Result<()> {
-    let cluster = Cluster::start(suite)?;
+    let server = Postgresql::start(suite.context)?;
     let fill = format!(
         "CREATE TABLE accounts (id bigint PRIMARY KEY, name text NOT NULL, balance numeric, note bytea);
          INSERT INTO accounts SELECT n, 'Kunde ' || n || ' — «é»', n / 7.0, sha256(n::text::bytea) FROM generate_series(1, {rows}) n;"
     );
-    let mut psql = cluster.program(suite, "psql");
-    psql.args(["--quiet", "--set", "ON_ERROR_STOP=1", "--dbname", "postgres", "--command", &fill]);
-    suite.output(&mut psql)?;
-    let mut dump = cluster.program(suite, "pg_dump");
-    dump.args(["--dbname", "postgres"]);
+    suite.output(server.psql().args(["--command", &fill]))?;
     let streams = Streams { output: File::create(path)?, ..Streams::to_log(&suite.context.log)? };
-    suite.stream(&mut dump, streams)
+    suite.stream(&mut server.program("pg_dump"), streams)
 }
 
-/// A server on a socket of its own, for one test.
-struct Cluster {
+/// A server on loopback with one empty database. Dropping it stops the server and deletes its data.
+pub struct Postgresql {
+    programs: PathBuf,
     directory: PathBuf,
-    /// Ends the server when it is dropped.
-    server: Option<Running>,
+    port: u16,
+    running: Option<Running>,
 }
 
-impl Cluster {
-    fn start(suite: &mut Suite<'_, '_>) -> anyhow::Result<Self> {
-        // PostgreSQL does not run as root, and its own user may not see into the checkout; the path of a socket must also be short.
-        let directory = std::env::temp_dir().join(format!("cairn-e2e-postgresql-{}", std::process::id()));
+impl Postgresql {
+    /// Starts a server and waits until it accepts connections.
+    pub fn start(context: &mut Context<'_>) -> anyhow::Result<Self> {
+        let port = ports::port();
+        // PostgreSQL refuses to run as root, and its own user may not be able to read the checkout.
+        let directory = std::env::temp_dir().join(format!("cairn-e2e-postgresql-{port}"));
         super::fresh_directory(&directory)?;
-        let mut cluster = Self { directory, server: None };
+        let programs = POSTGRESQL.program(&context.workspace.tools()).with_file_name("");
+        let mut server = Self { programs, directory, port, running: None };
         if is_root() {
-            process::capture(Command::new("chown").arg("postgres").arg(&cluster.directory))?;
+            process::capture(Command::new("chown").arg("postgres").arg(&server.directory))?;
         }
-        let data = cluster.directory.join("data");
-        let mut make = cluster.program(suite, "initdb");
-        make.args(["--auth", "trust", "--username", "postgres", "--encoding", "UTF8", "--no-sync", "--pgdata"]).arg(&data);
-        suite.output(&mut make)?;
-        let mut serve = cluster.program(suite, "postgres");
-        serve.args(["-c", "listen_addresses=", "-c", "fsync=off", "-k"]).arg(&cluster.directory).arg("-D").arg(&data);
-        cluster.server = Some(Running::start(&mut serve, Streams::to_log(&suite.context.log)?)?);
-        let patience = clock::now() + Duration::from_secs(START_SECONDS_MAX);
-        let mut is_ready = cluster.program(suite, "pg_isready");
-        while process::run(&mut is_ready, &suite.context.log, patience).is_err() {
-            if clock::now() >= patience {
+        let initialize = ["--auth", "trust", "--username", "postgres", "--encoding", "UTF8", "--no-sync", "--pgdata", "data"];
+        context.run(server.program("initdb").args(initialize))?;
+        let mut serve = server.program("postgres");
+        serve.args(["-D", "data", "-h", "127.0.0.1", "-k", "", "-c", "fsync=off", "-c", "max_locks_per_transaction=256"]);
+        server.running = Some(Running::start(&mut serve, Streams::to_log(&context.log)?)?);
+        let deadline = clock::now() + Duration::from_secs(START_SECONDS_MAX);
+        while process::run(&mut server.program("pg_isready"), &context.log, deadline).is_err() {
+            if clock::now() >= deadline {
                 bail!("PostgreSQL was not ready after {START_SECONDS_MAX} s");
             }
             sleep(Duration::from_millis(100));
         }
-        Ok(cluster)
+        Ok(server)
     }
 
-    /// One of PostgreSQL's programs, run by its own user where this tool runs as root.
-    fn program(&self, suite: &Suite<'_, '_>, name: &str) -> Command {
-        let path = POSTGRESQL.program(&suite.context.workspace.tools()).with_file_name(name);
+    /// The libpq connection string of the database.
+    pub fn connection(&self) -> String {
+        format!("host=127.0.0.1 port={} user=postgres dbname=postgres", self.port)
+    }
+
+    /// `psql`, set to print bare values and to stop at the first error.
+    pub fn psql(&self) -> Command {
+        let mut command = self.program("psql");
+        command.args(["--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "--set", "ON_ERROR_STOP=1"]);
+        command
+    }
+
+    /// A PostgreSQL program that connects to this server. It runs as the user `postgres` if the tests run as root.
+    pub fn program(&self, name: &str) -> Command {
+        let path = self.programs.join(name);
         let mut command = if is_root() {
-            let mut command = suite.command(Path::new("setpriv"));
+            let mut command = Command::new("setpriv");
             command.args(["--reuid=postgres", "--regid=postgres", "--clear-groups", "--"]).arg(path);
             command
         } else {
-            suite.command(&path)
+            Command::new(path)
         };
-        command.current_dir(&self.directory).env("PGHOST", &self.directory).env("PGUSER", "postgres");
+        command
+            .env_clear()
+            .current_dir(&self.directory)
+            .envs([("PATH", "/usr/bin:/bin"), ("LC_ALL", "C.UTF-8"), ("PGHOST", "127.0.0.1"), ("PGUSER", "postgres")])
+            .env("PGPORT", self.port.to_string());
         command
     }
 }
 
-impl Drop for Cluster {
+impl Drop for Postgresql {
     fn drop(&mut self) {
-        if let Some(mut server) = self.server.take() {
-            // It is killed at the latest when it is dropped; its data is of no use to anyone either way.
-            let _ = server.stop();
+        if let Some(mut running) = self.running.take() {
+            // If it does not stop, dropping `running` kills it.
+            let _ = running.stop();
         }
         let removed =
-            std::fs::remove_dir_all(&self.directory).with_context(|| format!("{} is left behind", self.directory.display()));
+            std::fs::remove_dir_all(&self.directory).with_context(|| format!("cannot remove {}", self.directory.display()));
         if let Err(error) = removed {
             eprintln!("{error:#}");
         }
