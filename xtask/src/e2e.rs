@@ -12,6 +12,7 @@ mod page;
 mod plain;
 mod postgresql;
 mod rclone;
+pub mod release;
 mod restic;
 mod s3cmd;
 mod sdk;

@@ -42,6 +42,8 @@ enum Task {
     Bench(bench::Arguments),
     /// Run coverage-guided fuzzing until each target has had its CPU time. Resumes the previous run.
     Fuzz(fuzz::Arguments),
+    /// Write the test fixtures of a storage format with a released binary.
+    Freeze(e2e::release::FreezeArguments),
     /// Build a container image that holds only Cairn: target/image/cairn.tar, an OCI archive.
     Image,
     /// Run three datacentres on this machine and inject faults: networks, SeaweedFS, PostgreSQL, gateways.
@@ -89,6 +91,7 @@ fn run(command_line: CommandLine) -> anyhow::Result<ExitCode> {
         Task::Lab(arguments) => lab::run(workspace, arguments),
         Task::Bench(arguments) => bench::run(&workspace?, &arguments),
         Task::Fuzz(arguments) => fuzz::run(&workspace?, &arguments),
+        Task::Freeze(arguments) => e2e::release::freeze(&workspace?, &arguments),
         Task::Image => image::run(&workspace?),
         Task::Test(arguments) if arguments.list => {
             runner::list();

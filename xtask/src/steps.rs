@@ -232,6 +232,20 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "release-stores",
+        what: "stores written by released binaries open in both deployment modes, and everything reads back",
+        needs: e2e::release::STORE_TOOLS,
+        run: e2e::release::stores,
+        ..SUITE
+    },
+    Step {
+        name: "public-names",
+        what: "every released command, option, route, field, metric, Secret key, chart value and SQL name still works",
+        needs: e2e::release::names::TOOLS,
+        run: e2e::release::names::run,
+        ..SUITE
+    },
+    Step {
         name: "fuzz",
         what: "parsers keep their invariants for mutated inputs; --long adds coverage-guided fuzzing",
         after: &[],

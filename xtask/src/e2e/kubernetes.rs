@@ -1,7 +1,7 @@
 //! The operator against a real Kubernetes API, and the real gateway: what a user of `kubectl` and of the Secrets sees. The lines that users type are those of `docs/getting-started/kubernetes.md`.
 
 mod chart;
-mod cluster;
+pub(super) mod cluster;
 mod contract;
 mod faults;
 mod velero;

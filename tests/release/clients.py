@@ -1,0 +1,47 @@
+"""S3 and admin API clients for the gateway that xtask names in the environment."""
+
+import functools
+import http.client
+import json
+import os
+import socket
+from typing import Any
+
+import boto3
+from botocore.config import Config
+
+ROOT = "root"
+
+
+def credentials(key: str) -> dict[str, str]:
+    """Returns the credentials of a fixture's access key, in the form of the admin API."""
+    return {"accessKeyId": f"FIXTURE{key.upper():X<13}", "secretAccessKey": f"fixture/{key}+secret".ljust(40, "0")}
+
+
+@functools.cache
+def s3(key: str = ROOT) -> Any:
+    """Returns an S3 client that signs with one of the fixture's access keys and never retries."""
+    config = Config(retries={"total_max_attempts": 1})
+    if key == ROOT:
+        return boto3.client("s3", config=config)
+    access_key_id, secret = credentials(key).values()
+    return boto3.client("s3", config=config, aws_access_key_id=access_key_id, aws_secret_access_key=secret)
+
+
+def admin_request(method: str, path: str, body: Any = None) -> tuple[int, Any]:
+    """Sends a request to the admin socket and returns the status and the JSON body of the response."""
+    connection = http.client.HTTPConnection("localhost")
+    with socket.socket(socket.AF_UNIX) as connection.sock:
+        connection.sock.settimeout(60)
+        connection.sock.connect(os.environ["CAIRN_TEST_ADMIN_SOCKET"])
+        connection.request(method, path, None if body is None else json.dumps(body))
+        response = connection.getresponse()
+        return response.status, json.load(response)
+
+
+def admin(method: str, path: str, body: Any = None) -> Any:
+    """Like `admin_request`, but the request must succeed."""
+    status, document = admin_request(method, path, body)
+    if status != 200:
+        raise AssertionError(f"{method} {path} returned {status}: {document}")
+    return document

@@ -1,0 +1,118 @@
+"""Reads everything in a store through S3 and the admin API, and changes nothing.
+
+Usage: snapshot.py record|verify FILE
+
+`verify` fails if a recorded value is missing or differs. Additional headers and fields are allowed.
+"""
+
+import hashlib
+import json
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from botocore.exceptions import ClientError
+
+from clients import ROOT, admin, s3
+
+TENANT_KEYS = {"default": ROOT, "acme": "acme"}
+VOLATILE_HEADERS = {"connection", "date", "server", "x-amz-id-2", "x-amz-request-id"}
+BUCKET_READS = (
+    "get_bucket_cors",
+    "get_bucket_location",
+    "get_bucket_tagging",
+    "get_bucket_versioning",
+    "get_object_lock_configuration",
+    "list_multipart_uploads",
+    "list_object_versions",
+    "list_objects_v2",
+)
+ATTRIBUTES = ["Checksum", "ETag", "ObjectParts", "ObjectSize", "StorageClass"]
+
+
+def call(client: Any, operation: str, **parameters: Any) -> dict[str, Any]:
+    """Returns an operation's result or error code. For GetObject, returns the raw headers and a digest of the body."""
+    try:
+        response = getattr(client, operation)(**parameters)
+    except ClientError as error:
+        if error.response["ResponseMetadata"]["HTTPStatusCode"] >= 500:
+            raise
+        return {"error": error.response["Error"]["Code"]}
+    headers = response.pop("ResponseMetadata")["HTTPHeaders"]
+    if "Body" not in response:
+        return response
+    stable = {name: value for name, value in headers.items() if name not in VOLATILE_HEADERS}
+    return {"sha256": hashlib.sha256(response["Body"].read()).hexdigest(), **stable}
+
+
+def read_version(client: Any, size: int, *, locked: bool, **version: str) -> Iterator[tuple[str, Any]]:
+    yield "get_object", call(client, "get_object", **version, ChecksumMode="ENABLED")
+    yield "get_object_tagging", call(client, "get_object_tagging", **version)
+    attributes = call(client, "get_object_attributes", **version, ObjectAttributes=ATTRIBUTES)
+    yield "get_object_attributes", attributes
+    if "ObjectParts" in attributes:
+        last = attributes["ObjectParts"]["TotalPartsCount"]
+        yield "last part", call(client, "get_object", **version, PartNumber=last, ChecksumMode="ENABLED")
+    if size > 100_000:
+        yield "range", call(client, "get_object", **version, Range=f"bytes={size - 100_000}-{size - 7}")
+    if locked:
+        for operation in ("get_object_retention", "get_object_legal_hold"):
+            yield operation, call(client, operation, **version)
+
+
+def read_bucket(client: Any, bucket: str) -> Iterator[tuple[str, Any]]:
+    results = {operation: call(client, operation, Bucket=bucket) for operation in BUCKET_READS}
+    yield from results.items()
+    yield "folders", call(client, "list_objects", Bucket=bucket, Delimiter="/")
+    locked = "error" not in results["get_object_lock_configuration"]
+    for entry in results["list_object_versions"].get("Versions", []):
+        version = {"Bucket": bucket, "Key": entry["Key"], "VersionId": entry["VersionId"]}
+        for name, result in read_version(client, entry["Size"], locked=locked, **version):
+            yield f"{entry['Key']} {entry['VersionId']} {name}", result
+    for upload in results["list_multipart_uploads"].get("Uploads", []):
+        parts = call(client, "list_parts", Bucket=bucket, Key=upload["Key"], UploadId=upload["UploadId"])
+        yield f"{upload['Key']} list_parts", parts
+
+
+def read_store() -> Iterator[tuple[str, Any]]:
+    status = admin("GET", "/v1/zones")
+    # A zone that could not be opened would be rebuilt from the others under a new incarnation.
+    yield "store", {"id": status["store"], "incarnations": [zone["incarnation"] for zone in status["zones"]]}
+    routes = [f"/v1/{kind}?tenant={tenant}" for tenant in TENANT_KEYS for kind in ("accounts", "buckets", "keys")]
+    for route in ["/v1/tenants", "/v1/trash", *routes]:
+        yield route, admin("GET", route)
+    for tenant, key in TENANT_KEYS.items():
+        listing = call(s3(key), "list_buckets")
+        yield f"{tenant} list_buckets", listing
+        for bucket in listing["Buckets"]:
+            for name, result in read_bucket(s3(key), bucket["Name"]):
+                yield f"{tenant}/{bucket['Name']} {name}", result
+
+
+def differences(recorded: Any, found: Any, path: str) -> Iterator[str]:
+    if isinstance(recorded, dict) and isinstance(found, dict):
+        for name, value in recorded.items():
+            yield from differences(value, found.get(name, "(missing)"), f"{path} > {name}")
+    elif isinstance(recorded, list) and isinstance(found, list) and len(recorded) == len(found):
+        for index, (old, new) in enumerate(zip(recorded, found, strict=True)):
+            yield from differences(old, new, f"{path}[{index}]")
+    elif recorded != found:
+        yield f"{path}: recorded {recorded!r}, found {found!r}"
+
+
+def main(action: str, file: Path) -> None:
+    # One response per line keeps the file short and easy to search.
+    lines = (f"{json.dumps(name)}: {json.dumps(result, default=str, sort_keys=True)}" for name, result in read_store())
+    text = "{\n" + ",\n".join(lines) + "\n}\n"
+    if action == "record":
+        file.write_text(text)
+        return
+    recorded, found = json.loads(file.read_text()), json.loads(text)
+    if problems := list(differences(recorded, found, file.name)):
+        sys.exit("\n".join(problems))
+    print(f"{len(recorded)} responses match {file.name}")
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], Path(sys.argv[2]))

@@ -1,0 +1,121 @@
+//! Compatibility with released versions: the stores in `tests/fixtures` open, and every public name still works.
+//!
+//! This module runs the servers. The S3 and admin API requests are in the scripts of `tests/release`.
+
+mod freeze;
+mod gateway;
+pub mod names;
+mod store;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+
+use crate::clock;
+use crate::provision::{BOTO3, POSTGRESQL, SEAWEEDFS, Tool};
+use crate::steps::{Context, Counts};
+use crate::workspace::Workspace;
+pub use freeze::{Arguments as FreezeArguments, run as freeze};
+use store::{Mode, Store};
+
+/// The tools that the stores need.
+pub const STORE_TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS];
+
+/// How long a server may take to reach a state, in seconds.
+const WAIT_SECONDS_MAX: u64 = 60;
+
+/// The files that hold one released store.
+struct Fixture {
+    archive: PathBuf,
+    /// What the released binary returned for everything in the store.
+    snapshot: PathBuf,
+}
+
+impl Fixture {
+    fn new(workspace: &Workspace, format: u32, mode: Mode) -> Self {
+        let stem = workspace.root().join(format!("tests/fixtures/format-{format}")).join(mode.name());
+        Self { archive: stem.with_extension("tar.xz"), snapshot: stem.with_extension("json") }
+    }
+}
+
+/// Opens the store of every released format in both deployment modes with the current binary.
+pub fn stores(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    let workspace = context.workspace;
+    let formats = (1..).take_while(|format| *format == 1 || Fixture::new(workspace, *format, Mode::Embedded).archive.exists());
+    let mut counts = Counts::default();
+    for (format, mode) in formats.flat_map(|format| Mode::ALL.map(|mode| (format, mode))) {
+        let name = format!("format-{format}-{}", mode.name());
+        let directory = workspace.target().join("e2e").join(context.name).join(&name);
+        let mut checks = Checks { context, name: &name, passed: 0 };
+        let result = check_store(&mut checks, &Fixture::new(workspace, format, mode), mode, &directory);
+        counts = counts.and(Counts { passed: checks.passed, failed: u64::from(result.is_err()) });
+        match result {
+            Ok(()) => std::fs::remove_dir_all(&directory)?,
+            Err(error) => {
+                context.say(&format!("FAILED {name} {error:#}\nThe store and its logs are in {}", directory.display()))?;
+            }
+        }
+    }
+    Ok(counts)
+}
+
+fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, directory: &Path) -> anyhow::Result<()> {
+    let binary = checks.context.cairn();
+    let mut store = checks.run("the archive unpacks", |context| Store::unpack(context, mode, &fixture.archive, directory))?;
+    let gateway = checks.run("the store opens", |context| store.serve(context, &binary))?;
+    checks.run("everything reads back as recorded", |context| {
+        context.run(gateway.script(context, "snapshot.py").arg("verify").arg(&fixture.snapshot))
+    })?;
+    checks.run("a full audit is clean", |_| gateway.audit())?;
+    checks
+        .run("locks, keys and quotas hold; the upload completes, the trashed bucket is restored, writes succeed", |context| {
+            context.run(&mut gateway.script(context, "test_store.py"))
+        })?;
+    checks.run("old and new data survive a restart, and a full audit is clean", |context| {
+        context.run(gateway.script(context, "snapshot.py").args(["record", "changed.json"]))?;
+        gateway.stop()?;
+        let gateway = store.serve(context, &binary)?;
+        context.run(gateway.script(context, "snapshot.py").args(["verify", "changed.json"]))?;
+        gateway.audit()?;
+        gateway.stop()
+    })
+}
+
+/// Logs and counts a sequence of checks in which each depends on the one before.
+struct Checks<'checks, 'run> {
+    context: &'checks mut Context<'run>,
+    name: &'checks str,
+    passed: u64,
+}
+
+impl Checks<'_, '_> {
+    fn run<T>(&mut self, what: &'static str, check: impl FnOnce(&mut Context<'_>) -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let started = clock::now();
+        let value = check(self.context).context(what)?;
+        self.passed += 1;
+        self.context.say(&format!("ok     {} {what} ({:.1} s)", self.name, started.elapsed().as_secs_f64()))?;
+        Ok(value)
+    }
+}
+
+/// A command that runs a script of `tests/release` in `directory`, isolated from the user's AWS configuration.
+fn python(context: &Context<'_>, script: &str, directory: &Path) -> Command {
+    let mut command = Command::new(BOTO3.program(&context.workspace.tools()));
+    command.env_clear().current_dir(directory).env("HOME", directory).env("LC_ALL", "C.UTF-8");
+    command.env("AWS_DEFAULT_REGION", "us-east-1").env("AWS_EC2_METADATA_DISABLED", "true");
+    command.arg("-B").arg(context.workspace.root().join("tests/release").join(script));
+    command
+}
+
+/// Polls `condition` until it is true.
+fn wait_until(what: &str, mut condition: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
+    let deadline = clock::now() + Duration::from_secs(WAIT_SECONDS_MAX);
+    while !condition()? {
+        ensure!(clock::now() < deadline, "timed out after {WAIT_SECONDS_MAX} s waiting until {what}");
+        sleep(Duration::from_millis(100));
+    }
+    Ok(())
+}

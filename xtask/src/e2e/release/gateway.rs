@@ -1,0 +1,115 @@
+//! A gateway that serves a [`Store`](super::store::Store), run from any version of the binary.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+
+use super::{python, wait_until};
+use crate::e2e::{Keys, wait_until_ready};
+use crate::ports;
+use crate::process::{self, Running, Streams};
+use crate::steps::Context;
+
+/// A running gateway. Dropping it kills the process.
+pub struct Gateway {
+    running: Running,
+    binary: PathBuf,
+    /// The store's directory. Commands run there, which keeps the path of the admin socket short.
+    directory: PathBuf,
+    /// The data directory, relative to `directory`.
+    data: String,
+    s3_port: u16,
+    metrics_port: u16,
+}
+
+impl Gateway {
+    /// Starts `binary` with the `cairn.toml` in `directory` and waits until it is ready. It logs to `NAME.log` there.
+    pub(super) fn start(
+        context: &mut Context<'_>,
+        binary: &Path,
+        directory: &Path,
+        data: &str,
+        name: &str,
+    ) -> anyhow::Result<Self> {
+        let (s3_port, health_port, metrics_port) = (ports::port(), ports::port(), ports::port());
+        let mut command = Command::new(binary);
+        command.env_clear().current_dir(directory).args(["serve", "--config", "cairn.toml", "--data", data]);
+        for (flag, port) in [("--listen", s3_port), ("--admin-listen", health_port), ("--metrics-listen", metrics_port)] {
+            command.arg(format!("{flag}=127.0.0.1:{port}"));
+        }
+        command.env("CAIRN_ROOT_ACCESS_KEY_ID", Keys::ACCESS_KEY_ID).env("CAIRN_ROOT_SECRET_ACCESS_KEY", Keys::SECRET_ACCESS_KEY);
+        let log = directory.join(format!("{name}.log"));
+        context.say(&format!("$ {}", process::shown(&command)))?;
+        let mut running = Running::start(&mut command, Streams::to_log(&File::create(&log)?)?)?;
+        wait_until_ready(&mut running, health_port)
+            .with_context(|| format!("the gateway did not start:\n{}", std::fs::read_to_string(&log).unwrap_or_default()))?;
+        Ok(Self {
+            running,
+            binary: binary.to_owned(),
+            directory: directory.to_owned(),
+            data: data.to_owned(),
+            s3_port,
+            metrics_port,
+        })
+    }
+
+    /// Runs `cairn admin` with the space-separated `arguments` and returns its JSON output.
+    pub fn admin(&self, arguments: &str) -> anyhow::Result<Value> {
+        let mut command = Command::new(&self.binary);
+        command
+            .env_clear()
+            .current_dir(&self.directory)
+            .args(["admin", "--json", "--data", &self.data])
+            .args(arguments.split(' '));
+        serde_json::from_str(&process::capture(&mut command)?).with_context(|| format!("cairn admin {arguments} printed no JSON"))
+    }
+
+    /// A command that runs a script of `tests/release` against this gateway.
+    pub fn script(&self, context: &Context<'_>, script: &str) -> Command {
+        let mut command = python(context, script, &self.directory);
+        command
+            .env("AWS_ENDPOINT_URL_S3", format!("http://127.0.0.1:{}", self.s3_port))
+            .env("AWS_ACCESS_KEY_ID", Keys::ACCESS_KEY_ID)
+            .env("AWS_SECRET_ACCESS_KEY", Keys::SECRET_ACCESS_KEY)
+            .env("CAIRN_TEST_ADMIN_SOCKET", format!("{}/admin.sock", self.data))
+            .env("CAIRN_TEST_METRICS", format!("http://127.0.0.1:{}/metrics", self.metrics_port));
+        command
+    }
+
+    /// Waits until every zone takes reads and writes and no chunk is under-replicated.
+    pub fn wait_until_healthy(&self) -> anyhow::Result<()> {
+        let mut status = Value::Null;
+        wait_until("all zones are healthy", || {
+            status = self.admin("zone status")?;
+            let is_healthy = |zone: &Value| {
+                (zone["phase"] == "voting" || zone["phase"] == "serving")
+                    && zone["takesWrites"] == true
+                    && zone["takesReads"] == true
+            };
+            let zones = status["zones"].as_array().context("the status has no zones")?;
+            Ok(zones.iter().all(is_healthy) && status["repair"]["known"] == true && status["repair"]["incompleteBlobs"] == 0)
+        })
+        .with_context(|| status.to_string())
+    }
+
+    /// Runs a full audit. Fails unless every chunk has a good copy in every zone and no copy is orphaned.
+    pub fn audit(&self) -> anyhow::Result<()> {
+        self.wait_until_healthy()?;
+        let audit = self.admin("audit --settle-seconds 1 --mebibytes-per-second 4096")?;
+        ensure!(audit["whole"] == true && audit["chunks"] != 0, "{audit}");
+        for zone in audit["zones"].as_array().context("the audit has no zones")? {
+            ensure!(zone["good"] == audit["chunks"] && zone["replaced"] == 0 && zone["leftOver"] == 0, "{audit}");
+        }
+        Ok(())
+    }
+
+    /// Shuts the gateway down gracefully.
+    pub fn stop(mut self) -> anyhow::Result<()> {
+        let status = self.running.stop()?;
+        ensure!(status.is_some_and(|status| status.success()), "the gateway did not shut down cleanly: {status:?}");
+        Ok(())
+    }
+}

@@ -1,0 +1,184 @@
+//! A store in either deployment mode that can be packed into an archive and opened elsewhere.
+//!
+//! | mode | contents of the archive |
+//! |---|---|
+//! | embedded | `data/ZONE/`: the three zone directories |
+//! | clustered | `catalog.sql`: a PostgreSQL dump; `volumes/ZONE/`: each SeaweedFS cluster's volumes; `master-key` |
+//!
+//! An archive has no configuration file and no state of the SeaweedFS masters, so it opens in any directory and on any ports.
+
+use std::fmt::Write as _;
+use std::fs::{File, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+
+use super::gateway::Gateway;
+use super::wait_until;
+use crate::e2e::postgresql::Postgresql;
+use crate::e2e::{fresh_directory, random_token};
+use crate::process::{self, Running, Streams};
+use crate::provision::SEAWEEDFS;
+use crate::steps::Context;
+use crate::{http, ports};
+
+const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
+const DUMP: &str = "catalog.sql";
+const MASTER_KEY: &str = "master-key";
+
+/// A deployment mode.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// Three directories on one machine.
+    Embedded,
+    /// PostgreSQL and three SeaweedFS clusters.
+    Clustered,
+}
+
+impl Mode {
+    /// Both modes.
+    pub const ALL: [Self; 2] = [Self::Embedded, Self::Clustered];
+
+    /// The name of the mode, and the stem of its fixture files.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Embedded => "embedded",
+            Self::Clustered => "clustered",
+        }
+    }
+}
+
+/// A store without its gateways. Dropping it stops its servers.
+pub struct Store {
+    directory: PathBuf,
+    /// Only in clustered mode.
+    backends: Option<Backends>,
+    gateways_started: u32,
+}
+
+struct Backends {
+    postgresql: Postgresql,
+    /// Volume servers, then masters: the order in which they are stopped.
+    seaweedfs: Vec<Running>,
+    /// The catalog was restored from a dump, and no administrator has reviewed it yet.
+    needs_review: bool,
+}
+
+impl Store {
+    /// Prepares an empty store in `directory`, deleting what was there.
+    pub fn create(context: &mut Context<'_>, mode: Mode, directory: &Path) -> anyhow::Result<Self> {
+        fresh_directory(directory)?;
+        if mode == Mode::Clustered {
+            std::fs::write(directory.join(MASTER_KEY), random_token())?;
+            std::fs::set_permissions(directory.join(MASTER_KEY), Permissions::from_mode(0o600))?;
+        }
+        Self::start(context, mode, directory)
+    }
+
+    /// Restores the store in `archive` to `directory`, deleting what was there.
+    pub fn unpack(context: &mut Context<'_>, mode: Mode, archive: &Path, directory: &Path) -> anyhow::Result<Self> {
+        fresh_directory(directory)?;
+        context.run(Command::new("tar").args(["--extract", "--no-same-owner", "--file"]).arg(archive).current_dir(directory))?;
+        let mut store = Self::start(context, mode, directory)?;
+        if let Some(backends) = &mut store.backends {
+            let streams = Streams { input: Some(File::open(directory.join(DUMP))?), ..Streams::to_log(&context.log)? };
+            process::run_with(&mut backends.postgresql.psql(), streams, context.deadline)?;
+            backends.needs_review = true;
+        }
+        Ok(store)
+    }
+
+    fn start(context: &mut Context<'_>, mode: Mode, directory: &Path) -> anyhow::Result<Self> {
+        let mut configuration = String::new();
+        let mut backends = None;
+        if mode == Mode::Clustered {
+            let (seaweedfs, masters) = start_seaweedfs(context, directory)?;
+            let postgresql = Postgresql::start(context)?;
+            writeln!(configuration, "master_key_file = {MASTER_KEY:?}")?;
+            writeln!(configuration, "[postgresql]\nconnection = {:?}\nreplication = \"waived\"", postgresql.connection())?;
+            for (zone, master) in ZONES.iter().zip(masters) {
+                writeln!(configuration, "[[zones]]\nname = {zone:?}\nmasters = [{master:?}]")?;
+            }
+            backends = Some(Backends { postgresql, seaweedfs, needs_review: false });
+        }
+        std::fs::write(directory.join("cairn.toml"), configuration)?;
+        Ok(Self { directory: directory.to_owned(), backends, gateways_started: 0 })
+    }
+
+    /// Starts a gateway with `binary` and waits until all three zones are healthy. A clustered store can have several at once.
+    pub fn serve(&mut self, context: &mut Context<'_>, binary: &Path) -> anyhow::Result<Gateway> {
+        self.gateways_started += 1;
+        let name = format!("gateway-{}", self.gateways_started);
+        let data = if self.backends.is_some() { &name } else { "data" };
+        let gateway = Gateway::start(context, binary, &self.directory, data, &name)?;
+        if let Some(Backends { needs_review: needs_review @ true, .. }) = &mut self.backends {
+            // The last step of the documented restore. Garbage collection is paused until then.
+            let status = gateway.admin("catalog status")?;
+            ensure!(status["mayLack"] == true, "the gateway did not notice that the catalog was restored: {status}");
+            gateway.admin(&format!("catalog reviewed {} --timeline {}", status["generation"], status["primary"]["timeline"]))?;
+            *needs_review = false;
+        }
+        gateway.wait_until_healthy()?;
+        Ok(gateway)
+    }
+
+    /// The catalog database of a clustered store.
+    pub fn postgresql(&self) -> Option<&Postgresql> {
+        self.backends.as_ref().map(|backends| &backends.postgresql)
+    }
+
+    /// Stops the servers and writes the store to `archive`. No gateway may be running.
+    pub fn pack(mut self, context: &mut Context<'_>, archive: &Path) -> anyhow::Result<()> {
+        let members = if let Some(backends) = &mut self.backends {
+            let dump = process::capture(backends.postgresql.program("pg_dump").args(["--no-owner", "--no-privileges"]))?;
+            std::fs::write(self.directory.join(DUMP), dump)?;
+            for server in &mut backends.seaweedfs {
+                server.stop()?;
+            }
+            [DUMP, MASTER_KEY, "volumes"].map(str::to_owned)
+        } else {
+            ZONES.map(|zone| format!("data/{zone}"))
+        };
+        let mut tar = Command::new("tar");
+        tar.args(["--create", "--xz", "--sparse", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--file"]);
+        context.run(tar.arg(archive).args(members).current_dir(&self.directory))
+    }
+}
+
+/// Starts a master and a volume server for each zone. Returns the processes and the addresses of the masters.
+fn start_seaweedfs(context: &Context<'_>, directory: &Path) -> anyhow::Result<(Vec<Running>, Vec<String>)> {
+    let weed = SEAWEEDFS.program(&context.workspace.tools());
+    let start = |kind: &str, zone: &str, arguments: &[&str]| -> anyhow::Result<(Running, u16, String)> {
+        let (port, grpc) = (ports::port(), ports::port());
+        let data = directory.join(format!("{kind}s")).join(zone);
+        std::fs::create_dir_all(&data)?;
+        let mut command = Command::new(&weed);
+        command.env_clear().env("HOME", directory).current_dir(data).args(["-logtostderr", kind, "-ip=127.0.0.1"]);
+        command.args([format!("-port={port}"), format!("-port.grpc={grpc}")]).args(arguments);
+        let log = File::create(directory.join(format!("{kind}-{zone}.log")))?;
+        Ok((Running::start(&mut command, Streams::to_log(&log)?)?, port, format!("127.0.0.1:{port}.{grpc}")))
+    };
+    let reports = |port: u16, path: &str, text: &str| {
+        wait_until(&format!("SeaweedFS reports {text} at {path}"), || {
+            Ok(http::ask(port, path).is_some_and(|response| response.contains(text)))
+        })
+        .with_context(|| format!("see the logs in {}", directory.display()))
+    };
+    let master_arguments = ["-mdir=.", "-peers=none", "-volumeSizeLimitMB=1024", "-telemetry=false"];
+    let masters = ZONES.iter().map(|zone| start("master", zone, &master_arguments)).collect::<anyhow::Result<Vec<_>>>()?;
+    let mut servers = Vec::new();
+    for (zone, (_, port, address)) in ZONES.iter().zip(&masters) {
+        // A volume server that finds no leader waits 5 s before it retries.
+        reports(*port, "/cluster/status", "\"IsLeader\":true")?;
+        servers.push(start("volume", zone, &["-dir=.", "-max=32", "-preStopSeconds=0", &format!("-master={address}")])?.0);
+    }
+    let mut addresses = Vec::new();
+    for (master, port, address) in masters {
+        reports(port, "/dir/status", "\"Url\"")?;
+        servers.push(master);
+        addresses.push(address);
+    }
+    Ok((servers, addresses))
+}
