@@ -56,14 +56,18 @@ impl Size {
     /// Some hundred files, and one of several parts: for a tree that moves while something else is looked at.
     pub const SMALL: Self = Self { files: 200, big_bytes: 24 << 20, medium_bytes: (17 << 20) + 1 };
 
-    /// Thousands of files, and a file of several parts; at full size one that no 32-bit number counts.
-    fn of(context: &Context<'_>, scheme: Scheme) -> Self {
+    /// The size for this run. At full size the big file does not fit a 32-bit length.
+    fn of(context: &Context<'_>) -> Self {
         const MIB: u64 = 1024 * 1024;
         if context.long {
             return Self { files: 5000, big_bytes: 6 * 1024 * MIB, medium_bytes: 300 * MIB + 1 };
         }
-        let files = if scheme == Scheme::Http { 2000 } else { 200 };
-        Self { files, big_bytes: 24 * MIB + 12_345, medium_bytes: 17 * MIB + 1 }
+        Self { files: 200, big_bytes: 24 * MIB + 12_345, medium_bytes: 17 * MIB + 1 }
+    }
+
+    /// The same size, with more files than one page of a listing holds.
+    fn paginated(self) -> Self {
+        Self { files: self.files.max(1001), ..self }
     }
 }
 
@@ -190,7 +194,7 @@ fn with_schemes(
             std::fs::create_dir(scratch.join(name))?;
         }
         let mut service = Service::start(context, scheme, &scratch)?;
-        let size = Size::of(context, scheme);
+        let size = Size::of(context);
         let mut suite =
             Suite { context: &mut *context, service: &mut service, size, scratch: scratch.clone(), counts: Counts::default() };
         scenarios(&mut suite)?;

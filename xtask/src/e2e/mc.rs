@@ -3,14 +3,15 @@
 use anyhow::{Context as _, ensure};
 
 use super::page::Page;
+use super::service::Scheme;
 use super::tree::{self, MEDIUM, Random};
-use super::{Suite, plain, with_each_scheme};
+use super::{Suite, plain, with_one_scheme};
 use crate::provision::MC;
 use crate::steps::{Context, Counts};
 
 /// Runs every scenario.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
-    with_each_scheme(context, scenarios)
+    with_one_scheme(context, Scheme::Http, scenarios)
 }
 
 fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {

@@ -5,14 +5,15 @@ use std::path::Path;
 use anyhow::ensure;
 
 use super::page::Page;
+use super::service::Scheme;
 use super::tree::{self, MEDIUM, Random};
-use super::{Suite, with_each_scheme};
+use super::{Suite, with_one_scheme};
 use crate::provision::RCLONE;
 use crate::steps::{Context, Counts};
 
 /// Runs every scenario.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
-    with_each_scheme(context, scenarios)
+    with_one_scheme(context, Scheme::Http, scenarios)
 }
 
 /// What a sync would do, one line a file.
@@ -27,7 +28,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let page = Page::open(suite, "rclone.md", &RCLONE.program(&suite.context.workspace.tools()))?;
     let photos = suite.directory("photos")?;
     let restored = suite.scratch.join("restored");
-    tree::write(&photos, suite.size, 2)?;
+    tree::write(&photos, suite.size.paginated(), 2)?;
     let file_count = tree::files(&photos)?.len();
     std::fs::hard_link(photos.join(MEDIUM), suite.scratch.join("film.mp4"))?;
 

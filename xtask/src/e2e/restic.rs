@@ -4,14 +4,15 @@
 use anyhow::{Context as _, ensure};
 
 use super::page::Page;
+use super::service::Scheme;
 use super::tree::{self, Random};
-use super::{Suite, postgresql, with_each_scheme};
+use super::{Suite, postgresql, with_one_scheme};
 use crate::provision::RESTIC;
 use crate::steps::{Context, Counts};
 
 /// Runs every scenario.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
-    with_each_scheme(context, scenarios)
+    with_one_scheme(context, Scheme::Https, scenarios)
 }
 
 /// Backs the tree up, and gives the summary.

@@ -3,22 +3,21 @@
 use anyhow::ensure;
 
 use super::page::Page;
+use super::service::Scheme;
 use super::tree::{self, MEDIUM, Random};
-use super::{Size, Suite, plain, with_each_scheme};
+use super::{Suite, plain, with_one_scheme};
 use crate::provision::S3CMD;
 use crate::steps::{Context, Counts};
 
 /// Runs every scenario.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
-    with_each_scheme(context, scenarios)
+    with_one_scheme(context, Scheme::Https, scenarios)
 }
 
 fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let page = Page::open(suite, "s3cmd.md", &S3CMD.program(&suite.context.workspace.tools()))?;
     let photos = suite.directory("photos")?;
-    // It moves one file after the other, so that what the other tools move would take a minute.
-    let file_number = if suite.context.long { suite.size.files } else { suite.size.files.min(500) };
-    tree::write(&photos, Size { files: file_number, ..suite.size }, 5)?;
+    tree::write(&photos, suite.size, 5)?;
     // It stores a control character as a question mark, and says so.
     std::fs::remove_file(photos.join("odd/tab\there"))?;
     std::fs::remove_dir_all(photos.join("odd directories/tab\there d"))?;

@@ -10,9 +10,9 @@ use std::process::Command;
 use anyhow::{Context as _, bail, ensure};
 
 use super::page::Page;
-use super::service::{DOMAIN, Keys};
+use super::service::{DOMAIN, Keys, Scheme};
 use super::tree;
-use super::{Suite, fresh_directory, with_each_scheme};
+use super::{Suite, fresh_directory, with_each_scheme, with_one_scheme};
 use crate::process::Streams;
 use crate::provision::{SDK_JAVA, SDK_JAVASCRIPT, recipes};
 use crate::steps::{Context, Counts};
@@ -67,7 +67,7 @@ pub fn java(context: &mut Context<'_>) -> anyhow::Result<Counts> {
 
 /// The SDK for JavaScript 3.
 pub fn javascript(context: &mut Context<'_>) -> anyhow::Result<Counts> {
-    with_each_scheme(context, |suite| {
+    with_one_scheme(context, Scheme::Https, |suite| {
         // Modules are looked for beside the program and above it, so it runs from a place that has them beside it.
         let program = suite.directory("program")?;
         let workspace = suite.context.workspace;

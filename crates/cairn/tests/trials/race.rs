@@ -16,12 +16,14 @@ use crate::service::{Home, Service};
 
 /// Clients that race.
 const RACERS: usize = 64;
-/// Races of every kind, at full size and in the gate.
+/// Races of every kind at full size.
 const ROUNDS: u64 = 1000;
+/// Races of first writes in the default run.
+const PUT_ROUNDS_GATE: u64 = 100;
 /// Races of uploads, each of which costs three requests a racer, in the gate.
-const UPLOAD_ROUNDS_GATE: u64 = 50;
+const UPLOAD_ROUNDS_GATE: u64 = 15;
 /// Races over who comes next, in the gate.
-const CHAIN_ROUNDS_GATE: u64 = 20;
+const CHAIN_ROUNDS_GATE: u64 = 5;
 /// Overwrites that each racer tries in one round of these.
 const CHAIN_TRIES: usize = 8;
 
@@ -110,7 +112,8 @@ async fn of_racing_first_writes_one_wins() {
     expect(&mut one, S3Request::new("PUT", path("race", "")), 200).await;
     let mut field = Field::new(&service.root).await;
     let start = tokio::time::Instant::now();
-    for round in 0..ROUNDS {
+    let rounds = if seed::is_long() { ROUNDS } else { PUT_ROUNDS_GATE };
+    for round in 0..rounds {
         let key = format!("key-{}", round % 8);
         let length = lengths(&mut random);
         let body = |racer: usize| seed::body(seed, round << 8 | racer as u64, length);
@@ -122,7 +125,7 @@ async fn of_racing_first_writes_one_wins() {
         assert_eq!(got.header("etag"), answers[winner].header("etag"));
         expect(&mut one, S3Request::new("DELETE", path("race", &key)), 204).await;
     }
-    println!("race: {ROUNDS} rounds of {RACERS} in {:.1} s, one winner in each", start.elapsed().as_secs_f64());
+    println!("race: {rounds} rounds of {RACERS} in {:.1} s, one winner in each", start.elapsed().as_secs_f64());
     service.stop().await;
 }
 

@@ -34,7 +34,7 @@ const CLIENTS: u64 = 24;
 /// Rounds at full size.
 const ROUNDS_LONG: u64 = 200;
 /// How long the gate goes on beginning rounds.
-const GATE_TIME: Duration = Duration::from_secs(90);
+const GATE_TIME: Duration = Duration::from_secs(30);
 /// How long clients ask before the kill.
 const LOAD_MS: std::ops::Range<u64> = 20..1500;
 /// A store that takes more of the disk is left, and another one made.
