@@ -16,18 +16,23 @@
 //!
 //! No S3 and no HTTP here: a request is what S3 means, not what it says.
 
+mod api;
+mod backend;
 pub mod embedded;
 mod error;
+mod memory;
 pub mod postgres;
-mod requests;
+pub mod state;
 
 use cairn_types::records::{BucketRecord, LeaseRecord, Tags, UsageRecord};
 use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, SessionId, TenantId, UploadId};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
+pub use api::*;
+pub use backend::{Backend, BackendCatalog};
 pub use error::CatalogError;
-pub use requests::*;
+pub use memory::{InMemoryCatalog, MemoryMachine};
 
 /// What the catalog answers.
 pub type CatalogResult<T> = Result<T, CatalogError>;

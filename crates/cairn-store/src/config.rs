@@ -17,7 +17,7 @@ use cairn_replica::zones::ZonesConfig;
 pub struct StoreConfig {
     /// This gateway's name in the list of sessions, for people.
     pub gateway: String,
-    /// The number of its catalog database among those of one service ([`crate::divided`]); 0, the first, where there is one only.
+    /// The number of its catalog database among those of one service ([`crate::sharding`]); 0, the first, where there is one only.
     pub database: usize,
     /// Whether no other process can write (L10): sessions that are found open at the start are then of dead processes, and closed at once. Of no account where the
     /// catalog is shared.

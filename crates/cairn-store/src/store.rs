@@ -28,10 +28,10 @@ use crate::audit::{AuditConfig, AuditReport, AuditRun, Audits};
 use crate::catalog_adapter::{CatalogAdapter, bounded};
 use crate::config::StoreConfig;
 use crate::core::Core;
-use crate::reaper::{Reaper, ReaperProgress};
+use crate::identity::settings_cache::SettingsCache;
+use crate::objects::reaper::{Reaper, ReaperProgress};
+use crate::objects::trash::Trash;
 use crate::secrets::KeyRing;
-use crate::settings_cache::SettingsCache;
-use crate::trash::Trash;
 
 /// The shortest grace that any gateway may be given.
 pub const GARBAGE_GRACE_MIN: Duration = Duration::from_secs(10);

@@ -7,7 +7,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::Snapshot;
-use cairn_catalog::embedded::state::tables;
+use cairn_catalog::state::tables;
 use cairn_types::codec::Record;
 use cairn_types::records::{
     AbandonedRecord, BlobRecord, Body, BucketRecord, CompletedRecord, Extent, InlineId, ManifestId, ManifestRecord, PartRecord,

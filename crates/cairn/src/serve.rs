@@ -11,7 +11,7 @@ use cairn_catalog::{Catalog, SaveNote};
 use cairn_disk::Environment;
 use cairn_s3::{Config, GrantAuthorizer, Limits, S3Service, Server};
 use cairn_store::administration::AdministrationError;
-use cairn_store::moving::{self, Moved};
+use cairn_store::migration::{self, Moved};
 use cairn_store::secrets::KeyRing;
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_types::ids::ZONE_COUNT;
@@ -147,16 +147,16 @@ fn listen(address: SocketAddr, connections_max: u32) -> std::io::Result<TcpListe
 /// A store that was moved away is served no more, and one that is being filled not yet.
 async fn check_moved(catalog: &dyn Catalog, serves_all_the_same: bool) -> Result<(), ServeError> {
     let unknown = |error| ServeError(format!("the catalog does not say whether the store was moved: {error}"));
-    let mut moved = moving::moved(catalog).await.map_err(unknown)?;
+    let mut moved = migration::moved(catalog).await.map_err(unknown)?;
     while moved == Moved::Ending {
         tracing::warn!("the store is being moved away at this moment: this gateway waits for what comes of it");
         tokio::time::sleep(Duration::from_secs(5)).await;
-        moved = moving::moved(catalog).await.map_err(unknown)?;
+        moved = migration::moved(catalog).await.map_err(unknown)?;
     }
     let words = match moved {
         // A move that was given up at its end may have left a word behind.
-        Moved::No | Moved::Ending => return moving::forget_move(catalog).await.map_err(unknown),
-        _ if serves_all_the_same => return moving::forget_move(catalog).await.map_err(unknown),
+        Moved::No | Moved::Ending => return migration::forget_move(catalog).await.map_err(unknown),
+        _ if serves_all_the_same => return migration::forget_move(catalog).await.map_err(unknown),
         Moved::Away => {
             "this store was moved away by `cairn admin migrate`: it is served with the configuration that it was moved to. What it held then is still here, and `--serve-moved` serves that again, without whatever was \
              written to the other one since."

@@ -1,4 +1,4 @@
-//! `/v1/migration`, and `cairn admin migrate`: the store moves to other engines while it serves ([`cairn_store::moving`]).
+//! `/v1/migration`, and `cairn admin migrate`: the store moves to other engines while it serves ([`cairn_store::migration`]).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cairn_catalog::Catalog;
 use cairn_disk::Environment;
 use cairn_store::Store;
-use cairn_store::moving::{Move, MoveReport, MoveStep};
+use cairn_store::migration::{Move, MoveReport, MoveStep};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;

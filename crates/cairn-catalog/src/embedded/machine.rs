@@ -23,14 +23,14 @@ use super::keyvalue::{KeyValue, KeyValueError, Write};
 use super::log::replicated::Replicated;
 use super::log::sequencer::{Context, Machine, Unavailable};
 use super::log::writes::encoded_length;
-use super::state::{Answer, Command, EmbeddedCatalog, Outcome, Overlay, Query, StateMachine, answer, sequence};
-use crate::{CatalogError, CatalogFuture, CatalogResult, Limits, RetireIncarnation};
+use crate::state::{Answer, Command, Outcome, Overlay, Query, answer, sequence};
+use crate::{Backend, BackendCatalog, CatalogError, CatalogFuture, CatalogResult, Limits, RetireIncarnation};
 
 /// How often it is looked for another zone to read from, while a read hangs.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(10);
 
 /// The catalog on a replicated log.
-pub type LogCatalog = EmbeddedCatalog<LogMachine>;
+pub type LogCatalog = BackendCatalog<LogMachine>;
 
 /// What the log replicates: the writes of catalog commands.
 pub struct CatalogMachine {
@@ -112,7 +112,7 @@ impl Machine for CatalogMachine {
 /// A state that could not be read, and what is wrong with it.
 type Suspect = Option<(Arc<dyn KeyValue>, Unreadable)>;
 
-/// [`StateMachine`] on the log.
+/// [`Backend`] on the log.
 pub struct LogMachine {
     log: Arc<Replicated<CatalogMachine>>,
     limits: Limits,
@@ -275,7 +275,7 @@ impl LogMachine {
     }
 }
 
-impl StateMachine for LogMachine {
+impl Backend for LogMachine {
     fn limits(&self) -> &Limits {
         &self.limits
     }

@@ -4,4 +4,4 @@ mod effort;
 pub mod keyvalue;
 pub mod log;
 pub mod machine;
-pub mod state;
+mod snapshot;

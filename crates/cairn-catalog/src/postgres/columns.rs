@@ -9,7 +9,7 @@ use cairn_types::records::{
 use cairn_types::{BucketId, CatalogTime, VersionId, WallTime};
 use tokio_postgres::Row;
 
-use crate::embedded::state::version_id;
+use crate::state::version_id;
 use crate::{CatalogError, CatalogResult};
 
 /// Columns of a version, in the order of the tables.

@@ -25,7 +25,7 @@ use tokio_postgres::error::Severity;
 use tokio_postgres::{AsyncMessage, Client, Config, NoTls, Statement};
 
 use super::failure::{Failure, describe};
-use super::pulse::Pulse;
+use super::primary_monitor::Pulse;
 use super::settings::{Life, Place, PostgresSettings, Primary, Replication};
 use crate::CatalogError;
 
@@ -125,7 +125,7 @@ impl Line {
     pub(super) async fn open_to_change(settings: &PostgresSettings, way: Way) -> Result<Self, Failure> {
         let line = Self::open(settings, &way.config).await?;
         let life = line.life().await?.ok_or_else(|| Failure::Gone("the catalog database is a standby".to_owned()))?;
-        super::pulse::ask_witness(settings, &Primary { place: way.place, life }).await?;
+        super::primary_monitor::ask_witness(settings, &Primary { place: way.place, life }).await?;
         line.check(settings).await?;
         // Of what was before.
         line.has_warned();

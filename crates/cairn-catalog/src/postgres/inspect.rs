@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::failure::{Failure, describe};
-use super::migrate;
+use super::schema;
 use super::settings::PostgresSettings;
 use crate::{CatalogError, CatalogResult};
 
@@ -28,7 +28,7 @@ pub struct Inspected {
 
 /// Asks the first server that takes writes, keeps what it acknowledges, and is not known to be replaced. Changes nothing. Errors: what would keep a gateway from serving.
 pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
-    let line = migrate::open(settings).await.map_err(|failure| match failure {
+    let line = schema::open(settings).await.map_err(|failure| match failure {
         Failure::Answer(error) => error,
         Failure::Again(reason) | Failure::Gone(reason) | Failure::Unknown(reason) => CatalogError::Unavailable(reason),
     })?;

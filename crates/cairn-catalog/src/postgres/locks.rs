@@ -10,7 +10,7 @@ use cairn_types::{BlobId, BucketId, SessionId, UploadId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::settings::PostgresSettings;
-use crate::embedded::state::Command;
+use crate::state::Command;
 use crate::{BucketSetting, NewContent, SourceVersion, UploadName};
 
 /// What a lock is of.

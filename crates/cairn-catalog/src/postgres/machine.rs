@@ -15,20 +15,20 @@ use tokio_postgres::{Row, Statement};
 
 use super::columns::unsigned;
 use super::failure::Failure;
-use super::foresight::{self, Foreseen};
-use super::known::Known;
 use super::locks::Locks;
 use super::pool::{Pool, Taken};
-use super::pulse::NOT_PROVEN;
+use super::prefetch::{self, Foreseen};
+use super::primary_monitor::NOT_PROVEN;
+use super::row_cache::Known;
 use super::rows::{Fetches, Parameters, Prepared, Purpose, fetch_missing, in_order};
 use super::sessions::Sessions;
 use super::settings::PostgresSettings;
 use super::writes::{commit, statements};
-use crate::embedded::state::quota::bucket_that_grows;
-use crate::embedded::state::reader::{Overlay, Table, Write};
-use crate::embedded::state::{Answer, Command, Outcome, Query, StateMachine, StateReader, answer, sequence, tables};
+use crate::state::quota::bucket_that_grows;
+use crate::state::reader::{Overlay, Table, Write};
+use crate::state::{Answer, Command, Outcome, Query, StateReader, answer, sequence, tables};
 use crate::{
-    CatalogError, CatalogFuture, CatalogResult, CloseSilentSessions, ConfirmedSettings, Generations, Limits, SessionView,
+    Backend, CatalogError, CatalogFuture, CatalogResult, CloseSilentSessions, ConfirmedSettings, Generations, Limits, SessionView,
 };
 
 /// Attempts of a command that others keep getting in the way of.
@@ -38,7 +38,7 @@ const EVALUATIONS_MAX: u32 = 4096;
 /// The pause behind which an exclusive lock is asked for again that others would have to wait behind: see [`BEGIN_ALONE`].
 const ALONE_PAUSE: Duration = Duration::from_millis(300);
 
-/// [`StateMachine`] on PostgreSQL.
+/// [`Backend`] on PostgreSQL.
 pub struct PostgresMachine {
     inner: Arc<Inner>,
 }
@@ -141,7 +141,7 @@ impl PostgresMachine {
     }
 }
 
-impl StateMachine for PostgresMachine {
+impl Backend for PostgresMachine {
     fn limits(&self) -> &Limits {
         &self.inner.limits
     }
@@ -434,7 +434,7 @@ impl Inner {
         committing: &mut Option<Outcome>,
     ) -> Result<Transacted, Failure> {
         let mut known = Known::default();
-        let mut foreseen = foresight::of_command(command);
+        let mut foreseen = prefetch::of_command(command);
         self.suspend(&mut known, &mut foreseen);
         let session = super::sessions::of(command)
             .and_then(|session| Some((tables::session_key(session).to_vec(), self.sessions.lock().lane(session)?)));
@@ -562,7 +562,7 @@ impl Inner {
         let mut known = Known::default();
         // What can be foreseen is asked for in a snapshot of one round trip. Where that was not all, in one that stays open.
         for is_foreseen in [true, false] {
-            let mut foreseen = foresight::of_query(query, &self.limits);
+            let mut foreseen = prefetch::of_query(query, &self.limits);
             known = Known::default();
             self.suspend(&mut known, &mut foreseen);
             let Foreseen { points, ranges } = foreseen;

@@ -9,38 +9,38 @@
 //! - **A commit whose answer is lost is settled** by the row of its connection's lane (P2).
 //! - **A question is one snapshot**, taken after it was asked, on a server that has just committed (R1, P4).
 
+mod acked_commits;
 mod columns;
 mod connection;
 mod failure;
-mod foresight;
+mod fast_path;
 pub mod fuzz;
-mod hearts;
-mod hot;
+mod heartbeat;
 mod inspect;
-mod known;
 mod locks;
 mod machine;
-mod migrate;
 mod patroni;
 mod pool;
-mod pulse;
+mod prefetch;
+mod primary_monitor;
 mod reads;
+mod row_cache;
 mod rows;
+mod schema;
 mod sessions;
 mod settings;
 mod timekeeper;
 mod tls;
-mod told;
 mod writes;
 
 pub use machine::PostgresMachine;
 
 pub use crate::Generations;
 pub use inspect::{Inspected, inspect};
-pub use migrate::migrate;
 pub use patroni::{Patroni, PatroniSettings};
+pub use schema::migrate;
 pub use settings::{ConnectionString, Life, Place, PostgresSettings, Primary, Replication, Witness};
 pub use tls::TlsSettings;
 
 /// The catalog on PostgreSQL.
-pub type PostgresCatalog = crate::embedded::state::EmbeddedCatalog<PostgresMachine>;
+pub type PostgresCatalog = crate::BackendCatalog<PostgresMachine>;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::connection::{Connection, Wanted, may_be_several, way_to};
 use super::failure::Failure;
-use super::pulse::Pulse;
+use super::primary_monitor::Pulse;
 use super::settings::{PostgresSettings, Primary};
 use crate::{CatalogError, CatalogResult, ConfirmedSettings};
 
@@ -49,7 +49,7 @@ impl Pool {
     pub(super) fn new(settings: PostgresSettings, clock: Arc<dyn Clock>) -> Self {
         let free = Arc::new(Semaphore::new(settings.connections_max.max(1)));
         let pulse = Pulse::new(&settings);
-        tokio::spawn(super::hearts::beat_on(pulse.clone(), settings.clone(), clock));
+        tokio::spawn(super::heartbeat::beat_on(pulse.clone(), settings.clone(), clock));
         // A string that is none is told to whoever asks. Of one server there is nothing to compare.
         let hosts = super::connection::hosts(&settings).unwrap_or_default();
         if hosts.len() > 1 || hosts.iter().any(may_be_several) {

@@ -12,9 +12,9 @@ use super::columns::{BLOB, VERSION, VersionColumns, blob_record};
 use super::failure::Failure;
 use super::machine::Inner;
 use super::pool::Taken;
-use crate::embedded::state::listing::{first_key, object_key, text};
-use crate::embedded::state::tables::{behind_all, bucket_key, current_key, read_current_key};
-use crate::embedded::state::{Answer, Query};
+use crate::state::listing::{first_key, object_key, text};
+use crate::state::tables::{behind_all, bucket_key, current_key, read_current_key};
+use crate::state::{Answer, Query};
 use crate::{
     CatalogError, CatalogResult, FoundContent, FoundExtents, FoundVersion, GetVersion, ListEntry, ListObjects, ListedObject, Page,
 };
@@ -85,7 +85,7 @@ async fn get_current(connection: &Taken, request: &GetVersion) -> Result<Option<
         (Body::Manifest { id, .. }, true) => Some(FoundContent::Manifest(*id)),
         (Body::Extents(extents), true) => {
             let Some(blob) = row.get::<_, Option<&[u8]>>(18) else { return Ok(None) };
-            let id = crate::embedded::state::tables::read_blob_key(blob)?;
+            let id = crate::state::tables::read_blob_key(blob)?;
             let blobs = vec![(id, blob_record(&row, 18)?)];
             Some(FoundContent::Extents(FoundExtents { extents: extents.clone(), blobs, inline: Vec::new() }))
         }

@@ -16,10 +16,10 @@ use tokio_postgres::{Row, Statement};
 use super::columns::{BLOB, USAGE, VERSION, VersionColumns, blob_record, unsigned, usage_record};
 use super::connection::Connection;
 use super::failure::Failure;
-use super::known::{Known, MissingRange};
-use crate::embedded::state::quota::USAGE_BASE;
-use crate::embedded::state::reader::Table;
-use crate::embedded::state::{StateReader, tables};
+use super::row_cache::{Known, MissingRange};
+use crate::state::quota::USAGE_BASE;
+use crate::state::reader::Table;
+use crate::state::{StateReader, tables};
 use crate::{CatalogError, CatalogResult};
 
 /// What a transaction is for.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use cairn_types::SessionId;
 
-use crate::embedded::state::{Command, Outcome};
+use crate::state::{Command, Outcome};
 
 /// A gateway has one session at a time, and those before it for as long as what is under way takes.
 const REMEMBERED_MAX: usize = 64;

@@ -14,9 +14,9 @@ use super::columns::{BLOB, BlobColumns, USAGE, VERSION, VersionColumns, blob_col
 use super::connection::Connection;
 use super::failure::Failure;
 use super::rows::{Parameters, Place, Prepared, USAGE_STRIPES, in_order_and_commit, place, source};
-use crate::embedded::state::quota::USAGE_BASE;
-use crate::embedded::state::reader::Write;
-use crate::embedded::state::tables;
+use crate::state::quota::USAGE_BASE;
+use crate::state::reader::Write;
+use crate::state::tables;
 use crate::{CatalogError, CatalogResult};
 
 /// Numbers that one `nextval` gives.

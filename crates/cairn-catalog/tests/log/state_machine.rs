@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::embedded::state::InMemoryCatalog;
-use cairn_catalog::{Catalog, CopyVersion, Limits, NewBlob, NewContent, WriteCondition};
+use cairn_catalog::{Catalog, CopyVersion, InMemoryCatalog, Limits, NewBlob, NewContent, WriteCondition};
 use cairn_testkit::catalog_conformance::random::{Operation, agrees_with_the_reference, operations};
 use cairn_testkit::catalog_conformance::{self, Subject, World, attributes, key};
 use cairn_testkit::catalog_invariants::violations;

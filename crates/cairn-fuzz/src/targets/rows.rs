@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::{Applied, Table, Write, fuzz_list_of_files};
 use cairn_catalog::embedded::log::writes;
-use cairn_catalog::embedded::state::tables;
+use cairn_catalog::state::tables;
 use cairn_types::records::{InlineId, ManifestId, ZoneSet};
 use cairn_types::{BlobId, BucketId, CatalogTime, SessionId};
 

@@ -1,9 +1,8 @@
 use std::sync::Arc;
 
-use cairn_catalog::embedded::state::InMemoryCatalog;
 use cairn_catalog::{
-    BucketPart, CreateAccount, CreateBucket, CreateTenant, DeleteTarget, DeleteVersion, Limits, NewBlob, NewContent, PutVersion,
-    RetireIncarnation, VersionAttributes, WriteCondition,
+    BucketPart, CreateAccount, CreateBucket, CreateTenant, DeleteTarget, DeleteVersion, InMemoryCatalog, Limits, NewBlob,
+    NewContent, PutVersion, RetireIncarnation, VersionAttributes, WriteCondition,
 };
 use cairn_replica::catalog_port::{BlobContent, ChunkRecord, Layout};
 use cairn_testkit::sim_environment::{SimClock, simulate};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::common::faulty_catalog::Fault;
 use crate::common::{KIB, MIB, World, read, sample};
-use cairn_catalog::embedded::state::Command;
+use cairn_catalog::state::Command;
 use cairn_catalog::{Catalog, OpenSession};
 use cairn_store::api::{ObjectStore, StoreError};
 use cairn_types::TenantId;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use cairn_catalog::embedded::state::{Command, InMemoryCatalog};
-use cairn_catalog::{Catalog, RetireIncarnation};
+use cairn_catalog::state::Command;
+use cairn_catalog::{Catalog, InMemoryCatalog, RetireIncarnation};
 use cairn_store::api::{
     Bucket, CopyObject, CopyPart, CreateBucket, CreateUpload, DeleteObject, DeleteTarget, Digests, GetObject, ListBuckets,
     ObjectOwnership, ObjectStore, PutObject, SourceVersion, StorageClass, StoreError, StoreResult, UploadName, Versioning,
     WriteCondition,
 };
-use cairn_store::divided::{DividedStore, Division, Tidied};
+use cairn_store::sharding::{DividedStore, Division, Tidied};
 use cairn_store::{Store, StoreConfig};
 use cairn_testkit::faulty_zone::FaultyZone;
 use cairn_types::{Incarnation, ObjectMetadata, TenantId, ZoneIndex};

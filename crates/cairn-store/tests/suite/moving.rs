@@ -7,11 +7,11 @@ use std::time::Duration;
 use crate::common::faulty_catalog::Fault as CatalogFault;
 use crate::common::{KIB, MIB, World, limits, quick, sample};
 use bytes::Bytes;
-use cairn_catalog::embedded::state::{Command, InMemoryCatalog};
-use cairn_catalog::{Catalog, CatalogError, OpenSession, RetireIncarnation};
+use cairn_catalog::state::Command;
+use cairn_catalog::{Catalog, CatalogError, InMemoryCatalog, OpenSession, RetireIncarnation};
 use cairn_store::administration::Credentials;
 use cairn_store::api::StoreError;
-use cairn_store::moving::{Move, MoveStep, Moved, moved};
+use cairn_store::migration::{Move, MoveStep, Moved, moved};
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::catalog_invariants::violations;
@@ -76,7 +76,7 @@ async fn fill(world: &World) {
     world.delete("large/0", None).await;
 }
 
-async fn until(moving: &Move, what: impl Fn(&cairn_store::moving::MoveReport) -> bool) {
+async fn until(moving: &Move, what: impl Fn(&cairn_store::migration::MoveReport) -> bool) {
     let end = tokio::time::Instant::now() + Duration::from_secs(3_600);
     while !what(&moving.report()) {
         assert!(tokio::time::Instant::now() < end, "{:?}", moving.report());

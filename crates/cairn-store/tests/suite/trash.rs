@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::common::faulty_catalog::Fault;
 use crate::common::{Body, MIB, World, key, new_bucket, sample};
 use cairn_catalog::Catalog;
-use cairn_catalog::embedded::state::Command;
+use cairn_catalog::state::Command;
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::{ChangeObject, CreateBucket, ObjectStore, PutObject, StoreError};
 use cairn_types::records::{LockConfiguration, LockRefusal, Retention, RetentionMode, VersionChange};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::Table;
-use cairn_catalog::embedded::state::tables;
+use cairn_catalog::state::tables;
 use cairn_catalog::{CatalogError, GivenNumbers, ImportRows, ImportedRow, ListRows, NewContent, OpenSession};
 use cairn_types::SessionId;
 use cairn_types::codec::Record;

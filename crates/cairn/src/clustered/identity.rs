@@ -95,8 +95,7 @@ fn compare(noted: &[u8], own: &Identity) -> Result<StoreId, String> {
 
 #[cfg(test)]
 mod tests {
-    use cairn_catalog::Limits;
-    use cairn_catalog::embedded::state::InMemoryCatalog;
+    use cairn_catalog::{InMemoryCatalog, Limits};
     use cairn_disk::{Environment, SystemRandom};
     use cairn_store::secrets::MasterKey;
 

@@ -111,8 +111,7 @@ pub async fn join(first: (&dyn Catalog, StoreId), number: usize, own: (&dyn Cata
 
 #[cfg(test)]
 mod tests {
-    use cairn_catalog::embedded::state::InMemoryCatalog;
-    use cairn_catalog::{CreateTenant, Limits};
+    use cairn_catalog::{CreateTenant, InMemoryCatalog, Limits};
     use cairn_disk::Environment;
 
     use super::*;

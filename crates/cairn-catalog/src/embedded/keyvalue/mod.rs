@@ -22,6 +22,7 @@ pub mod lsm_tree;
 mod manifest;
 pub mod model;
 
+pub use crate::state::{Table, Write};
 pub use manifest::fuzz_list_of_files;
 
 use std::{
@@ -39,32 +40,6 @@ pub const MAXIMUM_KEY_LENGTH: usize = 16 * 1024;
 
 /// The longest value, in bytes.
 pub const MAXIMUM_VALUE_LENGTH: usize = 16 * 1024 * 1024;
-
-/// A logical table: a key space of its own, ordered apart from all others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Table(u8);
-
-impl Table {
-    /// The lowest number a table can have; the one below it belongs to the engines.
-    pub const MINIMUM: u8 = 1;
-    /// The highest number a table can have; the one above it belongs to the engines.
-    pub const MAXIMUM: u8 = 254;
-
-    /// The table with this number.
-    ///
-    /// # Panics
-    /// If `number` is 0 or above [`Table::MAXIMUM`]. In a constant this is an error of the compiler, and tables
-    /// are meant to be constants.
-    pub const fn new(number: u8) -> Self {
-        assert!(number >= Self::MINIMUM && number <= Self::MAXIMUM, "this table number is reserved");
-        Self(number)
-    }
-
-    /// The table's number.
-    pub const fn number(self) -> u8 {
-        self.0
-    }
-}
 
 /// The position in the log up to which a store contains the batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,36 +74,6 @@ impl Applied {
             epoch: u64::from_le_bytes(encoded[8..16].try_into().ok()?),
             checksum: u128::from_le_bytes(encoded[16..].try_into().ok()?),
         })
-    }
-}
-
-/// One change of a batch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Write {
-    /// Sets the value of a key, whether or not it had one.
-    Put {
-        /// The table of the key.
-        table: Table,
-        /// The key; it may be empty.
-        key: Bytes,
-        /// The value; it may be empty.
-        value: Bytes,
-    },
-    /// Removes a key; no error if it is not there.
-    Delete {
-        /// The table of the key.
-        table: Table,
-        /// The key.
-        key: Bytes,
-    },
-}
-
-impl Write {
-    /// The table and key which this write changes.
-    pub fn target(&self) -> (Table, &Bytes) {
-        match self {
-            Self::Put { table, key, .. } | Self::Delete { table, key } => (*table, key),
-        }
     }
 }
 

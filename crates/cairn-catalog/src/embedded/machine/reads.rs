@@ -22,8 +22,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::turns::{Progress, ReadSettings, Reading, StoreTurns, Turns};
 use crate::embedded::keyvalue::{KeyValue, KeyValueError, Snapshot, Table};
-use crate::embedded::state::Query;
-use crate::embedded::state::reader::{RowIterator, StateReader};
+use crate::state::Query;
+use crate::state::reader::{RowIterator, StateReader};
 use crate::{CatalogError, CatalogResult};
 
 /// Most rows that are named by their keys in one question and still answered at once.

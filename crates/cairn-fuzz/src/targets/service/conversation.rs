@@ -9,8 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cairn_catalog::embedded::state::InMemoryCatalog;
-use cairn_catalog::{Catalog as _, Limits, RetireIncarnation};
+use cairn_catalog::{Catalog as _, InMemoryCatalog, Limits, RetireIncarnation};
 use cairn_s3::observe::Form;
 use cairn_s3::serve_connection;
 use cairn_store::administration::Credentials;

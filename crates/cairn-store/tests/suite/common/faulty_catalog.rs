@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cairn_catalog::embedded::state::{Answer, Command, EmbeddedCatalog, InMemoryCatalog, Outcome, Query, StateMachine};
-use cairn_catalog::{CatalogError, CatalogFuture, Generations, Limits};
+use cairn_catalog::state::{Answer, Command, Outcome, Query};
+use cairn_catalog::{Backend, BackendCatalog, CatalogError, CatalogFuture, Generations, InMemoryCatalog, Limits};
 use parking_lot::Mutex;
 
 /// What goes wrong.
@@ -76,8 +76,8 @@ pub struct FaultyMachine {
     faults: Arc<Faults>,
 }
 
-pub fn wrap(inner: &Arc<InMemoryCatalog>, faults: &Arc<Faults>) -> EmbeddedCatalog<FaultyMachine> {
-    EmbeddedCatalog::new(FaultyMachine { inner: inner.clone(), faults: faults.clone() })
+pub fn wrap(inner: &Arc<InMemoryCatalog>, faults: &Arc<Faults>) -> BackendCatalog<FaultyMachine> {
+    BackendCatalog::new(FaultyMachine { inner: inner.clone(), faults: faults.clone() })
 }
 
 const LATE: Duration = Duration::from_millis(100);
@@ -90,7 +90,7 @@ async fn fail<T>(fault: Fault) -> Result<T, CatalogError> {
     }
 }
 
-impl StateMachine for FaultyMachine {
+impl Backend for FaultyMachine {
     fn limits(&self) -> &Limits {
         self.inner.machine().limits()
     }

@@ -10,8 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::embedded::state::InMemoryCatalog;
-use cairn_catalog::{Catalog, Limits, ListBlobs, RetireIncarnation};
+use cairn_catalog::{Catalog, InMemoryCatalog, Limits, ListBlobs, RetireIncarnation};
 use cairn_store::administration::Credentials;
 use cairn_store::api::{
     BodyFailed, Bucket, CopyObject, CreateBucket, DeleteObject, DeleteTarget, Digests, GetObject, ObjectBody, ObjectContent,

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cairn_catalog::embedded::state::tables;
+use cairn_catalog::state::tables;
 use cairn_catalog::{self as catalog, BucketPart, CatalogError, ListRows};
 use cairn_types::codec::Record;
 use cairn_types::records::BucketRecord;

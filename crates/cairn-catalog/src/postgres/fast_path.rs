@@ -14,10 +14,10 @@ use super::locks::Locks;
 use super::machine::{Asked, Inner, Settled};
 use super::pool::Taken;
 use super::rows::{Parameters, USAGE_STRIPES};
-use crate::embedded::state::blobs::{RELEASE_AT_ONCE_EXTENTS_MAX, new_record};
-use crate::embedded::state::tables::{blob_key, bucket_key, current_key, part_key, rows_of_key, session_key, upload_key};
-use crate::embedded::state::uploads::read_upload_id;
-use crate::embedded::state::{Command, Outcome, version_id};
+use crate::state::blobs::{RELEASE_AT_ONCE_EXTENTS_MAX, new_record};
+use crate::state::tables::{blob_key, bucket_key, current_key, part_key, rows_of_key, session_key, upload_key};
+use crate::state::uploads::read_upload_id;
+use crate::state::{Command, Outcome, version_id};
 use crate::{
     CatalogError, CatalogResult, CopyVersion, Deleted, FoundUploadPart, NewBlob, NewContent, PutVersion, SourceVersion,
     VersionAttributes, WriteCondition, Written,

@@ -1,19 +1,12 @@
 //! [`Catalog`] over a state machine, wherever its rows are.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
-use cairn_disk::Clock;
 use cairn_types::records::{BucketRecord, LeaseRecord, Tags, UsageRecord};
-use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, Now, SessionId, TenantId, UploadId, WallTime};
-use parking_lot::Mutex;
+use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, SessionId, TenantId, UploadId};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
-use super::command::{Answer, Command, Outcome, Query, answer};
-use super::reader::{Overlay, StateReader, Write};
-use super::transaction::Transaction;
-use crate::embedded::keyvalue::model::Model;
-use crate::embedded::keyvalue::{Applied, KeyValue, Snapshot};
+use crate::state::{Answer, Command, Outcome, Query};
 use crate::{
     AccessKeyName, AddLocatorsBatch, AddOutcome, AdoptTenant, AdvanceRebuild, BlobPage, Catalog, CatalogError, CatalogFuture,
     CatalogResult, ChangeVersion, Changed, ChunkPlace, ClearLocatorsBatch, CloseSilentSessions, CompleteUpload,
@@ -27,8 +20,8 @@ use crate::{
     SourceVersion, Standstill, TakeLease, UpdateAccessKey, UploadName, UploadPage, UploadState, VersionPage, Written, ZoneView,
 };
 
-/// A state machine that takes commands and answers questions: what an engine has to be, for [`EmbeddedCatalog`] to make a [`Catalog`] of it.
-pub trait StateMachine: Send + Sync + 'static {
+/// A state machine that takes commands and answers questions: what an engine has to be, for [`BackendCatalog`] to make a [`Catalog`] of it.
+pub trait Backend: Send + Sync + 'static {
     /// The bounds that it works within.
     fn limits(&self) -> &Limits;
 
@@ -70,9 +63,9 @@ pub trait StateMachine: Send + Sync + 'static {
     }
 }
 
-/// A [`Catalog`] over a [`StateMachine`].
+/// A [`Catalog`] over a [`Backend`].
 #[derive(Debug)]
-pub struct EmbeddedCatalog<Machine> {
+pub struct BackendCatalog<Machine> {
     machine: Machine,
     /// Shared by changes under way; whoever has it alone keeps them out.
     changes: Arc<RwLock<()>>,
@@ -92,7 +85,7 @@ fn is_beside_objects(command: &Command) -> bool {
     )
 }
 
-impl<Machine: StateMachine> EmbeddedCatalog<Machine> {
+impl<Machine: Backend> BackendCatalog<Machine> {
     /// A catalog over this machine.
     pub fn new(machine: Machine) -> Self {
         Self { machine, changes: Arc::default() }
@@ -141,7 +134,7 @@ macro_rules! forward {
     };
 }
 
-impl<Machine: StateMachine> Catalog for EmbeddedCatalog<Machine> {
+impl<Machine: Backend> Catalog for BackendCatalog<Machine> {
     fn limits(&self) -> &Limits {
         self.machine.limits()
     }
@@ -256,105 +249,5 @@ impl<Machine: StateMachine> Catalog for EmbeddedCatalog<Machine> {
         rows = Rows(request: ListRows) -> RowPage;
         given_numbers = GivenNumbers() -> GivenNumbers;
         time = Time() -> CatalogTime;
-    }
-}
-
-/// A catalog in memory, without a log: nothing survives the process. For tests, and for those who build on [`Catalog`].
-pub type InMemoryCatalog = EmbeddedCatalog<MemoryMachine>;
-
-/// The machine behind [`InMemoryCatalog`].
-pub struct MemoryMachine {
-    limits: Limits,
-    clock: Arc<dyn Clock>,
-    lag: usize,
-    state: Mutex<MemoryState>,
-}
-
-#[derive(Default)]
-struct MemoryState {
-    store: Model,
-    overlay: Overlay,
-    waiting: VecDeque<(u64, Vec<Write>)>,
-    last_batch: u64,
-}
-
-/// Batches after which the model's record of what a crash would lose is dropped.
-const PERSIST_EVERY: u64 = 1024;
-
-impl InMemoryCatalog {
-    /// An empty catalog. Catalog time follows the clock's wall time.
-    #[must_use]
-    pub fn in_memory(limits: Limits, clock: Arc<dyn Clock>) -> Self {
-        Self::in_memory_with_lag(limits, clock, 0)
-    }
-
-    /// As [`InMemoryCatalog::in_memory`]; the last `lag` commands' rows are always still on their way to the store, as they are behind a log.
-    #[must_use]
-    pub fn in_memory_with_lag(limits: Limits, clock: Arc<dyn Clock>, lag: usize) -> Self {
-        Self::new(MemoryMachine { limits, clock, lag, state: Mutex::default() })
-    }
-}
-
-impl MemoryMachine {
-    fn now(&self) -> Now {
-        let milliseconds = u64::try_from(self.clock.wall().as_millis()).unwrap_or(u64::MAX);
-        Now { catalog: CatalogTime(milliseconds), wall: WallTime(milliseconds) }
-    }
-
-    /// All rows as they are now, for checkers. Applies what is still on its way.
-    pub fn snapshot(&self) -> CatalogResult<Box<dyn Snapshot>> {
-        let mut state = self.state.lock();
-        state.apply_all_but(0)?;
-        Ok(state.store.snapshot())
-    }
-}
-
-impl MemoryState {
-    fn apply_all_but(&mut self, lag: usize) -> CatalogResult<()> {
-        while self.waiting.len() > lag
-            && let Some((batch, writes)) = self.waiting.pop_front()
-        {
-            self.store.apply(&writes, Applied { index: batch, epoch: 1, checksum: 0 })?;
-            self.overlay.applied(batch);
-            if batch.is_multiple_of(PERSIST_EVERY) {
-                self.store.persist()?;
-            }
-        }
-        Ok(())
-    }
-
-    fn submit(&mut self, limits: &Limits, now: Now, lag: usize, command: Command) -> CatalogResult<Outcome> {
-        let snapshot = self.store.snapshot();
-        let sequenced = super::sequence(&snapshot, &self.overlay, limits, now, command);
-        drop(snapshot);
-        if !sequenced.writes.is_empty() {
-            self.last_batch += 1;
-            self.overlay.absorb(self.last_batch, &sequenced.writes);
-            self.waiting.push_back((self.last_batch, sequenced.writes));
-            self.apply_all_but(lag)?;
-        }
-        sequenced.result
-    }
-}
-
-impl StateMachine for MemoryMachine {
-    fn limits(&self) -> &Limits {
-        &self.limits
-    }
-
-    fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
-        Box::pin(async move { self.state.lock().submit(&self.limits, self.now(), self.lag, command) })
-    }
-
-    fn ask(&self, query: Query) -> CatalogFuture<'_, Answer> {
-        Box::pin(async move {
-            let state = self.state.lock();
-            let snapshot = state.store.snapshot();
-            let now = self.now();
-            // A transaction that writes nothing shows what is on its way, too.
-            let view = Transaction::new(&snapshot, &state.overlay, &self.limits, now)?;
-            let reader: &dyn StateReader = &view;
-            answer(reader, &self.limits, now.catalog, query)
-        })
     }
 }

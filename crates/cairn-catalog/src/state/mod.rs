@@ -12,13 +12,13 @@
 pub(crate) mod blobs;
 mod command;
 mod directory;
-pub mod engine;
 pub(crate) mod listing;
-pub(crate) mod moving;
+pub(crate) mod migration;
 mod notes;
 pub(crate) mod queries;
 pub(crate) mod quota;
 pub mod reader;
+mod row;
 mod sessions;
 pub mod tables;
 mod transaction;
@@ -27,14 +27,13 @@ mod versions;
 mod zones;
 
 pub use command::{Answer, Command, Outcome, Query, answer, evaluate};
-pub use engine::{EmbeddedCatalog, InMemoryCatalog, StateMachine};
 pub use reader::{Overlay, StateReader};
+pub use row::{Table, Write};
 pub use transaction::Transaction;
 pub use versions::{version_id, version_sequence};
 
 use cairn_types::Now;
 
-use self::reader::Write;
 use crate::{CatalogError, CatalogResult, Limits};
 
 /// Bytes of rows at which a command that can stop and go on later does so.

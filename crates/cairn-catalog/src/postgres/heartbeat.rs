@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::connection::{Connection, Wanted, address, hosts};
 use super::failure::Failure;
-use super::pulse::{COUNTS_FOR, EVERY, Pulse};
+use super::primary_monitor::{COUNTS_FOR, EVERY, Pulse};
 use super::settings::PostgresSettings;
 use crate::CatalogError;
 

@@ -1,5 +1,10 @@
 //! [`ObjectStore`] for [`Store`]: each operation is one commit of the catalog, or one question to it.
 
+mod read;
+pub(crate) mod reaper;
+pub(crate) mod trash;
+mod write;
+
 use std::sync::Arc;
 
 use cairn_catalog as catalog;
@@ -9,6 +14,7 @@ use cairn_types::{BucketId, TenantId, UploadId};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
+use self::write::StoredBody;
 use crate::api::{
     AccessKey, Bucket, ChangeObject, Changed, CompleteUpload, CopyObject, CopyPart, CorsRecord, CreateBucket, CreateUpload,
     DeleteObject, DeleteTarget, Deleted, FoundParts, GetObject, ListBuckets, ListObjects, ListParts, ListUploads, ListVersions,
@@ -18,9 +24,7 @@ use crate::api::{
 };
 use crate::convert;
 use crate::error::store_error;
-use crate::read;
 use crate::store::Store;
-use crate::write::StoredBody;
 
 /// What a GET asks the catalog for.
 fn get_version(request: &GetObject, with_content: bool) -> catalog::GetVersion {

@@ -3,7 +3,7 @@
 mod blobs;
 mod directory;
 mod listings;
-mod moving;
+mod migration;
 mod notes;
 mod objects;
 mod uploads;
@@ -11,7 +11,7 @@ mod uploads;
 pub use blobs::*;
 pub use directory::*;
 pub use listings::*;
-pub use moving::*;
+pub use migration::*;
 pub use notes::*;
 pub use objects::*;
 pub use uploads::*;

@@ -7,7 +7,7 @@ use super::quota::Bounded;
 use super::reader::StateReader;
 use super::tables::{META_EPOCH, META_TIME};
 use super::transaction::{Transaction, meta};
-use super::{blobs, directory, listing, moving, notes, queries, sessions, uploads, versions, zones};
+use super::{blobs, directory, listing, migration, notes, queries, sessions, uploads, versions, zones};
 use crate::{
     AccessKeyName, AddLocatorsBatch, AddOutcome, AdoptTenant, AdvanceRebuild, BlobPage, CatalogError, CatalogResult,
     ChangeVersion, Changed, ChunkPlace, ClearLocatorsBatch, CloseSilentSessions, CompleteUpload, CondemnedPosition,
@@ -222,7 +222,7 @@ fn change(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome
         Command::SetVersioning(request) => Outcome::SetVersioning(directory::set_versioning(transaction, request)?),
         Command::ConfigureBucket(request) => Outcome::ConfigureBucket(directory::configure_bucket(transaction, request)?),
         Command::ImportRows(request) => {
-            moving::import(transaction, request)?;
+            migration::import(transaction, request)?;
             Outcome::ImportRows(())
         }
     })
@@ -270,7 +270,7 @@ pub fn answer(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, query
         Query::ListBuckets(request) => Answer::ListBuckets(directory::list_buckets(reader, &request)?),
         Query::Usage(bucket) => Answer::Usage(directory::usage(reader, bucket)?),
         Query::Time(()) => Answer::Time(time()?),
-        Query::Rows(request) => Answer::Rows(moving::rows(reader, &request)?),
-        Query::GivenNumbers(()) => Answer::GivenNumbers(moving::given(reader)?),
+        Query::Rows(request) => Answer::Rows(migration::rows(reader, &request)?),
+        Query::GivenNumbers(()) => Answer::GivenNumbers(migration::given(reader)?),
     })
 }

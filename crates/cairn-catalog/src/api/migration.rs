@@ -4,7 +4,7 @@ use bytes::Bytes;
 use cairn_types::records::{BlobRecord, UsageRecord};
 use cairn_types::{BlobId, BucketId, SessionId};
 
-use crate::embedded::keyvalue::Table;
+use crate::state::Table;
 
 /// Bytes of rows at which a page of [`crate::Catalog::rows`] ends.
 pub const ROW_PAGE_BYTES: usize = 2 * 1024 * 1024;

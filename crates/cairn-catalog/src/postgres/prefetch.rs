@@ -8,12 +8,12 @@ use bytes::Bytes;
 use cairn_types::records::ManifestId;
 use cairn_types::{BlobId, BucketId, ObjectKey, SessionId, VersionId, ZoneIndex};
 
-use super::known::{MissingRange, RANGE_ROWS_FIRST, Span};
-use crate::embedded::state::moving::ROWS_MAX;
-use crate::embedded::state::queries::index_spans;
-use crate::embedded::state::reader::Table;
-use crate::embedded::state::uploads::read_upload_id;
-use crate::embedded::state::{Command, Query, tables, version_sequence};
+use super::row_cache::{MissingRange, RANGE_ROWS_FIRST, Span};
+use crate::state::migration::ROWS_MAX;
+use crate::state::queries::index_spans;
+use crate::state::reader::Table;
+use crate::state::uploads::read_upload_id;
+use crate::state::{Command, Query, tables, version_sequence};
 use crate::{ImportedRow, Limits, MOVING_NOTE, NewContent, SourceVersion, UploadName};
 
 /// Rows to fetch.

@@ -13,8 +13,8 @@ use cairn_types::BlobId;
 use cairn_types::codec::Record;
 use cairn_types::records::{AbandonedRecord, Body, Extent, ManifestId, PartRecord, VersionDetails, VersionRecord, VersionRow};
 
-use crate::embedded::state::reader::{RowIterator, Table};
-use crate::embedded::state::{StateReader, tables};
+use crate::state::reader::{RowIterator, Table};
+use crate::state::{StateReader, tables};
 use crate::{CatalogError, CatalogResult};
 
 /// Rows that a range is fetched by at first; each time that was too few, four times as many.

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use cairn_types::codec::Record;
 
-pub use crate::embedded::keyvalue::{KeyValueError, Rows, Snapshot, Table, Write};
+pub use super::row::{Table, Write};
 use crate::{CatalogError, CatalogResult};
 
 /// The rows of all tables, as they are at one moment.
@@ -17,7 +17,7 @@ pub trait StateReader {
     /// The rows between two bounds, in the order of their keys.
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> RowIterator<'_>;
 
-    /// The same from a key on, for who steps over many rows to get there and comes the same way again ([`Snapshot::skip_to`]).
+    /// The same from a key on, for who steps over many rows to get there and comes the same way again ([`crate::embedded::keyvalue::Snapshot::skip_to`]).
     fn skip_to(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> RowIterator<'_> {
         self.range(table, Bound::Included(from), to)
     }
@@ -25,49 +25,6 @@ pub trait StateReader {
 
 /// Rows on their way.
 pub type RowIterator<'a> = Box<dyn Iterator<Item = CatalogResult<(Bytes, Bytes)>> + 'a>;
-
-impl From<KeyValueError> for CatalogError {
-    fn from(error: KeyValueError) -> Self {
-        match error {
-            // The files' names stay in the log: this text reaches clients.
-            KeyValueError::Damaged { detail, .. } => Self::Damaged(detail),
-            KeyValueError::Io { source, .. } => Self::Unavailable(format!("the catalog's files: {source}")),
-            KeyValueError::Stalled { detail } => Self::Busy(detail),
-            KeyValueError::TooLong { .. } => Self::Refused(error.to_string()),
-            KeyValueError::InUse { .. } | KeyValueError::OutOfOrder { .. } | KeyValueError::RoomChanged => {
-                Self::Unavailable("the catalog's store is not in order".to_owned())
-            }
-        }
-    }
-}
-
-impl StateReader for dyn Snapshot + '_ {
-    fn get(&self, table: Table, key: &[u8]) -> CatalogResult<Option<Bytes>> {
-        Ok(Snapshot::get(self, table, key)?)
-    }
-
-    fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> RowIterator<'_> {
-        Box::new(Snapshot::range(self, table, from, to).map(|row| row.map_err(CatalogError::from)))
-    }
-
-    fn skip_to(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> RowIterator<'_> {
-        Box::new(Snapshot::skip_to(self, table, from, to).map(|row| row.map_err(CatalogError::from)))
-    }
-}
-
-impl StateReader for Box<dyn Snapshot> {
-    fn get(&self, table: Table, key: &[u8]) -> CatalogResult<Option<Bytes>> {
-        StateReader::get(self.as_ref(), table, key)
-    }
-
-    fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> RowIterator<'_> {
-        StateReader::range(self.as_ref(), table, from, to)
-    }
-
-    fn skip_to(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> RowIterator<'_> {
-        StateReader::skip_to(self.as_ref(), table, from, to)
-    }
-}
 
 /// A record, decoded.
 pub fn record<R: Record>(reader: &(impl StateReader + ?Sized), table: Table, key: &[u8]) -> CatalogResult<Option<R>> {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::Table;
-use cairn_catalog::embedded::state::tables;
+use cairn_catalog::state::tables;
 use cairn_catalog::{
     Catalog, CatalogError, GivenNumbers, ImportRows, ImportedRow, ListRows, MOVE_ENDING, MOVED_AWAY, MOVING_NOTE, SaveNote,
     Standstill,

@@ -21,12 +21,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::acked_commits::Told;
 use super::columns::unsigned;
 use super::connection::{Connection, Line, ways};
 use super::failure::Failure;
 use super::settings::{Life, Place, PostgresSettings, Primary, Replication};
 use super::timekeeper::Timekeeper;
-use super::told::Told;
 use crate::{CatalogError, CatalogResult, ConfirmedSettings};
 
 /// How often.
