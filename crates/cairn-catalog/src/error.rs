@@ -1,7 +1,7 @@
 //! Why the catalog did not do what was asked.
 
 use cairn_types::codec::DecodeError;
-use cairn_types::records::LockRefusal;
+use cairn_types::records::{Kind, LockRefusal};
 use cairn_types::{AccountId, BlobId, VersionId, WallTime};
 
 /// Why an operation was not done. Except for [`CatalogError::OutcomeUnknown`], nothing changed.
@@ -73,6 +73,9 @@ pub enum CatalogError {
     /// The bucket holds as much as it may.
     #[error("the bucket's quota is used up")]
     QuotaExceeded,
+    /// The request uses a feature that the store's format does not allow yet (U1).
+    #[error("{} needs store format {}", .0.name, .0.since)]
+    UpgradeRequired(Kind),
 
     // -- what the caller settles: read again, try again ---------------------------------------------------------------------------
     /// The source of a copy is no longer there as described: read it again (B5).

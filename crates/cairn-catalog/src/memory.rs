@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use cairn_disk::Clock;
-use cairn_types::{CatalogTime, Now, WallTime};
+use cairn_types::{CatalogTime, Now, StoreFormat, WallTime};
 use parking_lot::Mutex;
 
 use crate::embedded::keyvalue::model::Model;
 use crate::embedded::keyvalue::{Applied, KeyValue, Snapshot};
 use crate::state::{Answer, Command, Outcome, Overlay, Query, StateReader, Transaction, Write, answer, sequence};
-use crate::{Backend, BackendCatalog, CatalogFuture, CatalogResult, Limits};
+use crate::{Backend, BackendCatalog, CatalogFuture, CatalogResult, Fence, Limits};
 
 /// A catalog in memory, without a log: nothing survives the process. For tests, and for those who build on [`Catalog`].
 pub type InMemoryCatalog = BackendCatalog<MemoryMachine>;
@@ -29,6 +29,7 @@ struct MemoryState {
     overlay: Overlay,
     waiting: VecDeque<(u64, Vec<Write>)>,
     last_batch: u64,
+    fence: Option<StoreFormat>,
 }
 
 /// Batches after which the model's record of what a crash would lose is dropped.
@@ -97,6 +98,18 @@ impl Backend for MemoryMachine {
 
     fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
         Box::pin(async move { self.state.lock().submit(&self.limits, self.now(), self.lag, command) })
+    }
+
+    fn fence(&self) -> CatalogFuture<'_, Fence> {
+        Box::pin(async move {
+            Ok(Fence { oldest_allowed: self.state.lock().fence.unwrap_or(StoreFormat::V1), has_older_gateways: false })
+        })
+    }
+
+    fn raise_fence(&self, format: StoreFormat) -> CatalogFuture<'_, ()> {
+        let mut state = self.state.lock();
+        state.fence = state.fence.max(Some(format));
+        Box::pin(std::future::ready(Ok(())))
     }
 
     fn ask(&self, query: Query) -> CatalogFuture<'_, Answer> {

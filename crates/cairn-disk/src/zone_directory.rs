@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Disk, File, LockGuard, OpenMode};
 
-/// The version of the identity file that this build writes.
-pub const IDENTITY_FORMAT: u32 = 1;
+/// The newest format in an identity file that this build accepts.
+pub const IDENTITY_FORMAT: u32 = cairn_types::StoreFormat::CURRENT.0;
 /// An identity is short; a longer file is not one of ours.
 const IDENTITY_LENGTH_MAX: usize = 64 * 1024;
 /// What a zone directory of ours may hold besides its identity; anything else means the directory is somebody else's.
@@ -43,7 +43,7 @@ pub enum ZoneState {
 /// What the file `identity` says.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// [`IDENTITY_FORMAT`].
+    /// The store format that a binary must support to open this zone (U2).
     pub format: u32,
     /// The store that the zone belongs to.
     pub store: StoreId,

@@ -143,7 +143,7 @@ codes! {
         "The provided 'x-amz-content-sha256' header does not match what was computed.";
 }
 
-/// Kept out of [`code`], so that only [`S3Error::not_implemented`] can build a 501 response.
+/// Kept out of [`code`], so that every 501 response is built in this file and names its alternative.
 static NOT_IMPLEMENTED: Code = Code { name: "NotImplemented", status: StatusCode::NOT_IMPLEMENTED, message: "Not Implemented" };
 
 /// An S3 error on its way to the client.
@@ -320,6 +320,7 @@ impl From<StoreError> for S3Error {
             StoreError::OutOfSpace => &code::STORAGE_FULL,
             StoreError::QuotaExceeded => &code::QUOTA_EXCEEDED,
             StoreError::BucketState(why) => return Self::with_message(&code::INVALID_BUCKET_STATE, *why),
+            StoreError::UpgradeRequired(_) => return Self::with_message(&NOT_IMPLEMENTED, format!("{error}.")),
             StoreError::ObjectLock(refusal) => return lock_refused(*refusal),
             StoreError::Busy(_) => &code::SLOW_DOWN,
             StoreError::Unavailable(why) => {

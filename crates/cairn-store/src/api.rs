@@ -35,8 +35,9 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 pub use cairn_types::records::{
-    CorsMethod, CorsRecord, CorsRule, DefaultRetention, LegalHold, LockConfiguration, LockRefusal, ObjectLock, ObjectOwnership,
-    PublicAccessBlock, Quota, Retention, RetentionMode, RetentionPeriod, StorageClass, Tags, VersionChange,
+    BucketConfig, BucketConfigChange, BucketTagsRecord, CorsMethod, CorsRecord, CorsRule, DefaultRetention, Kind, LegalHold,
+    LockConfiguration, LockRefusal, ObjectLock, ObjectOwnership, PublicAccessBlock, Quota, Retention, RetentionMode,
+    RetentionPeriod, StorageClass, Tags, VersionChange,
 };
 
 pub use body::{BodyFailed, Digests, ObjectBody, ObjectBodyExt};
@@ -77,14 +78,11 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// A tenant's buckets in the order of their names.
     fn list_buckets(&self, request: ListBuckets) -> BoxFuture<'_, StoreResult<Page<Arc<Bucket>>>>;
 
-    /// A bucket's tags; empty where it has none. Errors: [`StoreError::NoSuchBucket`].
-    fn bucket_tags(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<Tags>>;
+    /// A bucket's configuration, read from the catalog. [`Bucket::config`] is the cached copy. Errors: [`StoreError::NoSuchBucket`].
+    fn bucket_config(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<BucketConfig>>;
 
-    /// Sets a bucket's tags; empty to have none. Errors: [`StoreError::NoSuchBucket`].
-    fn set_bucket_tags(&self, bucket: BucketId, tags: Tags) -> BoxFuture<'_, StoreResult<()>>;
-
-    /// Sets a bucket's rules of CORS; empty to have none. Errors: [`StoreError::NoSuchBucket`].
-    fn set_bucket_cors(&self, bucket: BucketId, cors: CorsRecord) -> BoxFuture<'_, StoreResult<()>>;
+    /// Sets or deletes one kind of a bucket's configuration. Errors: [`StoreError::NoSuchBucket`], [`StoreError::UpgradeRequired`].
+    fn change_bucket_config(&self, bucket: BucketId, change: BucketConfigChange) -> BoxFuture<'_, StoreResult<()>>;
 
     /// Sets what of public access a bucket is told to block; `None` to delete it. Errors: [`StoreError::NoSuchBucket`].
     fn set_public_access_block(&self, bucket: BucketId, block: Option<PublicAccessBlock>) -> BoxFuture<'_, StoreResult<()>>;
@@ -270,8 +268,8 @@ pub struct Bucket {
     pub created_ms: u64,
     /// Whether versions are kept.
     pub versioning: Versioning,
-    /// Its rules of CORS, where it has any.
-    pub cors: Option<CorsRecord>,
+    /// Its configuration: CORS, tags and every other registered kind. The bucket listing of a sharded store may leave it empty.
+    pub config: BucketConfig,
     /// What of public access it was told to block; `None` where that was deleted. Nothing is public either way.
     pub public_access_block: Option<PublicAccessBlock>,
     /// What its ownership controls say. Everything in it belongs to its owner either way.
@@ -758,6 +756,9 @@ pub enum StoreError {
     /// What the bucket is set to stands in the way; the text is for the client.
     #[error("{0}")]
     BucketState(&'static str),
+    /// The request uses a feature that the store's format does not allow yet (U1).
+    #[error("{} needs store format {}: an administrator must run `cairn admin upgrade finalize` first", .0.name, .0.since)]
+    UpgradeRequired(Kind),
     /// The store has more to do than it can: try again later.
     #[error("too busy: {0}")]
     Busy(String),

@@ -66,7 +66,7 @@ pub struct StoreConfig {
     pub manifest_page: u32,
 }
 
-/// How abandoned parts are taken apart ([`cairn_catalog::Catalog::reap`]).
+/// How abandoned parts are taken apart ([`cairn_catalog::ChunkCatalog::reap`]).
 #[derive(Debug, Clone)]
 pub struct ReaperConfig {
     /// Parts in one commit.
@@ -75,7 +75,7 @@ pub struct ReaperConfig {
     pub idle_pause: Duration,
 }
 
-/// How long deleted buckets can be had back ([`cairn_catalog::Catalog::trash_bucket`]).
+/// How long deleted buckets can be had back ([`cairn_catalog::DirectoryCatalog::trash_bucket`]).
 #[derive(Debug, Clone)]
 pub struct TrashConfig {
     /// So long, in catalog time (T1).

@@ -29,7 +29,7 @@ pub(crate) fn first_versioning(is_locked: bool) -> records::Versioning {
 }
 
 pub(crate) fn bucket(found: catalog::FoundBucket) -> Arc<api::Bucket> {
-    let catalog::FoundBucket { id, record, cors, owner_name } = found;
+    let catalog::FoundBucket { id, record, config, owner_name } = found;
     Arc::new(api::Bucket {
         id,
         tenant: record.tenant,
@@ -38,7 +38,7 @@ pub(crate) fn bucket(found: catalog::FoundBucket) -> Arc<api::Bucket> {
         owner_name: owner_name.into(),
         created_ms: record.created.wall.0,
         versioning: versioning(record.versioning),
-        cors,
+        config,
         public_access_block: record.public_access_block,
         object_ownership: record.object_ownership,
         lock: record.lock,

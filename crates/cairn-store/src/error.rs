@@ -2,6 +2,7 @@
 
 use cairn_catalog::CatalogError;
 use cairn_replica::{ReadError, WriteError};
+use cairn_types::codec::DecodeError;
 
 use crate::api::StoreError;
 
@@ -26,6 +27,7 @@ pub(crate) fn store_error(error: CatalogError) -> StoreError {
         CatalogError::QuotaExceeded => StoreError::QuotaExceeded,
         CatalogError::ObjectLock(refusal) => StoreError::ObjectLock(refusal),
         CatalogError::BucketState(why) => StoreError::BucketState(why),
+        CatalogError::UpgradeRequired(kind) => StoreError::UpgradeRequired(kind),
         CatalogError::Busy(why) => StoreError::Busy(why),
         CatalogError::Unavailable(why) => StoreError::Unavailable(why),
         CatalogError::OutcomeUnknown(why) => StoreError::OutcomeUnknown(why),
@@ -60,5 +62,11 @@ pub(crate) fn read_error(error: ReadError) -> StoreError {
         ReadError::Gone => StoreError::NoSuchVersion,
         ReadError::Lost(_) => StoreError::Damaged(error.to_string()),
         ReadError::Range | ReadError::Record(_) => StoreError::Internal(error.to_string()),
+    }
+}
+
+impl From<DecodeError> for StoreError {
+    fn from(error: DecodeError) -> Self {
+        store_error(error.into())
     }
 }

@@ -21,6 +21,7 @@ pub mod migration;
 mod objects;
 pub mod sharding;
 mod store;
+mod upgrade;
 
 pub use config::StoreConfig;
 pub use identity::{administration, key_shares, secrets};

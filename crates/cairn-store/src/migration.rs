@@ -11,8 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::embedded::keyvalue::Table;
-use cairn_catalog::state::tables;
+use cairn_catalog::state::{Table, tables};
 use cairn_catalog::{
     Catalog, CatalogError, GivenNumbers, ImportRows, ImportedRow, ListRows, MOVE_ENDING, MOVED_AWAY, MOVING_NOTE, SaveNote,
     Standstill,
@@ -31,34 +30,6 @@ use crate::api::StoreError;
 use crate::catalog_adapter::port_blob;
 use crate::secrets::SecretError;
 use crate::store::Store;
-
-/// What is copied, row by row. What is left out speaks of the engines, not of what they hold: lives of zones, sessions, leases, notes; the indexes of blobs follow from the blobs.
-const TABLES: [Table; 24] = [
-    tables::TENANTS,
-    tables::TENANT_NAMES,
-    tables::ACCOUNTS,
-    tables::TENANT_ACCOUNTS,
-    tables::ACCESS_KEYS,
-    tables::ACCOUNT_KEYS,
-    tables::BUCKETS,
-    tables::BUCKET_NAMES,
-    tables::ACCOUNT_BUCKETS,
-    tables::BUCKET_TAGS,
-    tables::BUCKET_CORS,
-    tables::USAGE,
-    tables::BLOBS,
-    tables::INLINE,
-    tables::MANIFESTS,
-    tables::PARTS,
-    tables::UPLOADS,
-    tables::ABANDONED,
-    tables::COMPLETED,
-    tables::COMPLETED_DUE,
-    tables::CURRENT,
-    tables::NONCURRENT,
-    tables::NULL_VERSIONS,
-    tables::RETAINED,
-];
 
 /// Rows in a page.
 const PAGE: u32 = 1000;
@@ -96,6 +67,9 @@ pub enum MoveError {
     /// No session is open there.
     #[error("the other store takes no writes yet: {0}")]
     NotReady(StoreError),
+    /// The target could not be raised to the source's store format.
+    #[error("cannot give the target the source's store format: {0}")]
+    Format(StoreError),
     /// It cannot be, in words.
     #[error("{0}")]
     Refused(String),
@@ -388,9 +362,11 @@ impl Move {
             let lives = store.core.replicator.refresh_incarnations().await;
             lives.map_err(|error| MoveError::Catalog(side, CatalogError::Unavailable(error.to_string())))?;
         }
+        // In every pass, because the upgrade may be finalized during the migration. The write freeze excludes that in the last ones.
+        self.from.propagate_format(std::slice::from_ref(&self.to)).await.map_err(MoveError::Format)?;
         let mut changed = self.raise_numbers().await?;
-        for table in TABLES {
-            changed += self.table(table).await?;
+        for spec in tables::ALL.iter().filter(|spec| spec.migration == tables::Migration::Copied) {
+            changed += self.table(spec.table).await?;
         }
         let mut report = self.report.lock();
         report.passes += 1;
@@ -619,7 +595,7 @@ pub enum Moved {
 /// Whether a store may be served, by what a move has noted in its catalog.
 ///
 /// # Errors
-/// Those of [`Catalog::note`].
+/// Those of [`cairn_catalog::SessionCatalog::note`].
 pub async fn moved(catalog: &dyn Catalog) -> Result<Moved, CatalogError> {
     let Some(found) = catalog.note(MOVING_NOTE.to_owned()).await?.filter(|found| !found.text.is_empty()) else {
         return Ok(Moved::No);
@@ -642,7 +618,7 @@ pub async fn moved(catalog: &dyn Catalog) -> Result<Moved, CatalogError> {
 /// Takes back that a store was moved away, or is being filled.
 ///
 /// # Errors
-/// Those of [`Catalog::save_note`].
+/// Those of [`cairn_catalog::SessionCatalog::save_note`].
 pub async fn forget_move(catalog: &dyn Catalog) -> Result<(), CatalogError> {
     // Every start comes here, and nearly none has anything to write.
     let is_noted = catalog.note(MOVING_NOTE.to_owned()).await?.is_some_and(|found| !found.text.is_empty());

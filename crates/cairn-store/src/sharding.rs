@@ -22,11 +22,11 @@ use futures::future::BoxFuture;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::api::{
-    AccessKey, Bucket, ChangeObject, Changed, CompleteUpload, CopyObject, CopyPart, CorsRecord, CreateBucket, CreateUpload,
-    DeleteObject, DeleteTarget, Deleted, FoundParts, GetObject, ListBuckets, ListObjects, ListParts, ListUploads, ListVersions,
-    LockConfiguration, ObjectBody, ObjectHead, ObjectOwnership, ObjectPage, ObjectParts, ObjectStore, OpenObject, Page, Part,
-    PublicAccessBlock, PutObject, Quota, StoreError, StoreResult, Tags, Upload, UploadName, UploadPage, UploadPart, UploadState,
-    VersionPage, Versioning, Written,
+    AccessKey, Bucket, BucketConfig, BucketConfigChange, ChangeObject, Changed, CompleteUpload, CopyObject, CopyPart,
+    CreateBucket, CreateUpload, DeleteObject, DeleteTarget, Deleted, FoundParts, GetObject, ListBuckets, ListObjects, ListParts,
+    ListUploads, ListVersions, LockConfiguration, ObjectBody, ObjectHead, ObjectOwnership, ObjectPage, ObjectParts, ObjectStore,
+    OpenObject, Page, Part, PublicAccessBlock, PutObject, Quota, StoreError, StoreResult, Tags, Upload, UploadName, UploadPage,
+    UploadPart, UploadState, VersionPage, Versioning, Written,
 };
 use crate::convert;
 use crate::store::Store;
@@ -197,7 +197,8 @@ impl DividedStore {
             names.retain(|id, _| !bodies.contains_key(id));
         }
         for (id, record) in names {
-            let named = convert::bucket(catalog::FoundBucket { id, record, cors: None, owner_name: String::new() });
+            let named =
+                convert::bucket(catalog::FoundBucket { id, record, config: BucketConfig::default(), owner_name: String::new() });
             match self.forget_removed(&named).await {
                 Ok(is_free) => tidied.freed += u64::from(is_free),
                 Err(error) => tracing::warn!(name = %named.name, %error, "whether this bucket was removed cannot be said now"),
@@ -328,7 +329,7 @@ impl ObjectStore for DividedStore {
     }
 
     forward! {
-        bucket_tags(bucket: BucketId) by bucket => Tags;
+        bucket_config(bucket: BucketId) by bucket => BucketConfig;
         head_object(request: GetObject) by request.bucket => ObjectHead;
         get_object(request: GetObject) by request.bucket => OpenObject;
         object_parts(request: ObjectParts) by request.bucket => FoundParts;
@@ -345,12 +346,8 @@ impl ObjectStore for DividedStore {
         list_uploads(request: ListUploads) by request.bucket => UploadPage;
     }
 
-    fn set_bucket_tags(&self, bucket: BucketId, tags: Tags) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(async move { self.of(bucket)?.set_bucket_tags(bucket, tags).await })
-    }
-
-    fn set_bucket_cors(&self, bucket: BucketId, cors: CorsRecord) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(async move { self.of(bucket)?.set_bucket_cors(bucket, cors).await })
+    fn change_bucket_config(&self, bucket: BucketId, change: BucketConfigChange) -> BoxFuture<'_, StoreResult<()>> {
+        Box::pin(async move { self.of(bucket)?.change_bucket_config(bucket, change).await })
     }
 
     fn set_public_access_block(&self, bucket: BucketId, block: Option<PublicAccessBlock>) -> BoxFuture<'_, StoreResult<()>> {

@@ -364,9 +364,9 @@ impl Checker {
         // The name of a bucket of another database stands in the first one, and its body has none.
         let names = names.filter(|(name, id, is_apart)| !is_apart || there.get(name) == Some(id));
         let names: BTreeMap<_, _> = names.map(|(name, id, _)| (name, id)).collect();
-        for table in [tables::BUCKET_TAGS, tables::BUCKET_CORS] {
+        for table in [tables::BUCKET_CONFIG, tables::BUCKET_TAGS, tables::BUCKET_CORS] {
             for (key, _) in rows(snapshot, table) {
-                let bucket = BucketId(number(&key));
+                let bucket = BucketId(number(&key[..8]));
                 let is_there = self.buckets.contains_key(&bucket);
                 self.expect(is_there, || format!("a setting of {bucket:?} is nobody's"));
             }

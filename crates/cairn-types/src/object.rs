@@ -136,6 +136,9 @@ pub struct ObjectMetadata {
     pub website_redirect_location: Option<Bytes>,
     /// `x-amz-meta-*`: name without that prefix in lower case, and value, in the order of the names.
     pub user: Vec<(Bytes, Bytes)>,
+    /// Typed records that Cairn keeps with the version, such as an ACL or encryption parameters. They are not headers, and a copy
+    /// does not inherit them.
+    pub attributes: crate::records::ExtendedAttributes,
 }
 
 impl BucketName {

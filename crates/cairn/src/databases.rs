@@ -60,6 +60,11 @@ impl Databases {
         Self { first: first.clone(), further, front: divided, stop, tidying }
     }
 
+    /// The stores of the additional catalog databases.
+    pub fn additional(&self) -> &[Arc<Store>] {
+        &self.further
+    }
+
     /// What clients see.
     pub fn front(&self) -> Arc<dyn ObjectStore> {
         self.front.clone()

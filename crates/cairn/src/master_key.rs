@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_catalog::ListAccessKeys;
 use cairn_catalog::embedded::log::replicated::Replicated;
 use cairn_catalog::embedded::machine::CatalogMachine;
-use cairn_catalog::{Catalog, ListAccessKeys};
+use cairn_catalog::prelude::*;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::ZoneDirectory;
 use cairn_store::key_shares::{KeyShare, read_shares, recover, removable, remove_share, split, write_share};

@@ -87,7 +87,9 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         let keys = engines.keys(&environment).await?;
         let config = store_config(&engines, preference, &options);
         let (store, root) = open_store(&environment, &engines, &data.path, root, (&keys, &config)).await?;
-        Ok((Databases::start(&environment, &engines, &store, &keys, &config), store, root))
+        let databases = Databases::start(&environment, &engines, &store, &keys, &config);
+        store.propagate_format(databases.additional()).await.map_err(format_error)?;
+        Ok((databases, store, root))
     };
     let (databases, store, root) = match opening.await {
         Ok(open) => open,
@@ -196,6 +198,11 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     config
 }
 
+#[allow(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
+fn format_error(error: cairn_store::api::StoreError) -> ServeError {
+    ServeError(format!("cannot set the store format: {error}. Start Cairn again when the catalog is available."))
+}
+
 /// The store on open engines, with its root key, which is made where there is none.
 async fn open_store(
     environment: &Environment,
@@ -211,6 +218,7 @@ async fn open_store(
         keys: keys.clone(),
         config: config.clone(),
     });
+    store.finalize_if_new().await.map_err(format_error)?;
     let failed = |error: AdministrationError| ServeError(format!("the root key could not be stored: {error}"));
     // Gateways share their keys, so one that starts changes none: an earlier key that it was given once must not open anything again.
     if engines.catalog().is_shared() && !makes_root(&store, &*engines.catalog()).await.map_err(failed)? {

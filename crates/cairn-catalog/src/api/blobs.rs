@@ -1,10 +1,58 @@
-//! Blobs, writer sessions, zones.
-
-use std::time::Duration;
+//! Blobs and zones.
 
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::records::{BlobRecord, Replica, SessionRecord, ZoneRecord, ZoneSet};
+use cairn_types::records::{BlobRecord, Replica, ZoneRecord, ZoneSet};
 use cairn_types::{BlobId, CatalogTime, ChunkId, Incarnation, SessionId, ZoneIndex};
+
+use crate::CatalogFuture;
+
+/// Blobs, the locations of their chunks, and the zones' incarnations. Repair, scrub, compaction and garbage collection use these.
+pub trait ChunkCatalog {
+    /// Returns blobs by id, including those pending deletion; `None` for an unknown id.
+    fn blobs(&self, ids: Vec<BlobId>) -> CatalogFuture<'_, Vec<Option<FoundBlob>>>;
+
+    /// Lists the blobs that are not pending deletion, by id.
+    fn blob_page(&self, request: ListBlobs) -> CatalogFuture<'_, BlobPage<BlobId>>;
+
+    /// Lists under-replicated blobs (invariant 5). After a zone has lost its data, `advance_rebuild` adds that zone's blobs (B2).
+    fn incomplete_blobs(&self, request: ListIncomplete) -> CatalogFuture<'_, BlobPage<IncompletePosition>>;
+
+    /// Records new copies and returns one result for each, in order (B4). A copy is recorded only if the blob exists and is not pending
+    /// deletion, the locators are of the zone's current incarnation, and no chunk has another locator of that incarnation.
+    fn add_locators(&self, request: AddLocatorsBatch) -> CatalogFuture<'_, Vec<AddOutcome>>;
+
+    /// Removes the locators of corrupt copies, which makes their blobs under-replicated, and returns for each request whether it
+    /// changed anything. A locator that the blob no longer has is skipped. A request that would remove a chunk's last copy is ignored.
+    fn clear_locators(&self, request: ClearLocatorsBatch) -> CatalogFuture<'_, Vec<bool>>;
+
+    /// Atomically replaces locators within a zone (B4), and returns for each whether the blob now has the new locator. A replacement
+    /// needs a blob that is not pending deletion and has the old locator, and both locators must be of the current incarnation.
+    fn move_locators(&self, request: MoveLocatorsBatch) -> CatalogFuture<'_, Vec<bool>>;
+
+    /// For each copy, whether a blob references it by exactly this locator and incarnation. Blobs pending deletion count (S2).
+    fn named(&self, places: Vec<ChunkPlace>) -> CatalogFuture<'_, Vec<bool>>;
+
+    /// Lists blobs whose grace period has ended in catalog time (T1) and whose deletion one of the given zones has not confirmed (B5).
+    fn condemned_blobs(&self, request: ListCondemned) -> CatalogFuture<'_, BlobPage<CondemnedPosition>>;
+
+    /// Records that zones have deleted these blobs. The third confirmation removes the blob's record (B5). A blob that is unknown, not
+    /// pending deletion or still in its grace period is skipped.
+    fn confirm_deletions(&self, request: ConfirmDeletions) -> CatalogFuture<'_, ()>;
+
+    /// Releases a batch of unreferenced parts: those of aborted uploads and of manifests without versions. One or more background
+    /// tasks call it repeatedly. Without it no data is lost, but the space of those parts is never reclaimed.
+    fn reap(&self, request: Reap) -> CatalogFuture<'_, Reaped>;
+
+    /// Returns the zones' incarnations and the progress of their rebuilds.
+    fn zones(&self) -> CatalogFuture<'_, ZoneView>;
+
+    /// Starts a zone's next incarnation. From this commit on, the copies of the old one count as missing and a rebuild cursor points to
+    /// the first blob (B2); a zone's first incarnation needs no cursor. The current incarnation is a no-op, and a lower one is refused.
+    fn retire_incarnation(&self, request: RetireIncarnation) -> CatalogFuture<'_, ZoneView>;
+
+    /// Advances a rebuild cursor and adds the under-replicated blobs that it passes to their index (B2).
+    fn advance_rebuild(&self, request: AdvanceRebuild) -> CatalogFuture<'_, RebuildProgress>;
+}
 
 /// A blob as it was found.
 pub type FoundBlob = (BlobId, BlobRecord);
@@ -20,7 +68,7 @@ pub struct AddLocators {
     pub places: Vec<(u32, Replica)>,
 }
 
-/// See [`crate::Catalog::add_locators`].
+/// See [`crate::ChunkCatalog::add_locators`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddLocatorsBatch {
     /// The copier's own session (B4).
@@ -49,7 +97,7 @@ pub struct ClearLocators {
     pub places: Vec<(u32, Replica)>,
 }
 
-/// See [`crate::Catalog::clear_locators`].
+/// See [`crate::ChunkCatalog::clear_locators`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClearLocatorsBatch {
     /// What was found.
@@ -69,7 +117,7 @@ pub struct MoveLocator {
     pub to: Replica,
 }
 
-/// See [`crate::Catalog::move_locators`].
+/// See [`crate::ChunkCatalog::move_locators`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MoveLocatorsBatch {
     /// The mover's own session (B4).
@@ -98,7 +146,7 @@ pub struct BlobPage<Position> {
     pub next: Option<Position>,
 }
 
-/// See [`crate::Catalog::blob_page`].
+/// See [`crate::ChunkCatalog::blob_page`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListBlobs {
     /// Only blobs above this one.
@@ -107,7 +155,7 @@ pub struct ListBlobs {
     pub limit: u32,
 }
 
-/// See [`crate::Catalog::incomplete_blobs`].
+/// See [`crate::ChunkCatalog::incomplete_blobs`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListIncomplete {
     /// Only blobs that lack one of these zones: those that can be written to now. A zone that is away for long does not stand in the way of
@@ -128,7 +176,7 @@ pub struct IncompletePosition {
     pub blob: BlobId,
 }
 
-/// See [`crate::Catalog::condemned_blobs`].
+/// See [`crate::ChunkCatalog::condemned_blobs`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListCondemned {
     /// Only blobs whose deletion one of these zones has yet to confirm.
@@ -150,21 +198,21 @@ pub struct CondemnedPosition {
     pub blob: BlobId,
 }
 
-/// See [`crate::Catalog::confirm_deletions`].
+/// See [`crate::ChunkCatalog::confirm_deletions`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfirmDeletions {
     /// Blobs of which the zones keep nothing any more that their records name.
     pub confirmed: Vec<(BlobId, ZoneSet)>,
 }
 
-/// See [`crate::Catalog::reap`].
+/// See [`crate::ChunkCatalog::reap`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reap {
     /// Take no more than so many parts and records apart in this commit.
     pub limit: u32,
 }
 
-/// What a round of [`crate::Catalog::reap`] did.
+/// What a round of [`crate::ChunkCatalog::reap`] did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Reaped {
     /// Parts whose bytes were let go.
@@ -173,83 +221,6 @@ pub struct Reaped {
     pub completions: u64,
     /// Whether there is more to do at once.
     pub more: bool,
-}
-
-/// See [`crate::Catalog::take_lease`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TakeLease {
-    /// Of which work: up to [`LEASE_NAME_LENGTH_MAX`] bytes, by those who do it.
-    pub name: String,
-    /// For the gateway of this session.
-    pub session: SessionId,
-    /// A holder that has not been heard of for so long, in catalog time, holds nothing any more.
-    pub silent_for: Duration,
-}
-
-/// The longest name of a lease, bytes.
-pub const LEASE_NAME_LENGTH_MAX: usize = 128;
-
-/// See [`crate::Catalog::release_lease`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReleaseLease {
-    /// Of which work.
-    pub name: String,
-    /// By the gateway of this session.
-    pub session: SessionId,
-}
-
-/// See [`crate::Catalog::open_session`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OpenSession {
-    /// Which gateway, for people.
-    pub gateway: String,
-}
-
-/// See [`crate::Catalog::close_silent_sessions`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CloseSilentSessions {
-    /// Close those that have not been heard of for so long, in catalog time. Zero closes all: at start-up, by an engine whose process is
-    /// the only writer there can be (L10).
-    pub silent_for: Duration,
-}
-
-/// Which sessions may still commit, at one moment.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct SessionView {
-    /// Those that are open, in rising order.
-    pub open: Vec<(SessionId, SessionRecord)>,
-    /// The highest ever opened; 0 while the catalog may lack something that it had acknowledged, and no administrator has looked (P5): none is closed then.
-    pub newest: SessionId,
-    /// How often the catalog has forgotten something (P5). What was closed in a view of one generation may be open in the next.
-    pub generation: u64,
-}
-
-impl SessionView {
-    /// Whether the session can commit nothing any more. One above [`SessionView::newest`] was opened after this view was taken, or by a later
-    /// life of a catalog that was restored from a backup (P5): it is not closed.
-    #[must_use]
-    pub fn is_closed(&self, session: SessionId) -> bool {
-        session <= self.newest && self.open.binary_search_by_key(&session, |(id, _)| *id).is_err()
-    }
-}
-
-/// What a catalog may have forgotten (P5), for an administrator to look at.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Generations {
-    /// Rises whenever the catalog is found to have forgotten something that it had acknowledged.
-    pub now: i64,
-    /// The one that an administrator has looked at.
-    pub reviewed: i64,
-    /// The latest of the timelines of which no gateway could say that it has what the one before it had acknowledged.
-    pub unattested: Option<i64>,
-}
-
-impl Generations {
-    /// Whether the catalog may lack something, and nobody has looked: until somebody has, nothing is collected, and no chunk is moved.
-    #[must_use]
-    pub fn may_lack(&self) -> bool {
-        self.now > self.reviewed || self.unattested.is_some()
-    }
 }
 
 /// The zones as the catalog knows them.
@@ -269,7 +240,7 @@ impl ZoneView {
     }
 }
 
-/// See [`crate::Catalog::retire_incarnation`].
+/// See [`crate::ChunkCatalog::retire_incarnation`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetireIncarnation {
     /// Of which zone.
@@ -280,7 +251,7 @@ pub struct RetireIncarnation {
     pub spares_last_copies: bool,
 }
 
-/// See [`crate::Catalog::advance_rebuild`].
+/// See [`crate::ChunkCatalog::advance_rebuild`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AdvanceRebuild {
     /// Of which zone.
@@ -293,7 +264,7 @@ pub struct AdvanceRebuild {
     pub limit: u32,
 }
 
-/// What a round of [`crate::Catalog::advance_rebuild`] did.
+/// What a round of [`crate::ChunkCatalog::advance_rebuild`] did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RebuildProgress {
     /// Blobs that were looked at.

@@ -2,12 +2,84 @@
 
 use bytes::Bytes;
 use cairn_types::records::{
-    AccessKeyRecord, AccountRecord, BucketRecord, CorsRecord, Grant, LockConfiguration, ObjectOwnership, PublicAccessBlock,
-    Quota, Tags, TenantName, TenantRecord, Versioning,
+    AccessKeyRecord, AccountRecord, BucketConfig, BucketConfigChange, BucketRecord, Grant, LockConfiguration, ObjectOwnership,
+    PublicAccessBlock, Quota, Tags, TenantName, TenantRecord, UsageRecord, Versioning,
 };
 use cairn_types::{AccountId, BucketId, BucketName, CatalogTime, TenantId};
 
-/// See [`crate::Catalog::create_tenant`].
+use crate::{CatalogFuture, Page};
+
+/// Tenants, accounts, access keys and buckets.
+pub trait DirectoryCatalog {
+    /// A counter that rises with every change to a tenant, account, access key or bucket setting. A cached value is valid while the
+    /// epoch is unchanged (R3).
+    fn settings_epoch(&self) -> CatalogFuture<'_, u64>;
+
+    /// The settings epoch, confirmed at `since` or later (R3). A backend that learns it from heartbeats responds from memory, so a
+    /// caller that has changed a setting passes the time of that change.
+    fn confirm_settings(&self, since: tokio::time::Instant) -> CatalogFuture<'_, ConfirmedSettings>;
+
+    /// Creates a tenant. Errors: `Exists`.
+    fn create_tenant(&self, request: CreateTenant) -> CatalogFuture<'_, FoundTenant>;
+    /// Binds a tenant to another external identity. Errors: `NotFound`.
+    fn adopt_tenant(&self, request: AdoptTenant) -> CatalogFuture<'_, FoundTenant>;
+    /// Sets a tenant's bucket limit. Existing buckets stay. Errors: `NotFound`.
+    fn limit_tenant(&self, request: LimitTenant) -> CatalogFuture<'_, FoundTenant>;
+    /// Deletes a tenant that has no accounts and no buckets. Errors: `NotFound`, `InUse`.
+    fn delete_tenant(&self, tenant: TenantId) -> CatalogFuture<'_, ()>;
+    /// Returns a tenant by id.
+    fn tenant(&self, tenant: TenantId) -> CatalogFuture<'_, Option<FoundTenant>>;
+    /// Returns a tenant by name.
+    fn tenant_by_name(&self, name: String) -> CatalogFuture<'_, Option<FoundTenant>>;
+    /// Lists tenants by id.
+    fn list_tenants(&self, request: ListAfter<TenantId>) -> CatalogFuture<'_, Page<FoundTenant>>;
+
+    /// Creates an account. Errors: `NotFound` (the tenant), `Exists`.
+    fn create_account(&self, request: CreateAccount) -> CatalogFuture<'_, FoundAccount>;
+    /// Deletes an account that has no keys and no buckets. Errors: `NotFound`, `InUse`.
+    fn delete_account(&self, account: AccountId) -> CatalogFuture<'_, ()>;
+    /// Returns an account.
+    fn account(&self, account: AccountId) -> CatalogFuture<'_, Option<FoundAccount>>;
+    /// Lists accounts by id.
+    fn list_accounts(&self, request: ListAfter<AccountId>) -> CatalogFuture<'_, Page<FoundAccount>>;
+
+    /// Creates an access key. Errors: `NotFound` (the account), `Exists`.
+    fn create_access_key(&self, request: CreateAccessKey) -> CatalogFuture<'_, FoundAccessKey>;
+    /// Changes an access key. Errors: `NotFound`.
+    fn update_access_key(&self, request: UpdateAccessKey) -> CatalogFuture<'_, FoundAccessKey>;
+    /// Revokes an access key. Errors: `NotFound`.
+    fn delete_access_key(&self, name: AccessKeyName) -> CatalogFuture<'_, ()>;
+    /// Returns an access key. The caller checks whether it is enabled and has not expired.
+    fn access_key(&self, name: AccessKeyName) -> CatalogFuture<'_, Option<FoundAccessKey>>;
+    /// Lists access keys by id.
+    fn list_access_keys(&self, request: ListAccessKeys) -> CatalogFuture<'_, Page<FoundAccessKey>>;
+
+    /// Creates a bucket. Errors: `NotFound` (tenant or account), `BucketExists`, `QuotaExceeded` (the tenant's bucket limit).
+    fn create_bucket(&self, request: CreateBucket) -> CatalogFuture<'_, FoundBucket>;
+    /// Deletes a bucket that has no versions and no delete markers. Errors: `BucketNotEmpty`.
+    fn delete_bucket(&self, request: DeleteBucket) -> CatalogFuture<'_, ()>;
+    /// Moves a bucket to the trash with its contents; idempotent. Its name becomes free, and it accepts no writes or deletes. Errors:
+    /// `ObjectLock` if it is not empty and a retention period or legal hold may still apply (K3).
+    fn trash_bucket(&self, bucket: BucketId) -> CatalogFuture<'_, FoundBucket>;
+    /// Ends a bucket's time in the trash. It can no longer be restored, so its contents may be deleted. Errors: `NotFound`.
+    fn give_up_bucket(&self, bucket: BucketId) -> CatalogFuture<'_, ()>;
+    /// Restores a bucket from the trash. Errors: `NotFound` (not in the trash, being purged, or its tenant is gone), `BucketExists`.
+    fn restore_bucket(&self, request: RestoreBucket) -> CatalogFuture<'_, FoundBucket>;
+    /// Enables or suspends versioning.
+    fn set_versioning(&self, request: SetVersioning) -> CatalogFuture<'_, BucketRecord>;
+    /// Sets or removes one of a bucket's settings.
+    fn configure_bucket(&self, request: ConfigureBucket) -> CatalogFuture<'_, BucketRecord>;
+    /// Returns a bucket by id.
+    fn bucket(&self, bucket: BucketId) -> CatalogFuture<'_, Option<FoundBucket>>;
+    /// Returns a bucket by name.
+    fn bucket_by_name(&self, tenant: TenantId, name: BucketName) -> CatalogFuture<'_, Option<FoundBucket>>;
+    /// Lists a tenant's buckets by name.
+    fn list_buckets(&self, request: ListBuckets) -> CatalogFuture<'_, Page<FoundBucket>>;
+    /// Returns the number and size of a bucket's objects, versions and uploads.
+    fn usage(&self, bucket: BucketId) -> CatalogFuture<'_, UsageRecord>;
+}
+
+/// See [`crate::DirectoryCatalog::create_tenant`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateTenant {
     /// Its name.
@@ -16,7 +88,7 @@ pub struct CreateTenant {
     pub uid: Option<String>,
 }
 
-/// See [`crate::Catalog::adopt_tenant`].
+/// See [`crate::DirectoryCatalog::adopt_tenant`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AdoptTenant {
     /// Which.
@@ -25,7 +97,7 @@ pub struct AdoptTenant {
     pub uid: Option<String>,
 }
 
-/// See [`crate::Catalog::limit_tenant`].
+/// See [`crate::DirectoryCatalog::limit_tenant`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LimitTenant {
     /// Which.
@@ -43,7 +115,7 @@ pub struct FoundTenant {
     pub record: TenantRecord,
 }
 
-/// See [`crate::Catalog::create_account`].
+/// See [`crate::DirectoryCatalog::create_account`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateAccount {
     /// Its id: random, or another store's.
@@ -63,7 +135,7 @@ pub struct FoundAccount {
     pub record: AccountRecord,
 }
 
-/// See [`crate::Catalog::create_access_key`].
+/// See [`crate::DirectoryCatalog::create_access_key`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateAccessKey {
     /// The public half, 1 to 128 characters that are visible in ASCII.
@@ -80,7 +152,7 @@ pub struct CreateAccessKey {
     pub description: String,
 }
 
-/// See [`crate::Catalog::update_access_key`]. What is `None` stays.
+/// See [`crate::DirectoryCatalog::update_access_key`]. What is `None` stays.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpdateAccessKey {
     /// Which.
@@ -113,7 +185,7 @@ pub struct AccessKeyName {
     pub access_key_id: String,
 }
 
-/// See [`crate::Catalog::list_access_keys`].
+/// See [`crate::DirectoryCatalog::list_access_keys`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListAccessKeys {
     /// Only of this account.
@@ -124,7 +196,7 @@ pub struct ListAccessKeys {
     pub limit: u32,
 }
 
-/// See [`crate::Catalog::list_tenants`] and [`crate::Catalog::list_accounts`].
+/// See [`crate::DirectoryCatalog::list_tenants`] and [`crate::DirectoryCatalog::list_accounts`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListAfter<Id> {
     /// Only ids behind this one.
@@ -133,7 +205,7 @@ pub struct ListAfter<Id> {
     pub limit: u32,
 }
 
-/// See [`crate::Catalog::create_bucket`].
+/// See [`crate::DirectoryCatalog::create_bucket`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateBucket {
     /// The scope of its name.
@@ -166,7 +238,7 @@ pub enum BucketPart {
     Name(BucketId),
 }
 
-/// See [`crate::Catalog::delete_bucket`].
+/// See [`crate::DirectoryCatalog::delete_bucket`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeleteBucket {
     /// Which.
@@ -175,7 +247,7 @@ pub struct DeleteBucket {
     pub abort_uploads: bool,
 }
 
-/// See [`crate::Catalog::restore_bucket`].
+/// See [`crate::DirectoryCatalog::restore_bucket`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreBucket {
     /// Which.
@@ -184,7 +256,7 @@ pub struct RestoreBucket {
     pub name: Option<BucketName>,
 }
 
-/// See [`crate::Catalog::set_versioning`].
+/// See [`crate::DirectoryCatalog::set_versioning`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SetVersioning {
     /// Where.
@@ -193,7 +265,7 @@ pub struct SetVersioning {
     pub versioning: Versioning,
 }
 
-/// See [`crate::Catalog::configure_bucket`].
+/// See [`crate::DirectoryCatalog::configure_bucket`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigureBucket {
     /// Where.
@@ -202,13 +274,14 @@ pub struct ConfigureBucket {
     pub setting: BucketSetting,
 }
 
-/// A setting of a bucket.
+/// The size limit of one kind of bucket configuration, encoded.
+pub const BUCKET_CONFIG_LENGTH_MAX: usize = 1024 * 1024;
+
+/// A setting of a bucket. All but `Config` are part of the bucket's record, which every commit in the bucket reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BucketSetting {
-    /// Its tags; empty for none. In a row of their own.
-    Tags(Tags),
-    /// Its rules of CORS; empty for none. In a row of their own.
-    Cors(CorsRecord),
+    /// One kind of its configuration, of at most [`BUCKET_CONFIG_LENGTH_MAX`] bytes.
+    Config(BucketConfigChange),
     /// What of public access it is told to block; `None` where that is deleted.
     PublicAccessBlock(Option<PublicAccessBlock>),
     /// What its ownership controls say.
@@ -226,13 +299,13 @@ pub struct FoundBucket {
     pub id: BucketId,
     /// The rest.
     pub record: BucketRecord,
-    /// Its rules of CORS, where it has any.
-    pub cors: Option<CorsRecord>,
+    /// Its configuration: CORS, tags and every other registered kind.
+    pub config: BucketConfig,
     /// Its owner's name for people.
     pub owner_name: String,
 }
 
-/// See [`crate::Catalog::list_buckets`].
+/// See [`crate::DirectoryCatalog::list_buckets`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListBuckets {
     /// Whose.
@@ -245,7 +318,7 @@ pub struct ListBuckets {
     pub limit: u32,
 }
 
-/// See [`crate::Catalog::confirm_settings`].
+/// See [`crate::DirectoryCatalog::confirm_settings`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConfirmedSettings {
     /// The epoch of settings.

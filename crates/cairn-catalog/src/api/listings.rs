@@ -46,7 +46,7 @@ pub struct ListScope {
     pub limit: u32,
 }
 
-/// See [`crate::Catalog::list_objects`].
+/// See [`crate::ObjectCatalog::list_objects`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListObjects {
     /// Of what.
@@ -64,7 +64,7 @@ pub struct ListedObject {
     pub version: VersionSummary,
 }
 
-/// See [`crate::Catalog::list_versions`].
+/// See [`crate::ObjectCatalog::list_versions`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListVersions {
     /// Of what.
@@ -114,7 +114,7 @@ impl ListedRow {
     }
 }
 
-/// See [`crate::Catalog::list_uploads`].
+/// See [`crate::UploadCatalog::list_uploads`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListUploads {
     /// Of what.
@@ -132,9 +132,9 @@ pub enum UploadPosition {
     Upload(ObjectKey, UploadId),
 }
 
-/// A page of [`crate::Catalog::list_objects`].
+/// A page of [`crate::ObjectCatalog::list_objects`].
 pub type ObjectPage = Page<ListEntry<ListedObject>>;
-/// A page of [`crate::Catalog::list_versions`].
+/// A page of [`crate::ObjectCatalog::list_versions`].
 pub type VersionPage = Page<ListEntry<ListedVersion>>;
-/// A page of [`crate::Catalog::list_uploads`].
+/// A page of [`crate::UploadCatalog::list_uploads`].
 pub type UploadPage = Page<ListEntry<FoundUpload>>;

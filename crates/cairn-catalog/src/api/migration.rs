@@ -6,7 +6,7 @@ use cairn_types::{BlobId, BucketId, SessionId};
 
 use crate::state::Table;
 
-/// Bytes of rows at which a page of [`crate::Catalog::rows`] ends.
+/// Bytes of rows at which a page of [`crate::MaintenanceCatalog::rows`] ends.
 pub const ROW_PAGE_BYTES: usize = 2 * 1024 * 1024;
 
 /// The note by which a store says that it is moved to other engines.
@@ -16,7 +16,7 @@ pub const MOVED_AWAY: &str = "moved";
 /// What it begins with while the last rows are compared, before the session of whoever does: nobody else is given one.
 pub const MOVE_ENDING: &str = "ending ";
 
-/// See [`crate::Catalog::rows`].
+/// See [`crate::MaintenanceCatalog::rows`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListRows {
     /// Which table.
@@ -77,7 +77,7 @@ pub enum ImportedRow {
     Numbers(GivenNumbers),
 }
 
-/// See [`crate::Catalog::import_rows`].
+/// See [`crate::MaintenanceCatalog::import_rows`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImportRows {
     /// The open session that chunks were written under which these rows name (S2).

@@ -1,17 +1,19 @@
-//! What [`crate::Catalog`] takes and gives. Plain values; the rules are told at the trait's methods.
+//! The traits that make up [`crate::Catalog`], each beside its request and response types.
 
 mod blobs;
 mod directory;
 mod listings;
+mod maintenance;
 mod migration;
-mod notes;
 mod objects;
+mod sessions;
 mod uploads;
 
 pub use blobs::*;
 pub use directory::*;
 pub use listings::*;
+pub use maintenance::*;
 pub use migration::*;
-pub use notes::*;
 pub use objects::*;
+pub use sessions::*;
 pub use uploads::*;

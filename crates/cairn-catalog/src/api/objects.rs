@@ -7,6 +7,42 @@ use cairn_types::records::{
 };
 use cairn_types::{BlobId, BucketId, Checksum, ETag, ObjectKey, ObjectMetadata, SessionId, VersionId, WallTime};
 
+use crate::{CatalogFuture, CatalogResult, ListObjects, ListVersions, ObjectPage, VersionPage};
+
+/// Object versions and their listings.
+pub trait ObjectCatalog {
+    /// Writes a new current version. It replaces the key's `null` version unless versioning is enabled. Errors:
+    /// [`crate::CatalogError::PreconditionFailed`], [`crate::CatalogError::NoSuchKey`] (see [`WriteCondition`]).
+    fn put_version(&self, request: PutVersion) -> CatalogFuture<'_, Written>;
+
+    /// Writes a version that shares the data of another (B5). Errors: those of `put_version`, and `SourceChanged`.
+    fn copy_version(&self, request: CopyVersion) -> CatalogFuture<'_, Written>;
+
+    /// Returns a version and, on request, the locations of its data. A GET of a single-part object needs no other catalog read.
+    /// Errors: `NoSuchKey`, `NoSuchVersion`, `IsDeleteMarker`, `NoSuchPart`.
+    fn get_version(&self, request: GetVersion) -> CatalogFuture<'_, FoundVersion>;
+
+    /// Whether the version still exists with this content. If so, its blobs are not pending deletion (S4).
+    fn version_exists(&self, version: SourceVersion) -> CatalogFuture<'_, bool>;
+
+    /// Changes a version's tags, Object Lock or extended attributes. Errors: those of `get_version`, and `ObjectLock`.
+    fn change_version(&self, request: ChangeVersion) -> CatalogFuture<'_, Changed>;
+
+    /// Deletes a version permanently or adds a delete marker, as S3 prescribes for the bucket's versioning state. A missing key is an
+    /// error only with a condition. Errors: `PreconditionFailed`, `NoSuchKey`, `ObjectLock` (with a version id, K3).
+    fn delete_version(&self, request: DeleteVersion) -> CatalogFuture<'_, Deleted>;
+
+    /// Deletes several versions and returns one result for each, in order. All that succeed share one commit.
+    fn delete_versions(&self, request: DeleteVersions) -> CatalogFuture<'_, Vec<CatalogResult<Deleted>>>;
+
+    /// Lists current versions in the byte order of their keys, without keys whose newest version is a delete marker. A common prefix
+    /// costs one seek, however many keys it covers.
+    fn list_objects(&self, request: ListObjects) -> CatalogFuture<'_, ObjectPage>;
+
+    /// Lists all versions and delete markers: keys in byte order, the newest version of each key first.
+    fn list_versions(&self, request: ListVersions) -> CatalogFuture<'_, VersionPage>;
+}
+
 /// Under which condition a write takes effect. What counts is the key's current version, and a delete marker counts as absent (AWS,
 /// "How to prevent object overwrites with conditional writes").
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -58,7 +94,7 @@ pub struct VersionAttributes {
     pub lock: Option<ObjectLock>,
 }
 
-/// See [`crate::Catalog::put_version`].
+/// See [`crate::ObjectCatalog::put_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutVersion {
     /// Whose commit this is (S2).
@@ -107,7 +143,7 @@ pub struct SourceVersion {
     pub sequence: u64,
 }
 
-/// See [`crate::Catalog::copy_version`].
+/// See [`crate::ObjectCatalog::copy_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyVersion {
     /// Whose commit this is (S2).
@@ -124,7 +160,7 @@ pub struct CopyVersion {
     pub condition: WriteCondition,
 }
 
-/// See [`crate::Catalog::get_version`].
+/// See [`crate::ObjectCatalog::get_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetVersion {
     /// Where.
@@ -170,7 +206,7 @@ pub enum FoundContent {
     Inline(Bytes),
     /// Runs of bytes, one after the other, and the blobs that they name.
     Extents(FoundExtents),
-    /// Parts, to be asked for by [`crate::Catalog::manifest_parts`].
+    /// Parts, to be asked for by [`crate::UploadCatalog::manifest_parts`].
     Manifest(ManifestId),
 }
 
@@ -185,7 +221,7 @@ pub struct FoundExtents {
     pub inline: Vec<Bytes>,
 }
 
-/// See [`crate::Catalog::change_version`].
+/// See [`crate::ObjectCatalog::change_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeVersion {
     /// Where.
@@ -207,7 +243,7 @@ pub struct Changed {
     pub versioning: Versioning,
 }
 
-/// See [`crate::Catalog::delete_version`].
+/// See [`crate::ObjectCatalog::delete_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteVersion {
     /// Where.
@@ -216,7 +252,7 @@ pub struct DeleteVersion {
     pub target: DeleteTarget,
 }
 
-/// See [`crate::Catalog::delete_versions`].
+/// See [`crate::ObjectCatalog::delete_versions`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteVersions {
     /// Where.

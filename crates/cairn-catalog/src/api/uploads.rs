@@ -6,6 +6,42 @@ use cairn_types::records::{BlobRecord, ManifestId, PartRecord, PartSpan, UploadA
 use cairn_types::{AccountId, BlobId, BucketId, Checksum, ETag, Now, ObjectKey, SessionId, UploadId, WallTime};
 
 use super::{FoundExtents, NewContent, SourceVersion, WriteCondition, Written};
+use crate::{CatalogFuture, ListUploads, Page, UploadPage};
+
+/// Multipart uploads. Methods that take an upload return `NoSuchUpload` if it is not open.
+pub trait UploadCatalog {
+    /// Starts an upload.
+    fn create_upload(&self, request: CreateUpload) -> CatalogFuture<'_, UploadId>;
+
+    /// Returns an open upload.
+    fn upload(&self, name: UploadName) -> CatalogFuture<'_, FoundUpload>;
+
+    /// Writes or replaces a part.
+    fn put_part(&self, request: PutPart) -> CatalogFuture<'_, FoundUploadPart>;
+
+    /// Writes or replaces a part that shares a range of a version's data (B5). Errors: `SourceChanged`, `SourceTooScattered`.
+    fn copy_part(&self, request: CopyPart) -> CatalogFuture<'_, FoundUploadPart>;
+
+    /// Lists an upload's parts by part number.
+    fn list_parts(&self, request: ListParts) -> CatalogFuture<'_, Page<FoundUploadPart>>;
+
+    /// Returns an upload with all its parts. For [`crate::Limits::completion_memory`] after completion, it returns the version instead.
+    fn upload_for_completion(&self, name: UploadName) -> CatalogFuture<'_, UploadState>;
+
+    /// Turns the listed parts into a version, releases the other parts and closes the upload. The cost is O(parts), whatever their
+    /// size. A retry with the same parts within [`crate::Limits::completion_memory`] returns the same result and changes nothing.
+    /// Errors: those of `put_version`, and `InvalidPart`, `InvalidPartOrder`, `EntityTooSmall`, `EntityTooLarge`, `PartsChanged`.
+    fn complete_upload(&self, request: CompleteUpload) -> CatalogFuture<'_, Written>;
+
+    /// Closes an upload and releases its parts.
+    fn abort_upload(&self, name: UploadName) -> CatalogFuture<'_, ()>;
+
+    /// Lists open uploads: keys in byte order, the uploads of each key in the order in which they started.
+    fn list_uploads(&self, request: ListUploads) -> CatalogFuture<'_, UploadPage>;
+
+    /// Returns parts of a completed upload, for reading. Errors: `NoSuchVersion` if no version references the manifest any more.
+    fn manifest_parts(&self, request: ManifestParts) -> CatalogFuture<'_, ManifestPage>;
+}
 
 /// Names an upload as clients do. One of another bucket or key does not exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,7 +54,7 @@ pub struct UploadName {
     pub upload_id: UploadId,
 }
 
-/// See [`crate::Catalog::create_upload`].
+/// See [`crate::UploadCatalog::create_upload`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateUpload {
     /// Where.
@@ -46,7 +82,7 @@ pub struct FoundUpload {
     pub attributes: UploadAttributes,
 }
 
-/// See [`crate::Catalog::put_part`].
+/// See [`crate::UploadCatalog::put_part`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutPart {
     /// Whose commit this is (S2).
@@ -63,7 +99,7 @@ pub struct PutPart {
     pub checksum: Option<Checksum>,
 }
 
-/// See [`crate::Catalog::copy_part`].
+/// See [`crate::UploadCatalog::copy_part`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyPart {
     /// Whose commit this is (S2).
@@ -114,7 +150,7 @@ impl FoundUploadPart {
     }
 }
 
-/// See [`crate::Catalog::list_parts`].
+/// See [`crate::UploadCatalog::list_parts`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListParts {
     /// Of which upload.
@@ -125,7 +161,7 @@ pub struct ListParts {
     pub limit: u32,
 }
 
-/// See [`crate::Catalog::upload_for_completion`].
+/// See [`crate::UploadCatalog::upload_for_completion`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UploadState {
     /// It is open and has these parts, in the order of their numbers.
@@ -143,7 +179,7 @@ pub struct NamedPart {
     pub sequence: u64,
 }
 
-/// See [`crate::Catalog::complete_upload`].
+/// See [`crate::UploadCatalog::complete_upload`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompleteUpload {
     /// Which upload.
@@ -162,7 +198,7 @@ pub struct CompleteUpload {
     pub condition: WriteCondition,
 }
 
-/// See [`crate::Catalog::manifest_parts`].
+/// See [`crate::UploadCatalog::manifest_parts`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ManifestParts {
     /// Which manifest.

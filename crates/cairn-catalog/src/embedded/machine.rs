@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use cairn_disk::Executor;
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::{CatalogTime, Incarnation, Now, SessionId, WallTime, ZoneIndex};
+use cairn_types::{CatalogTime, Incarnation, Now, SessionId, StoreFormat, WallTime, ZoneIndex};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -24,7 +24,7 @@ use super::log::replicated::Replicated;
 use super::log::sequencer::{Context, Machine, Unavailable};
 use super::log::writes::encoded_length;
 use crate::state::{Answer, Command, Outcome, Overlay, Query, answer, sequence};
-use crate::{Backend, BackendCatalog, CatalogError, CatalogFuture, CatalogResult, Limits, RetireIncarnation};
+use crate::{Backend, BackendCatalog, CatalogError, CatalogFuture, CatalogResult, Fence, Limits, RetireIncarnation};
 
 /// How often it is looked for another zone to read from, while a read hangs.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(10);
@@ -287,6 +287,17 @@ impl Backend for LogMachine {
                 return Err(CatalogError::Refused("zones' lives are ended by the log".to_owned()));
             }
             self.send(command).await
+        })
+    }
+
+    fn fence(&self) -> CatalogFuture<'_, Fence> {
+        Box::pin(std::future::ready(Ok(Fence { oldest_allowed: self.log.fence(), has_older_gateways: false })))
+    }
+
+    fn raise_fence(&self, format: StoreFormat) -> CatalogFuture<'_, ()> {
+        Box::pin(async move {
+            let raised = tokio::time::timeout(self.wait_max, self.log.raise_fence(format)).await;
+            raised.map_err(|_| CatalogError::OutcomeUnknown("two zones did not record the store format in time".to_owned()))
         })
     }
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use cairn_types::StoreFormat;
 use futures::StreamExt;
 use futures::future::poll_fn;
 use futures::stream::FuturesUnordered;
@@ -218,7 +219,10 @@ impl Connection {
             Wanted::AnyThat(pulse) => pulse.admit(settings, &primary).await?,
         }
         line.check(settings).await?;
-        let insert = format!("INSERT INTO lanes (used_ms) SELECT catalog_ms FROM clock RETURNING id, {LIFE}");
+        let insert = format!(
+            "INSERT INTO lanes (used_ms, format) SELECT catalog_ms, {} FROM clock RETURNING id, {LIFE}",
+            StoreFormat::CURRENT
+        );
         let row = line.client.query_one(&insert, &[]).await?;
         let lane = row.get(0);
         if row.get::<_, i64>(1) != life.system || row.get::<_, Option<i64>>(2) != Some(life.timeline) {

@@ -248,6 +248,7 @@ impl Locks {
             | Command::DeleteAccessKey(_)
             | Command::CreateBucket(_)
             | Command::GiveUpBucket(_)
+            | Command::RaiseFormat(_)
             | Command::RestoreBucket(_) => self.exclusive(Of::Directory, &[]),
             Command::SetVersioning(request) => {
                 self.exclusive(Of::Directory, &[]);

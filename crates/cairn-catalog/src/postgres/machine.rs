@@ -7,10 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_disk::Clock;
 use cairn_types::records::SessionRecord;
-use cairn_types::{CatalogTime, Now, SessionId, WallTime};
+use cairn_types::{CatalogTime, Now, SessionId, StoreFormat, WallTime};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tokio_postgres::types::ToSql;
 use tokio_postgres::{Row, Statement};
 
 use super::columns::unsigned;
@@ -26,9 +27,11 @@ use super::settings::PostgresSettings;
 use super::writes::{commit, statements};
 use crate::state::quota::bucket_that_grows;
 use crate::state::reader::{Overlay, Table, Write};
+use crate::state::upgrade::newest_kind;
 use crate::state::{Answer, Command, Outcome, Query, StateReader, answer, sequence, tables};
 use crate::{
-    Backend, CatalogError, CatalogFuture, CatalogResult, CloseSilentSessions, ConfirmedSettings, Generations, Limits, SessionView,
+    Backend, CatalogError, CatalogFuture, CatalogResult, CloseSilentSessions, ConfirmedSettings, Fence, Generations, Limits,
+    SessionView,
 };
 
 /// Attempts of a command that others keep getting in the way of.
@@ -51,6 +54,8 @@ pub(super) struct Inner {
     pub sessions: Mutex<Sessions>,
     /// Each command that runs has a share.
     pub running: Arc<()>,
+    /// The newest store format that a commit of this gateway has confirmed. The fast path does not check the format (U1).
+    confirmed_format: Mutex<StoreFormat>,
 }
 
 impl PostgresMachine {
@@ -64,6 +69,7 @@ impl PostgresMachine {
                 lock_seed,
                 sessions: Mutex::default(),
                 running: Arc::default(),
+                confirmed_format: Mutex::new(StoreFormat::V1),
             }),
         }
     }
@@ -88,12 +94,14 @@ impl PostgresMachine {
     /// restore and behind it notice by themselves; where all were stopped, nobody could.
     pub async fn note_restored(&self) -> CatalogResult<()> {
         let lock = super::locks::new_session(self.inner.pool.settings());
-        self.inner.change_identity("SELECT has_forgotten($1)", &[&lock]).await.map(|_| ())
+        self.inner.execute("SELECT has_forgotten($1)", &[&lock]).await.map(|_| ())
     }
 
     /// How often this catalog has forgotten something, and up to which of these times an administrator has looked.
     pub async fn generations(&self) -> CatalogResult<Generations> {
-        self.inner.generations(Instant::now() + self.inner.pool.settings().wait_max).await
+        let query = "SELECT generation, reviewed, (SELECT max(timeline) FROM timelines WHERE NOT attested) FROM identity";
+        let row = self.inner.read_row(query, &[]).await?;
+        Ok(Generations { now: row.get(0), reviewed: row.get(1), unattested: row.get(2) })
     }
 
     /// An administrator has looked at what these say: what nobody names may be collected again. What was forgotten since, and what was promoted since,
@@ -101,7 +109,7 @@ impl PostgresMachine {
     pub async fn note_reviewed(&self, seen: Generations) -> CatalogResult<()> {
         let timeline = seen.unattested.unwrap_or(0);
         let note = "SELECT FROM note_reviewed($1, $2) AS is_noted WHERE is_noted";
-        match self.inner.change_identity(note, &[&seen.now, &timeline]).await? {
+        match self.inner.execute(note, &[&seen.now, &timeline]).await? {
             0 => Err(CatalogError::Refused("the catalog has not forgotten anything so often".to_owned())),
             _ => Ok(()),
         }
@@ -126,7 +134,7 @@ impl PostgresMachine {
         let mut all = Vec::new();
         let result = async {
             begin_snapshot(&connection).await?;
-            for table in tables::ALL {
+            for table in tables::ALL.iter().map(|spec| spec.table) {
                 for (key, value) in super::rows::all_rows(&connection, table).await? {
                     all.push(Write::Put { table, key, value });
                 }
@@ -160,6 +168,14 @@ impl Backend for PostgresMachine {
 
     fn note_reviewed(&self, seen: Generations) -> CatalogFuture<'_, ()> {
         Box::pin(Self::note_reviewed(self, seen))
+    }
+
+    fn fence(&self) -> CatalogFuture<'_, Fence> {
+        Box::pin(self.inner.fence())
+    }
+
+    fn raise_fence(&self, format: StoreFormat) -> CatalogFuture<'_, ()> {
+        Box::pin(self.inner.raise_fence(format))
     }
 
     fn confirmed_settings(&self) -> Option<ConfirmedSettings> {
@@ -262,22 +278,16 @@ enum Attempt {
 }
 
 impl Inner {
-    async fn generations(&self, until: Instant) -> CatalogResult<Generations> {
+    /// Runs a query that returns one row, with retries until the wait for a primary ends.
+    pub(super) async fn read_row(&self, text: &str, parameters: &[&(dyn ToSql + Sync)]) -> CatalogResult<Row> {
+        let until = Instant::now() + self.pool.settings().wait_max;
         loop {
             let connection = self.pool.take(false, until).await?;
-            let ask = async {
-                let statement = connection
-                    .statement(
-                        "SELECT generation, reviewed, (SELECT max(timeline) FROM timelines WHERE NOT attested) FROM identity",
-                    )
-                    .await?;
-                let row = connection.client().query_one(&statement, &[]).await?;
-                Ok::<_, Failure>(Generations { now: row.get(0), reviewed: row.get(1), unattested: row.get(2) })
-            };
+            let ask = async { connection.client().query_one(&connection.statement(text).await?, parameters).await };
             match self.pool.counted(&connection, ask).await {
-                Ok(Ok(generations)) => {
+                Ok(Ok(row)) => {
                     self.pool.give_back(connection);
-                    return Ok(generations);
+                    return Ok(row);
                 }
                 _ if Instant::now() >= until => return Err(CatalogError::Unavailable(NOT_PROVEN.to_owned())),
                 _ => tokio::time::sleep(std::time::Duration::from_millis(100)).await,
@@ -285,8 +295,8 @@ impl Inner {
         }
     }
 
-    /// Says how many rows were changed, or answered.
-    async fn change_identity(&self, text: &str, parameters: &[&(dyn tokio_postgres::types::ToSql + Sync)]) -> CatalogResult<u64> {
+    /// Runs a statement that is its own commit, and returns the number of rows that it changed or returned.
+    pub(super) async fn execute(&self, text: &str, parameters: &[&(dyn ToSql + Sync)]) -> CatalogResult<u64> {
         let connection = self.pool.take(true, Instant::now() + self.pool.settings().wait_max).await?;
         connection.has_warned();
         let executed = self.pool.counted(&connection, connection.client().execute(text, parameters)).await;
@@ -319,7 +329,10 @@ impl Inner {
     }
 
     async fn run_to_its_end(self: &Arc<Self>, command: Command, until: Instant, asked: &Asked) -> CatalogResult<Outcome> {
-        if let Some(answer) = self.run_in_one_statement(&command, until, asked).await {
+        let unconfirmed = newest_kind(&command).map(|kind| kind.since).filter(|format| *format > *self.confirmed_format.lock());
+        if unconfirmed.is_none()
+            && let Some(answer) = self.run_in_one_statement(&command, until, asked).await
+        {
             return answer;
         }
         let mut last = String::new();
@@ -341,7 +354,12 @@ impl Inner {
                 attempt => attempt?,
             };
             match attempt {
-                Attempt::Answered(answer) => return answer,
+                Attempt::Answered(answer) => {
+                    if let (Ok(_), Some(format)) = (&answer, unconfirmed) {
+                        *self.confirmed_format.lock() = format;
+                    }
+                    return answer;
+                }
                 Attempt::Again(reason) => {
                     attempts += 1;
                     last = reason;

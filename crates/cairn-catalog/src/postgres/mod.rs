@@ -14,6 +14,7 @@ mod columns;
 mod connection;
 mod failure;
 mod fast_path;
+mod fence;
 pub mod fuzz;
 mod heartbeat;
 mod inspect;

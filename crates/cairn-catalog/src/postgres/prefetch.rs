@@ -309,7 +309,8 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Foreseen {
         Query::SettingsEpoch(()) => all.point(tables::META, Bytes::from_static(tables::META_EPOCH)),
         Query::Tenant(tenant) => all.point(tables::TENANTS, tables::tenant_key(*tenant)),
         Query::Account(account) => all.point(tables::ACCOUNTS, tables::account_key(*account)),
-        Query::BucketTags(bucket) | Query::Bucket(bucket) => all.point(tables::BUCKETS, tables::bucket_key(*bucket)),
+        Query::Bucket(bucket) => all.point(tables::BUCKETS, tables::bucket_key(*bucket)),
+        Query::Format(()) => all.point(tables::META, Bytes::from_static(tables::META_FORMAT)),
         Query::Usage(bucket) => {
             all.point(tables::BUCKETS, tables::bucket_key(*bucket));
             all.point(tables::USAGE, tables::bucket_key(*bucket));

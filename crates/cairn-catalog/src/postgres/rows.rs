@@ -19,6 +19,7 @@ use super::failure::Failure;
 use super::row_cache::{Known, MissingRange};
 use crate::state::quota::USAGE_BASE;
 use crate::state::reader::Table;
+use crate::state::tables::Layout;
 use crate::state::{StateReader, tables};
 use crate::{CatalogError, CatalogResult};
 
@@ -39,62 +40,8 @@ const CURRENT: &str = "current_versions";
 
 pub(super) type Parameters = Vec<Box<dyn ToSql + Sync + Send>>;
 
-/// Where a table stands.
-pub(super) enum Place {
-    /// Keys and values as they are.
-    Plain(&'static str),
-    /// Versions and delete markers, in columns.
-    Versions(&'static str),
-    Blobs,
-    /// In an index of `blobs`.
-    Incomplete,
-    /// In an index of `blobs`.
-    Condemned,
-    Usage,
-    Buckets,
-    Meta,
-    Manifests,
-    Parts,
-    Uploads,
-    Sessions,
-    Zones,
-}
-
-pub(super) fn place(table: Table) -> CatalogResult<Place> {
-    Ok(match table {
-        tables::CURRENT => Place::Versions(CURRENT),
-        tables::NONCURRENT => Place::Versions("other_versions"),
-        tables::BLOBS => Place::Blobs,
-        tables::INCOMPLETE => Place::Incomplete,
-        tables::CONDEMNED => Place::Condemned,
-        tables::USAGE => Place::Usage,
-        tables::BUCKETS => Place::Buckets,
-        tables::META => Place::Meta,
-        tables::NULL_VERSIONS => Place::Plain("null_versions"),
-        tables::INLINE => Place::Plain("inline_bodies"),
-        tables::MANIFESTS => Place::Manifests,
-        tables::PARTS => Place::Parts,
-        tables::UPLOADS => Place::Uploads,
-        tables::ABANDONED => Place::Plain("abandoned"),
-        tables::COMPLETED => Place::Plain("completed"),
-        tables::COMPLETED_DUE => Place::Plain("completed_due"),
-        tables::SESSIONS => Place::Sessions,
-        tables::ZONES => Place::Zones,
-        tables::TENANTS => Place::Plain("tenants"),
-        tables::TENANT_NAMES => Place::Plain("tenant_names"),
-        tables::ACCOUNTS => Place::Plain("accounts"),
-        tables::ACCESS_KEYS => Place::Plain("access_keys"),
-        tables::ACCOUNT_KEYS => Place::Plain("account_keys"),
-        tables::BUCKET_NAMES => Place::Plain("bucket_names"),
-        tables::ACCOUNT_BUCKETS => Place::Plain("account_buckets"),
-        tables::TENANT_ACCOUNTS => Place::Plain("tenant_accounts"),
-        tables::BUCKET_TAGS => Place::Plain("bucket_tags"),
-        tables::BUCKET_CORS => Place::Plain("bucket_cors"),
-        tables::LEASES => Place::Plain("leases"),
-        tables::NOTES => Place::Plain("notes"),
-        tables::RETAINED => Place::Plain("retained"),
-        other => return Err(CatalogError::Refused(format!("there is no table {}", other.number()))),
-    })
+pub(super) fn layout(table: Table) -> CatalogResult<Layout> {
+    tables::layout(table).ok_or_else(|| CatalogError::Refused(format!("there is no table {}", table.number())))
 }
 
 fn usage_sums() -> String {
@@ -104,24 +51,26 @@ fn usage_sums() -> String {
 // -- reading ----------------------------------------------------------------------------------------------------------------------------
 
 /// A row as the state machine reads it.
-fn read(place: &Place, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
+fn read(layout: Layout, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
     let key = |column: usize| Bytes::copy_from_slice(row.get(column));
-    Ok(match place {
-        Place::Plain(_) | Place::Buckets | Place::Meta | Place::Uploads | Place::Sessions | Place::Zones => (key(0), key(1)),
-        Place::Manifests => {
+    Ok(match layout {
+        Layout::Plain(_) | Layout::Buckets | Layout::Meta | Layout::Uploads | Layout::Sessions | Layout::Zones => {
+            (key(0), key(1))
+        }
+        Layout::Manifests => {
             let content = ManifestRecord::decode(&key(2))?;
             (key(0), ManifestRecord { references: unsigned(row.get(1)), ..content }.encode())
         }
-        Place::Parts => {
+        Layout::Parts => {
             let written = Now { catalog: CatalogTime(unsigned(row.get(2))), wall: WallTime(unsigned(row.get(3))) };
             let content = PartRecord::decode(&key(5))?;
             let part = PartRecord { sequence: unsigned(row.get(1)), written, length: unsigned(row.get(4)), ..content };
             (key(0), part.encode())
         }
-        Place::Versions(name) => {
+        Layout::Versions(name) => {
             let row_key = key(0);
             let columns = VersionColumns::read(row, 0);
-            let version = if *name == CURRENT {
+            let version = if name == CURRENT {
                 let (bucket, key) = tables::read_current_key(&row_key)?;
                 columns.row(bucket, key)?
             } else {
@@ -130,20 +79,20 @@ fn read(place: &Place, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
             };
             (row_key, version.encode())
         }
-        Place::Blobs => (key(0), blob_record(row, 0)?.encode()),
-        Place::Usage => {
+        Layout::Blobs => (key(0), blob_record(row, 0)?.encode()),
+        Layout::Usage => {
             let mut sums = [0; 8];
             for (place, sum) in sums.iter_mut().enumerate() {
                 *sum = unsigned(row.get::<_, i64>(place + 1).max(0));
             }
             (key(0), usage_record(sums).encode())
         }
-        Place::Incomplete => {
+        Layout::Incomplete => {
             let mut whole = zones_byte(row.get(0))?;
             whole.extend_from_slice(row.get(1));
             (Bytes::from(whole), Bytes::new())
         }
-        Place::Condemned => {
+        Layout::Condemned => {
             let mut whole = zones_byte(row.get(0))?;
             whole.extend_from_slice(&row.get::<_, i64>(1).to_be_bytes());
             whole.extend_from_slice(row.get(2));
@@ -157,30 +106,30 @@ fn zones_byte(bits: i16) -> CatalogResult<Vec<u8>> {
 }
 
 /// Columns and table of a place.
-pub(super) fn source(place: &Place) -> (String, &'static str) {
-    match place {
-        Place::Plain(name) => ("key, value".to_owned(), name),
-        Place::Buckets => ("key, value".to_owned(), "buckets"),
-        Place::Uploads => ("key, value".to_owned(), "uploads"),
-        Place::Sessions => ("key, value".to_owned(), "sessions"),
-        Place::Zones => ("key, value".to_owned(), "zones"),
-        Place::Manifests => ("key, refs, content".to_owned(), "manifests"),
-        Place::Parts => ("key, sequence, written_ms, modified_ms, length, content".to_owned(), "parts"),
-        Place::Meta => ("key, value".to_owned(), "meta"),
-        Place::Versions(name) => (VERSION.to_owned(), name),
-        Place::Blobs => (BLOB.to_owned(), "blobs"),
-        Place::Incomplete => ("missing, key".to_owned(), "blobs"),
-        Place::Condemned => ("remaining, due_ms, key".to_owned(), "blobs"),
-        Place::Usage => (format!("key, {}", usage_sums()), "usage_deltas"),
+pub(super) fn source(layout: Layout) -> (String, &'static str) {
+    match layout {
+        Layout::Plain(name) => ("key, value".to_owned(), name),
+        Layout::Buckets => ("key, value".to_owned(), "buckets"),
+        Layout::Uploads => ("key, value".to_owned(), "uploads"),
+        Layout::Sessions => ("key, value".to_owned(), "sessions"),
+        Layout::Zones => ("key, value".to_owned(), "zones"),
+        Layout::Manifests => ("key, refs, content".to_owned(), "manifests"),
+        Layout::Parts => ("key, sequence, written_ms, modified_ms, length, content".to_owned(), "parts"),
+        Layout::Meta => ("key, value".to_owned(), "meta"),
+        Layout::Versions(name) => (VERSION.to_owned(), name),
+        Layout::Blobs => (BLOB.to_owned(), "blobs"),
+        Layout::Incomplete => ("missing, key".to_owned(), "blobs"),
+        Layout::Condemned => ("remaining, due_ms, key".to_owned(), "blobs"),
+        Layout::Usage => (format!("key, {}", usage_sums()), "usage_deltas"),
     }
 }
 
 /// Locks what is counted in: references to blobs and manifests change from what they are, whoever else changes them.
-fn locking(place: &Place, purpose: Purpose) -> &'static str {
-    match place {
-        Place::Blobs | Place::Manifests if purpose == Purpose::Write => " FOR UPDATE",
+fn locking(layout: Layout, purpose: Purpose) -> &'static str {
+    match layout {
+        Layout::Blobs | Layout::Manifests if purpose == Purpose::Write => " FOR UPDATE",
         // What falls due is a queue: of several who take from it each takes what no other one has in hand.
-        Place::Plain("abandoned" | "completed_due") if purpose == Purpose::Write => " FOR UPDATE SKIP LOCKED",
+        Layout::Plain("abandoned" | "completed_due") if purpose == Purpose::Write => " FOR UPDATE SKIP LOCKED",
         _ => "",
     }
 }
@@ -196,7 +145,7 @@ enum Wanted {
 /// A statement that fetches rows.
 struct Fetch {
     wanted: Wanted,
-    place: Place,
+    layout: Layout,
     text: String,
     parameters: Parameters,
 }
@@ -223,18 +172,18 @@ impl Fetches {
                 known.learn(table, key, Some(usage_record([USAGE_BASE; 8]).encode()));
             } else if let (tables::META, Some(text)) = (table, number_text(&key, purpose)) {
                 let text = text.to_owned();
-                fetches.push(Fetch { wanted: Wanted::Number(key), place: Place::Meta, text, parameters: Vec::new() });
+                fetches.push(Fetch { wanted: Wanted::Number(key), layout: Layout::Meta, text, parameters: Vec::new() });
             } else {
                 by_table.entry(table).or_default().push(key);
             }
         }
         for (table, keys) in by_table {
-            let place = place(table)?;
-            let (columns, name) = source(&place);
-            let grouped = if matches!(place, Place::Usage) { " GROUP BY key" } else { " ORDER BY key" };
-            let text = format!("SELECT {columns} FROM {name} WHERE key = ANY($1){grouped}{}", locking(&place, purpose));
+            let layout = layout(table)?;
+            let (columns, name) = source(layout);
+            let grouped = if matches!(layout, Layout::Usage) { " GROUP BY key" } else { " ORDER BY key" };
+            let text = format!("SELECT {columns} FROM {name} WHERE key = ANY($1){grouped}{}", locking(layout, purpose));
             let wanted: Vec<Vec<u8>> = keys.iter().map(|key| key.to_vec()).collect();
-            fetches.push(Fetch { wanted: Wanted::Points(table, keys), place, text, parameters: vec![Box::new(wanted)] });
+            fetches.push(Fetch { wanted: Wanted::Points(table, keys), layout, text, parameters: vec![Box::new(wanted)] });
         }
         for missing in ranges {
             fetches.push(range(missing, purpose)?);
@@ -262,7 +211,7 @@ impl Fetches {
                 Wanted::Points(table, keys) => {
                     let mut found = BTreeMap::new();
                     for row in &rows {
-                        let (key, value) = read(&fetch.place, row)?;
+                        let (key, value) = read(fetch.layout, row)?;
                         found.insert(key, value);
                     }
                     for key in keys {
@@ -271,7 +220,7 @@ impl Fetches {
                     }
                 }
                 Wanted::Range(missing) => {
-                    let rows = rows.iter().map(|row| read(&fetch.place, row)).collect::<CatalogResult<_>>()?;
+                    let rows = rows.iter().map(|row| read(fetch.layout, row)).collect::<CatalogResult<_>>()?;
                     known.learn_range(missing, rows);
                 }
             }
@@ -330,7 +279,8 @@ fn number_text(key: &[u8], purpose: Purpose) -> Option<&'static str> {
 pub(super) async fn all_rows(connection: &Connection, table: Table) -> Result<Vec<(Bytes, Bytes)>, Failure> {
     let mut known = Known::default();
     if table == tables::META {
-        let names = [tables::META_SEQUENCE, tables::META_TIME, tables::META_EPOCH, tables::META_SESSION].map(Bytes::from_static);
+        let names = [tables::META_SEQUENCE, tables::META_TIME, tables::META_EPOCH, tables::META_SESSION, tables::META_FORMAT]
+            .map(Bytes::from_static);
         for name in &names {
             let _ = known.get(table, name);
         }
@@ -349,11 +299,11 @@ pub(super) async fn all_rows(connection: &Connection, table: Table) -> Result<Ve
 
 /// A statement that fetches rows of a range.
 fn range(missing: MissingRange, purpose: Purpose) -> CatalogResult<Fetch> {
-    let place = place(missing.span.table)?;
-    let (columns, name) = source(&place);
+    let layout = layout(missing.span.table)?;
+    let (columns, name) = source(layout);
     let (from, to, limit) = (&missing.from, &missing.span.to, missing.limit);
-    let (text, parameters): (String, Parameters) = match &place {
-        Place::Incomplete | Place::Condemned => {
+    let (text, parameters): (String, Parameters) = match layout {
+        Layout::Incomplete | Layout::Condemned => {
             let (zones, rest) = index_position(from);
             // One set of zones, or all of them. By one comparison of whole rows with the end of a set the server would not stop there: it would walk over
             // all of the next set.
@@ -362,7 +312,7 @@ fn range(missing: MissingRange, purpose: Purpose) -> CatalogResult<Fetch> {
                 None => false,
                 Some(_) => return Err(CatalogError::Refused("a range over some sets of zones".to_owned())),
             };
-            if matches!(place, Place::Incomplete) {
+            if matches!(layout, Layout::Incomplete) {
                 let bounds = if is_one_set { "missing = $1 AND key >= $2" } else { "(missing, key) >= ($1, $2)" };
                 let text = format!("SELECT {columns} FROM {name} WHERE missing <> 0 AND {bounds} ORDER BY missing, key LIMIT $3");
                 (text, vec![Box::new(zones), Box::new(rest), Box::new(limit)])
@@ -381,7 +331,7 @@ fn range(missing: MissingRange, purpose: Purpose) -> CatalogResult<Fetch> {
         }
         _ => {
             let (group, locking) =
-                if matches!(place, Place::Usage) { (" GROUP BY key", "") } else { ("", locking(&place, purpose)) };
+                if matches!(layout, Layout::Usage) { (" GROUP BY key", "") } else { ("", locking(layout, purpose)) };
             let until = if to.is_some() { " AND key < $3" } else { "" };
             let text = format!("SELECT {columns} FROM {name} WHERE key >= $1{until}{group} ORDER BY key LIMIT $2{locking}");
             let mut parameters: Parameters = vec![Box::new(from.clone()), Box::new(limit)];
@@ -391,7 +341,7 @@ fn range(missing: MissingRange, purpose: Purpose) -> CatalogResult<Fetch> {
             (text, parameters)
         }
     };
-    Ok(Fetch { wanted: Wanted::Range(missing), place, text, parameters })
+    Ok(Fetch { wanted: Wanted::Range(missing), layout, text, parameters })
 }
 
 /// A key of an index that begins with a set of zones, or the beginning of one.

@@ -3,6 +3,8 @@
 //! Migrations only add: a version of the program serves on the schema of the next one, so gateways are replaced one by one. What a version no
 //! longer needs goes with the version after it.
 
+use cairn_types::StoreFormat;
+
 use super::connection::{Line, address, first, hosts, quoted, ways};
 use super::failure::{Failure, describe};
 use super::settings::PostgresSettings;
@@ -10,11 +12,17 @@ use crate::{CatalogError, CatalogResult};
 
 /// Each is applied once, in its order, in a transaction of its own, and none is ever changed. With each stands the oldest number of migrations that a program may know
 /// and still serve on its schema: so that a gateway of the version before can be started while this one is tried.
-const MIGRATIONS: [(&str, i32); 3] = [
+const MIGRATIONS: [(&str, i32); 4] = [
     (include_str!("schema/0001_rows.sql"), 1),
     (include_str!("schema/0002_notes.sql"), 1),
     (include_str!("schema/0003_lock_and_quota.sql"), 1),
+    (include_str!("schema/0004_format_2.sql"), 1),
 ];
+
+/// The number of migrations that the first release with this store format knows.
+pub(super) fn first_version_of(format: StoreFormat) -> i32 {
+    if format == StoreFormat::V1 { 1 } else { 4 }
+}
 
 /// The lock under which schemas are changed: of two gateways that start, one waits.
 const LOCK: i64 = 0x6361_6972_6e00_0001;

@@ -13,10 +13,11 @@ use tokio_postgres::types::ToSql;
 use super::columns::{BLOB, BlobColumns, USAGE, VERSION, VersionColumns, blob_columns, signed, usage_fields};
 use super::connection::Connection;
 use super::failure::Failure;
-use super::rows::{Parameters, Place, Prepared, USAGE_STRIPES, in_order_and_commit, place, source};
+use super::rows::{Parameters, Prepared, USAGE_STRIPES, in_order_and_commit, layout, source};
 use crate::state::quota::USAGE_BASE;
 use crate::state::reader::Write;
 use crate::state::tables;
+use crate::state::tables::Layout;
 use crate::{CatalogError, CatalogResult};
 
 /// Numbers that one `nextval` gives.
@@ -38,19 +39,19 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ju
     let mut parts: Vec<(Vec<u8>, PartRecord)> = Vec::new();
     for write in writes {
         match write {
-            Write::Delete { table, key } => match place(table)? {
+            Write::Delete { table, key } => match layout(table)? {
                 // These follow from the rows of blobs.
-                Place::Incomplete | Place::Condemned => {}
-                place => deletes.entry(source(&place).1).or_default().push(key.to_vec()),
+                Layout::Incomplete | Layout::Condemned => {}
+                layout => deletes.entry(source(layout).1).or_default().push(key.to_vec()),
             },
-            Write::Put { table, key, value } => match place(table)? {
-                Place::Incomplete | Place::Condemned => {}
-                Place::Plain(name) => {
+            Write::Put { table, key, value } => match layout(table)? {
+                Layout::Incomplete | Layout::Condemned => {}
+                Layout::Plain(name) => {
                     let rows = puts.entry(name).or_default();
                     rows.0.push(key.to_vec());
                     rows.1.push(value.to_vec());
                 }
-                Place::Meta => match key.as_ref() {
+                Layout::Meta => match key.as_ref() {
                     tables::META_TIME => {}
                     tables::META_SEQUENCE => match numbers {
                         Some(before) => check_numbers(&value, before)?,
@@ -63,21 +64,21 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ju
                         rows.1.push(value.to_vec());
                     }
                 },
-                Place::Blobs => blobs.push((key.to_vec(), blob_columns(BlobRecord::decode(&value)?))),
-                Place::Buckets => all.put_bucket(&key, &value)?,
-                Place::Parts => parts.push((key.to_vec(), PartRecord::decode(&value)?)),
-                Place::Manifests => all.put_manifest(&key, ManifestRecord::decode(&value)?),
-                Place::Uploads => {
+                Layout::Blobs => blobs.push((key.to_vec(), blob_columns(BlobRecord::decode(&value)?))),
+                Layout::Buckets => all.put_bucket(&key, &value)?,
+                Layout::Parts => parts.push((key.to_vec(), PartRecord::decode(&value)?)),
+                Layout::Manifests => all.put_manifest(&key, ManifestRecord::decode(&value)?),
+                Layout::Uploads => {
                     let nonce = UploadRecord::decode(&value)?.nonce.to_vec();
                     all.put_with("uploads", "nonce", &key, Box::new(nonce), &value);
                 }
-                Place::Sessions => all.put_session(&key, &value, lane),
-                Place::Zones => {
+                Layout::Sessions => all.put_session(&key, &value, lane),
+                Layout::Zones => {
                     let incarnation = signed(ZoneRecord::decode(&value)?.incarnation.0);
                     all.put_with("zones", "incarnation", &key, Box::new(incarnation), &value);
                 }
-                Place::Usage => all.change_usage(&key, &UsageRecord::decode(&value)?, lane, judges_quota),
-                Place::Versions(name) => all.put_version(name, &key, VersionColumns::of(&VersionRow::decode(&value)?)),
+                Layout::Usage => all.change_usage(&key, &UsageRecord::decode(&value)?, lane, judges_quota),
+                Layout::Versions(name) => all.put_version(name, &key, VersionColumns::of(&VersionRow::decode(&value)?)),
             },
         }
     }

@@ -322,7 +322,7 @@ pub(super) fn release_now(transaction: &mut Transaction<'_>, extents: &[Extent])
     Ok(())
 }
 
-/// See [`crate::Catalog::add_locators`] (B4).
+/// See [`crate::ChunkCatalog::add_locators`] (B4).
 pub(super) fn add_locators(transaction: &mut Transaction<'_>, batch: AddLocatorsBatch) -> CatalogResult<Vec<AddOutcome>> {
     super::sessions::check_open(transaction, batch.session)?;
     let incarnations = incarnations(transaction)?;
@@ -367,7 +367,7 @@ fn with_places(before: &BlobRecord, addition: AddLocators, incarnations: &[Incar
     Some(after)
 }
 
-/// See [`crate::Catalog::clear_locators`].
+/// See [`crate::ChunkCatalog::clear_locators`].
 pub(super) fn clear_locators(transaction: &mut Transaction<'_>, batch: ClearLocatorsBatch) -> CatalogResult<Vec<bool>> {
     let incarnations = incarnations(transaction)?;
     batch
@@ -409,7 +409,7 @@ fn without_places(
     Some(after)
 }
 
-/// See [`crate::Catalog::move_locators`] (B4).
+/// See [`crate::ChunkCatalog::move_locators`] (B4).
 pub(super) fn move_locators(transaction: &mut Transaction<'_>, batch: MoveLocatorsBatch) -> CatalogResult<Vec<bool>> {
     super::sessions::check_open(transaction, batch.session)?;
     if super::sessions::may_lack(transaction)? {
@@ -455,7 +455,7 @@ fn with_moved(before: &BlobRecord, moved: MoveLocator, incarnations: &[Incarnati
     Some(after)
 }
 
-/// See [`crate::Catalog::confirm_deletions`] (B5).
+/// See [`crate::ChunkCatalog::confirm_deletions`] (B5).
 pub(super) fn confirm_deletions(transaction: &mut Transaction<'_>, request: ConfirmDeletions) -> CatalogResult<()> {
     for (id, zones) in request.confirmed {
         let Some(before) = blob(transaction, id)? else { continue };

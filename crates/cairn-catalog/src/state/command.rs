@@ -1,13 +1,13 @@
 //! Commands and questions, as values.
 
-use cairn_types::records::{BucketRecord, LeaseRecord, Tags, UsageRecord};
-use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, SessionId, TenantId, UploadId};
+use cairn_types::records::{BucketRecord, LeaseRecord, UsageRecord};
+use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, SessionId, StoreFormat, TenantId, UploadId};
 
 use super::quota::Bounded;
 use super::reader::StateReader;
 use super::tables::{META_EPOCH, META_TIME};
 use super::transaction::{Transaction, meta};
-use super::{blobs, directory, listing, migration, notes, queries, sessions, uploads, versions, zones};
+use super::{blobs, directory, listing, migration, notes, queries, sessions, upgrade, uploads, versions, zones};
 use crate::{
     AccessKeyName, AddLocatorsBatch, AddOutcome, AdoptTenant, AdvanceRebuild, BlobPage, CatalogError, CatalogResult,
     ChangeVersion, Changed, ChunkPlace, ClearLocatorsBatch, CloseSilentSessions, CompleteUpload, CondemnedPosition,
@@ -99,6 +99,7 @@ operations! {
     SetVersioning(SetVersioning) -> BucketRecord;
     ConfigureBucket(ConfigureBucket) -> BucketRecord;
     ImportRows(ImportRows) -> ();
+    RaiseFormat(StoreFormat) -> ();
 }
 
 operations! {
@@ -132,7 +133,6 @@ operations! {
     ListAccounts(ListAfter<AccountId>) -> Page<FoundAccount>;
     AccessKey(AccessKeyName) -> Option<FoundAccessKey>;
     ListAccessKeys(ListAccessKeys) -> Page<FoundAccessKey>;
-    BucketTags(BucketId) -> Tags;
     Bucket(BucketId) -> Option<FoundBucket>;
     BucketByName((TenantId, BucketName)) -> Option<FoundBucket>;
     ListBuckets(ListBuckets) -> Page<FoundBucket>;
@@ -140,10 +140,12 @@ operations! {
     Time(()) -> CatalogTime;
     Rows(ListRows) -> RowPage;
     GivenNumbers(()) -> GivenNumbers;
+    Format(()) -> StoreFormat;
 }
 
 /// Evaluates a command. After an error the transaction is to be dropped: it may hold some of what the command would have written.
 pub fn evaluate(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome, CatalogError> {
+    upgrade::check(transaction, &command)?;
     let bounded = Bounded::before(transaction, &command)?;
     let outcome = change(transaction, command)?;
     if let Some(bounded) = bounded {
@@ -225,6 +227,10 @@ fn change(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome
             migration::import(transaction, request)?;
             Outcome::ImportRows(())
         }
+        Command::RaiseFormat(format) => {
+            upgrade::raise(transaction, format)?;
+            Outcome::RaiseFormat(())
+        }
     })
 }
 
@@ -264,11 +270,11 @@ pub fn answer(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, query
         Query::ListAccounts(request) => Answer::ListAccounts(directory::list_accounts(reader, &request)?),
         Query::AccessKey(name) => Answer::AccessKey(directory::access_key(reader, &name.access_key_id)?),
         Query::ListAccessKeys(request) => Answer::ListAccessKeys(directory::list_access_keys(reader, &request)?),
-        Query::BucketTags(bucket) => Answer::BucketTags(directory::bucket_tags(reader, bucket)?),
         Query::Bucket(bucket) => Answer::Bucket(directory::bucket(reader, bucket)?),
         Query::BucketByName((tenant, name)) => Answer::BucketByName(directory::bucket_by_name(reader, tenant, &name)?),
         Query::ListBuckets(request) => Answer::ListBuckets(directory::list_buckets(reader, &request)?),
         Query::Usage(bucket) => Answer::Usage(directory::usage(reader, bucket)?),
+        Query::Format(()) => Answer::Format(upgrade::format(reader)?),
         Query::Time(()) => Answer::Time(time()?),
         Query::Rows(request) => Answer::Rows(migration::rows(reader, &request)?),
         Query::GivenNumbers(()) => Answer::GivenNumbers(migration::given(reader)?),

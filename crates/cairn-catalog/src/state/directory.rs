@@ -4,17 +4,14 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use cairn_types::codec::Record;
-use cairn_types::records::{
-    AccessKeyRecord, AccountRecord, BucketRecord, BucketTagsRecord, CorsRecord, GrantScope, LockRefusal, PublicAccessBlock,
-    Quota, Tags, TenantRecord, Trashed, UsageRecord, Versioning,
-};
 use cairn_types::{AccountId, BucketId, BucketName, CatalogTime, TenantId};
 
+use super::bucket_config;
 use super::reader::{StateReader, Table, queue_beginning, record, rows_beginning};
 use super::tables::{
-    ACCESS_KEYS, ACCOUNT_BUCKETS, ACCOUNT_KEYS, ACCOUNTS, BUCKET_CORS, BUCKET_NAMES, BUCKET_TAGS, BUCKETS, CURRENT, Key,
-    NONCURRENT, RETAINED, TENANT_ACCOUNTS, TENANT_NAMES, TENANTS, UPLOADS, USAGE, account_key, behind_all, bucket_key,
-    bucket_name_key, number_value, read_number, read_retained_key, read_upload_key, tenant_key,
+    ACCESS_KEYS, ACCOUNT_BUCKETS, ACCOUNT_KEYS, ACCOUNTS, BUCKET_NAMES, BUCKETS, CURRENT, Key, NONCURRENT, RETAINED,
+    TENANT_ACCOUNTS, TENANT_NAMES, TENANTS, UPLOADS, USAGE, account_key, behind_all, bucket_key, bucket_name_key, number_value,
+    read_number, read_retained_key, read_upload_key, tenant_key,
 };
 use super::transaction::Transaction;
 use super::uploads::abandon;
@@ -23,7 +20,10 @@ use crate::{
     CreateAccount, CreateBucket, CreateTenant, DeleteBucket, FoundAccessKey, FoundAccount, FoundBucket, FoundTenant, LimitTenant,
     ListAccessKeys, ListAfter, ListBuckets, Page, RestoreBucket, SetVersioning, UpdateAccessKey,
 };
-use cairn_types::records::ManifestId;
+use cairn_types::records::{
+    AccessKeyRecord, AccountRecord, BucketConfig, BucketConfigChange, BucketRecord, BucketTagsRecord, GrantScope, LockRefusal,
+    ManifestId, PublicAccessBlock, Quota, TenantRecord, Trashed, UsageRecord, Versioning,
+};
 
 /// The longest access key id, characters (AWS: 128).
 const ACCESS_KEY_ID_LENGTH_MAX: usize = 128;
@@ -312,14 +312,8 @@ pub(super) fn bucket(reader: &(impl StateReader + ?Sized), id: BucketId) -> Cata
     let Some(record) = record::<BucketRecord>(reader, BUCKETS, &bucket_key(id))? else {
         return Ok(None);
     };
-    let owner_name = account_name(reader, record.owner)?;
-    let cors = self::record::<CorsRecord>(reader, BUCKET_CORS, &bucket_key(id))?;
-    Ok(Some(FoundBucket { id, record, cors, owner_name }))
-}
-
-pub(super) fn bucket_tags(reader: &(impl StateReader + ?Sized), id: BucketId) -> CatalogResult<Tags> {
-    bucket_record(reader, id)?;
-    Ok(record::<BucketTagsRecord>(reader, BUCKET_TAGS, &bucket_key(id))?.unwrap_or_default().tags)
+    let (owner_name, config) = (account_name(reader, record.owner), bucket_config::read(reader, id));
+    Ok(Some(FoundBucket { id, record, config: config?, owner_name: owner_name? }))
 }
 
 pub(super) fn bucket_by_name(
@@ -336,10 +330,12 @@ pub(super) fn bucket_by_name(
 pub(super) fn list_buckets(reader: &(impl StateReader + ?Sized), request: &ListBuckets) -> CatalogResult<Page<FoundBucket>> {
     let prefix = bucket_name_key(request.tenant, request.prefix.as_bytes());
     let after = request.after.as_ref().map(|after| bucket_name_key(request.tenant, after.as_bytes()));
-    page(reader, BUCKET_NAMES, &prefix, after.as_deref(), request.limit, |_, value| {
-        let id = BucketId(read_number(&value)?);
-        bucket(reader, id)?.map(Some).ok_or_else(|| CatalogError::Damaged(format!("bucket {} has a name and no record", id.0)))
-    })
+    let ids = page(reader, BUCKET_NAMES, &prefix, after.as_deref(), request.limit, |_, value| read_number(&value).map(Some))?;
+    let read =
+        |id| bucket(reader, BucketId(id))?.ok_or_else(|| CatalogError::Damaged(format!("bucket {id} has a name and no record")));
+    // Every bucket is read before an error is returned, so that the round trips to PostgreSQL do not grow with the page.
+    let entries: Vec<_> = ids.entries.into_iter().map(read).collect();
+    Ok(Page { entries: entries.into_iter().collect::<CatalogResult<_>>()?, is_truncated: ids.is_truncated })
 }
 
 pub(super) fn usage(reader: &(impl StateReader + ?Sized), id: BucketId) -> CatalogResult<UsageRecord> {
@@ -399,11 +395,14 @@ pub(super) fn create_bucket(transaction: &mut Transaction<'_>, request: CreateBu
         transaction.put(BUCKET_NAMES, name_row, number_value(id.0));
         transaction.put(ACCOUNT_BUCKETS, account_bucket_key(owner, id), Bytes::new());
     }
+    let mut config = BucketConfig::default();
     if !tags.is_empty() && !matches!(part, BucketPart::Name(_)) {
-        transaction.put_record(BUCKET_TAGS, bucket_key(id), &BucketTagsRecord { tags });
+        let change = BucketConfigChange::put(&BucketTagsRecord { tags });
+        config.apply(change.clone());
+        bucket_config::write(transaction, id, change)?;
     }
     transaction.settings_changed()?;
-    Ok(FoundBucket { id, record, cors: None, owner_name })
+    Ok(FoundBucket { id, record, config, owner_name })
 }
 
 pub(super) fn delete_bucket(transaction: &mut Transaction<'_>, request: DeleteBucket) -> CatalogResult<()> {
@@ -425,8 +424,7 @@ pub(super) fn delete_bucket(transaction: &mut Transaction<'_>, request: DeleteBu
     }
     transaction.delete(BUCKETS, bucket_key(id));
     transaction.delete(USAGE, bucket_key(id));
-    transaction.delete(BUCKET_TAGS, bucket_key(id));
-    transaction.delete(BUCKET_CORS, bucket_key(id));
+    bucket_config::delete_all(transaction, id)?;
     let days: Vec<_> = rows_beginning(transaction, RETAINED, &prefix).collect::<CatalogResult<_>>()?;
     for (day, _) in days {
         transaction.delete(RETAINED, day);
@@ -528,10 +526,7 @@ pub(super) fn configure_bucket(transaction: &mut Transaction<'_>, request: Confi
     let ConfigureBucket { bucket, setting } = request;
     let mut record = bucket_record(transaction, bucket)?;
     match setting {
-        BucketSetting::Tags(tags) if tags.is_empty() => transaction.delete(BUCKET_TAGS, bucket_key(bucket)),
-        BucketSetting::Tags(tags) => transaction.put_record(BUCKET_TAGS, bucket_key(bucket), &BucketTagsRecord { tags }),
-        BucketSetting::Cors(cors) if cors.rules.is_empty() => transaction.delete(BUCKET_CORS, bucket_key(bucket)),
-        BucketSetting::Cors(cors) => transaction.put_record(BUCKET_CORS, bucket_key(bucket), &cors),
+        BucketSetting::Config(change) => bucket_config::write(transaction, bucket, change)?,
         BucketSetting::PublicAccessBlock(block) => record.public_access_block = block,
         BucketSetting::ObjectOwnership(ownership) => record.object_ownership = ownership,
         BucketSetting::ObjectLock(_) if record.versioning != Versioning::Enabled => {

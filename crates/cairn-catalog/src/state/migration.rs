@@ -16,7 +16,7 @@ use crate::{CatalogError, CatalogResult, GivenNumbers, ImportRows, ImportedRow, 
 /// The most rows of a page.
 pub(crate) const ROWS_MAX: u32 = 2000;
 
-/// See [`crate::Catalog::rows`].
+/// See [`crate::MaintenanceCatalog::rows`].
 pub(super) fn rows(reader: &dyn StateReader, request: &ListRows) -> CatalogResult<RowPage> {
     let limit = request.limit.clamp(1, ROWS_MAX) as usize;
     let from = request.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
@@ -34,12 +34,12 @@ pub(super) fn rows(reader: &dyn StateReader, request: &ListRows) -> CatalogResul
     Ok(page)
 }
 
-/// See [`crate::Catalog::given_numbers`].
+/// See [`crate::MaintenanceCatalog::given_numbers`].
 pub(super) fn given(reader: &dyn StateReader) -> CatalogResult<GivenNumbers> {
     Ok(GivenNumbers { sequence: meta(reader, META_SEQUENCE)?, session: meta(reader, META_SESSION)? })
 }
 
-/// See [`crate::Catalog::import_rows`].
+/// See [`crate::MaintenanceCatalog::import_rows`].
 pub(super) fn import(transaction: &mut Transaction<'_>, request: ImportRows) -> CatalogResult<()> {
     check_open(transaction, request.session)?;
     for row in request.rows {

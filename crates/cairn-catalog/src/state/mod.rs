@@ -10,8 +10,10 @@
 //! - [`sequence`]: a command from transaction to rows, for whoever feeds the log.
 
 pub(crate) mod blobs;
+mod bucket_config;
 mod command;
 mod directory;
+mod keys;
 pub(crate) mod listing;
 pub(crate) mod migration;
 mod notes;
@@ -22,6 +24,7 @@ mod row;
 mod sessions;
 pub mod tables;
 mod transaction;
+pub(crate) mod upgrade;
 pub(crate) mod uploads;
 mod versions;
 mod zones;

@@ -7,14 +7,14 @@ use super::tables::{NOTES, number_value, read_number};
 use super::transaction::Transaction;
 use crate::{CatalogError, CatalogResult, FoundNote, NOTE_LENGTH_MAX, NOTE_NAME_LENGTH_MAX, SaveNote};
 
-/// See [`crate::Catalog::note`].
+/// See [`crate::SessionCatalog::note`].
 pub(super) fn find(reader: &(impl StateReader + ?Sized), name: &str) -> CatalogResult<Option<FoundNote>> {
     let Some(row) = reader.get(NOTES, name.as_bytes())? else { return Ok(None) };
     let revision = row.get(..8).ok_or_else(|| CatalogError::Damaged("a note has no revision".to_owned()))?;
     Ok(Some(FoundNote { revision: read_number(revision)?, text: row.slice(8..) }))
 }
 
-/// See [`crate::Catalog::save_note`].
+/// See [`crate::SessionCatalog::save_note`].
 pub(super) fn save(transaction: &mut Transaction<'_>, request: SaveNote) -> CatalogResult<bool> {
     let SaveNote { name, revision, text } = request;
     if name.is_empty() || name.len() > NOTE_NAME_LENGTH_MAX {

@@ -23,7 +23,7 @@ use crate::{
 };
 use cairn_types::records::{ManifestId, PartRecord, ZoneSet};
 
-/// See [`crate::Catalog::get_version`].
+/// See [`crate::ObjectCatalog::get_version`].
 pub(super) fn version(reader: &(impl StateReader + ?Sized), request: &GetVersion) -> CatalogResult<FoundVersion> {
     let GetVersion { bucket, key, version_id, part_number, with_content } = request;
     let settings = bucket_record(reader, *bucket)?;
@@ -55,7 +55,7 @@ fn find_version(
     not_a_marker(row)
 }
 
-/// See [`crate::Catalog::version_exists`].
+/// See [`crate::ObjectCatalog::version_exists`].
 pub(super) fn version_exists(reader: &(impl StateReader + ?Sized), version: &SourceVersion) -> CatalogResult<bool> {
     match source(reader, version) {
         Ok(_) => Ok(true),
@@ -130,7 +130,7 @@ fn named_blobs<'a>(
         .collect()
 }
 
-/// See [`crate::Catalog::manifest_parts`].
+/// See [`crate::UploadCatalog::manifest_parts`].
 pub(super) fn manifest_parts(
     reader: &(impl StateReader + ?Sized),
     limit_max: u32,
@@ -156,7 +156,7 @@ pub(super) fn manifest_parts(
     Ok(ManifestPage { parts, blobs, is_truncated: spans.next().is_some() })
 }
 
-/// See [`crate::Catalog::list_parts`].
+/// See [`crate::UploadCatalog::list_parts`].
 pub(super) fn list_parts(
     reader: &(impl StateReader + ?Sized),
     limit_max: u32,
@@ -179,12 +179,12 @@ pub(super) fn list_parts(
     Ok(Page { entries, is_truncated: false })
 }
 
-/// See [`crate::Catalog::blobs`].
+/// See [`crate::ChunkCatalog::blobs`].
 pub(super) fn blobs(reader: &(impl StateReader + ?Sized), ids: &[BlobId]) -> CatalogResult<Vec<Option<FoundBlob>>> {
     ids.iter().map(|id| Ok(blob(reader, *id)?.map(|record| (*id, record)))).collect()
 }
 
-/// See [`crate::Catalog::blob_page`].
+/// See [`crate::ChunkCatalog::blob_page`].
 pub(super) fn blob_page(
     reader: &(impl StateReader + ?Sized),
     limit_max: u32,
@@ -257,7 +257,7 @@ fn indexed_blobs<Position>(
     Ok(page)
 }
 
-/// See [`crate::Catalog::incomplete_blobs`].
+/// See [`crate::ChunkCatalog::incomplete_blobs`].
 pub(super) fn incomplete(
     reader: &(impl StateReader + ?Sized),
     limit_max: u32,
@@ -268,7 +268,7 @@ pub(super) fn incomplete(
     indexed_blobs(reader, INCOMPLETE, request.zones, request.from.map(incomplete_key).as_deref(), limit, read, |_| true)
 }
 
-/// See [`crate::Catalog::condemned_blobs`].
+/// See [`crate::ChunkCatalog::condemned_blobs`].
 pub(super) fn condemned(
     reader: &(impl StateReader + ?Sized),
     limit_max: u32,

@@ -389,7 +389,7 @@ pub(super) fn abandon(transaction: &mut Transaction<'_>, bucket: BucketId, key: 
     Ok(())
 }
 
-/// See [`crate::Catalog::reap`].
+/// See [`crate::ChunkCatalog::reap`].
 pub(super) fn reap(transaction: &mut Transaction<'_>, request: Reap) -> CatalogResult<Reaped> {
     let mut reaped = Reaped::default();
     let mut left = request.limit.max(1);

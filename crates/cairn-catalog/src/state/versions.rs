@@ -438,6 +438,7 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeVersion) 
     };
     match change {
         VersionChange::Tags(tags) => version.details.tags = tags,
+        VersionChange::Attribute(change) => version.details.metadata.attributes.apply(change),
         change => {
             version.details.lock = ObjectLock::changed(version.details.lock, &change, settings.lock, now)?;
             remember_retention(transaction, bucket, version.details.lock)?;

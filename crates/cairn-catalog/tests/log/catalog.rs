@@ -16,8 +16,9 @@ use cairn_catalog::embedded::log::keeper::{KeeperSettings, ZonePhase, ZoneStatus
 use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZonePlace};
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
+use cairn_catalog::prelude::*;
 use cairn_catalog::state::tables::{CURRENT, INLINE};
-use cairn_catalog::{Catalog, CatalogError, CatalogResult, Limits, ListObjects, NewContent, ZoneView};
+use cairn_catalog::{CatalogError, CatalogResult, Limits, ListObjects, NewContent, ZoneView};
 use cairn_disk::{Clock, Environment};
 use cairn_testkit::catalog_conformance::{self, Subject, World};
 use cairn_testkit::catalog_invariants::violations;

@@ -6,9 +6,8 @@ use std::time::Duration;
 use cairn_catalog::embedded::log::replicated::{Replicated, Settings};
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
-use cairn_catalog::{
-    BucketSetting, Catalog, CatalogError, ConfigureBucket, DeleteTarget, DeleteVersion, Limits, WriteCondition, Written,
-};
+use cairn_catalog::prelude::*;
+use cairn_catalog::{BucketSetting, CatalogError, ConfigureBucket, DeleteTarget, DeleteVersion, Limits, WriteCondition, Written};
 use cairn_testkit::catalog_conformance::{Subject, World, key};
 use cairn_testkit::sim_environment::{SimExecutor, environment_with};
 use cairn_types::records::{DefaultRetention, LockConfiguration, LockRefusal, RetentionMode, RetentionPeriod, Versioning};

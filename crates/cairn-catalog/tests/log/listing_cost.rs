@@ -10,13 +10,14 @@ use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions}
 use cairn_catalog::embedded::keyvalue::model::Model;
 use cairn_catalog::embedded::keyvalue::{Applied, KeyValue, KeyValueEngine, Snapshot, Table, Write};
 use cairn_catalog::embedded::log::writes::encoded_length;
+use cairn_catalog::prelude::*;
 use cairn_catalog::state::reader::RowIterator;
 use cairn_catalog::state::tables::{CURRENT, NONCURRENT, current_key, noncurrent_key};
 use cairn_catalog::state::{Answer, Command, Outcome, Overlay, Query, StateReader, answer, sequence};
 use cairn_catalog::{
-    Catalog, CatalogResult, DeleteTarget, DeleteVersions, GetVersion, InMemoryCatalog, Limits, ListEntry, ListObjects,
-    ListPosition, ListScope, ListUploads, ListVersions, ListedObject, NewContent, ObjectPage, PutVersion, VersionPage,
-    VersionPosition, WriteCondition,
+    CatalogResult, DeleteTarget, DeleteVersions, GetVersion, InMemoryCatalog, Limits, ListEntry, ListObjects, ListPosition,
+    ListScope, ListUploads, ListVersions, ListedObject, NewContent, ObjectPage, PutVersion, VersionPage, VersionPosition,
+    WriteCondition,
 };
 use cairn_testkit::catalog_conformance::{Subject, World, attributes, key};
 use cairn_testkit::sim_environment::SimClock;
@@ -99,7 +100,7 @@ impl Filled {
         let row = snapshot.get(CURRENT, &current_key(world.bucket, b"a")).expect("a row").expect("a version");
         let VersionRow::Version(version) = VersionRow::decode(&row).expect("a version") else { panic!("a marker") };
         let mut writes = Vec::new();
-        for table in cairn_catalog::state::tables::ALL.into_iter().filter(|table| *table != CURRENT) {
+        for table in cairn_catalog::state::tables::ALL.iter().map(|spec| spec.table).filter(|table| *table != CURRENT) {
             for row in snapshot.range(table, Bound::Unbounded, Bound::Unbounded) {
                 let (key, value) = row.expect("a row");
                 writes.push(Write::Put { table, key, value });

@@ -10,6 +10,7 @@ mod availability;
 mod catalog;
 mod clock_jump;
 mod drills;
+mod fence;
 mod healing;
 mod listing_cost;
 mod machine;

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cairn_catalog::postgres::{PostgresCatalog, PostgresSettings, migrate};
+use cairn_catalog::prelude::*;
 use cairn_catalog::{
-    AddLocatorsBatch, Catalog, CatalogError, CloseSilentSessions, CompleteUpload, CreateUpload, FoundContent, ListParts,
-    ManifestParts, ManifestPosition, NamedPart, NewBlob, NewContent, OpenSession, PutPart, Reap, RetireIncarnation, TakeLease,
-    UploadName, WriteCondition,
+    AddLocatorsBatch, CatalogError, CloseSilentSessions, CompleteUpload, CreateUpload, FoundContent, ListParts, ManifestParts,
+    ManifestPosition, NamedPart, NewBlob, NewContent, OpenSession, PutPart, Reap, RetireIncarnation, TakeLease, UploadName,
+    WriteCondition,
 };
 use cairn_testkit::catalog_conformance::{attributes, etag, key, replica};
 use cairn_types::records::{BlobContent, ChunkRecord, Layout, UploadAttributes, Versioning};

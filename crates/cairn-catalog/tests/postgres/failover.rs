@@ -8,7 +8,8 @@ use std::time::Duration;
 use cairn_catalog::postgres::{
     ConnectionString, Life, PostgresCatalog, PostgresSettings, Primary, Replication, Witness, migrate,
 };
-use cairn_catalog::{Catalog, CatalogError, CloseSilentSessions, CreateTenant, OpenSession, WriteCondition};
+use cairn_catalog::prelude::*;
+use cairn_catalog::{CatalogError, CloseSilentSessions, CreateTenant, OpenSession, WriteCondition};
 use cairn_types::records::Versioning;
 use cairn_types::{BucketId, SessionId};
 use futures::future::{BoxFuture, join_all};

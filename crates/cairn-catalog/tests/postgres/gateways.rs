@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresMachine, PostgresSettings, TlsSettings, migrate};
+use cairn_catalog::prelude::*;
 use cairn_catalog::{
-    BucketPart, Catalog, CatalogError, CatalogResult, CreateAccount, CreateBucket, CreateTenant, DeleteTarget, DeleteVersions,
-    GetVersion, Limits, ListObjects, ListPosition, ListScope, NewContent, OpenSession, PutVersion, RetireIncarnation,
-    VersionAttributes, WriteCondition, Written,
+    BucketPart, CatalogError, CatalogResult, CreateAccount, CreateBucket, CreateTenant, DeleteTarget, DeleteVersions, GetVersion,
+    Limits, ListObjects, ListPosition, ListScope, NewContent, OpenSession, PutVersion, RetireIncarnation, VersionAttributes,
+    WriteCondition, Written,
 };
 use cairn_disk::Environment;
 use cairn_testkit::catalog_conformance::{attributes, key};

@@ -4,7 +4,9 @@
 
 mod background;
 mod failover;
+mod fence;
 mod gateways;
+mod new_kind;
 mod patroni;
 mod plans;
 mod proxy;

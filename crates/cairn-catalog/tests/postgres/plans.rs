@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresSettings, migrate};
+use cairn_catalog::prelude::*;
 use cairn_catalog::{
-    AccessKeyName, BucketPart, Catalog, CloseSilentSessions, ConfirmDeletions, CopyVersion, CreateAccessKey, CreateBucket,
-    DeleteTarget, DeleteVersion, DeleteVersions, ListAccessKeys, ListBlobs, ListBuckets, ListCondemned, ListIncomplete,
-    ListObjects, ListPosition, ListScope, ListUploads, ListVersions, NewBlob, NewContent, PutVersion, Reap, SourceVersion,
-    TakeLease, WriteCondition,
+    AccessKeyName, BucketPart, CloseSilentSessions, ConfirmDeletions, CopyVersion, CreateAccessKey, CreateBucket, DeleteTarget,
+    DeleteVersion, DeleteVersions, ListAccessKeys, ListBlobs, ListBuckets, ListCondemned, ListIncomplete, ListObjects,
+    ListPosition, ListScope, ListUploads, ListVersions, NewBlob, NewContent, PutVersion, Reap, SourceVersion, TakeLease,
+    WriteCondition,
 };
 use cairn_testkit::catalog_conformance::{attributes, key, replica};
 use cairn_types::records::{BlobContent, ChunkRecord, Layout, ObjectOwnership, Versioning, ZoneSet};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use cairn_catalog::postgres::{ConnectionString, Generations, PostgresSettings, migrate};
+use cairn_catalog::prelude::*;
 use cairn_catalog::{
-    Catalog, CatalogError, ChunkPlace, CloseSilentSessions, ListObjects, ListScope, MoveLocatorsBatch, OpenSession, Reap,
-    WriteCondition,
+    CatalogError, ChunkPlace, CloseSilentSessions, ListObjects, ListScope, MoveLocatorsBatch, OpenSession, Reap, WriteCondition,
 };
 use cairn_testkit::catalog_conformance::replica;
 use cairn_types::records::Versioning;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::postgres::migrate;
-use cairn_catalog::{AccessKeyName, Catalog, ConfirmedSettings, CreateAccessKey};
+use cairn_catalog::prelude::*;
+use cairn_catalog::{AccessKeyName, ConfirmedSettings, CreateAccessKey};
 use cairn_types::AccountId;
 use cairn_types::records::Versioning;
 use tokio::time::Instant;

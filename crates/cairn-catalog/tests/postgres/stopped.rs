@@ -5,7 +5,8 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use cairn_catalog::postgres::{ConnectionString, PostgresSettings, Replication, migrate};
-use cairn_catalog::{Catalog, CatalogError, OpenSession, WriteCondition};
+use cairn_catalog::prelude::*;
+use cairn_catalog::{CatalogError, OpenSession, WriteCondition};
 use cairn_types::BucketId;
 use cairn_types::SessionId;
 use cairn_types::records::Versioning;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::postgres::{PostgresCatalog, PostgresSettings, migrate};
+use cairn_catalog::prelude::*;
 use cairn_catalog::{
-    BucketPart, Catalog, CatalogError, CompleteUpload, CopyPart, CopyVersion, CreateBucket, CreateUpload, DeleteTarget,
-    DeleteVersion, DeleteVersions, ListIncomplete, ListObjects, ListParts, ListScope, NamedPart, NewBlob, NewContent, PutPart,
+    BucketPart, CatalogError, CompleteUpload, CopyPart, CopyVersion, CreateBucket, CreateUpload, DeleteTarget, DeleteVersion,
+    DeleteVersions, ListBuckets, ListIncomplete, ListObjects, ListParts, ListScope, NamedPart, NewBlob, NewContent, PutPart,
     PutVersion, SourceVersion, UploadName, WriteCondition, Written,
 };
 use cairn_testkit::catalog_conformance::{attributes, etag, key, replica};
@@ -111,6 +112,14 @@ async fn waits_as_seldom_as_it_may() {
     copies(&mut trips, plain).await;
     multipart(&mut trips, plain).await;
     lists_of_work(&mut trips, plain).await;
+    for number in 0..20 {
+        let (name, owner) = (format!("listed-{number}").parse().expect("a name"), AccountId([7; 32]));
+        let (versioning, object_ownership, part) = (Versioning::Unversioned, ObjectOwnership::default(), BucketPart::Whole);
+        let request = CreateBucket { tenant, name, owner, versioning, tags: Vec::new(), object_ownership, part, lock: None };
+        catalog.create_bucket(request).await.expect("a bucket");
+    }
+    let all = ListBuckets { tenant, prefix: String::new(), after: None, limit: 100 };
+    trips.expect("list 23 buckets", 5, async |trips, _| trips.catalog.list_buckets(all.clone()).await.expect("buckets")).await;
     trips.expect("settings epoch", 1, async |trips, _| trips.catalog.settings_epoch().await.expect("an epoch")).await;
     trips
         .expect("heartbeat of a session", 2, async |trips, _| trips.catalog.heartbeat_session(session).await.expect("an answer"))

@@ -159,7 +159,7 @@ mod tests {
             owner_name: "a".into(),
             created_ms: 0,
             versioning: Versioning::Unversioned,
-            cors: None,
+            config: cairn_store::api::BucketConfig::default(),
             public_access_block: None,
             object_ownership: cairn_store::api::ObjectOwnership::Undefined,
             lock: None,

@@ -210,7 +210,11 @@ impl S3Service {
             // Clients look here for where to go on, as AWS says it to whoever may not see the bucket, too.
             response::set(headers, HeaderName::from_static("x-amz-bucket-region"), shared.config.region.clone());
         }
-        if let Some(rules) = about.get().and_then(|bucket| bucket.cors.as_ref()).filter(|_| parts.method != Method::OPTIONS) {
+        if let Some(rules) = about
+            .get()
+            .and_then(|bucket| operation::cors_rules(bucket).ok().flatten())
+            .filter(|_| parts.method != Method::OPTIONS)
+        {
             cors::apply(rules, &parts.method, &parts.headers, headers);
         }
         if expects_continue && !was_continued {
@@ -331,7 +335,7 @@ impl Shared {
         }
         let preflight = cors::Preflight::parse(&parts.headers)?;
         let bucket = self.claimed_bucket(parts).await;
-        preflight.answer(bucket.as_ref().and_then(|bucket| bucket.cors.as_ref()), target.key.is_some())
+        preflight.answer(bucket.as_deref().map(operation::cors_rules).transpose()?.flatten(), target.key.is_some())
     }
 
     /// The bucket that a request names, whoever has sent it: for its rules of CORS and nothing else. Its name is looked up in the tenant of

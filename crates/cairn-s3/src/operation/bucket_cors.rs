@@ -1,6 +1,6 @@
 //! `GetBucketCors`, `PutBucketCors`, `DeleteBucketCors`. What the rules come to is decided in [`crate::http::cors`].
 
-use cairn_store::api::{Bucket, CorsMethod, CorsRecord, CorsRule};
+use cairn_store::api::{Bucket, BucketConfigChange, CorsMethod, CorsRecord, CorsRule, StoreError};
 use http::{HeaderName, StatusCode};
 
 use super::Call;
@@ -16,8 +16,13 @@ pub const DOCUMENT_BYTES_MAX: usize = 64 << 10;
 /// The longest name of a rule, characters (AWS).
 pub const ID_CHARACTERS_MAX: usize = 255;
 
+/// The bucket's CORS rules, from the settings cache.
+pub fn rules(bucket: &Bucket) -> S3Result<Option<&CorsRecord>> {
+    Ok(bucket.config.get().map_err(StoreError::from)?)
+}
+
 pub(super) fn get(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    let Some(cors) = &bucket.cors else {
+    let Some(cors) = rules(bucket)? else {
         return Err(S3Error::new(&code::NO_SUCH_CORS_CONFIGURATION).field("BucketName", call.bucket_name));
     };
     let mut writer = XmlWriter::new(256 + cors.rules.len() * 256);
@@ -47,12 +52,12 @@ pub(super) fn get(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
 
 pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(DOCUMENT_BYTES_MAX.min(call.limits().xml_bytes_max)).await?;
-    call.store().set_bucket_cors(bucket.id, parse_cors(&document)?).await?;
+    call.store().change_bucket_config(bucket.id, BucketConfigChange::put(&parse_cors(&document)?)).await?;
     Ok(response::empty(StatusCode::OK))
 }
 
 pub(super) async fn delete(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    call.store().set_bucket_cors(bucket.id, CorsRecord::default()).await?;
+    call.store().change_bucket_config(bucket.id, BucketConfigChange::delete::<CorsRecord>()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

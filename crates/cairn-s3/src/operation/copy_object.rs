@@ -58,6 +58,8 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
         let mut metadata = if replaces { new_metadata.clone() } else { head.metadata.clone() };
         // It is never copied (AWS).
         metadata.website_redirect_location.clone_from(&new_metadata.website_redirect_location);
+        // Extended attributes describe one version, so they come from the request too.
+        metadata.attributes.clone_from(&new_metadata.attributes);
         let outcome = async {
             let checksum = checksum(call, &source, &head, algorithm).await?;
             let request = CopyObject {

@@ -36,6 +36,7 @@ pub(super) fn parse(headers: &HeaderMap, user_bytes_max: usize) -> S3Result<Obje
         ));
     }
     Ok(ObjectMetadata {
+        attributes: cairn_types::records::ExtendedAttributes::default(),
         content_type: one(CONTENT_TYPE),
         content_encoding: content_encoding(headers),
         content_disposition: one(CONTENT_DISPOSITION),

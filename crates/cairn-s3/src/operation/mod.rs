@@ -49,7 +49,7 @@ use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderMap, request::Parts};
 
 pub use bucket_access::parse_public_access_block;
-pub use bucket_cors::parse_cors;
+pub use bucket_cors::{parse_cors, rules as cors_rules};
 pub use bucket_versioning::parse_versioning;
 pub use complete_multipart_upload::parse_part_list;
 pub use create_bucket::parse_configuration;
@@ -137,7 +137,7 @@ impl Call<'_> {
         }
         let bucket = found?;
         notes.bucket = self.shared.metrics.buckets.slot(&bucket);
-        if bucket.cors.is_some() {
+        if matches!(cors_rules(&bucket), Ok(Some(_))) {
             about.get_or_init(|| Arc::clone(&bucket));
         }
         Ok(bucket)

@@ -1,7 +1,7 @@
 //! Tags of objects and buckets: `PutObjectTagging`, `GetBucketTagging` and the like, and the tags that a write brings along in
 //! `x-amz-tagging` (AWS, "Categorizing your objects using tags").
 
-use cairn_store::api::{Bucket, ChangeObject, GetObject, StoreError, Tags, VersionChange};
+use cairn_store::api::{Bucket, BucketConfigChange, BucketTagsRecord, ChangeObject, GetObject, StoreError, Tags, VersionChange};
 use http::StatusCode;
 
 use super::{Call, delete_marker_error, object_headers};
@@ -96,21 +96,27 @@ pub(super) fn copy_replaces(call: &Call<'_>) -> S3Result<bool> {
 // -- buckets --------------------------------------------------------------------------------------------------------------------
 
 pub(super) async fn get_bucket(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    let tags = call.store().bucket_tags(bucket.id).await?;
-    if tags.is_empty() {
+    let config = call.store().bucket_config(bucket.id).await?;
+    let Some(BucketTagsRecord { tags }) = config.get().map_err(StoreError::from)? else {
         return Err(S3Error::new(&code::NO_SUCH_TAG_SET).field("BucketName", call.bucket_name));
-    }
-    Ok(response::xml(document_of(&tags)))
+    };
+    Ok(response::xml(document_of(tags)))
 }
 
 pub(super) async fn put_bucket(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
-    call.store().set_bucket_tags(bucket.id, parse_tagging(&document, TagsOf::Bucket)?).await?;
+    let tags = parse_tagging(&document, TagsOf::Bucket)?;
+    let change = if tags.is_empty() {
+        BucketConfigChange::delete::<BucketTagsRecord>()
+    } else {
+        BucketConfigChange::put(&BucketTagsRecord { tags })
+    };
+    call.store().change_bucket_config(bucket.id, change).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 pub(super) async fn delete_bucket(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    call.store().set_bucket_tags(bucket.id, Tags::new()).await?;
+    call.store().change_bucket_config(bucket.id, BucketConfigChange::delete::<BucketTagsRecord>()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

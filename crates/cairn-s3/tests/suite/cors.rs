@@ -2,7 +2,8 @@
 
 use crate::common::{Fixture, bucket, object, refused};
 use cairn_store::api::{
-    Access, AccessKey, CorsRecord, CreateBucket, Grant, GrantScope, ObjectOwnership, ObjectStore as _, SecretAccessKey,
+    Access, AccessKey, BucketConfigChange, CorsRecord, CreateBucket, Grant, GrantScope, ObjectOwnership, ObjectStore as _,
+    SecretAccessKey,
 };
 use cairn_testkit::s3_client::{Answer, S3Request};
 use cairn_types::{AccountId, TenantId};
@@ -163,6 +164,6 @@ async fn a_presigned_url_is_asked_for_in_its_keys_tenant() {
     assert_eq!(fixture.preflight(&presigned, &[origin, put]).await.status, 200);
     // The same name in the tenant of those who sign nothing is another bucket, or none.
     assert_eq!(fixture.preflight("/theirs/k", &[origin, put]).await.status, 403);
-    fixture.store.set_bucket_cors(made.id, CorsRecord::default()).await.unwrap();
+    fixture.store.change_bucket_config(made.id, BucketConfigChange::delete::<CorsRecord>()).await.unwrap();
     assert_eq!(fixture.preflight(&presigned, &[origin, put]).await.status, 403);
 }

@@ -1,5 +1,6 @@
 use std::sync::Arc;
 
+use cairn_catalog::prelude::*;
 use cairn_catalog::{
     BucketPart, CreateAccount, CreateBucket, CreateTenant, DeleteTarget, DeleteVersion, InMemoryCatalog, Limits, NewBlob,
     NewContent, PutVersion, RetireIncarnation, VersionAttributes, WriteCondition,

@@ -16,11 +16,11 @@ use tokio::time::Instant;
 
 use self::write::StoredBody;
 use crate::api::{
-    AccessKey, Bucket, ChangeObject, Changed, CompleteUpload, CopyObject, CopyPart, CorsRecord, CreateBucket, CreateUpload,
-    DeleteObject, DeleteTarget, Deleted, FoundParts, GetObject, ListBuckets, ListObjects, ListParts, ListUploads, ListVersions,
-    LockConfiguration, ObjectBody, ObjectHead, ObjectOwnership, ObjectPage, ObjectParts, ObjectStore, OpenObject, Page, Part,
-    PublicAccessBlock, PutObject, Quota, SourceVersion, StoreError, StoreResult, Tags, Upload, UploadName, UploadPage,
-    UploadPart, UploadState, VersionPage, Versioning, Written,
+    AccessKey, Bucket, BucketConfig, BucketConfigChange, ChangeObject, Changed, CompleteUpload, CopyObject, CopyPart,
+    CreateBucket, CreateUpload, DeleteObject, DeleteTarget, Deleted, FoundParts, GetObject, ListBuckets, ListObjects, ListParts,
+    ListUploads, ListVersions, LockConfiguration, ObjectBody, ObjectHead, ObjectOwnership, ObjectPage, ObjectParts, ObjectStore,
+    OpenObject, Page, Part, PublicAccessBlock, PutObject, Quota, SourceVersion, StoreError, StoreResult, Upload, UploadName,
+    UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written,
 };
 use crate::convert;
 use crate::error::store_error;
@@ -310,16 +310,14 @@ impl ObjectStore for Store {
         })
     }
 
-    fn bucket_tags(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<Tags>> {
-        Box::pin(self.core.ask(move |catalog| catalog.bucket_tags(bucket)))
+    fn bucket_config(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<BucketConfig>> {
+        Box::pin(
+            async move { Ok(self.core.ask(|catalog| catalog.bucket(bucket)).await?.ok_or(StoreError::NoSuchBucket)?.config) },
+        )
     }
 
-    fn set_bucket_tags(&self, bucket: BucketId, tags: Tags) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(self.configure(bucket, catalog::BucketSetting::Tags(tags)))
-    }
-
-    fn set_bucket_cors(&self, bucket: BucketId, cors: CorsRecord) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(self.configure(bucket, catalog::BucketSetting::Cors(cors)))
+    fn change_bucket_config(&self, bucket: BucketId, change: BucketConfigChange) -> BoxFuture<'_, StoreResult<()>> {
+        Box::pin(self.configure(bucket, catalog::BucketSetting::Config(change)))
     }
 
     fn set_public_access_block(&self, bucket: BucketId, block: Option<PublicAccessBlock>) -> BoxFuture<'_, StoreResult<()>> {

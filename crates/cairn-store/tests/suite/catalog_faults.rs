@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use crate::common::faulty_catalog::Fault;
 use crate::common::{KIB, MIB, World, read, sample};
+use cairn_catalog::OpenSession;
+use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
-use cairn_catalog::{Catalog, OpenSession};
 use cairn_store::api::{ObjectStore, StoreError};
 use cairn_types::TenantId;
 use tokio::time::Instant;

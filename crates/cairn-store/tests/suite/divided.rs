@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
-use cairn_catalog::{Catalog, InMemoryCatalog, RetireIncarnation};
+use cairn_catalog::{InMemoryCatalog, RetireIncarnation};
 use cairn_store::api::{
     Bucket, CopyObject, CopyPart, CreateBucket, CreateUpload, DeleteObject, DeleteTarget, Digests, GetObject, ListBuckets,
     ObjectOwnership, ObjectStore, PutObject, SourceVersion, StorageClass, StoreError, StoreResult, UploadName, Versioning,
@@ -102,7 +103,8 @@ async fn a_bucket_of_another_database_is_like_any_other() {
     assert_eq!(made.object_ownership, ObjectOwnership::ObjectWriter);
     assert_eq!(two.find("far").await.as_ref(), Some(&made));
     assert_eq!(two.listed().await, ["bucket", "far"]);
-    assert_eq!(two.front.bucket_tags(made.id).await.unwrap(), [("team".to_owned(), "alps".to_owned())]);
+    let tags = cairn_store::api::BucketTagsRecord { tags: vec![("team".to_owned(), "alps".to_owned())] };
+    assert_eq!(two.front.bucket_config(made.id).await.unwrap().get(), Ok(Some(&tags)));
     assert_eq!(two.create("far").await, Err(StoreError::BucketExists { owner: two.first.account }));
     // What is set is seen by the next request.
     two.front.set_versioning(made.id, Versioning::Enabled).await.unwrap();

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::common::{World, new_bucket};
-use cairn_catalog::{AccessKeyName, Catalog, DeleteBucket, UpdateAccessKey};
+use cairn_catalog::prelude::*;
+use cairn_catalog::{AccessKeyName, DeleteBucket, UpdateAccessKey};
 use cairn_store::administration::{AccessKeyChange, AdministrationError, Credentials, NewAccessKey, Resealed};
 use cairn_store::api::{Access, GrantScope, ListBuckets, ObjectStore, StoreError};
 use cairn_store::secrets::{KeyRing, MasterKey, SecretError};

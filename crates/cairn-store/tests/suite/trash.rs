@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::common::faulty_catalog::Fault;
 use crate::common::{Body, MIB, World, key, new_bucket, sample};
-use cairn_catalog::Catalog;
+use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::{ChangeObject, CreateBucket, ObjectStore, PutObject, StoreError};

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use cairn_catalog::{
-    AccessKeyName, AdoptTenant, BucketPart, BucketSetting, CatalogError, ConfigureBucket, CreateAccessKey, CreateAccount,
-    CreateBucket, CreateTenant, DeleteBucket, LimitTenant, ListAccessKeys, ListAfter, ListBuckets, SetVersioning,
+    AccessKeyName, AdoptTenant, BucketPart, BucketSetting, CatalogError, CatalogResult, ConfigureBucket, CreateAccessKey,
+    CreateAccount, CreateBucket, CreateTenant, DeleteBucket, LimitTenant, ListAccessKeys, ListAfter, ListBuckets, SetVersioning,
     UpdateAccessKey,
 };
 use cairn_types::records::{
-    Access, CorsMethod, CorsRecord, CorsRule, Grant, GrantScope, ObjectOwnership, PublicAccessBlock, Versioning,
+    Access, BucketTagsRecord, CorsMethod, CorsRecord, CorsRule, Grant, GrantScope, KindChange, ObjectOwnership,
+    PublicAccessBlock, Tags, Versioning,
 };
 use cairn_types::{AccountId, BucketId, CatalogTime, TenantId};
 
@@ -158,8 +159,8 @@ pub async fn keeps_names_of_buckets_in_their_tenants(world: &World<'_>) {
     assert_eq!((found.owner_name.as_str(), found.record.owner), ("tester", world.account));
     assert_eq!(found.record.object_ownership, ObjectOwnership::ObjectWriter);
     // Whose name was taken has changed nothing.
-    assert_eq!(catalog.bucket_tags(world.bucket).await, Ok(Vec::new()));
-    assert_eq!(catalog.bucket_tags(elsewhere.id).await, Ok(request.tags.clone()));
+    assert_eq!(tags_of(world, world.bucket).await, Ok(Vec::new()));
+    assert_eq!(tags_of(world, elsewhere.id).await, Ok(request.tags.clone()));
     catalog.delete_bucket(DeleteBucket { bucket: world.bucket, abort_uploads: false }).await.unwrap();
     assert_eq!(catalog.bucket_by_name(world.tenant, "first".parse().unwrap()).await, Ok(None));
     assert_eq!(catalog.bucket(world.bucket).await, Ok(None));
@@ -189,7 +190,7 @@ pub async fn keeps_names_and_bodies_of_buckets_apart(world: &World<'_>) {
     assert_eq!((body.id.database(), other.id.database()), (3, 3));
     assert_ne!(body.id, other.id, "bodies are told by their ids");
     assert_eq!(catalog.bucket(body.id).await, Ok(Some(body.clone())));
-    assert_eq!(catalog.bucket_tags(body.id).await, Ok(request.tags.clone()));
+    assert_eq!(tags_of(world, body.id).await, Ok(request.tags.clone()));
     assert_eq!(catalog.bucket_by_name(TenantId(999), request.name.clone()).await, Ok(None));
     expect_refused(
         catalog.create_bucket(CreateBucket { part: BucketPart::Body(BucketId::DATABASES_MAX), ..request.clone() }).await,
@@ -314,7 +315,7 @@ pub async fn tells_when_settings_change(world: &World<'_>) {
     rose(true, "versioning").await;
     assert_eq!(catalog.set_versioning(versioning).await.unwrap().revision, record.revision);
     rose(false, "the same versioning").await;
-    let cors = BucketSetting::Cors(CorsRecord { rules: vec![cors_rule()] });
+    let cors = BucketSetting::Config(KindChange::put(&CorsRecord { rules: vec![cors_rule()] }));
     catalog.configure_bucket(ConfigureBucket { bucket: world.bucket, setting: cors }).await.unwrap();
     rose(true, "rules of CORS").await;
     world.make_bucket("another", Versioning::Unversioned).await;
@@ -323,7 +324,17 @@ pub async fn tells_when_settings_change(world: &World<'_>) {
     rose(true, "a bucket gone").await;
 }
 
-fn cors_rule() -> CorsRule {
+/// A bucket's tags; empty if it has none.
+pub(super) async fn tags_of(world: &World<'_>, bucket: BucketId) -> CatalogResult<Tags> {
+    let found = world.catalog.bucket(bucket).await?.ok_or(CatalogError::NoSuchBucket)?;
+    Ok(found.config.get::<BucketTagsRecord>()?.cloned().unwrap_or_default().tags)
+}
+
+pub(super) fn put_tags(tags: &[(String, String)]) -> BucketSetting {
+    BucketSetting::Config(KindChange::put(&BucketTagsRecord { tags: tags.to_vec() }))
+}
+
+pub(super) fn cors_rule() -> CorsRule {
     CorsRule {
         id: None,
         allowed_origins: vec!["https://a.example".to_owned()],
@@ -340,19 +351,19 @@ pub async fn keeps_settings_of_buckets(world: &World<'_>) {
     let set = |bucket, setting| catalog.configure_bucket(ConfigureBucket { bucket, setting });
     let tags = vec![("team".to_owned(), "alps".to_owned())];
     let cors = CorsRecord { rules: vec![cors_rule()] };
-    assert_eq!(catalog.bucket_tags(world.bucket).await, Ok(Vec::new()));
-    let first = set(world.bucket, BucketSetting::Tags(tags.clone())).await.unwrap();
-    let second = set(world.bucket, BucketSetting::Cors(cors.clone())).await.unwrap();
+    assert_eq!(tags_of(world, world.bucket).await, Ok(Vec::new()));
+    let first = set(world.bucket, put_tags(&tags)).await.unwrap();
+    let second = set(world.bucket, BucketSetting::Config(KindChange::put(&cors))).await.unwrap();
     assert!(second.revision > first.revision);
     let other = world.make_bucket("other", Versioning::Unversioned).await;
     let found = catalog.bucket(world.bucket).await.unwrap().unwrap();
-    assert_eq!((found.record, found.cors), (second, Some(cors.clone())));
-    assert_eq!(catalog.bucket_tags(world.bucket).await, Ok(tags.clone()));
-    assert_eq!(catalog.bucket(other).await.unwrap().unwrap().cors, None);
-    assert_eq!(catalog.bucket_tags(other).await, Ok(Vec::new()));
-    set(world.bucket, BucketSetting::Cors(CorsRecord::default())).await.unwrap();
-    assert_eq!(catalog.bucket(world.bucket).await.unwrap().unwrap().cors, None);
-    assert_eq!(catalog.bucket_tags(world.bucket).await, Ok(tags));
+    assert_eq!((found.record, found.config.get()), (second, Ok(Some(&cors))));
+    assert_eq!(tags_of(world, world.bucket).await, Ok(tags.clone()));
+    assert_eq!(catalog.bucket(other).await.unwrap().unwrap().config.get::<CorsRecord>(), Ok(None));
+    assert_eq!(tags_of(world, other).await, Ok(Vec::new()));
+    set(world.bucket, BucketSetting::Config(KindChange::delete::<CorsRecord>())).await.unwrap();
+    assert_eq!(catalog.bucket(world.bucket).await.unwrap().unwrap().config.get::<CorsRecord>(), Ok(None));
+    assert_eq!(tags_of(world, world.bucket).await, Ok(tags));
     // A new bucket is told that it blocks all, and has controls; what is deleted stays so.
     let of = async |bucket| {
         let record = catalog.bucket(bucket).await.unwrap().unwrap().record;
@@ -368,9 +379,9 @@ pub async fn keeps_settings_of_buckets(world: &World<'_>) {
     assert_eq!(of(world.bucket).await, (None, ObjectOwnership::BucketOwnerPreferred));
     assert_eq!(of(other).await, (Some(PublicAccessBlock::ALL), ObjectOwnership::BucketOwnerEnforced));
     // They go with the bucket: the suite's checker of rows would find them.
-    set(other, BucketSetting::Cors(cors)).await.unwrap();
-    set(other, BucketSetting::Tags(vec![("a".to_owned(), String::new())])).await.unwrap();
+    set(other, BucketSetting::Config(KindChange::put(&cors))).await.unwrap();
+    set(other, put_tags(&[("a".to_owned(), String::new())])).await.unwrap();
     catalog.delete_bucket(DeleteBucket { bucket: other, abort_uploads: true }).await.unwrap();
-    expect_error(catalog.bucket_tags(other).await, &CatalogError::NoSuchBucket);
-    expect_error(set(other, BucketSetting::Tags(Vec::new())).await, &CatalogError::NoSuchBucket);
+    expect_error(tags_of(world, other).await, &CatalogError::NoSuchBucket);
+    expect_error(set(other, BucketSetting::Config(KindChange::delete::<BucketTagsRecord>())).await, &CatalogError::NoSuchBucket);
 }

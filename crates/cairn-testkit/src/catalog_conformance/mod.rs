@@ -14,6 +14,7 @@ pub mod notes;
 pub mod objects;
 pub mod random;
 pub mod reference;
+pub mod upgrade;
 pub mod uploads;
 
 use std::sync::Arc;
@@ -42,7 +43,7 @@ pub trait Subject: Send + Sync {
     fn catalog(&self) -> Arc<dyn Catalog>;
     /// Lets catalog time pass.
     fn pass(&self, duration: Duration) -> BoxFuture<'_, ()>;
-    /// Whether [`Catalog::retire_incarnation`] begins new lives. Engines whose log alone may do that (L7) refuse it.
+    /// Whether [`cairn_catalog::ChunkCatalog::retire_incarnation`] begins new lives. Engines whose log alone may do that (L7) refuse it.
     fn begins_lives_on_request(&self) -> bool {
         true
     }
@@ -142,6 +143,10 @@ pub async fn run_all(make: &Make) {
         directory::lists_buckets_and_keys;
         directory::keeps_settings_of_buckets;
         directory::tells_when_settings_change;
+        upgrade::writes_format_1_until_finalized;
+        upgrade::moves_tags_and_cors_when_they_are_next_written;
+        upgrade::keeps_a_new_kind_of_bucket_configuration;
+        upgrade::keeps_extended_attributes;
     }
     for seed in 0..24 {
         let subject = make().await;

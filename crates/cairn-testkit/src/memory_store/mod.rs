@@ -11,12 +11,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_disk::{Clock, Random};
 use cairn_store::api::{
-    AccessKey, Bucket, ChangeObject, Changed, CompleteUpload, CopyObject, CopyPart, CorsRecord, CreateBucket, CreateUpload,
-    DeleteObject, DeleteTarget, Deleted, Digests, FoundParts, GetObject, ListBuckets, ListObjects, ListParts, ListUploads,
-    ListVersions, LockConfiguration, ObjectBody, ObjectBodyExt as _, ObjectContent, ObjectHead, ObjectLock, ObjectOwnership,
-    ObjectPage, ObjectPart, ObjectParts, ObjectReader, ObjectStore, OpenObject, Page, Part, PartExtent, PublicAccessBlock,
-    PutObject, Quota, SourceVersion, StorageClass, StoreError, StoreResult, Tags, Upload, UploadName, UploadPage, UploadPart,
-    UploadState, VersionChange, VersionPage, Versioning, WriteCondition, Written,
+    AccessKey, Bucket, BucketConfig, BucketConfigChange, BucketTagsRecord, ChangeObject, Changed, CompleteUpload, CopyObject,
+    CopyPart, CreateBucket, CreateUpload, DeleteObject, DeleteTarget, Deleted, Digests, FoundParts, GetObject, ListBuckets,
+    ListObjects, ListParts, ListUploads, ListVersions, LockConfiguration, ObjectBody, ObjectBodyExt as _, ObjectContent,
+    ObjectHead, ObjectLock, ObjectOwnership, ObjectPage, ObjectPart, ObjectParts, ObjectReader, ObjectStore, OpenObject, Page,
+    Part, PartExtent, PublicAccessBlock, PutObject, Quota, SourceVersion, StorageClass, StoreError, StoreResult, Tags, Upload,
+    UploadName, UploadPage, UploadPart, UploadState, VersionChange, VersionPage, Versioning, WriteCondition, Written,
 };
 use cairn_types::{AccountId, BucketId, CatalogTime, Checksum, ETag, ObjectKey, ObjectMetadata, TenantId, UploadId, VersionId};
 use futures::future::BoxFuture;
@@ -47,7 +47,6 @@ struct BucketState {
     bucket: Arc<Bucket>,
     /// Per key its versions, the newest last; never empty.
     objects: BTreeMap<ObjectKey, Vec<StoredVersion>>,
-    tags: Tags,
     uploads: BTreeMap<UploadId, OpenUpload>,
 }
 
@@ -69,6 +68,7 @@ struct Beside {
     storage_class: StorageClass,
 }
 
+#[derive(Clone)]
 struct Object {
     metadata: ObjectMetadata,
     etag: ETag,
@@ -361,6 +361,10 @@ impl ObjectStore for MemoryStore {
             state.sequence += 1;
             let id = BucketId(state.sequence);
             let owner_name = state.accounts.get(&request.owner).cloned().unwrap_or_default();
+            let mut config = BucketConfig::default();
+            if !request.tags.is_empty() {
+                config.apply(BucketConfigChange::put(&BucketTagsRecord { tags: request.tags }));
+            }
             let bucket = Arc::new(Bucket {
                 id,
                 tenant: request.tenant,
@@ -369,18 +373,13 @@ impl ObjectStore for MemoryStore {
                 owner_name,
                 created_ms: now,
                 versioning: if request.lock.is_some() { Versioning::Enabled } else { Versioning::Unversioned },
-                cors: None,
+                config,
                 public_access_block: Some(PublicAccessBlock::ALL),
                 object_ownership: request.object_ownership,
                 lock: request.lock,
                 quota: Quota::default(),
             });
-            let own = BucketState {
-                bucket: Arc::clone(&bucket),
-                tags: request.tags,
-                objects: BTreeMap::new(),
-                uploads: BTreeMap::new(),
-            };
+            let own = BucketState { bucket: Arc::clone(&bucket), objects: BTreeMap::new(), uploads: BTreeMap::new() };
             state.buckets.insert(id, own);
             Ok(bucket)
         })
@@ -415,24 +414,14 @@ impl ObjectStore for MemoryStore {
         })
     }
 
-    fn bucket_tags(&self, id: BucketId) -> BoxFuture<'_, StoreResult<Tags>> {
-        Box::pin(async move { self.with_bucket(id, |bucket, _| Ok(bucket.tags.clone())) })
+    fn bucket_config(&self, id: BucketId) -> BoxFuture<'_, StoreResult<BucketConfig>> {
+        Box::pin(async move { self.with_bucket(id, |bucket, _| Ok(bucket.bucket.config.clone())) })
     }
 
-    fn set_bucket_tags(&self, id: BucketId, tags: Tags) -> BoxFuture<'_, StoreResult<()>> {
+    fn change_bucket_config(&self, id: BucketId, change: BucketConfigChange) -> BoxFuture<'_, StoreResult<()>> {
         Box::pin(async move {
             self.with_bucket(id, |bucket, _| {
-                bucket.tags = tags;
-                Ok(())
-            })
-        })
-    }
-
-    fn set_bucket_cors(&self, id: BucketId, cors: CorsRecord) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(async move {
-            self.with_bucket(id, |bucket, _| {
-                let cors = Some(cors).filter(|cors| !cors.rules.is_empty());
-                bucket.bucket = Arc::new(Bucket { cors, ..(*bucket.bucket).clone() });
+                Arc::make_mut(&mut bucket.bucket).config.apply(change);
                 Ok(())
             })
         })
@@ -545,10 +534,12 @@ impl ObjectStore for MemoryStore {
             self.with_bucket(bucket, |bucket, _| {
                 let versions = bucket.objects.get_mut(&key).ok_or(StoreError::NoSuchKey)?;
                 let version = versions.iter_mut().find(|version| version.version_id == head.version_id);
-                let beside = &mut version.ok_or(StoreError::NoSuchVersion)?.beside;
+                let StoredVersion { beside, object, .. } = version.ok_or(StoreError::NoSuchVersion)?;
                 beside.lock = ObjectLock::changed(beside.lock, &change, bucket.bucket.lock, now)?;
-                if let VersionChange::Tags(tags) = change {
-                    beside.tags = tags;
+                match (change, object) {
+                    (VersionChange::Tags(tags), _) => beside.tags = tags,
+                    (VersionChange::Attribute(change), Some(object)) => Arc::make_mut(object).metadata.attributes.apply(change),
+                    _ => {}
                 }
                 Ok(Changed { version_id: head.version_id, versioning: head.versioning })
             })

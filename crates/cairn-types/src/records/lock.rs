@@ -130,6 +130,8 @@ pub enum VersionChange {
     },
     /// Whether a legal hold is on.
     LegalHold(bool),
+    /// Sets or deletes an extended attribute.
+    Attribute(super::AttributeChange),
 }
 
 /// Why Object Lock stands in the way.
@@ -193,7 +195,7 @@ impl ObjectLock {
     ) -> Result<Option<Self>, LockRefusal> {
         let mut lock = lock.unwrap_or_default();
         match change {
-            VersionChange::Tags(_) => {}
+            VersionChange::Tags(_) | VersionChange::Attribute(_) => {}
             VersionChange::LegalHold(is_on) => {
                 Self::check_new(Some(Self::default()), bucket, now)?;
                 lock.legal_hold = if *is_on { LegalHold::On } else { LegalHold::Off };

@@ -3,6 +3,7 @@
 mod blob;
 mod bucket_settings;
 mod directory;
+mod kinds;
 mod lock;
 mod upload;
 mod version;
@@ -15,6 +16,10 @@ pub use bucket_settings::{BucketTagsRecord, CorsMethod, CorsRecord, CorsRule, Ta
 pub use directory::{
     Access, AccessKeyRecord, AccountRecord, BucketRecord, Grant, GrantScope, InvalidTenantName, ObjectOwnership,
     PublicAccessBlock, Quota, TenantName, TenantRecord, Trashed, UsageRecord, Versioning,
+};
+pub use kinds::{
+    AttributeChange, BucketConfig, BucketConfigChange, ExtendedAttributes, Kind, KindChange, KindMap, OfBucket, OfVersion,
+    Registered,
 };
 pub use lock::{
     DefaultRetention, LegalHold, LockConfiguration, LockRefusal, ObjectLock, Retention, RetentionMode, RetentionPeriod,

@@ -389,15 +389,24 @@ impl Field for Checksum {
     }
 }
 
+/// Set in the header bitmap if extended attributes follow. Release 0.1.0 rejects a record with this bit, so it cannot serve a version
+/// and ignore its attributes.
+const HAS_ATTRIBUTES: u8 = 0x80;
+
 impl Field for ObjectMetadata {
     fn write(&self, out: &mut Vec<u8>) {
         let headers = self.headers();
         // One byte says which of the headers are there; most objects have one or none.
-        out.push(headers.iter().enumerate().filter(|(_, header)| header.is_some()).fold(0, |bits, (place, _)| bits | 1 << place));
+        let bits =
+            headers.iter().enumerate().filter(|(_, header)| header.is_some()).fold(0, |bits, (place, _)| bits | 1 << place);
+        out.push(if self.attributes.is_empty() { bits } else { bits | HAS_ATTRIBUTES });
         for header in headers.into_iter().flatten() {
             header.write(out);
         }
         self.user.write(out);
+        if !self.attributes.is_empty() {
+            self.attributes.write(out);
+        }
     }
 
     fn read(from: &mut Bytes) -> Result<Self, Problem> {
@@ -413,12 +422,15 @@ impl Field for ObjectMetadata {
             cache_control: next(4)?,
             expires: next(5)?,
             website_redirect_location: next(6)?,
-            user: Vec::new(),
+            ..Self::default()
         };
-        if bits & 0x80 != 0 {
-            return Err(Problem::Value("the headers"));
-        }
         metadata.user = Field::read(from)?;
+        if bits & HAS_ATTRIBUTES != 0 {
+            metadata.attributes = Field::read(from)?;
+            if metadata.attributes.is_empty() {
+                return Err(Problem::Value("the extended attributes"));
+            }
+        }
         Ok(metadata)
     }
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::Catalog;
 use cairn_catalog::postgres::PostgresCatalog;
+use cairn_catalog::prelude::*;
 use cairn_disk::Environment;
 use cairn_replica::works::Work;
 use cairn_store::Store;

@@ -14,7 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::postgres::{PostgresCatalog, PostgresMachine, migrate};
-use cairn_catalog::{Catalog, CatalogError, RetireIncarnation, ZoneView};
+use cairn_catalog::prelude::*;
+use cairn_catalog::{CatalogError, RetireIncarnation, ZoneView};
 use cairn_disk::Environment;
 use cairn_store::Store;
 use cairn_types::ids::ZONE_COUNT;

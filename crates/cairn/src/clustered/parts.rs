@@ -2,7 +2,8 @@
 //! words: buckets would be missing, or be made where nobody else looks.
 
 use bytes::Bytes;
-use cairn_catalog::{Catalog, ListAfter, SaveNote};
+use cairn_catalog::prelude::*;
+use cairn_catalog::{ListAfter, SaveNote};
 use cairn_types::StoreId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

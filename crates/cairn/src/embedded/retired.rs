@@ -12,9 +12,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_catalog::ListIncomplete;
 use cairn_catalog::embedded::log::keeper::{ZonePhase, ZoneStatus};
 use cairn_catalog::embedded::machine::LogCatalog;
-use cairn_catalog::{Catalog, ListIncomplete};
+use cairn_catalog::prelude::*;
 use cairn_disk::zone_directory::{self, Inspection};
 use cairn_disk::{Disk, Environment};
 use cairn_types::records::ZoneSet;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::{Incarnation, ZoneIndex};
+use cairn_types::{Incarnation, StoreFormat, ZoneIndex};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
@@ -217,6 +217,8 @@ pub(super) struct Shared {
     pub time_ms: AtomicU64,
     /// The zones' present incarnations and the durable positions of their segments in them (L7), told by whoever runs those.
     pub lives: [Mutex<Life>; ZONE_COUNT],
+    /// The store format that each zone must record in its identity file (U2).
+    pub format: tokio::sync::watch::Sender<StoreFormat>,
     /// For monitoring.
     pub statistics: Arc<Statistics>,
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use cairn_disk::zone_directory::{self, IDENTITY_FORMAT, Identity, Inspection, ZoneDirectory, ZoneLock, ZoneState};
+use cairn_disk::zone_directory::{self, Identity, Inspection, ZoneDirectory, ZoneLock, ZoneState};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Incarnation, StoreId};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -509,7 +509,7 @@ impl<M: Machine> Keeper<M> {
                     () = making_spares => Ok(Ended::Away(String::new())),
                 }
             };
-            mounts::noting(directory, known, taking_part).await
+            mounts::noting(directory, known, self.shared.format.subscribe(), taking_part).await
         }
         .await;
         if result.is_err() {
@@ -600,8 +600,9 @@ impl<M: Machine> Keeper<M> {
         self.place.look_at_mount(&self.mount_points).await?;
         self.place.check_own(self.store).await?;
         zone_directory::retire_contents(&*disk, &path, &old.to_string()).await?;
+        let format = self.shared.format.borrow().0;
         let identity = Identity {
-            format: IDENTITY_FORMAT,
+            format,
             store: self.store,
             zone: self.place.names[index].clone(),
             zones: self.place.names.clone(),

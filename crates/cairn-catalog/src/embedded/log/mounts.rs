@@ -1,8 +1,11 @@
-//! What a zone remembers of which zones are file systems of their own (rule L9): each remembers it of all, since the one that is missing cannot say.
+//! Keeps the store-wide facts in a zone's identity file current: which zones are mount points (L9), and the store format (U2).
+//!
+//! Each zone records the mount points of all three, because a zone whose mount is missing cannot report its own.
 
 use std::time::Duration;
 
 use cairn_disk::zone_directory::ZoneDirectory;
+use cairn_types::StoreFormat;
 use cairn_types::ids::ZONE_COUNT;
 use tokio::sync::{oneshot, watch};
 
@@ -18,6 +21,7 @@ pub type MountPoints = [bool; ZONE_COUNT];
 pub async fn noting<T>(
     directory: &ZoneDirectory,
     mut known: watch::Receiver<MountPoints>,
+    mut format: watch::Receiver<StoreFormat>,
     taking_part: impl Future<Output = T>,
 ) -> T {
     let (ending, mut ended) = oneshot::channel::<()>();
@@ -27,18 +31,22 @@ pub async fn noting<T>(
         outcome
     };
     let noting = async {
+        // The format may have been raised while the zone was offline.
+        format.mark_changed();
         loop {
             tokio::select! {
                 biased;
                 _ = &mut ended => return,
                 changed = known.changed() => if changed.is_err() { return },
+                changed = format.changed() => if changed.is_err() { return },
             }
-            let mount_points = *known.borrow_and_update();
-            if directory.identity().mount_points == mount_points {
+            let stored = directory.identity();
+            let wanted = (*known.borrow_and_update(), format.borrow_and_update().0.max(stored.format));
+            if (stored.mount_points, stored.format) == wanted {
                 continue;
             }
-            if let Err(error) = directory.update(|identity| identity.mount_points = mount_points).await {
-                tracing::warn!(%error, "a zone could not note which zones are mount points, and tries again");
+            if let Err(error) = directory.update(|identity| (identity.mount_points, identity.format) = wanted).await {
+                tracing::warn!(%error, "could not update a zone's identity file; retrying");
                 known.mark_changed();
                 tokio::select! {
                     biased;

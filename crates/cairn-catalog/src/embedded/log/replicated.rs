@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_disk::Environment;
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::{Incarnation, StoreId, ZoneIndex, ZoneName};
+use cairn_types::{Incarnation, StoreFormat, StoreId, ZoneIndex, ZoneName};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -131,12 +131,15 @@ impl<M: Machine> Replicated<M> {
         let lives = history
             .marks
             .map(|mark| Mutex::new(Life { incarnation: Incarnation(mark.incarnation), segment_position: mark.segment_position }));
+        // A raised fence is in two zones, so any two voters include one that has it (U2).
+        let format = ready.iter().flatten().map(|(directory, _)| directory.identity().format).max();
         let shared = Arc::new(Shared {
             reader: RwLock::new(None),
             trim_floor: Arc::default(),
             applying: Arc::default(),
             time_ms: AtomicU64::new(history.time_ms),
             lives,
+            format: watch::Sender::new(format.map_or(StoreFormat::V1, StoreFormat)),
             statistics: Arc::new(Statistics::starting_at(history.position.index)),
         });
         let (commands, command_receiver) = mpsc::channel(settings.queue_length.unwrap_or(QUEUE_LENGTH));
@@ -276,6 +279,23 @@ impl<M: Machine> Replicated<M> {
     /// What each zone is doing.
     pub fn zones(&self) -> &[watch::Receiver<ZoneStatus>; ZONE_COUNT] {
         &self.zones
+    }
+
+    /// The store format that the zones' identity files demand, or are about to demand.
+    pub fn fence(&self) -> StoreFormat {
+        *self.shared.format.borrow()
+    }
+
+    /// Makes every zone demand this store format, and returns once two have done so durably. From then on an older binary cannot
+    /// find two voters (U2). An offline or rebuilt zone follows when it joins.
+    pub async fn raise_fence(&self, format: StoreFormat) {
+        self.shared.format.send_modify(|current| *current = format.max(*current));
+        let is_fenced = |zone: &&watch::Receiver<ZoneStatus>| {
+            zone.borrow().directory.as_ref().is_some_and(|directory| directory.identity().format >= format.0)
+        };
+        while self.zones.iter().filter(is_fenced).count() < 2 {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
     }
 
     /// The store's id.

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cairn_disk::zone_directory::{IDENTITY_FORMAT, Identity, Inspection, ZoneDirectory, ZoneLock, ZoneState};
+use cairn_disk::zone_directory::{Identity, Inspection, ZoneDirectory, ZoneLock, ZoneState};
 use cairn_disk::{Environment, Executor};
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::{Incarnation, StoreId, ZoneIndex};
+use cairn_types::{Incarnation, StoreFormat, StoreId, ZoneIndex};
 use tokio::sync::oneshot;
 
 use super::decide::{Found, majority, rank};
@@ -130,7 +130,8 @@ async fn form_now(
             continue;
         }
         let identity = Identity {
-            format: IDENTITY_FORMAT,
+            // The format is raised afterwards, unless this is the target of a migration from an older store.
+            format: StoreFormat::V1.0,
             store,
             zone: place.names[place.zone.get()].clone(),
             zones: place.names.clone(),

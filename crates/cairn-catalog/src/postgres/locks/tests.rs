@@ -55,6 +55,7 @@ fn session_of(command: &Command) -> Option<SessionId> {
         | Command::RestoreBucket(_)
         | Command::SetVersioning(_)
         | Command::ConfigureBucket(_)
+        | Command::RaiseFormat(_)
         | Command::SaveNote(_) => None,
     }
 }

@@ -9,7 +9,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cairn_catalog::{Catalog as _, InMemoryCatalog, Limits, RetireIncarnation};
+use cairn_catalog::prelude::*;
+use cairn_catalog::{InMemoryCatalog, Limits, RetireIncarnation};
 use cairn_s3::observe::Form;
 use cairn_s3::serve_connection;
 use cairn_store::administration::Credentials;

@@ -104,6 +104,14 @@ impl Backend for FaultyMachine {
         Box::pin(std::future::ready(Ok(Generations { now, ..Generations::default() })))
     }
 
+    fn fence(&self) -> CatalogFuture<'_, cairn_catalog::Fence> {
+        self.inner.machine().fence()
+    }
+
+    fn raise_fence(&self, format: cairn_types::StoreFormat) -> CatalogFuture<'_, ()> {
+        self.inner.machine().raise_fence(format)
+    }
+
     fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
         Box::pin(async move {
             let fault = self.faults.of(&command);

@@ -10,7 +10,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::{Catalog, InMemoryCatalog, Limits, ListBlobs, RetireIncarnation};
+use cairn_catalog::prelude::*;
+use cairn_catalog::{InMemoryCatalog, Limits, ListBlobs, RetireIncarnation};
 use cairn_store::administration::Credentials;
 use cairn_store::api::{
     BodyFailed, Bucket, CopyObject, CreateBucket, DeleteObject, DeleteTarget, Digests, GetObject, ObjectBody, ObjectContent,

@@ -1,0 +1,83 @@
+//! Operations on the catalog as a whole: restores, migrations and upgrades.
+
+use cairn_types::StoreFormat;
+
+use crate::{CatalogFuture, GivenNumbers, ImportRows, ListRows, RowPage};
+
+/// Restores, migrations and upgrades.
+pub trait MaintenanceCatalog {
+    /// How often the catalog has lost acknowledged commits, and how much of that an administrator has reviewed (P5).
+    fn generations(&self) -> CatalogFuture<'_, Generations>;
+
+    /// Records a restore from a backup. Call it before the first gateway starts, because only a gateway that kept running can detect a
+    /// restore. Garbage collection pauses until `note_reviewed`, and no session id or sequence number is reused. Errors: `Refused` from
+    /// a backend that cannot be restored separately from the zones.
+    fn note_restored(&self) -> CatalogFuture<'_, ()>;
+
+    /// Resumes garbage collection after an administrator has reviewed `seen`. A later loss needs another review. Errors: `Refused` if
+    /// there was nothing to review.
+    fn note_reviewed(&self, seen: Generations) -> CatalogFuture<'_, ()>;
+
+    /// Returns a page of one table's raw rows in key order, for `import_rows` of another catalog. Each page is its own snapshot.
+    fn rows(&self, request: ListRows) -> CatalogFuture<'_, RowPage>;
+
+    /// The highest sequence number and session id assigned so far.
+    fn given_numbers(&self) -> CatalogFuture<'_, GivenNumbers>;
+
+    /// Writes raw rows in one commit. Only the session is validated, so the catalog must not be serving yet.
+    fn import_rows(&self, request: ImportRows) -> CatalogFuture<'_, ()>;
+
+    /// Waits for this process's commits in progress, and rejects new ones with `Unavailable` until the guard is dropped. Callers retry
+    /// that error. Sessions, leases and notes keep working.
+    fn stand_still(&self) -> CatalogFuture<'_, Standstill>;
+
+    /// The store format and the state of the fence.
+    fn format_status(&self) -> CatalogFuture<'_, FormatStatus>;
+
+    /// Locks out binaries that do not support `format`, waits until their leases have expired, and then raises the store format (U2).
+    /// It never lowers the format, and it is idempotent.
+    fn raise_format(&self, format: StoreFormat) -> CatalogFuture<'_, ()>;
+}
+
+/// The guard of a write freeze ([`MaintenanceCatalog::stand_still`]).
+#[derive(Debug)]
+pub struct Standstill {
+    pub(crate) _exclusive: tokio::sync::OwnedRwLockWriteGuard<()>,
+}
+
+/// Where a catalog is in an upgrade.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FormatStatus {
+    /// The format that gateways write (U1).
+    pub format: StoreFormat,
+    /// Which binaries may use the catalog. It is ahead of `format` while an upgrade is being finalized, or if that was interrupted.
+    pub fence: Fence,
+}
+
+/// What keeps older binaries out of a catalog (U2).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fence {
+    /// A binary must support this format to use the catalog.
+    pub oldest_allowed: StoreFormat,
+    /// Whether a gateway that does not support [`StoreFormat::CURRENT`] has used the catalog in the last few seconds.
+    pub has_older_gateways: bool,
+}
+
+/// What a catalog may have forgotten (P5), for an administrator to look at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Generations {
+    /// Rises whenever the catalog is found to have forgotten something that it had acknowledged.
+    pub now: i64,
+    /// The one that an administrator has looked at.
+    pub reviewed: i64,
+    /// The latest of the timelines of which no gateway could say that it has what the one before it had acknowledged.
+    pub unattested: Option<i64>,
+}
+
+impl Generations {
+    /// Whether the catalog may lack something, and nobody has looked: until somebody has, nothing is collected, and no chunk is moved.
+    #[must_use]
+    pub fn may_lack(&self) -> bool {
+        self.now > self.reviewed || self.unattested.is_some()
+    }
+}

@@ -1,0 +1,66 @@
+//! Bucket configuration: one row for each bucket and kind, opaque to the catalog.
+//!
+//! Format 1 keeps tags and CORS in tables of their own, and a format 1 store must stay readable by older gateways (U1). So these
+//! two kinds are written to the old tables until the upgrade is finalized. After that, a row moves when it is next written, which
+//! spares a bulk migration.
+
+use cairn_types::records::{BucketConfig, BucketConfigChange, BucketTagsRecord, CorsRecord, OfBucket, Registered};
+use cairn_types::{BucketId, StoreFormat};
+
+use super::reader::{StateReader, Table, rows_beginning};
+use super::tables::{BUCKET_CONFIG, BUCKET_CORS, BUCKET_TAGS, bucket_config_key, bucket_key, read_bucket_config_key};
+use super::transaction::Transaction;
+use super::upgrade;
+use crate::{BUCKET_CONFIG_LENGTH_MAX, CatalogError, CatalogResult};
+
+/// Kind numbers and their tables in format 1.
+const FORMAT_1_TABLES: [(u8, Table); 2] = [
+    (<BucketTagsRecord as Registered<OfBucket>>::KIND.number, BUCKET_TAGS),
+    (<CorsRecord as Registered<OfBucket>>::KIND.number, BUCKET_CORS),
+];
+
+pub(super) fn read(reader: &(impl StateReader + ?Sized), bucket: BucketId) -> CatalogResult<BucketConfig> {
+    let key = bucket_key(bucket);
+    let old = FORMAT_1_TABLES
+        .into_iter()
+        .filter_map(|(kind, table)| reader.get(table, &key).map(|value| value.map(|value| (kind, value))).transpose());
+    let new = rows_beginning(reader, BUCKET_CONFIG, &key).map(|row| {
+        let (key, value) = row?;
+        Ok((read_bucket_config_key(&key)?.1, value))
+    });
+    // Every read is attempted before an error is returned, so that PostgreSQL fetches all missing rows in one round trip.
+    let rows: Vec<_> = old.chain(new).collect();
+    rows.into_iter().collect::<CatalogResult<Vec<_>>>().map(BucketConfig::from_stored)
+}
+
+pub(super) fn write(transaction: &mut Transaction<'_>, bucket: BucketId, change: BucketConfigChange) -> CatalogResult<()> {
+    let BucketConfigChange { kind, value, .. } = change;
+    if let Some(length) = value.as_ref().map(bytes::Bytes::len).filter(|length| *length > BUCKET_CONFIG_LENGTH_MAX) {
+        let name = kind.name;
+        return Err(CatalogError::Refused(format!("{name} has {length} bytes; the limit is {BUCKET_CONFIG_LENGTH_MAX}")));
+    }
+    let mut row = (BUCKET_CONFIG, bucket_config_key(bucket, kind.number));
+    if let Some((_, table)) = FORMAT_1_TABLES.into_iter().find(|(number, _)| *number == kind.number) {
+        if upgrade::format(transaction)? == StoreFormat::V1 {
+            row = (table, bucket_key(bucket));
+        } else {
+            transaction.delete(table, bucket_key(bucket));
+        }
+    }
+    match value {
+        Some(value) => transaction.put(row.0, row.1, value),
+        None => transaction.delete(row.0, row.1),
+    }
+    Ok(())
+}
+
+pub(super) fn delete_all(transaction: &mut Transaction<'_>, bucket: BucketId) -> CatalogResult<()> {
+    let rows: Vec<_> = rows_beginning(transaction, BUCKET_CONFIG, &bucket_key(bucket)).collect::<CatalogResult<_>>()?;
+    for (key, _) in rows {
+        transaction.delete(BUCKET_CONFIG, key);
+    }
+    for (_, table) in FORMAT_1_TABLES {
+        transaction.delete(table, bucket_key(bucket));
+    }
+    Ok(())
+}

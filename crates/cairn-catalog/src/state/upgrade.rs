@@ -1,0 +1,50 @@
+//! The store format, and the check that keeps newer records out of an older store (U1).
+
+use cairn_types::StoreFormat;
+use cairn_types::records::{Kind, VersionChange};
+
+use super::Command;
+use super::reader::StateReader;
+use super::tables::META_FORMAT;
+use super::transaction::{Transaction, meta};
+use crate::{BucketSetting, CatalogError, CatalogResult, ChangeVersion, ConfigureBucket, CopyVersion, PutVersion};
+
+/// A store without the row has format 1.
+pub(super) fn format(reader: &(impl StateReader + ?Sized)) -> CatalogResult<StoreFormat> {
+    let stored = u32::try_from(meta(reader, META_FORMAT)?).unwrap_or(u32::MAX);
+    Ok(StoreFormat(stored).max(StoreFormat::V1))
+}
+
+/// Never lowers the format. The caller has raised the backend's fence first (U2).
+pub(super) fn raise(transaction: &mut Transaction<'_>, to: StoreFormat) -> CatalogResult<()> {
+    if format(transaction)? < to {
+        transaction.set_meta(META_FORMAT, to.0.into());
+    }
+    Ok(())
+}
+
+/// Rejects a command that would write a kind that is newer than the store.
+pub(super) fn check(transaction: &Transaction<'_>, command: &Command) -> CatalogResult<()> {
+    match newest_kind(command) {
+        Some(kind) if kind.since > format(transaction)? => Err(CatalogError::UpgradeRequired(kind)),
+        _ => Ok(()),
+    }
+}
+
+/// Of the kinds that a command writes, the one that needs the newest format; `None` if format 1 is enough.
+pub(crate) fn newest_kind(command: &Command) -> Option<Kind> {
+    let kind = match command {
+        Command::PutVersion(PutVersion { attributes, .. }) | Command::CopyVersion(CopyVersion { attributes, .. }) => {
+            attributes.metadata.attributes.newest_added_kind()
+        }
+        Command::CreateUpload(request) => request.attributes.metadata.attributes.newest_added_kind(),
+        Command::ChangeVersion(ChangeVersion { change: VersionChange::Attribute(change), .. }) => {
+            change.value.as_ref().map(|_| change.kind)
+        }
+        Command::ConfigureBucket(ConfigureBucket { setting: BucketSetting::Config(change), .. }) => {
+            change.value.as_ref().map(|_| change.kind)
+        }
+        _ => None,
+    };
+    kind.filter(|kind| kind.since > StoreFormat::V1)
+}

@@ -1,0 +1,85 @@
+//! U2 for the embedded catalog: once the fence is raised, an older binary never finds two zones that it may open.
+
+use std::time::Duration;
+
+use cairn_disk::zone_directory::{Inspection, inspect};
+use cairn_testkit::sim_environment::simulate;
+use cairn_types::StoreFormat;
+
+use crate::trouble::{all_vote, away, some_appends, start};
+use crate::world::{World, path};
+
+/// The format in each zone's identity file.
+async fn formats(world: &World) -> Vec<u32> {
+    let mut formats = Vec::new();
+    for zone in 0..3 {
+        let Inspection::Identity(identity) = inspect(&world.disk, &path(zone)).await.unwrap() else {
+            panic!("zone {zone} is empty")
+        };
+        formats.push(identity.format);
+    }
+    formats
+}
+
+/// U1, U2: restarts leave the format alone. The fence survives a power loss, and a zone that missed it gets it when it returns.
+#[test]
+fn the_fence_is_durable_in_two_zones_and_reaches_the_third() {
+    for seed in 0..8 {
+        simulate(async move {
+            let mut world = World::new(seed);
+            let life = start(&mut world).await;
+            all_vote(&life.store).await;
+            world.end(life, true).await;
+            let life = start(&mut world).await;
+            all_vote(&life.store).await;
+            assert_eq!(formats(&world).await, [1, 1, 1]);
+
+            away(&world, 0);
+            some_appends(&world, &life, 3).await;
+            life.store.raise_fence(StoreFormat::V2).await;
+            world.end(life, true).await;
+            assert_eq!(formats(&world).await, [1, 2, 2]);
+
+            // Only one of the two voters has the fence.
+            let offline = away(&world, 1);
+            let life = start(&mut world).await;
+            assert_eq!(life.store.fence(), StoreFormat::V2);
+            world.disk.lift(offline);
+            all_vote(&life.store).await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            assert_eq!(formats(&world).await, [2, 2, 2]);
+        });
+    }
+}
+
+/// U2: with format 1, a rebuilt zone and a zone that missed the fence would let an older binary start.
+#[test]
+fn a_rebuilt_zone_gets_the_fence() {
+    simulate(async {
+        let mut world = World::new(1);
+        let life = start(&mut world).await;
+        all_vote(&life.store).await;
+        life.store.raise_fence(StoreFormat::V2).await;
+        world.end(life, true).await;
+        world.wipe(2);
+        let life = start(&mut world).await;
+        while !matches!(inspect(&world.disk, &path(2)).await, Ok(Inspection::Identity(_))) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        assert_eq!(formats(&world).await[2], 2);
+        all_vote(&life.store).await;
+    });
+}
+
+/// U2: one zone is not enough to keep an older binary out, so the caller waits.
+#[test]
+fn the_fence_needs_two_zones() {
+    simulate(async {
+        let mut world = World::new(1);
+        let life = start(&mut world).await;
+        all_vote(&life.store).await;
+        away(&world, 0);
+        away(&world, 1);
+        assert!(tokio::time::timeout(Duration::from_secs(30), life.store.raise_fence(StoreFormat::V2)).await.is_err());
+    });
+}

@@ -1,0 +1,94 @@
+//! U2 on PostgreSQL. These tests send the SQL that a format 1 gateway sends; the upgrade suite runs the released binary.
+
+use std::time::Duration;
+
+use cairn_catalog::postgres::migrate;
+use cairn_catalog::prelude::*;
+use cairn_catalog::{CatalogError, Fence, WriteCondition};
+use cairn_types::StoreFormat;
+use cairn_types::records::Versioning;
+use tokio::time::Instant;
+use tokio_postgres::{Client, Error};
+
+use crate::gateways::{gateway, prepare, put};
+use crate::server::{Server, server};
+
+/// One connection of a format 1 gateway.
+struct Older(Client);
+
+impl Older {
+    async fn connect(server: &Server, schema: &str) -> Self {
+        let client = server.connect().await;
+        client.batch_execute(&format!("SET search_path = {schema}")).await.unwrap();
+        Self(client)
+    }
+
+    async fn create_lane(&self) -> Result<i64, Error> {
+        Ok(self.0.query_one("INSERT INTO lanes (used_ms) SELECT catalog_ms FROM clock RETURNING id", &[]).await?.get(0))
+    }
+
+    async fn heartbeat(&self, lane: i64) -> Result<(), Error> {
+        self.0.execute("SELECT beat($1, 1, 0, 0, 0, '{}', '{}', 1)", &[&lane]).await.map(drop)
+    }
+
+    async fn begin_commit(&self, lane: i64) -> Result<(), Error> {
+        self.0.execute("SELECT begin_commit($1, 2, '{}', '{}', NULL, NULL)", &[&lane]).await.map(drop)
+    }
+}
+
+fn code<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
+    result.unwrap_err().code().unwrap().code().to_owned()
+}
+
+/// U2: the fence stops heartbeats, commits and new connections, and the format rises only after the lease (P4, R3) has expired.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
+async fn finalizing_locks_out_an_older_gateway_and_waits_for_its_lease() {
+    let server = server();
+    let settings = server.settings("fenced");
+    migrate(&settings).await.unwrap();
+    let catalog = gateway(settings);
+    let (bucket, session) = prepare(&catalog, Versioning::Enabled).await;
+    assert!(!catalog.format_status().await.unwrap().fence.has_older_gateways);
+    let older = Older::connect(&server, "fenced").await;
+    let lane = older.create_lane().await.unwrap();
+    older.heartbeat(lane).await.unwrap();
+    assert_eq!(catalog.format_status().await.unwrap().fence, Fence { oldest_allowed: StoreFormat::V1, has_older_gateways: true });
+
+    let last_lease_began = Instant::now();
+    older.heartbeat(lane).await.unwrap();
+    catalog.raise_format(StoreFormat::V2).await.unwrap();
+    assert!(last_lease_began.elapsed() >= Duration::from_secs(4), "the format rose while the older gateway could still serve");
+    assert_eq!(
+        catalog.format_status().await.unwrap().fence,
+        Fence { oldest_allowed: StoreFormat::V2, has_older_gateways: false }
+    );
+    assert_eq!(code(older.heartbeat(lane).await), "CN002");
+    assert_eq!(code(older.begin_commit(lane).await), "CN002");
+    assert_eq!(code(older.create_lane().await), "CN006");
+    // A format 1 gateway knows three migrations and checks this at start-up.
+    assert_eq!(older.0.query_one("SELECT max(oldest) FROM migrations", &[]).await.unwrap().get::<_, i32>(0), 4);
+
+    catalog.put_version(put(bucket, session, "after", 1, WriteCondition::None)).await.unwrap();
+    assert!(!catalog.generations().await.unwrap().may_lack(), "deleting lanes must not look like lost commits (P5)");
+}
+
+/// U2: a lane whose INSERT has not committed yet is invisible to the fence's DELETE, so the fence must wait for it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
+async fn the_fence_does_not_miss_a_gateway_that_is_connecting() {
+    let server = server();
+    let settings = server.settings("connecting");
+    migrate(&settings).await.unwrap();
+    let catalog = gateway(settings);
+    let older = Older::connect(&server, "connecting").await;
+    older.0.batch_execute("BEGIN").await.unwrap();
+    let lane = older.create_lane().await.unwrap();
+    let blocked = catalog.raise_format(StoreFormat::V2).await;
+    assert!(matches!(blocked, Err(CatalogError::Busy(_))), "{blocked:?}");
+    let status = catalog.format_status().await.unwrap();
+    assert_eq!((status.format, status.fence.oldest_allowed), (StoreFormat::V1, StoreFormat::V1));
+    older.0.batch_execute("COMMIT").await.unwrap();
+    catalog.raise_format(StoreFormat::V2).await.unwrap();
+    assert_eq!(code(older.heartbeat(lane).await), "CN002");
+}

@@ -1,0 +1,164 @@
+//! A kind of bucket configuration that only tests register survives restarts, sharding and migration, on both backends.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions};
+use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZonePlace};
+use cairn_catalog::embedded::log::zone_log::LogSettings;
+use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
+use cairn_catalog::postgres::{PostgresSettings, migrate};
+use cairn_catalog::{Catalog, Limits, RetireIncarnation};
+use cairn_disk::Environment;
+use cairn_store::administration::Credentials;
+use cairn_store::api::{Bucket, CreateBucket, ObjectOwnership, ObjectStore, StoreError};
+use cairn_store::migration::Move;
+use cairn_store::secrets::{KeyRing, MasterKey};
+use cairn_store::sharding::{DividedStore, Division};
+use cairn_store::{Store, StoreConfig, StoreParts};
+use cairn_testkit::catalog_conformance::upgrade::{Motto, put_motto};
+use cairn_testkit::sim_environment::SimRandom;
+use cairn_types::{Incarnation, StoreFormat, TenantId, ZoneIndex};
+use cairn_zone::Zone;
+use cairn_zone::memory::MemoryZone;
+
+use crate::gateways::gateway;
+use crate::server::server;
+
+enum Database {
+    Embedded(PathBuf),
+    Postgres(Box<PostgresSettings>),
+}
+
+/// A store on one catalog database. Its zones are in memory, because these tests write no objects.
+struct Running {
+    store: Arc<Store>,
+    log: Option<Arc<Replicated<CatalogMachine>>>,
+}
+
+impl Database {
+    async fn start(&self, config: StoreConfig) -> Running {
+        let environment = Environment::real();
+        let (catalog, log): (Arc<dyn Catalog>, _) = match self {
+            Self::Embedded(root) => {
+                let places = ["a", "b", "c"].map(|name| ZonePlace { name: name.parse().unwrap(), path: root.join(name) });
+                let log = LogSettings { file_bytes: 1 << 20, spare_files: 1, nonce_seed: 0 };
+                let engine = Arc::new(LsmTreeEngine::new(LsmTreeOptions::default()));
+                let (settings, machine) = (Settings { log, ..Settings::default() }, CatalogMachine::new(Limits::default()));
+                let log =
+                    Arc::new(Box::pin(Replicated::open(environment.clone(), places, settings, engine, machine)).await.unwrap());
+                let (wait, reads) = (Duration::from_secs(30), ReadSettings::default());
+                let machine = LogMachine::new(log.clone(), Limits::default(), wait, reads, environment.executor.clone());
+                (Arc::new(LogCatalog::new(machine.await.unwrap())), Some(log))
+            }
+            Self::Postgres(settings) => {
+                migrate(settings).await.unwrap();
+                let catalog: Arc<dyn Catalog> = gateway(PostgresSettings::clone(settings));
+                for zone in ZoneIndex::ALL {
+                    let first = RetireIncarnation { zone, incarnation: Incarnation(1), spares_last_copies: false };
+                    catalog.retire_incarnation(first).await.unwrap();
+                }
+                (catalog, None)
+            }
+        };
+        let zones = [(); 3].map(|()| Arc::new(MemoryZone::new(Incarnation(1))) as Arc<dyn Zone>);
+        let keys = KeyRing::new(MasterKey::generate(&SimRandom::new(1)));
+        Running { store: Store::start(StoreParts { catalog, zones, random: environment.random, keys, config }), log }
+    }
+}
+
+impl Running {
+    async fn stop(self) {
+        self.store.stop(Duration::from_secs(10)).await;
+        if let Some(log) = self.log {
+            log.stop().await;
+        }
+    }
+}
+
+async fn create_bucket(first: &Store, front: &dyn ObjectStore) -> Arc<Bucket> {
+    let root = Credentials::existing("root", "a secret of root").unwrap();
+    let owner = first.ensure_root(&"default".parse().unwrap(), "root", &root).await.unwrap();
+    let (tenant, name, object_ownership) = (TenantId::DEFAULT, "bucket".parse().unwrap(), ObjectOwnership::default());
+    front.create_bucket(CreateBucket { tenant, name, owner, tags: Vec::new(), object_ownership, lock: None }).await.unwrap()
+}
+
+/// The bucket's motto, which the settings cache and the catalog must agree on.
+async fn motto(front: &dyn ObjectStore) -> Option<String> {
+    let bucket = front.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap();
+    assert_eq!(front.bucket_config(bucket.id).await.unwrap(), bucket.config);
+    bucket.config.get::<Motto>().unwrap().map(|motto| motto.0.clone())
+}
+
+/// Migrates a store, then starts the target as a new process.
+async fn migrate_to(source: Running, target: &Database) -> Running {
+    let filling = target.start(StoreConfig { works: false, ..StoreConfig::default() }).await;
+    let migration = Move::new(source.store.clone(), filling.store.clone());
+    migration.begin("source").await.unwrap();
+    migration.end();
+    let (_stop, stopped) = tokio::sync::watch::channel(false);
+    let is_done = tokio::time::timeout(Duration::from_secs(120), migration.run(stopped)).await;
+    assert_eq!(is_done, Ok(true), "{:?}", migration.report());
+    drop(migration);
+    source.stop().await;
+    filling.stop().await;
+    target.start(StoreConfig::default()).await
+}
+
+/// U1: the target of a migration gets the source's format, so an upgrade that is not finalized can still be rolled back.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
+async fn survives_restarts_and_migration_in_both_directions() {
+    let (server, directory) = (server(), tempfile::tempdir().unwrap());
+    let embedded = |name: &str| Database::Embedded(directory.path().join(name));
+    let postgres = |schema: &str| Database::Postgres(Box::new(server.settings(schema)));
+    let old = embedded("old").start(StoreConfig::default()).await;
+    let bucket = create_bucket(&old.store, &*old.store).await;
+
+    let running = migrate_to(old, &postgres("kind_first")).await;
+    running.store.finalize_if_new().await.unwrap();
+    let refused = running.store.change_bucket_config(bucket.id, put_motto("early")).await.unwrap_err();
+    assert!(matches!(refused, StoreError::UpgradeRequired(_)), "{refused:?}");
+    assert!(refused.to_string().contains("cairn admin upgrade finalize"), "{refused}");
+    running.store.raise_format(StoreFormat::CURRENT).await.unwrap();
+    assert_eq!(motto(&*running.store).await, None);
+    running.store.change_bucket_config(bucket.id, put_motto("onwards")).await.unwrap();
+    assert_eq!(motto(&*running.store).await.as_deref(), Some("onwards"));
+
+    let mut running = running;
+    for target in [embedded("new"), postgres("kind_second")] {
+        running = migrate_to(running, &target).await;
+        assert_eq!(motto(&*running.store).await.as_deref(), Some("onwards"));
+        let status = running.store.format_status().await.unwrap();
+        assert_eq!((status.format, status.fence.oldest_allowed), (StoreFormat::CURRENT, StoreFormat::CURRENT));
+    }
+    running.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
+async fn survives_a_restart_in_an_additional_database() {
+    let (server, directory) = (server(), tempfile::tempdir().unwrap());
+    let embedded = ["first", "shard"].map(|name| Database::Embedded(directory.path().join(name)));
+    let postgres = ["kind_names", "kind_shard"].map(|schema| Database::Postgres(Box::new(server.settings(schema))));
+    for [first, shard] in [embedded, postgres] {
+        for is_new in [true, false] {
+            let first = first.start(StoreConfig::default()).await;
+            let shard = shard.start(StoreConfig { database: 1, ..StoreConfig::default() }).await;
+            first.store.finalize_if_new().await.unwrap();
+            first.store.propagate_format(std::slice::from_ref(&shard.store)).await.unwrap();
+            let division = |running: &Running, takes_buckets| Division { store: running.store.clone(), takes_buckets };
+            let front = DividedStore::new(division(&first, false), vec![division(&shard, true)]);
+            if is_new {
+                let bucket = create_bucket(&first.store, &*front).await;
+                assert_eq!((bucket.id.database(), motto(&*front).await), (1, None));
+                front.change_bucket_config(bucket.id, put_motto("sharded")).await.unwrap();
+            }
+            assert_eq!(motto(&*front).await.as_deref(), Some("sharded"));
+            drop(front);
+            shard.stop().await;
+            first.stop().await;
+        }
+    }
+}

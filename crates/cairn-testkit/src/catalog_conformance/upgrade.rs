@@ -1,0 +1,174 @@
+//! Store formats, bucket configuration by kind, and extended attributes.
+
+use bytes::Bytes;
+use cairn_catalog::state::{Table, tables};
+use cairn_catalog::{
+    BUCKET_CONFIG_LENGTH_MAX, BucketSetting, CatalogError, CatalogResult, ChangeVersion, ConfigureBucket, CreateUpload,
+    DeleteBucket, ListRows, NamedPart, NewContent, UploadName, Written,
+};
+use cairn_types::codec::{Field, Problem, Record};
+use cairn_types::records::{
+    BucketTagsRecord, CorsRecord, Kind, KindChange, OfBucket, Registered, UploadAttributes, VersionChange, Versioning,
+};
+use cairn_types::{ObjectMetadata, StoreFormat, VersionId};
+
+use super::directory::{cors_rule, put_tags, tags_of};
+use super::{World, key, uploads};
+
+/// A kind that only tests know, in both scopes. No production code and no SQL mentions it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Motto(pub String);
+
+impl Record for Motto {
+    const NAME: &'static str = "motto";
+    const FORMAT: u8 = 1;
+
+    fn write_fields(&self, out: &mut Vec<u8>) {
+        self.0.write(out);
+    }
+
+    fn read_fields(_: u8, from: &mut Bytes) -> Result<Self, Problem> {
+        String::read(from).map(Self)
+    }
+}
+
+impl<Scope> Registered<Scope> for Motto {
+    const KIND: Kind = Kind { number: 255, name: "a motto", since: StoreFormat::V2 };
+}
+
+/// Sets the motto.
+#[must_use]
+pub fn put_motto<Scope>(text: &str) -> KindChange<Scope> {
+    KindChange::put(&Motto(text.to_owned()))
+}
+
+fn with_motto(text: &str) -> ObjectMetadata {
+    let mut metadata = ObjectMetadata::default();
+    metadata.attributes.apply(put_motto(text));
+    metadata
+}
+
+async fn configure(world: &World<'_>, setting: BucketSetting) -> CatalogResult<()> {
+    world.catalog.configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.map(drop)
+}
+
+async fn put_with_motto(world: &World<'_>, name: &str, text: &str) -> CatalogResult<Written> {
+    let mut request = world.put_request(name, 1, NewContent::Inline(Bytes::from_static(b"body")));
+    request.attributes.metadata = with_motto(text);
+    world.catalog.put_version(request).await
+}
+
+async fn upload_with_motto(world: &World<'_>, name: &str, text: &str) -> CatalogResult<UploadName> {
+    let attributes = UploadAttributes { metadata: with_motto(text), ..UploadAttributes::default() };
+    let request = CreateUpload { bucket: world.bucket, key: key(name), initiator: world.account, nonce: [1; 8], attributes };
+    Ok(UploadName { bucket: world.bucket, key: key(name), upload_id: world.catalog.create_upload(request).await? })
+}
+
+async fn change(world: &World<'_>, name: &str, change: VersionChange) -> CatalogResult<()> {
+    world.catalog.change_version(ChangeVersion { bucket: world.bucket, key: key(name), version_id: None, change }).await.map(drop)
+}
+
+async fn motto_of(world: &World<'_>, name: &str, version: Option<VersionId>) -> Option<String> {
+    let found = world.get(name, version).await.unwrap();
+    found.version.details.metadata.attributes.get::<Motto>().unwrap().map(|motto| motto.0.clone())
+}
+
+/// The number of rows in the configuration table, and in format 1's tables of tags and of CORS.
+async fn row_counts(world: &World<'_>) -> [usize; 3] {
+    let count = async |table: Table| world.catalog.rows(ListRows { table, after: None, limit: 10 }).await.unwrap().rows.len();
+    [count(tables::BUCKET_CONFIG).await, count(tables::BUCKET_TAGS).await, count(tables::BUCKET_CORS).await]
+}
+
+async fn put_tags_and_cors(world: &World<'_>, team: &str) -> Vec<(String, String)> {
+    let tags = vec![("team".to_owned(), team.to_owned())];
+    configure(world, put_tags(&tags)).await.unwrap();
+    configure(world, BucketSetting::Config(KindChange::put(&CorsRecord { rules: vec![cors_rule()] }))).await.unwrap();
+    tags
+}
+
+/// U1: nothing of format 2 is written until the format is raised, and the format never falls.
+pub async fn writes_format_1_until_finalized(world: &World<'_>) {
+    let formats = async || {
+        let status = world.catalog.format_status().await.unwrap();
+        (status.format, status.fence.oldest_allowed)
+    };
+    assert_eq!(formats().await, (StoreFormat::V1, StoreFormat::V1));
+    put_tags_and_cors(world, "alps").await;
+    world.put("plain", 1, "text").await;
+    let refused = Err(CatalogError::UpgradeRequired(<Motto as Registered<OfBucket>>::KIND));
+    assert_eq!(configure(world, BucketSetting::Config(put_motto("early"))).await, refused);
+    // Twice: a refusal must not open the fast path.
+    for _ in 0..2 {
+        assert_eq!(put_with_motto(world, "new", "early").await.map(drop), refused);
+    }
+    assert_eq!(upload_with_motto(world, "new", "early").await.map(drop), refused);
+    assert_eq!(change(world, "plain", VersionChange::Attribute(put_motto("early"))).await, refused);
+    assert_eq!(world.object_names("", None).await, ["plain"]);
+    assert_eq!(row_counts(world).await, [0, 1, 1]);
+
+    let unknown = world.catalog.raise_format(StoreFormat(StoreFormat::CURRENT.0 + 1)).await;
+    assert!(matches!(unknown, Err(CatalogError::Refused(_))), "{unknown:?}");
+    let freeze = world.catalog.stand_still().await.unwrap();
+    assert!(matches!(world.catalog.raise_format(StoreFormat::V2).await, Err(CatalogError::Unavailable(_))));
+    drop(freeze);
+    assert_eq!(formats().await, (StoreFormat::V1, StoreFormat::V1));
+    for format in [StoreFormat::V2, StoreFormat::V2, StoreFormat::V1] {
+        world.catalog.raise_format(format).await.unwrap();
+        assert_eq!(formats().await, (StoreFormat::V2, StoreFormat::V2));
+    }
+}
+
+/// Rows of format 1 stay readable after the upgrade, and a deleted setting does not come back from its old table.
+pub async fn moves_tags_and_cors_when_they_are_next_written(world: &World<'_>) {
+    let old = put_tags_and_cors(world, "alps").await;
+    world.catalog.raise_format(StoreFormat::V2).await.unwrap();
+    assert_eq!(tags_of(world, world.bucket).await, Ok(old));
+    configure(world, BucketSetting::Config(KindChange::delete::<BucketTagsRecord>())).await.unwrap();
+    assert_eq!((tags_of(world, world.bucket).await, row_counts(world).await), (Ok(Vec::new()), [0, 0, 1]));
+    let new = put_tags_and_cors(world, "jura").await;
+    assert_eq!((tags_of(world, world.bucket).await, row_counts(world).await), (Ok(new), [2, 0, 0]));
+}
+
+/// R3: a change raises the settings epoch. A kind belongs to one bucket, has a size limit, and is deleted with the bucket.
+pub async fn keeps_a_new_kind_of_bucket_configuration(world: &World<'_>) {
+    let catalog = &world.catalog;
+    catalog.raise_format(StoreFormat::V2).await.unwrap();
+    let other = world.make_bucket("other", Versioning::Unversioned).await;
+    let motto = async |bucket| catalog.bucket(bucket).await.unwrap().unwrap().config.get::<Motto>().unwrap().cloned();
+    let epoch = catalog.settings_epoch().await.unwrap();
+    configure(world, BucketSetting::Config(put_motto("onwards"))).await.unwrap();
+    assert!(catalog.settings_epoch().await.unwrap() > epoch);
+    let too_long = configure(world, BucketSetting::Config(put_motto(&"x".repeat(BUCKET_CONFIG_LENGTH_MAX)))).await;
+    assert!(matches!(too_long, Err(CatalogError::Refused(_))), "{too_long:?}");
+    assert_eq!((motto(world.bucket).await, motto(other).await), (Some(Motto("onwards".to_owned())), None));
+    catalog.delete_bucket(DeleteBucket { bucket: world.bucket, abort_uploads: true }).await.unwrap();
+    assert_eq!(row_counts(world).await, [0, 0, 0]);
+}
+
+/// An attribute stays with its version through overwrites, other changes and multipart completion.
+pub async fn keeps_extended_attributes(world: &World<'_>) {
+    world.catalog.raise_format(StoreFormat::V2).await.unwrap();
+    let world = &world.in_bucket(world.make_bucket("versioned", Versioning::Enabled).await);
+    // On PostgreSQL the state machine commits the first write, and the fast path the others.
+    let mut versions = Vec::new();
+    for text in ["first", "second", "third"] {
+        versions.push((put_with_motto(world, "a", text).await.unwrap().version_id, text));
+    }
+    change(world, "a", VersionChange::Tags(vec![("a".to_owned(), "b".to_owned())])).await.unwrap();
+    for (version, text) in versions {
+        assert_eq!(motto_of(world, "a", Some(version)).await.as_deref(), Some(text));
+    }
+    change(world, "a", VersionChange::Attribute(put_motto("changed"))).await.unwrap();
+    assert_eq!(motto_of(world, "a", None).await.as_deref(), Some("changed"));
+    change(world, "a", VersionChange::Attribute(KindChange::delete::<Motto>())).await.unwrap();
+    assert_eq!(motto_of(world, "a", None).await, None);
+
+    let upload = upload_with_motto(world, "parts", "in parts").await.unwrap();
+    let part = uploads::put_part(world, &upload, 1, NewContent::Inline(Bytes::from_static(b"part"))).await.unwrap();
+    world
+        .catalog
+        .complete_upload(uploads::completion(&upload, &[NamedPart { part_number: 1, sequence: part.sequence }], 1))
+        .await
+        .unwrap();
+    assert_eq!(motto_of(world, "parts", None).await.as_deref(), Some("in parts"));
+}

@@ -1,0 +1,22 @@
+//! The version of everything that a store writes (rule U1).
+
+use std::fmt;
+
+/// The format of a store. It only rises, and only when an administrator finalizes an upgrade.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct StoreFormat(pub u32);
+
+impl StoreFormat {
+    /// What release 0.1.0 writes.
+    pub const V1: Self = Self(1);
+    /// Adds the bucket configuration table and the extended attributes of object versions.
+    pub const V2: Self = Self(2);
+    /// The newest format that this build supports.
+    pub const CURRENT: Self = Self::V2;
+}
+
+impl fmt::Display for StoreFormat {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
