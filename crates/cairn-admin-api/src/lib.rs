@@ -5,46 +5,6 @@
 //! believes in a restriction that was not understood. A secret stands in one request (import) and in one answer (creation), and nowhere else.
 //! What stands here in `///` is what readers of the OpenAPI document see.
 //!
-//! | request | answer |
-//! |---|---|
-//! | `GET /v1/zones` | [`StoreStatus`] |
-//! | `POST /v1/zones/{name}/replace` [`ReplaceZone`] | [`ZoneReplacement`] |
-//! | `POST /v1/zones/{name}/give-up-volumes` [`GiveUpVolumes`] | [`Empty`] |
-//! | `GET /v1/catalog` | [`CatalogStatus`] |
-//! | `POST /v1/catalog/restored` [`RestoredCatalog`] | [`CatalogStatus`] |
-//! | `POST /v1/catalog/reviewed` [`ReviewedCatalog`] | [`CatalogStatus`] |
-//! | `GET /v1/tenants` | [`List`] of [`Tenant`] |
-//! | `GET /v1/tenants/{name}` | [`Tenant`] |
-//! | `POST /v1/tenants` [`NewTenant`] | [`Tenant`] |
-//! | `POST /v1/tenants/{name}/adopt` [`AdoptTenant`] | [`Tenant`] |
-//! | `POST /v1/tenants/{name}/quota` [`TenantQuota`] | [`Tenant`] |
-//! | `DELETE /v1/tenants/{name}` | [`Empty`] |
-//! | `GET /v1/accounts?tenant=` | [`List`] of [`Account`] |
-//! | `POST /v1/accounts` [`NewAccount`] | [`Account`] |
-//! | `DELETE /v1/accounts/{id}` | [`Empty`] |
-//! | `GET /v1/keys?tenant=&account=&bucket=` | [`List`] of [`Key`] |
-//! | `POST /v1/keys` [`NewKey`] | [`CreatedKey`] |
-//! | `POST /v1/keys/{access key id}/expiry` [`ExpireKey`] | [`Key`] |
-//! | `DELETE /v1/keys/{access key id}` | [`Empty`] |
-//! | `GET /v1/buckets?tenant=` | [`List`] of [`Bucket`] |
-//! | `GET /v1/buckets/{name}?tenant=` | [`Bucket`] |
-//! | `POST /v1/buckets` [`NewBucket`] | [`Bucket`] |
-//! | `POST /v1/buckets/{name}/versioning?tenant=` [`SetVersioning`] | [`Bucket`] |
-//! | `POST /v1/buckets/{name}/quota?tenant=` [`Quota`] | [`Bucket`] |
-//! | `POST /v1/buckets/{name}/object-lock?tenant=` [`ObjectLock`] | [`Bucket`] |
-//! | `DELETE /v1/buckets/{name}?tenant=` | [`Empty`] |
-//! | `POST /v1/buckets/{name}/trash?tenant=` [`Empty`] | [`TrashedBucket`] |
-//! | `GET /v1/trash` | [`List`] of [`TrashedBucket`] |
-//! | `POST /v1/trash/{id}/restore` [`RestoreBucket`] | [`Bucket`] |
-//! | `POST /v1/audit` [`NewAudit`] | [`Audit`] |
-//! | `GET /v1/audit` | [`Audit`] |
-//! | `DELETE /v1/audit` | [`Audit`] |
-//! | `POST /v1/migration` [`NewMigration`] | [`Migration`] |
-//! | `GET /v1/migration` | [`Migration`] |
-//! | `POST /v1/migration/finish` | [`Migration`] |
-//! | `DELETE /v1/migration` | [`Migration`] |
-//! | `GET /v1/openapi.json` | all of this as an OpenAPI document |
-//!
 //! Lists take `limit` (1 to 1,000, which is also the default) and `after` (an answer's `next`). A page may be empty and yet have a `next`.
 //! An error is a status of 4xx or 5xx with a [`Failure`].
 
@@ -54,6 +14,7 @@ pub mod tokens;
 
 use std::fmt;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -66,6 +27,12 @@ pub use buckets::{
 pub const DEFAULT_ACCOUNT: &str = "root";
 /// The longest list in one answer, and the default.
 pub const LIST_LIMIT_MAX: u32 = 1000;
+
+/// Percent-encodes a path segment or a query value (RFC 3986, section 2.3).
+pub fn encode(text: &str) -> String {
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, RESERVED).to_string()
+}
 
 /// What went wrong, for programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

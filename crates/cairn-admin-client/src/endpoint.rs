@@ -212,7 +212,8 @@ impl Endpoint {
                 "it is not one for clients, or not good"
             }
             other => {
-                let message = format!("{} has broken off the handshake ({other:?}). Nothing was changed.", self.url);
+                let message =
+                    format!("{} aborted the handshake with TLS alert {}. Nothing was changed.", self.url, u8::from(*other));
                 return Some(Failure { code: FailureCode::Unavailable, message });
             }
         };

@@ -26,6 +26,7 @@ use tokio::net::UnixStream;
 use tokio::time::Instant;
 
 use self::endpoint::Endpoint;
+pub use cairn_admin_api::encode;
 use cairn_admin_api::socket::{Address, SOCKET_NAME};
 use cairn_admin_api::{Failure, FailureCode, List};
 
@@ -271,22 +272,6 @@ fn failure(code: FailureCode, message: String) -> Failure {
 
 fn internal(error: &dyn std::fmt::Display) -> Failure {
     failure(FailureCode::Internal, error.to_string())
-}
-
-/// A text as one part of a path or query (RFC 3986, section 2.3).
-pub fn encode(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
-            out.push(char::from(byte));
-        } else {
-            out.push('%');
-            for digit in [byte >> 4, byte & 15] {
-                out.extend(char::from_digit(u32::from(digit), 16).map(|digit| digit.to_ascii_uppercase()));
-            }
-        }
-    }
-    out
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! What the administration API answers when it does not do what was asked.
 
+use axum::response::{IntoResponse, Response};
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::StoreError;
 use http::StatusCode;
@@ -36,6 +37,10 @@ impl ApiError {
         Self::new(FailureCode::Unavailable, message)
     }
 
+    pub(super) fn method_not_allowed() -> Self {
+        Self::new(FailureCode::MethodNotAllowed, "this path does not support this method")
+    }
+
     /// The status that goes with the code.
     pub fn status(&self) -> StatusCode {
         match self.code {
@@ -54,10 +59,11 @@ impl ApiError {
             FailureCode::Internal | FailureCode::Other => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
+}
 
-    /// The body that goes with it.
-    pub fn failure(&self) -> Failure {
-        Failure { code: self.code, message: self.message.clone() }
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        crate::connections::json(self.status(), &Failure { code: self.code, message: self.message })
     }
 }
 

@@ -1,69 +1,63 @@
 //! What must hold for requests, tokens and addresses of the administration, whatever they are.
 
-use bytes::Bytes;
-use http::header::AUTHORIZATION;
-use http::{HeaderMap, HeaderValue, Method};
-
-use super::error::ApiResult;
-use super::network::Tokens;
-use super::network::authenticate::{Presented, presented};
-use super::operations;
-use super::routes::{Change, Query, segments};
 use cairn_admin_api::tokens::{self, TOKEN_LENGTH_MAX, Token};
-use cairn_admin_api::{Empty, LIST_LIMIT_MAX};
+use cairn_admin_api::{self as api, LIST_LIMIT_MAX, encode};
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderValue};
 
-/// A path below `/v1`, a query and a body, one a line: whatever they are, they make a request that says the same when it is written again, or
-/// none.
+use crate::call::{Input, normalize_path, parse_query};
+use crate::network::Tokens;
+use crate::network::authenticate::{Presented, presented};
+use crate::parameters::KeyFilter;
+
+/// A path, a query and a body, one per line. Each is either rejected or survives a round trip.
 pub fn request(data: &[u8]) {
     let mut lines = data.splitn(3, |byte| *byte == b'\n').map(|line| std::str::from_utf8(line).unwrap_or_default());
     let (path, query, body) = (lines.next().unwrap_or(""), lines.next().unwrap_or(""), lines.next().unwrap_or(""));
-    let encoded = |text: &str| text.bytes().map(|byte| format!("%{byte:02X}")).collect::<Vec<_>>().concat();
-    if let Ok(query) = Query::parse(query) {
-        let again: Vec<String> = query.0.iter().map(|(name, value)| format!("{}={}", encoded(name), encoded(value))).collect();
-        if query.0.iter().all(|(name, value)| !name.is_empty() || !value.is_empty()) {
-            let again = Query::parse(&again.join("&")).map(|again| again.0);
-            assert!(again.is_ok_and(|again| again == query.0), "a query is not what it was");
-        }
-        assert!(query.limit().is_ok_and(|limit| (1..=LIST_LIMIT_MAX).contains(&limit)) || query.limit().is_err());
+    if let Ok(normalized) = normalize_path(path) {
+        let segments = |path: &str| path.matches('/').count().max(1);
+        assert_eq!(segments(&normalized), segments(path), "normalizing a path changed its segments");
+        assert!(normalized == "/" || normalize_path(&normalized).as_ref() == Ok(&normalized), "normalizing is not idempotent");
     }
-    let Ok(segments) = segments(path) else { return };
-    let _ = change(&Method::DELETE, &segments, &Bytes::new());
-    let Ok(asked) = change(&Method::POST, &segments, &Bytes::copy_from_slice(body.as_bytes())) else { return };
-    let again = match &asked {
-        Change::CreateTenant(request) => serde_json::to_vec(request),
-        Change::CreateAccount(request) => serde_json::to_vec(request),
-        Change::CreateKey(request) => serde_json::to_vec(request),
-        Change::StartAudit(request) => serde_json::to_vec(request),
-        Change::StartMigration(request) => serde_json::to_vec(request),
-        Change::ReplaceZone(_, request) => serde_json::to_vec(request),
-        Change::GiveUpVolumes(_, request) => serde_json::to_vec(request),
-        Change::FinishMigration | Change::TrashBucket(_) => serde_json::to_vec(&Empty {}),
-        Change::NoteRestored(request) => serde_json::to_vec(request),
-        Change::NoteReviewed(request) => serde_json::to_vec(request),
-        Change::AdoptTenant(_, request) => serde_json::to_vec(request),
-        Change::LimitTenant(_, request) => serde_json::to_vec(request),
-        Change::ExpireKey(_, request) => serde_json::to_vec(request),
-        Change::CreateBucket(request) => serde_json::to_vec(request),
-        Change::SetVersioning(_, request) => serde_json::to_vec(request),
-        Change::SetQuota(_, request) => serde_json::to_vec(request),
-        Change::SetObjectLock(_, request) => serde_json::to_vec(request),
-        Change::RestoreBucket(_, request) => serde_json::to_vec(request),
-        Change::DeleteTenant(_)
-        | Change::DeleteAccount(_)
-        | Change::RevokeKey(_)
-        | Change::DeleteBucket(_)
-        | Change::StopAudit
-        | Change::StopMigration => panic!("a POST removes something"),
-    };
-    let again = again.map(|again| change(&Method::POST, &segments, &again.into()));
-    assert!(again.is_ok_and(|again| again.is_ok_and(|again| again == asked)), "a request is not what it was");
+    if let Ok(query) = parse_query(query) {
+        let encoded =
+            query.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value.as_str().unwrap_or_default())));
+        assert_eq!(parse_query(&encoded.collect::<Vec<_>>().join("&")).as_ref(), Ok(&query), "a query changed in a round trip");
+        if let Ok(KeyFilter { limit, .. }) = serde_json::from_value(query.into()) {
+            assert!((1..=LIST_LIMIT_MAX).contains(&limit.0));
+        }
+    }
+    for round_trip in BODIES {
+        round_trip(body);
+    }
 }
 
-/// What the request of this method and path, below `/v1`, is to change.
-fn change(method: &Method, path: &[String], body: &Bytes) -> ApiResult<Change> {
-    let segments: Vec<String> = std::iter::once("v1".to_owned()).chain(path.iter().cloned()).collect();
-    let (operation, captured) = operations::find(method, &segments)?;
-    Change::of(operation, &captured, &Query::default(), body)
+/// A round trip for each type of request body.
+const BODIES: &[fn(&str)] = &[
+    round_trip::<api::AdoptTenant>,
+    round_trip::<api::Empty>,
+    round_trip::<api::ExpireKey>,
+    round_trip::<api::GiveUpVolumes>,
+    round_trip::<api::NewAccount>,
+    round_trip::<api::NewAudit>,
+    round_trip::<api::NewBucket>,
+    round_trip::<api::NewKey>,
+    round_trip::<api::NewMigration>,
+    round_trip::<api::NewTenant>,
+    round_trip::<api::ObjectLock>,
+    round_trip::<api::Quota>,
+    round_trip::<api::ReplaceZone>,
+    round_trip::<api::RestoreBucket>,
+    round_trip::<api::RestoredCatalog>,
+    round_trip::<api::ReviewedCatalog>,
+    round_trip::<api::SetVersioning>,
+    round_trip::<api::TenantQuota>,
+];
+
+fn round_trip<T: Input + PartialEq>(body: &str) {
+    let Ok(parsed) = serde_json::from_str::<T>(body) else { return };
+    let again = serde_json::to_vec(&parsed).and_then(|encoded| serde_json::from_slice::<T>(&encoded));
+    assert!(again.is_ok_and(|again| again == parsed), "a request body changed in a round trip");
 }
 
 /// A file of tokens: each opens under its own name, none is short, and they are the same when they are written again.

@@ -5,7 +5,9 @@
 //! finished, can be looked at. What changes something is done one at a time, to its end whether or not whoever asked still listens, and is
 //! logged with who asked; secrets never are.
 
+mod audit_log;
 mod backend;
+mod call;
 mod caller;
 pub mod connections;
 mod error;
@@ -14,7 +16,8 @@ mod handlers;
 mod health;
 pub mod network;
 pub mod openapi;
-mod operations;
+mod parameters;
+mod router;
 mod routes;
 mod socket;
 mod write_timeout;

@@ -1,108 +1,94 @@
-//! The API as an OpenAPI 3.1 document, from the table of operations and the types of their documents.
+//! The OpenAPI 3.1 document, generated from the routes and their types.
 //!
-//! `docs/reference/openapi.json` is this document as the last commit has it, and a test holds it to be: whoever changes the API sees the change there.
+//! A test compares it with `docs/reference/openapi.json`, so every change to the API shows in the diff of that file.
 
 use std::collections::BTreeMap;
 
-use http::StatusCode;
-use schemars::SchemaGenerator;
+use aide::generate::{in_context, reset_context};
+use aide::openapi::{OpenApi, ReferenceOr, Response, StatusCode};
+use aide::transform::TransformOperation;
+use cairn_admin_api::{Failure, FailureCode};
 use schemars::generate::SchemaSettings;
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::error::ApiError;
-use super::operations::{ALWAYS_POSSIBLE, OPERATIONS, Operation, Parameter};
-use cairn_admin_api::{Failure, FailureCode};
+use crate::call::json_content;
+use crate::error::ApiError;
+use crate::router::{API, Operation};
 
-const DESCRIPTION: &str = "Administers a Cairn store: zones, tenants, accounts, access keys and buckets. Over the network it takes TLS, and a \
-    token or a client certificate; on the machine that serves it is also at the Unix socket `admin.sock` of the data directory, where the kernel \
-    says who asks. Within a version, answers may gain fields and requests may gain optional ones; nothing else changes. A request with a field or \
-    parameter that is not known is refused.";
+const DESCRIPTION: &str = "Manages a Cairn store: zones, tenants, accounts, access keys and buckets. Over the network, the API requires \
+    TLS and a token or a client certificate. On the gateway's machine it is also served on the Unix socket `admin.sock` in the data \
+    directory, where the caller's user ID authenticates it. Within a version, responses may gain fields and requests may gain optional \
+    fields; nothing else changes. A request with an unknown field or parameter is rejected.";
 
-/// The document.
-pub fn document() -> Value {
-    let mut generator = generator();
-    let mut paths: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
-    for operation in OPERATIONS {
-        let described = described(operation, &mut generator);
-        paths.entry(operation.path).or_default().insert(operation.method.as_str().to_ascii_lowercase(), described);
-    }
-    let failure = generator.subschema_for::<Failure>();
-    json!({
+/// The errors that any operation can return.
+const COMMON_FAILURES: &[FailureCode] = &[
+    FailureCode::Invalid,
+    FailureCode::Unauthenticated,
+    FailureCode::Forbidden,
+    FailureCode::TooManyAttempts,
+    FailureCode::Internal,
+    FailureCode::Unavailable,
+    FailureCode::OutcomeUnknown,
+];
+
+/// The document, with its keys sorted.
+pub fn document() -> Map<String, Value> {
+    serde_json::to_value(&API.1).and_then(serde_json::from_value).expect("an OpenAPI document is a JSON object")
+}
+
+/// The document as the contents of a file.
+pub fn text() -> String {
+    format!("{:#}\n", Value::from(document()))
+}
+
+/// Returns the document without paths and schemas, and prepares aide's thread-local generator for the routes that follow.
+pub(crate) fn begin() -> OpenApi {
+    reset_context();
+    let failure = in_context(|context| {
+        // OpenAPI 3.1 uses JSON Schema 2020-12, but aide defaults to draft 7.
+        let settings = SchemaSettings::draft2020_12().with(|settings| settings.definitions_path = "/components/schemas".into());
+        context.schema = settings.into_generator();
+        Response {
+            description: "The request failed.".to_owned(),
+            content: json_content::<Failure>(context),
+            ..Response::default()
+        }
+    });
+    let license = json!({ "name": "Apache-2.0", "identifier": "Apache-2.0" });
+    let document = json!({
         "openapi": "3.1.0",
-        "info": { "title": "Cairn administration", "version": "1", "description": DESCRIPTION, "license": { "name": "Apache-2.0", "identifier": "Apache-2.0" } },
+        "info": { "title": "Cairn administration", "version": "1", "description": DESCRIPTION, "license": license },
         "servers": [{ "url": "https://localhost:9443", "description": "The address of --admin-api-listen." }],
         "security": [{ "token": [] }, { "clientCertificate": [] }],
-        "paths": paths,
         "components": {
             "securitySchemes": {
-                "token": { "type": "http", "scheme": "bearer", "description": "One of the tokens that the service was given." },
-                "clientCertificate": { "type": "mutualTLS", "description": "A certificate of the authority that the service was given." },
+                "token": { "type": "http", "scheme": "bearer", "description": "A token from --admin-api-token-file." },
+                "clientCertificate": { "type": "mutualTLS", "description": "A certificate issued by --admin-api-client-ca." },
             },
-            "responses": {
-                "Failure": { "description": "It was not done.", "content": { "application/json": { "schema": failure } } },
-            },
-            "schemas": generator.take_definitions(true),
+            "responses": { "Failure": failure },
         },
-    })
-}
-
-/// The document as a file.
-pub fn text() -> String {
-    // A `Value` whose keys are texts can always be written.
-    serde_json::to_string_pretty(&document()).unwrap_or_default() + "\n"
-}
-
-fn generator() -> SchemaGenerator {
-    let settings = SchemaSettings::draft2020_12().with(|settings| {
-        settings.definitions_path = "/components/schemas".into();
-        settings.meta_schema = None;
     });
-    settings.into_generator()
+    OpenApi::deserialize(&document).expect("the literal above is a valid OpenAPI document")
 }
 
-fn described(operation: &Operation, generator: &mut SchemaGenerator) -> Value {
-    let captured = operation.captured.iter().map(|parameter| described_parameter(parameter, "path"));
-    let query = operation.query.iter().map(|parameter| described_parameter(parameter, "query"));
-    let parameters: Vec<Value> = captured.chain(query).collect();
-    let mut responses = Map::new();
-    let answer = (operation.answer)(generator);
-    responses
-        .insert("200".to_owned(), json!({ "description": "Done.", "content": { "application/json": { "schema": answer } } }));
-    for (status, codes) in failures(operation) {
-        let reference =
-            json!({ "$ref": "#/components/responses/Failure", "description": format!("`code` is {}.", codes.join(" or ")) });
-        responses.insert(status.as_str().to_owned(), reference);
+/// Adds an operation's ID, summary and error responses to what aide has inferred from its handler.
+pub(crate) fn describe(docs: TransformOperation<'_>, operation: Operation) -> TransformOperation<'_> {
+    let mut docs = docs.id(operation.id).summary(operation.summary);
+    let described = docs.inner_mut();
+    let too_large = described.request_body.is_some().then_some(&FailureCode::TooLarge);
+    let mut by_status: BTreeMap<u16, Vec<String>> = BTreeMap::new();
+    for code in COMMON_FAILURES.iter().chain(operation.failures).chain(too_large) {
+        let name = json!(code).as_str().map(|name| format!("`{name}`"));
+        by_status.entry(ApiError::new(*code, "").status().as_u16()).or_default().extend(name);
     }
-    let mut described = json!({ "operationId": operation.id, "summary": operation.about, "responses": responses });
-    if !parameters.is_empty() {
-        described["parameters"] = parameters.into();
+    for (status, codes) in by_status {
+        let (reference, description) =
+            ("#/components/responses/Failure".to_owned(), format!("`code` is {}.", codes.join(" or ")));
+        let response = ReferenceOr::Reference { reference, summary: None, description: Some(description) };
+        described.responses.get_or_insert_default().responses.insert(StatusCode::Code(status), response);
     }
-    if let Some(request) = operation.request {
-        described["requestBody"] =
-            json!({ "required": true, "content": { "application/json": { "schema": request(generator) } } });
-    }
-    described
-}
-
-fn described_parameter(parameter: &Parameter, place: &str) -> Value {
-    let schema = match parameter.number_max {
-        Some(maximum) => json!({ "type": "integer", "minimum": 1, "maximum": maximum, "default": maximum }),
-        None => json!({ "type": "string" }),
-    };
-    json!({ "name": parameter.name, "in": place, "required": place == "path", "description": parameter.about, "schema": schema })
-}
-
-/// The codes of failure by the status that goes with them.
-fn failures(operation: &Operation) -> BTreeMap<StatusCode, Vec<String>> {
-    let mut by_status: BTreeMap<StatusCode, Vec<String>> = BTreeMap::new();
-    for code in ALWAYS_POSSIBLE.iter().chain(operation.failures) {
-        by_status.entry(status(*code)).or_default().push(format!("`{code:?}`"));
-    }
-    by_status
-}
-
-fn status(code: FailureCode) -> StatusCode {
-    ApiError::new(code, String::new()).status()
+    docs
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use axum::response::IntoResponse;
 use cairn_admin_api::socket::{Address, SOCKET_NAME};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
@@ -16,7 +17,7 @@ use tokio::sync::watch;
 use super::caller::Caller;
 use super::connections;
 use super::error::ApiError;
-use super::{Admin, routes};
+use super::{Admin, router};
 use cairn_admin_api::FailureCode;
 
 /// The most connections at a time.
@@ -79,11 +80,10 @@ async fn serve(admin: Arc<Admin>, stream: UnixStream, own_uid: u32, stop: watch:
         let admin = admin.clone();
         async move {
             if is_allowed {
-                return routes::answer(&admin, Caller::Local { uid, pid }, request).await;
+                return router::respond(&admin, Caller::Local { uid, pid }, request).await;
             }
             let message = format!("user {uid} may not administer this service: only user {own_uid} and root may");
-            let error = ApiError::new(FailureCode::Forbidden, message);
-            connections::json(error.status(), &error.failure())
+            ApiError::new(FailureCode::Forbidden, message).into_response()
         }
     };
     connections::serve(stream, None, stop, handler).await;

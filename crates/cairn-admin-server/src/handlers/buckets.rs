@@ -9,7 +9,7 @@ use cairn_types::records::UsageRecord;
 use super::directory::{default_account, find_account, find_tenant, moment};
 use crate::Open;
 use crate::error::{ApiError, ApiResult};
-use crate::routes::Named;
+use crate::parameters::BucketRemoval;
 use cairn_admin_api::{
     Bucket, DefaultRetention, Empty, FailureCode, List, NewBucket, ObjectLock, Quota, RetentionMode, SetVersioning, Usage,
     Versioning,
@@ -122,8 +122,8 @@ pub async fn set_object_lock(open: &Open, tenant: Option<&str>, name: &str, requ
 }
 
 /// The bucket that is meant, where its name may be another's by now.
-pub async fn find_named(open: &Open, named: &Named) -> ApiResult<stored::Bucket> {
-    let Named { tenant, name, created } = named;
+pub async fn find_named(open: &Open, name: &str, removal: &BucketRemoval) -> ApiResult<stored::Bucket> {
+    let BucketRemoval { tenant, created } = removal;
     let found = find_bucket(&open.store, &find_tenant(&open.store, tenant.as_deref()).await?, name).await?;
     match created {
         Some(created) if *created != moment(found.created_ms) => Err(ApiError::not_found(format!(
@@ -134,8 +134,8 @@ pub async fn find_named(open: &Open, named: &Named) -> ApiResult<stored::Bucket>
 }
 
 /// `DELETE /v1/buckets/{name}`.
-pub async fn delete(open: &Open, named: &Named) -> ApiResult<Empty> {
-    let found = find_named(open, named).await?;
+pub async fn delete(open: &Open, name: &str, removal: &BucketRemoval) -> ApiResult<Empty> {
+    let found = find_named(open, name, removal).await?;
     match open.front.delete_bucket(found.id).await {
         Err(StoreError::BucketNotEmpty) => {
             let words = "the bucket holds objects, versions or delete markers; remove those first. Nothing was changed.";

@@ -203,12 +203,12 @@ pub async fn give_up(admin: &Admin, open: &Open, name: &str, request: GiveUpVolu
     let mut done = Vec::new();
     for (state, volumes) in of_each.into_iter().filter(|(_, volumes)| !volumes.is_empty()) {
         match state.abandon_volumes(&volumes).await {
-            Ok(()) => done.extend(volumes),
+            Ok(()) => done.extend(volumes.iter().map(u32::to_string)),
             Err(why) if done.is_empty() => return refused(&why),
             Err(why) => {
                 return Err(ApiError::new(
                     FailureCode::InUse,
-                    format!("{why}. The volumes {done:?} were given up, the others were not."),
+                    format!("{why}. Only these volumes were given up: {}.", done.join(", ")),
                 ));
             }
         }

@@ -13,6 +13,7 @@ use super::buckets::find_bucket;
 use super::directory::{TenantNames, check_line, default_account, find_account, find_tenant, moment};
 use crate::Open;
 use crate::error::{ApiError, ApiResult};
+use crate::parameters::KeyFilter;
 use cairn_admin_api::{
     self as api, Access, CreatedKey, DEFAULT_ACCOUNT, Empty, ExpireKey, FailureCode, Grant, Key, List, NewKey, Scope, Secret,
 };
@@ -23,19 +24,6 @@ const GRANTS_MAX: usize = 100;
 const EXPIRY_SECONDS_MAX: u64 = 31_536_000;
 /// The longest description, characters.
 const DESCRIPTION_LENGTH_MAX: usize = 256;
-
-/// What a list of keys is to show.
-#[derive(Debug, Default)]
-pub struct KeyFilter<'a> {
-    /// Keys of this tenant.
-    pub tenant: Option<&'a str>,
-    /// Keys of this account, by id or name.
-    pub account: Option<&'a str>,
-    /// Keys that were given this bucket by name.
-    pub bucket: Option<&'a str>,
-    /// Keys whose description begins so.
-    pub description: Option<&'a str>,
-}
 
 /// Names of tenants and buckets by id, asked once each.
 #[derive(Default)]
@@ -89,17 +77,17 @@ impl Names {
 }
 
 /// `GET /v1/keys`, in the order of their ids.
-pub async fn list(open: &Open, filter: &KeyFilter<'_>, after: Option<&str>, limit: u32) -> ApiResult<List<Key>> {
+pub async fn list(open: &Open, filter: &KeyFilter) -> ApiResult<List<Key>> {
     let store = &open.store;
     let tenant = match filter {
         KeyFilter { tenant: None, account: None, bucket: None, .. } => None,
-        KeyFilter { tenant, .. } => Some(find_tenant(store, *tenant).await?),
+        KeyFilter { tenant, .. } => Some(find_tenant(store, tenant.as_deref()).await?),
     };
-    let account = match (&tenant, filter.account) {
+    let account = match (&tenant, &filter.account) {
         (Some(tenant), Some(account)) => Some(find_account(store, tenant, account).await?.id),
         _ => None,
     };
-    let bucket = match (&tenant, filter.bucket) {
+    let bucket = match (&tenant, &filter.bucket) {
         (Some(tenant), Some(bucket)) => Some(find_bucket(store, tenant, bucket).await?.id),
         _ => None,
     };
@@ -107,9 +95,9 @@ pub async fn list(open: &Open, filter: &KeyFilter<'_>, after: Option<&str>, limi
         let opens = |id| key.grants.iter().any(|grant| grant.scope == records::GrantScope::Bucket(id));
         tenant.as_ref().is_none_or(|tenant| tenant.id == key.tenant)
             && bucket.is_none_or(opens)
-            && filter.description.is_none_or(|begins| key.description.starts_with(begins))
+            && filter.description.as_ref().is_none_or(|begins| key.description.starts_with(begins))
     };
-    let page = store.list_access_keys(account, after.map(str::to_owned), limit).await?;
+    let page = store.list_access_keys(account, filter.after.clone(), filter.limit.0).await?;
     let next = if page.is_truncated { page.entries.last().map(|last| last.access_key_id.clone()) } else { None };
     let mut names = Names::default();
     let mut items = Vec::new();

@@ -149,7 +149,11 @@ impl Migration {
             Ok(state) => (state, None),
             Err(error) => (MigrationState::Failed, Some(error)),
         };
-        tracing::info!(?state, problem, "the move has ended");
+        match &problem {
+            Some(error) => tracing::error!(error, "migration failed"),
+            None if state == MigrationState::Done => tracing::info!("migration finished"),
+            None => tracing::info!("migration stopped"),
+        }
         *self.ended.lock() = Some(Ended { state, problem, seconds: self.began.elapsed().as_secs() });
     }
 

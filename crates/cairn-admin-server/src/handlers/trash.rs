@@ -9,7 +9,7 @@ use super::buckets::{self, find_named};
 use super::directory::moment;
 use crate::Open;
 use crate::error::{ApiError, ApiResult};
-use crate::routes::Named;
+use crate::parameters::BucketRemoval;
 use cairn_admin_api::{Bucket, FailureCode, List, RestoreBucket, TrashedBucket};
 
 /// `GET /v1/trash`, in the order in which they were made.
@@ -24,8 +24,8 @@ pub async fn list(open: &Open, after: Option<&str>, limit: u32) -> ApiResult<Lis
 }
 
 /// `POST /v1/buckets/{name}/trash`.
-pub async fn put(open: &Open, named: &Named) -> ApiResult<TrashedBucket> {
-    let (name, found) = (&named.name, find_named(open, named).await?);
+pub async fn put(open: &Open, name: &str, removal: &BucketRemoval) -> ApiResult<TrashedBucket> {
+    let found = find_named(open, name, removal).await?;
     match open.store.trash_bucket(found.id).await {
         Ok(found) => view(&open.store, found).await,
         Err(AdministrationError::Store(StoreError::ObjectLock(refusal))) => {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use axum::response::IntoResponse;
 use cairn_admin_api::tokens::TOKEN_LENGTH_MAX;
 use cairn_config::file::{Kind, read_secret};
 use cairn_s3::Source;
@@ -15,7 +16,7 @@ use tokio::time::Instant;
 use super::attempts::{Attempts, Verdict};
 use super::tokens::Tokens;
 use crate::caller::{Caller, Credential};
-use crate::connections::{self, Answer};
+use crate::connections::Answer;
 use crate::error::ApiError;
 use cairn_admin_api::FailureCode;
 
@@ -94,21 +95,23 @@ impl Gate {
         let known = |credential| Caller::Network { from: peer.address, credential };
         let by_certificate = || peer.certificate.clone().map(|fingerprint| known(Credential::Certificate(fingerprint)));
         let Some(tokens) = &self.tokens else {
-            return by_certificate().ok_or_else(|| self.refuse(peer, "no client certificate was shown"));
+            return by_certificate().ok_or_else(|| self.refuse(peer, "no client certificate was shown").into());
         };
         match presented(headers) {
             Presented::Nothing => {
-                by_certificate().ok_or_else(|| self.refuse(peer, "neither a token nor a client certificate was shown"))
+                by_certificate().ok_or_else(|| self.refuse(peer, "neither a token nor a client certificate was shown").into())
             }
             // What is wrong is refused, also beside a certificate that is right: whoever sends it believes in it.
-            Presented::Other => Err(self.refuse(peer, "what was sent in the header `Authorization` is not one bearer token")),
+            Presented::Other => {
+                Err(self.refuse(peer, "what was sent in the header `Authorization` is not one bearer token").into())
+            }
             Presented::Token(sent) => match tokens.find(sent) {
                 Ok(Some(name)) => Ok(known(Credential::Token(name))),
-                Ok(None) => Err(self.refuse(peer, "the token is not one of this service's")),
+                Ok(None) => Err(self.refuse(peer, "the token is not one of this service's").into()),
                 Err(words) => {
                     tracing::warn!(words, "administration: no token opens, because the tokens cannot be read");
                     let message = "The tokens of this service cannot be read now, so that none opens; its log says why.";
-                    Err(Box::new(answer(&ApiError::unavailable(message))))
+                    Err(Box::new(answer(ApiError::unavailable(message))))
                 }
             },
         }
@@ -121,16 +124,16 @@ impl Gate {
         }
     }
 
-    fn refuse(&self, peer: &Peer, why: &str) -> Box<Answer> {
+    fn refuse(&self, peer: &Peer, why: &str) -> Answer {
         match self.attempts.failed(Source::of(peer.address.ip()), Instant::now()) {
             Verdict::Told { unlogged } => {
                 tracing::warn!(from = %peer.address, unlogged, why, "administration: refused");
                 let message = format!("You may not administer: {why}. {}", self.what_opens());
-                let mut answer = answer(&ApiError::new(FailureCode::Unauthenticated, message));
+                let mut answer = answer(ApiError::new(FailureCode::Unauthenticated, message));
                 answer.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"cairn administration\""));
-                Box::new(answer)
+                answer
             }
-            Verdict::TooMany { retry_after } => Box::new(too_many(retry_after)),
+            Verdict::TooMany { retry_after } => too_many(retry_after),
         }
     }
 
@@ -149,14 +152,14 @@ fn too_many(retry_after: Duration) -> Answer {
     let seconds = retry_after.as_secs() + 1;
     let message =
         format!("Too many attempts from your address have failed. Wait {seconds} s, and use a credential that is right.");
-    let mut answer = answer(&ApiError::new(FailureCode::TooManyAttempts, message));
+    let mut answer = answer(ApiError::new(FailureCode::TooManyAttempts, message));
     answer.headers_mut().insert(RETRY_AFTER, seconds.into());
     answer
 }
 
 /// A refusal, after which the connection is closed: whatever else was sent on it is not read.
-pub fn answer(error: &ApiError) -> Answer {
-    let mut answer = connections::json(error.status(), &error.failure());
+pub fn answer(error: ApiError) -> Answer {
+    let mut answer = error.into_response();
     answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     answer
 }

@@ -31,7 +31,7 @@ pub use self::tokens::Tokens;
 use self::tokens::hexadecimal;
 use super::connections::{self, Answer};
 use super::error::ApiError;
-use super::{Admin, routes};
+use super::{Admin, router};
 use cairn_admin_api::FailureCode;
 
 /// The most connections at a time. What is over it waits in the kernel's queue.
@@ -143,14 +143,14 @@ impl Server {
             if peer.certificate.is_some() && !Arc::ptr_eq(&config, &(server.tls)()) {
                 // Its certificate was looked at by an authority that may be another now.
                 let message = "The certificates of this service have been replaced. Nothing was changed: connect again.";
-                return Err(Box::new(authenticate::answer(&ApiError::unavailable(message))));
+                return Err(Box::new(authenticate::answer(ApiError::unavailable(message))));
             }
             server.gate.admit(&peer, &headers)
         });
         match admitting.await {
-            Ok(Ok(caller)) => routes::answer(&self.admin, caller, request).await,
+            Ok(Ok(caller)) => router::respond(&self.admin, caller, request).await,
             Ok(Err(refusal)) => *refusal,
-            Err(_) => authenticate::answer(&ApiError::new(FailureCode::Internal, "it could not be found out who you are")),
+            Err(_) => authenticate::answer(ApiError::new(FailureCode::Internal, "it could not be found out who you are")),
         }
     }
 }

@@ -30,7 +30,7 @@ fn the_document_that_is_published_is_this_one() {
 
 #[test]
 fn the_document_is_whole() {
-    let document = document();
+    let document = Value::from(document());
     let mut found = BTreeSet::new();
     references(&document, &mut found);
     assert!(found.len() > 10, "{found:?}");
@@ -45,7 +45,18 @@ fn the_document_is_whole() {
     let operations: Vec<&Value> =
         document["paths"].as_object().unwrap().values().flat_map(|path| path.as_object().unwrap().values()).collect();
     let ids: BTreeSet<&str> = operations.iter().map(|operation| operation["operationId"].as_str().unwrap()).collect();
-    assert_eq!((operations.len(), ids.len()), (OPERATIONS.len(), OPERATIONS.len()));
+    assert_eq!(ids.len(), operations.len(), "an operation ID is used twice");
+    for (path, _, operation) in API.1.operations() {
+        let id = operation.operation_id.as_deref().unwrap();
+        let parameters = json!(operation.parameters);
+        let names = |location: &str| -> Vec<&str> {
+            let located = parameters.as_array().unwrap().iter().filter(|parameter| parameter["in"] == location);
+            located.map(|parameter| parameter["name"].as_str().unwrap()).collect()
+        };
+        let in_braces: Vec<&str> = path.split(['{', '}']).skip(1).step_by(2).collect();
+        assert_eq!(names("path"), in_braces, "{id}");
+        assert_eq!(names("query").contains(&"limit"), id.starts_with("list"), "{id}");
+    }
     for operation in operations {
         let responses = operation["responses"].as_object().unwrap();
         for status in ["200", "400", "401", "429", "503"] {
@@ -57,7 +68,7 @@ fn the_document_is_whole() {
 /// What a request may hold is refused where it is not known; what an answer holds may grow.
 #[test]
 fn requests_are_closed_and_answers_open() {
-    let document = document();
+    let document = Value::from(document());
     for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
         let is_request = [
             "NewAudit",

@@ -1,6 +1,7 @@
 //! Administration of the real binary: what a key opens and what not, who may administer, and what is said where something cannot be done.
 
 mod audit;
+mod audit_log;
 mod certificates;
 mod doctor;
 mod metrics;
@@ -440,8 +441,8 @@ async fn requests_to_the_api_are_bounded_and_checked() {
     let many = "x: y\r\n".repeat(100);
     assert_eq!(exchange(&service, &format!("GET /v1/zones HTTP/1.1\r\nhost: x\r\n{many}\r\n")).0, 431);
     for (body, words) in [
-        ("", "does not fit"),
-        ("{", "does not fit"),
+        ("", "invalid request body"),
+        ("{", "invalid request body"),
         (r#"{"name":"a","name":"b"}"#, "duplicate"),
         (r#"{"name":"a","quota":1}"#, "unknown field"),
         (r#"{"name":"A"}"#, "a tenant's name"),

@@ -1,0 +1,173 @@
+//! The audit log: one event per mutation, with the caller, each input and the outcome as separate fields.
+//!
+//! Only the inputs listed here are logged, so a secret in a request cannot reach the log (invariant 7). Text is logged as a string
+//! value, which both log formats escape, so a name cannot forge a line.
+
+use serde::Serialize;
+use serde_json::{Map, Value};
+use tracing::{Level, field};
+
+use crate::call::{Call, Input};
+use crate::caller::Caller;
+use crate::error::ApiResult;
+
+/// A mutation that is about to run.
+pub struct Entry {
+    caller: Caller,
+    operation: &'static str,
+    action: &'static str,
+    /// The path, query and body merged into one object.
+    inputs: Value,
+}
+
+/// Declares the log field of each input, given as a JSON pointer into [`Entry::inputs`].
+macro_rules! logged_inputs {
+    ($($field:ident = $pointer:literal),* $(,)?) => {
+        #[cfg(test)]
+        const POINTERS: &[&str] = &[$($pointer),*];
+
+        impl Entry {
+            fn emit(&self, error: Option<&crate::ApiError>) {
+                let Self { caller, operation, action, inputs } = self;
+                let (uid, pid, from, token, certificate) =
+                    (caller.uid(), caller.pid(), caller.from(), caller.token(), caller.certificate());
+                $(let $field = inputs.pointer($pointer).and_then(log_value);)*
+                let (status, error) = error.map(|error| (error.status().as_u16(), error.message.as_str())).unzip();
+                if error.is_none() {
+                    tracing::event!(
+                        Level::INFO, uid, pid, from, token, certificate, operation, action, $($field,)* "administration: done"
+                    );
+                } else {
+                    tracing::event!(
+                        Level::WARN, uid, pid, from, token, certificate, operation, action, $($field,)* status, error,
+                        "administration: not done"
+                    );
+                }
+            }
+        }
+    };
+}
+
+logged_inputs! {
+    zone = "/zone",
+    tenant = "/tenant",
+    account = "/account",
+    bucket = "/bucket",
+    trash_id = "/trashId",
+    access_key_id = "/accessKeyId",
+    grants = "/grants",
+    description = "/description",
+    expires_in_seconds = "/seconds",
+    identity = "/uid",
+    created = "/created",
+    versioning = "/enabled",
+    max_buckets = "/buckets",
+    max_objects = "/objects",
+    max_bytes = "/bytes",
+    retention_mode = "/defaultRetention/mode",
+    retention_days = "/defaultRetention/days",
+    incarnation = "/life",
+    confirm = "/confirm",
+    volumes = "/volumes",
+    database = "/database",
+    generation = "/generation",
+    timeline = "/unattested",
+    bytes_per_second = "/bytesPerSecond",
+    settle_seconds = "/settleSeconds",
+    configuration = "/configuration",
+}
+
+impl Entry {
+    /// Captures the caller and the inputs of a call to the route `path`.
+    pub fn new<P: Input, Q: Input, B: Input>(
+        path: &str,
+        operation: &'static str,
+        action: &'static str,
+        call: &Call<P, Q, B>,
+    ) -> Self {
+        let collection = path.split('/').nth(2).unwrap_or_default();
+        let mut inputs = Map::new();
+        for (name, value) in [fields(&call.path), fields(&call.query), fields(&call.body)].into_iter().flatten() {
+            // `name` and `id` mean something else in each collection.
+            let name = match (collection, name.as_str()) {
+                ("zones", "name") => "zone",
+                ("tenants", "name") => "tenant",
+                ("accounts", "name" | "id") => "account",
+                ("buckets" | "trash", "name") => "bucket",
+                ("trash", "id") => "trashId",
+                (_, other) => other,
+            };
+            inputs.insert(name.to_owned(), value);
+        }
+        let mut action = action;
+        if let Some(mut credentials) = inputs.remove("credentials") {
+            inputs.insert("accessKeyId".to_owned(), credentials["accessKeyId"].take());
+            action = "import a key";
+        }
+        Self { caller: call.caller.clone(), operation, action, inputs: inputs.into() }
+    }
+
+    /// Logs the mutation with its outcome.
+    pub fn log(mut self, outcome: &ApiResult<impl Serialize>) {
+        // Only the response has the ID of a generated key.
+        if let Some(id) = outcome.as_ref().ok().and_then(|response| fields(response).remove("accessKeyId")) {
+            self.inputs["accessKeyId"] = id;
+        }
+        self.emit(outcome.as_ref().err());
+    }
+}
+
+fn fields(value: &impl Serialize) -> Map<String, Value> {
+    match serde_json::to_value(value) {
+        Ok(Value::Object(fields)) => fields,
+        _ => Map::new(),
+    }
+}
+
+/// Keeps numbers and booleans typed, so that JSON logs do not quote them.
+fn log_value(value: &Value) -> Option<Box<dyn field::Value>> {
+    Some(match value {
+        Value::Null => return None,
+        Value::Bool(flag) => Box::new(*flag),
+        Value::Number(number) if number.is_u64() => Box::new(number.as_u64()?),
+        Value::Number(number) => Box::new(number.as_i64()?),
+        other => Box::new(text(other)),
+    })
+}
+
+/// Formats a list as `a,b` and a grant as `bucket:photos:read` or `tenant:administer`.
+fn text(value: &Value) -> String {
+    let joined = |parts: Vec<&Value>, separator| parts.into_iter().map(text).collect::<Vec<_>>().join(separator);
+    match value {
+        Value::String(string) => string.clone(),
+        Value::Array(items) => joined(items.iter().collect(), ","),
+        Value::Object(grant) => joined(["scope", "bucket", "access"].iter().filter_map(|name| grant.get(*name)).collect(), ":"),
+        other => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A new request field must be added to `logged_inputs!`, or listed here if it is secret.
+    #[test]
+    fn every_input_of_a_mutation_has_a_log_field() {
+        let document = Value::from(crate::openapi::document());
+        let mut inputs = Vec::new();
+        for methods in document["paths"].as_object().unwrap().values() {
+            for operation in ["post", "delete"].iter().filter_map(|method| methods.get(method)) {
+                let parameters = operation["parameters"].as_array().into_iter().flatten();
+                inputs.extend(parameters.map(|parameter| parameter["name"].as_str().unwrap()));
+                if let Some(body) = operation["requestBody"]["content"]["application/json"]["schema"]["$ref"].as_str() {
+                    let properties = document.pointer(&body[1..]).unwrap()["properties"].as_object();
+                    inputs.extend(properties.into_iter().flatten().map(|(name, _)| name.as_str()));
+                }
+            }
+        }
+        assert!(inputs.len() > 40, "{inputs:?}");
+        for input in inputs.into_iter().filter(|input| !["name", "id", "credentials"].contains(input)) {
+            assert!(POINTERS.iter().any(|pointer| pointer.split('/').nth(1) == Some(input)), "{input} is not logged");
+        }
+    }
+}

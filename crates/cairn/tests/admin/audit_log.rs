@@ -1,0 +1,60 @@
+//! The audit log of the real binary.
+
+use serde_json::{Value, json};
+
+use crate::service::Service;
+
+const SECRET: &str = "hunter2-hunter2";
+
+/// Makes changes, two of which fail.
+fn make_changes(service: &Service) -> String {
+    let head = "host: cairn\r\ncontent-length: 17\r\nconnection: close";
+    assert_eq!(crate::exchange(service, &format!("POST /v1/buckets HTTP/1.1\r\n{head}\r\n\r\n{{\"name\":\"photos\"}}")).0, 200);
+    service.text("tenant create acme --uid 1f2e");
+    service.text("bucket set-quota photos --tenant default --size 1Ki --objects 5");
+    service.text(&format!("key import --bucket photos --readonly --access-key-id OLD --secret-access-key {SECRET}"));
+    assert_eq!(service.run("account create team --tenant line\nbreak").code, 1);
+    assert_eq!(service.run("zone give-up-volume gland 3 4").code, 1);
+    service.key("--whole-tenant").access_key_id
+}
+
+#[test]
+fn each_input_is_a_json_field() {
+    let service = Service::start_with(&["--log-format", "json"], &[]);
+    let generated = make_changes(&service);
+    let log = service.log();
+    let entries =
+        log.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()).filter(|entry| entry["action"].is_string());
+    let entries: Vec<Value> = entries.collect();
+    let expected = [
+        json!({ "operation": "createBucket", "action": "create a bucket", "bucket": "photos" }),
+        json!({ "operation": "createTenant", "tenant": "acme", "identity": "1f2e", "message": "administration: done" }),
+        json!({ "operation": "setQuota", "tenant": "default", "bucket": "photos", "max_bytes": 1024, "max_objects": 5 }),
+        json!({ "action": "import a key", "access_key_id": "OLD", "grants": "bucket:photos:read" }),
+        json!({ "account": "team", "tenant": "line\nbreak", "status": 404, "message": "administration: not done" }),
+        json!({ "operation": "giveUpVolumes", "zone": "gland", "volumes": "3,4", "status": 400, "level": "WARN" }),
+        json!({ "action": "create a key", "access_key_id": generated, "grants": "tenant:administer" }),
+    ];
+    assert_eq!(entries.len(), expected.len(), "{log}");
+    for (entry, expected) in entries.iter().zip(&expected) {
+        assert_eq!(entry["uid"], rustix::process::geteuid().as_raw());
+        for (name, value) in expected.as_object().unwrap() {
+            assert_eq!(&entry[name], value, "{name} in {entry}");
+        }
+    }
+    assert!(!log.contains(SECRET), "{log}");
+}
+
+#[test]
+fn the_text_log_has_no_debug_output_and_no_forged_line() {
+    let service = Service::start();
+    make_changes(&service);
+    let log = service.log();
+    assert!(
+        log.contains(r#"action="set a bucket's quota" tenant="default" bucket="photos" max_objects=5 max_bytes=1024"#),
+        "{log}"
+    );
+    for unwanted in ["Some(", "None", " { ", "\nbreak", SECRET] {
+        assert!(!log.contains(unwanted), "{unwanted:?} in {log}");
+    }
+}
