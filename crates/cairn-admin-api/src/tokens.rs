@@ -34,7 +34,8 @@ pub fn parse(text: &str) -> Result<Vec<Token>, String> {
     let mut tokens: Vec<Token> = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let wrong = |words: &str| format!("line {}: {words}", index + 1);
-        let line = line.trim();
+        // A variable that was filled from a file, or concatenated files, can have a byte order mark on any line.
+        let line = line.trim_start_matches('\u{feff}').trim();
         if line.is_empty() || line.starts_with('#') {
             continue;
         }

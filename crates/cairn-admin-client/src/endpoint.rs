@@ -17,7 +17,7 @@ use crate::{ClientResult, Connection};
 use cairn_admin_api::tokens;
 use cairn_admin_api::{Failure, FailureCode};
 use cairn_config::file::{Kind, read_secret};
-use cairn_config::tls;
+use cairn_config::tls::{self, Role};
 
 /// How long reaching it may take, the handshake included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -87,7 +87,7 @@ impl Endpoint {
     pub fn new(url: &str, means: &Means, given_token: Option<String>) -> ClientResult<Self> {
         let wrong = |words: String| {
             invalid(format!(
-                "{url:?} cannot be an administration endpoint: {words}. Write it as https://HOST:PORT. Nothing was asked of anyone."
+                "--admin-endpoint (CAIRN_ADMIN_ENDPOINT) is invalid: {words}. Use https://HOST:PORT. No request was sent."
             ))
         };
         let (name, port, host) = parse(url).map_err(wrong)?;
@@ -100,7 +100,14 @@ impl Endpoint {
         }
         let certificate = means.certificate.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
         let config = tls::client_config(means.authority.as_deref(), certificate);
-        let mut config = config.map_err(|unusable| invalid(format!("{unusable}. Nothing was asked of anyone.")))?;
+        let mut config = config.map_err(|error| {
+            let option = match error.role {
+                Role::Ca => "--ca-cert (CAIRN_ADMIN_CA_CERT)",
+                Role::Certificate => "--client-cert (CAIRN_ADMIN_CLIENT_CERT)",
+                Role::Key => "--client-key (CAIRN_ADMIN_CLIENT_KEY)",
+            };
+            invalid(format!("{option}: {error}. No request was sent."))
+        })?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self {
             url: url.to_owned(),
@@ -241,15 +248,16 @@ fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
 
 /// The token: the first of a file, else the one that was given.
 fn token(file: Option<&Path>, given: Option<String>) -> ClientResult<Option<Zeroizing<String>>> {
+    const OPTION: &str = "--token-file (CAIRN_ADMIN_TOKEN_FILE)";
     let (text, place) = match (file, given) {
         (Some(file), _) => {
-            let text = read_secret(file, Kind::OrPipe).map_err(|words| invalid(format!("The token file {words}.")))?;
-            (text, format!("the token file {}", file.display()))
+            let text = read_secret(file, Kind::OrPipe).map_err(|error| invalid(format!("{OPTION}: {error}.")))?;
+            (text, format!("{OPTION}: {}", file.display()))
         }
         (None, Some(text)) => (Zeroizing::new(text), TOKEN_VARIABLE.to_owned()),
         (None, None) => return Ok(None),
     };
-    let found = tokens::parse(&text).map_err(|words| invalid(format!("There is no token to use in {place}: {words}.")))?;
+    let found = tokens::parse(&text).map_err(|words| invalid(format!("{place}: {words}.")))?;
     Ok(found.into_iter().next().map(|token| token.secret))
 }
 

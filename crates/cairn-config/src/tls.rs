@@ -1,66 +1,75 @@
-//! TLS as a client: whom to trust, and what to show.
+//! Builds a TLS client configuration from PEM files.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-/// A file that cannot be used, and why.
-#[derive(Debug)]
-pub struct Unusable {
-    file: PathBuf,
-    why: String,
+use crate::file::{FileError, read_pem};
+
+/// A TLS file could not be used. The message starts with the path.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct TlsFileError {
+    /// Which file it was, so that the caller can name the option that set it.
+    pub role: Role,
+    message: String,
 }
 
-impl fmt::Display for Unusable {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "The file {} cannot be used: {}", self.file.display(), self.why)
+/// The purpose of a TLS file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// The CA certificates that verify the server.
+    Ca,
+    /// The client certificate.
+    Certificate,
+    /// The client certificate's private key.
+    Key,
+}
+
+impl Role {
+    fn unreadable(self, error: &FileError) -> TlsFileError {
+        TlsFileError { role: self, message: error.to_string() }
+    }
+
+    fn invalid(self, file: &Path, cause: &dyn fmt::Display) -> TlsFileError {
+        TlsFileError { role: self, message: format!("{} cannot be used: {cause}", file.display()) }
     }
 }
 
-fn unusable(file: &Path, why: &dyn fmt::Display) -> Unusable {
-    Unusable { file: file.to_owned(), why: why.to_string() }
-}
-
-/// Trusts the authorities of this file, or the machine's own where none is given, and shows this certificate with its private key. All in PEM.
-pub fn client_config(authority: Option<&Path>, certificate: Option<(&Path, &Path)>) -> Result<ClientConfig, Unusable> {
-    let roots = match authority {
-        Some(file) => own_authorities(file)?,
-        None => system_authorities(),
-    };
-    let builder = ClientConfig::builder().with_root_certificates(roots);
-    match certificate {
-        None => Ok(builder.with_no_client_auth()),
-        Some((certificate, key)) => {
-            let chain = certificates(certificate)?;
-            let key_der = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(key, &error))?;
-            builder.with_client_auth_cert(chain, key_der).map_err(|error| unusable(certificate, &error))
+/// Returns a configuration that trusts the CAs in `ca`, or the system's if it is `None`, and presents `identity`: a client
+/// certificate and its private key.
+pub fn client_config(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> Result<ClientConfig, TlsFileError> {
+    let mut roots = RootCertStore::empty();
+    if let Some(file) = ca {
+        for certificate in certificates(Role::Ca, file)? {
+            roots.add(certificate).map_err(|error| Role::Ca.invalid(file, &error))?;
         }
+    } else {
+        // One bad certificate in the system's store must not disable the others.
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     }
+    let builder = ClientConfig::builder().with_root_certificates(roots);
+    let Some((certificate_file, key_file)) = identity else { return Ok(builder.with_no_client_auth()) };
+    let chain = certificates(Role::Certificate, certificate_file)?;
+    let pem = read_pem(key_file).map_err(|error| Role::Key.unreadable(&error))?;
+    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes())
+        .map_err(|_| Role::Key.invalid(key_file, &"it holds no private key in PEM"))?;
+    builder.with_client_auth_cert(chain, key).map_err(|error| match error {
+        tokio_rustls::rustls::Error::InconsistentKeys(_) => {
+            Role::Key.invalid(key_file, &format_args!("it is not the private key of {}", certificate_file.display()))
+        }
+        other => Role::Certificate.invalid(certificate_file, &other),
+    })
 }
 
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, Unusable> {
-    let found: Vec<_> =
-        CertificateDer::pem_file_iter(file).and_then(Iterator::collect).map_err(|error| unusable(file, &error))?;
-    if found.is_empty() {
-        return Err(unusable(file, &"it holds no certificate in PEM"));
+fn certificates(role: Role, file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
+    let pem = read_pem(file).map_err(|error| role.unreadable(&error))?;
+    match CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>() {
+        Ok(found) if found.is_empty() => Err(role.invalid(file, &"it holds no certificate in PEM")),
+        Ok(found) => Ok(found),
+        Err(_) => Err(role.invalid(file, &"a PEM block in it is truncated or malformed")),
     }
-    Ok(found)
-}
-
-fn own_authorities(file: &Path) -> Result<RootCertStore, Unusable> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(file)? {
-        roots.add(certificate).map_err(|error| unusable(file, &error))?;
-    }
-    Ok(roots)
-}
-
-/// What the machine trusts. Of a system's many certificates, one that cannot be read does not keep the others from being used.
-fn system_authorities() -> RootCertStore {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    roots
 }

@@ -152,9 +152,14 @@ fn administration_over_the_network_is_not_served_openly() {
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
     };
 
-    refused(&[], &[("CAIRN_ADMIN_API_TOKEN", token)], 1, &["it speaks TLS only", "--admin-api-tls-cert", "--tls-cert"]);
-    refused(&tls, &[], 1, &["nobody could use it", "--admin-api-token-file", "openssl rand -hex 32", "--admin-api-client-ca"]);
-    refused(&with_file, &[], 1, &["tokens cannot be read"]);
+    refused(&[], &[("CAIRN_ADMIN_API_TOKEN", token)], 1, &["it requires TLS", "--admin-api-tls-cert", "--tls-cert"]);
+    refused(
+        &tls,
+        &[],
+        1,
+        &["no credentials are configured", "--admin-api-token-file", "openssl rand -hex 32", "--admin-api-client-ca"],
+    );
+    refused(&with_file, &[], 1, &["--admin-api-token-file: ", "tokens cannot be read"]);
     write("secret\n", 0o600);
     refused(&with_file, &[], 1, &["tokens: line 1: a token is made of at least 32 random bytes", "openssl rand"]);
     write("", 0o600);

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use cairn_config::value;
 use clap::Args;
 
 use crate::output::Output;
@@ -18,21 +19,38 @@ const TELL_EVERY: Duration = Duration::from_secs(10);
 /// How the audit is made.
 #[derive(Debug, Clone, Args)]
 pub struct AuditOptions {
-    /// How many MiB a second it may read, all zones together; 64 if not given.
-    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
-    pub mebibytes_per_second: Option<u64>,
-    /// How long it waits before it looks again at what looked wrong, seconds; 60 if not given. Less may take changes under way for errors.
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(0..=3600))]
+    /// Read rate limit per second for all zones together, such as 200MB or 1GiB; a bare number is MiB [default: 64MiB]
+    #[arg(long = "mebibytes-per-second", value_name = "SIZE", value_parser = parse_rate)]
+    pub bytes_per_second: Option<u64>,
+    /// Wait before findings are rechecked, such as 90s or 5m; a bare number is seconds. A short wait can report writes in progress
+    /// as problems [default: 60s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_settle)]
     pub settle_seconds: Option<u64>,
     /// Start it and return; it goes on in the service.
     #[arg(long)]
     pub no_wait: bool,
     /// Start none: show the one that runs, or the last one.
-    #[arg(long, conflicts_with_all = ["no_wait", "mebibytes_per_second", "settle_seconds"])]
+    #[arg(long, conflicts_with_all = ["no_wait", "bytes_per_second", "settle_seconds"])]
     pub show: bool,
     /// Stop the one that runs.
-    #[arg(long, conflicts_with_all = ["no_wait", "mebibytes_per_second", "settle_seconds", "show"])]
+    #[arg(long, conflicts_with_all = ["no_wait", "bytes_per_second", "settle_seconds", "show"])]
     pub stop: bool,
+}
+
+/// Returns bytes per second.
+fn parse_rate(text: &str) -> Result<u64, String> {
+    match value::size_or(text, 1 << 20).map_err(|error| error.to_string())? {
+        bytes if (1..=1 << 40).contains(&bytes) => Ok(bytes),
+        _ => Err("expected a size above 0 and at most 1TiB".to_owned()),
+    }
+}
+
+/// Returns whole seconds, rounded up.
+fn parse_settle(text: &str) -> Result<u64, String> {
+    match value::duration_or(text, Duration::from_secs(1)).map_err(|error| error.to_string())? {
+        wait if wait <= Duration::from_hours(1) => Ok(wait.as_secs() + u64::from(wait.subsec_nanos() > 0)),
+        _ => Err("expected a duration of at most 1h".to_owned()),
+    }
 }
 
 /// Does what the options say. An audit that ends, and has not found everything whole, is a failure.
@@ -44,10 +62,7 @@ pub async fn run(client: &Client, output: Output, options: AuditOptions) -> Clie
     let mut audit: Audit = if options.show {
         client.get("/v1/audit").await?
     } else {
-        let request = NewAudit {
-            bytes_per_second: options.mebibytes_per_second.map(|mebibytes| mebibytes << 20),
-            settle_seconds: options.settle_seconds,
-        };
+        let request = NewAudit { bytes_per_second: options.bytes_per_second, settle_seconds: options.settle_seconds };
         match client.post("/v1/audit", &request).await {
             Err(failure) if failure.code == FailureCode::Exists => {
                 output.remark("An audit runs already; this is the one that is shown. (`--stop` stops it.)");

@@ -109,7 +109,7 @@ impl HiddenText {
         let mut line = String::new();
         let read = io::BufReader::new(input.take(SECRET_BYTES_MAX)).read_line(&mut line);
         read.map_err(|error| invalid(&format!("the secret could not be read from standard input: {error}")))?;
-        let secret = line.trim_end_matches(['\r', '\n']);
+        let secret = line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
         if secret.is_empty() {
             return Err(invalid("there is no secret on standard input"));
         }

@@ -58,7 +58,7 @@ fn what_cannot_be_used_is_said_before_anyone_is_asked() {
     let certificate = Means { certificate: Some((empty.clone(), empty)), ..Means::default() };
     assert!(fails(&certificate, None).contains("empty.pem cannot be used"));
     let missing = Means { token_file: Some(root.path().join("missing")), ..Means::default() };
-    assert!(fails(&missing, None).contains("The token file"), "{}", fails(&missing, None));
+    assert!(fails(&missing, None).contains("--token-file (CAIRN_ADMIN_TOKEN_FILE): "), "{}", fails(&missing, None));
 }
 
 #[test]

@@ -37,7 +37,7 @@ pub struct AdminOptions {
     #[arg(long, env = "CAIRN_ADMIN_CLIENT_KEY", value_name = "FILE", global = true)]
     pub client_key: Option<PathBuf>,
     /// How results are printed: for people, or for programs.
-    #[arg(long, value_enum, value_name = "FORM", default_value = "text", global = true)]
+    #[arg(long, value_parser = cairn_config::value::choice::<Output>(), value_name = "FORMAT", default_value = "text", global = true)]
     pub output: Output,
     /// The same as --output json.
     #[arg(long, global = true, conflicts_with = "output")]
@@ -121,7 +121,7 @@ fn client(options: &AdminOptions) -> ClientResult<Client> {
     };
     let means = Means { token_file: token_file.clone(), authority: ca_cert.clone(), certificate };
     match admin_endpoint {
-        Some(url) => Ok(Client::of_endpoint(Endpoint::new(url, &means, std::env::var(TOKEN_VARIABLE).ok())?)),
+        Some(url) => Ok(Client::of_endpoint(Endpoint::new(url, &means, cairn_config::variable(TOKEN_VARIABLE))?)),
         None if means.token_file.is_some() || means.authority.is_some() || means.certificate.is_some() => Err(invalid(
             "--token-file, --ca-cert and --client-cert are for a service on the network: give --admin-endpoint URL as well. Nothing was asked of anyone.",
         )),

@@ -10,64 +10,56 @@ use crate::cli::ServeOptions;
 use crate::serve::ServeError;
 use crate::tls::{Certificates, Files, Purpose};
 
-/// Tokens, where they are given by the environment and not in a file.
+/// Holds the tokens, as an alternative to a token file.
 pub const TOKEN_VARIABLE: &str = "CAIRN_ADMIN_API_TOKEN";
 
-/// What the options ask for: `None` where it is nothing. What is missing is said, and what to do; nothing is made up.
+/// Returns the listener's settings and its certificates, or `None` if no address is configured. There are no default credentials
+/// (K2).
 pub fn settings(options: &ServeOptions) -> Result<Option<(Settings, Arc<Certificates>)>, ServeError> {
-    let asked = &options.admin_api;
-    let Some(address) = asked.listen else { return Ok(None) };
-    let refuse = |words: String| Err(ServeError(format!("the administration API cannot be served on {address}: {words}")));
-    let own = (&asked.tls_cert, &asked.tls_key);
-    let of_service = (&options.tls_cert, &options.tls_key);
-    let (((Some(certificate), Some(key)), _) | (_, (Some(certificate), Some(key)))) = (own, of_service) else {
-        return refuse(
-                "it speaks TLS only, and there is no certificate. Give --admin-api-tls-cert and --admin-api-tls-key, or --tls-cert and \
-                 --tls-key for S3 as well."
-                    .to_owned(),
-            );
+    let api = &options.admin_api;
+    let Some(address) = api.listen else { return Ok(None) };
+    let refuse = |reason: &str| ServeError(format!("cannot serve the admin API on {address}: {reason}."));
+    let (((Some(certificate), Some(key)), _) | (_, (Some(certificate), Some(key)))) =
+        ((&api.tls_cert, &api.tls_key), (&options.tls_cert, &options.tls_key))
+    else {
+        return Err(refuse(
+            "it requires TLS, and no certificate is set. Set --admin-api-tls-cert and --admin-api-tls-key, or --tls-cert and \
+             --tls-key to use one certificate for S3 too",
+        ));
     };
-    let client_authority = asked.client_ca.clone();
-    let takes_certificates = client_authority.is_some();
-    let tokens = match (&asked.token_file, std::env::var(TOKEN_VARIABLE)) {
-        (Some(_), Ok(_)) => return refuse(format!("give either --admin-api-token-file or {TOKEN_VARIABLE}.")),
-        (Some(file), Err(_)) => {
-            // Its place must not change with the directory of the process.
-            Some(TokenSource::File(std::path::absolute(file).unwrap_or_else(|_| file.clone())))
-        }
-        (None, Ok(text)) => match Tokens::parse(&text) {
-            Ok(tokens) => Some(TokenSource::Given(tokens)),
-            Err(words) => return refuse(format!("{TOKEN_VARIABLE}: {words}.")),
-        },
-        (None, Err(_)) => None,
-    };
-    match &tokens {
-        None if !takes_certificates => {
-            return refuse(format!(
-                "nobody could use it. Give --admin-api-token-file FILE ({HOW_TO_MAKE}), or --admin-api-client-ca FILE for client \
-                     certificates, or both."
-            ));
-        }
-        None => {}
-        Some(tokens) => {
-            if let Err(words) = tokens.check() {
-                return refuse(format!("{words}."));
-            }
-        }
+    let tokens = tokens(options).map_err(|reason| refuse(&reason))?;
+    let takes_certificates = api.client_ca.is_some();
+    if tokens.is_none() && !takes_certificates {
+        return Err(refuse(&format!(
+            "no credentials are configured. Set --admin-api-token-file FILE ({HOW_TO_MAKE}), --admin-api-client-ca FILE for \
+             client certificates, or both"
+        )));
     }
-    let files = Files {
-        certificate: absolute(certificate),
-        key: absolute(key),
-        client_authority: client_authority.as_deref().map(absolute),
-    };
-    let certificates = match Certificates::load(Purpose::Administration, files) {
-        Ok(certificates) => Arc::new(certificates),
-        Err(words) => return refuse(format!("the TLS file {words}.")),
-    };
+    let client_authority = api.client_ca.as_deref().map(absolute);
+    let files = Files { certificate: absolute(certificate), key: absolute(key), client_authority };
+    let certificates = Certificates::load(Purpose::Administration, files);
+    let certificates = Arc::new(certificates.map_err(|reason| refuse(&format!("the TLS file {reason}")))?);
     let current = certificates.clone();
     Ok(Some((Settings { address, tls: Box::new(move || current.current()), tokens, takes_certificates }, certificates)))
 }
 
+fn tokens(options: &ServeOptions) -> Result<Option<TokenSource>, String> {
+    let option = "--admin-api-token-file";
+    match (&options.admin_api.token_file, cairn_config::variable(TOKEN_VARIABLE)) {
+        (Some(_), Some(_)) => Err(format!("set either {option} or {TOKEN_VARIABLE}, not both")),
+        (Some(file), None) => {
+            let source = TokenSource::File(absolute(file));
+            source.check().map_err(|reason| format!("{option}: {reason}"))?;
+            Ok(Some(source))
+        }
+        (None, Some(text)) => {
+            Ok(Some(TokenSource::Given(Tokens::parse(&text).map_err(|reason| format!("{TOKEN_VARIABLE}: {reason}"))?)))
+        }
+        (None, None) => Ok(None),
+    }
+}
+
+/// The files are reloaded later, so their paths must not depend on the working directory.
 fn absolute(path: impl AsRef<Path>) -> std::path::PathBuf {
     std::path::absolute(path.as_ref()).unwrap_or_else(|_| path.as_ref().to_owned())
 }

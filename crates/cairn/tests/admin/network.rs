@@ -441,6 +441,52 @@ async fn tokens_and_certificates_are_replaced_while_it_serves() {
     assert_eq!(scene.run_with_certificate("tenant list", &scene.client).code, 0);
 }
 
+/// Rewrites a file as a Windows editor saves it.
+fn add_bom_and_crlf(file: &Path) {
+    let text = std::fs::read_to_string(file).unwrap();
+    std::fs::write(file, format!("\u{feff}{}", text.replace('\n', "\r\n"))).unwrap();
+}
+
+#[test]
+fn token_and_pem_files_may_have_a_bom_and_crlf() {
+    let scene = Scene::start();
+    // The gateway rereads the token file for every request, so this covers both sides.
+    for file in [&scene.tokens, &scene.authority.file, &scene.client.certificate, &scene.client.key] {
+        add_bom_and_crlf(file);
+    }
+    let by_variable = Ran::of(scene.bare("tenant list").env("CAIRN_ADMIN_TOKEN", format!("\u{feff}{TOKEN}\r")));
+    let blank_variable = Ran::of(
+        (scene.bare("tenant list").env("CAIRN_ADMIN_TOKEN", "").env("CAIRN_ADMIN_CLIENT_CERT", &scene.client.certificate))
+            .env("CAIRN_ADMIN_CLIENT_KEY", &scene.client.key),
+    );
+    for ran in [scene.run("tenant list"), scene.run_with_certificate("tenant list", &scene.client), by_variable, blank_variable] {
+        assert!(ran.code == 0 && ran.output.contains("default"), "{ran:?}");
+    }
+}
+
+#[test]
+fn an_unusable_credential_is_reported_with_its_flag_and_variable() {
+    let directory = tempfile::tempdir().unwrap();
+    let ca = Authority::new(directory.path(), "ca");
+    let (client, other) = (ca.issue("client", Kind::Client), ca.issue("other", Kind::Client));
+    let missing = directory.path().join("missing");
+    for (flag, variable, value, cause) in [
+        ("--token-file", "CAIRN_ADMIN_TOKEN_FILE", text(&missing), "missing cannot be read"),
+        ("--ca-cert", "CAIRN_ADMIN_CA_CERT", text(&client.key), "it holds no certificate"),
+        ("--client-cert", "CAIRN_ADMIN_CLIENT_CERT", text(&missing), "missing cannot be read"),
+        ("--client-key", "CAIRN_ADMIN_CLIENT_KEY", text(&client.certificate), "it holds no private key"),
+        ("--client-key", "CAIRN_ADMIN_CLIENT_KEY", text(&other.key), "it is not the private key of"),
+        ("--admin-endpoint", "CAIRN_ADMIN_ENDPOINT", "https://me:hunter2@localhost", "password"),
+    ] {
+        let mut command = cairn(directory.path());
+        command.args(["admin", "zone", "status"]).env("CAIRN_ADMIN_ENDPOINT", "https://localhost:1");
+        command.env("CAIRN_ADMIN_CLIENT_CERT", &client.certificate).env("CAIRN_ADMIN_CLIENT_KEY", &client.key);
+        let ran = Ran::of(command.env(variable, value));
+        assert!(ran.code == 1 && ran.error.contains(&format!("{flag} ({variable})")) && ran.error.contains(cause), "{ran:?}");
+        assert!(!ran.error.contains("hunter2"), "{ran:?}");
+    }
+}
+
 /// Many silent connections, and whether one more is closed before it is listened to. Held connections end after 10 s by themselves, so that a
 /// machine that is slower than that is given another chance.
 async fn one_too_many(scene: &Scene) -> (Vec<TcpStream>, bool) {

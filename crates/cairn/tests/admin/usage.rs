@@ -50,3 +50,23 @@ async fn a_trash_of_more_than_a_page_is_listed_whole() {
     assert_eq!(service.json("bucket trash")["items"].as_array().map(Vec::len), Some(1001));
     assert!(service.text("usage").contains("in 1,001 buckets"));
 }
+
+#[tokio::test]
+async fn a_quota_takes_the_units_that_cairn_prints_and_kubernetes_quantities() {
+    let service = Service::start();
+    assert_eq!(status(&service.root, &S3Request::new("PUT", path("photos", ""))).await, 200);
+    let (binary, decimal) = (10_u64 << 30, 10_000_000_000);
+    for (size, bytes) in [("10GiB", binary), ("10Gi", binary), ("10GB", decimal), ("10G", decimal), ("1e10", decimal), ("7", 7)] {
+        let bucket: Value =
+            serde_json::from_str(&service.text(&format!("bucket set-quota photos --size {size} --output JSON"))).unwrap();
+        assert_eq!(bucket["quota"]["bytes"], bytes, "{size}");
+    }
+    let refused = service.run("bucket set-quota photos --size large");
+    assert!(refused.code == 2 && refused.error.contains("--size") && refused.error.contains("512MiB"), "{refused:?}");
+    let started = service.json("audit --no-wait --mebibytes-per-second 1GiB --settle-seconds 1m");
+    assert!(
+        started["state"].is_string() && service.log().contains("bytes_per_second=1073741824 settle_seconds=60"),
+        "{}",
+        service.log()
+    );
+}

@@ -64,3 +64,15 @@ fn what_is_wrong_is_told() {
         super::text(&running)
     );
 }
+
+#[test]
+fn rates_and_waits_take_units_and_bare_numbers_keep_theirs() {
+    for (text, bytes) in [("1", 1 << 20), ("+64", 64 << 20), ("1048576", 1 << 40), ("200MB", 200_000_000), ("1GiB", 1 << 30)] {
+        assert_eq!(parse_rate(text), Ok(bytes), "{text}");
+    }
+    for (text, seconds) in [("0", 0), ("3600", 3600), ("90s", 90), ("5m", 300), ("1h", 3600), ("500ms", 1)] {
+        assert_eq!(parse_settle(text), Ok(seconds), "{text}");
+    }
+    assert!(["0", "1048577", "-1", "fast"].iter().all(|text| parse_rate(text).is_err()));
+    assert!(["3601", "2h", "-1", "soon"].iter().all(|text| parse_settle(text).is_err()));
+}

@@ -16,7 +16,7 @@ fn new_key(line: &str) -> NewKey {
     match parse(line).unwrap().command {
         KeyCommand::Create { rights, root } => rights.key(root, None),
         KeyCommand::Import { rights, access_key_id, secret_access_key } => {
-            let secret_access_key = secret_access_key.read(&b"from-input\r\nrest"[..]).unwrap();
+            let secret_access_key = secret_access_key.read("\u{feff}from-input\r\nrest".as_bytes()).unwrap();
             rights.key(false, Some(Credentials { access_key_id, secret_access_key }))
         }
         other => panic!("{other:?}"),
