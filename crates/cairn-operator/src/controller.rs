@@ -15,6 +15,7 @@ use kube::runtime::{Controller, Predicate, PredicateConfig, WatchStreamExt, pred
 use kube::{Api, Client, Resource, ResourceExt};
 
 use crate::bucket::{ApiGroup, Bucket};
+use crate::client::{watch_config, with_timeouts};
 use crate::ending;
 use crate::fuse::Fuse;
 use crate::gateway::Gateway;
@@ -70,7 +71,7 @@ pub async fn run(
             "no Kubernetes cluster can be reached: {error}. In a pod, the operator uses its service account; elsewhere $KUBECONFIG or ~/.kube/config."
         ))
     };
-    let client = Client::try_default().await.map_err(|error| unreachable(&error))?;
+    let client = with_timeouts(Client::try_default().await.map_err(|error| unreachable(&error))?);
     let version = client.apiserver_version().await.map_err(|error| unreachable(&error))?;
     tracing::info!(version = version.git_version, "the operator speaks with a Kubernetes cluster");
     is_defined(&client, &settings.group).await?;
@@ -102,6 +103,7 @@ pub async fn run(
         lease: settings.lease,
         failures: parking_lot::Mutex::default(),
         made: parking_lot::Mutex::default(),
+        caches: parking_lot::Mutex::default(),
         met: parking_lot::Mutex::default(),
         tally: settings.tally,
         fuse: settings.fuse,
@@ -180,13 +182,14 @@ async fn watch(operator: Arc<Operator>, namespace: Option<&str>) {
     };
     let writer = Writer::new(group.clone());
     let reader = writer.as_reader();
+    operator.caches.lock().push(reader.clone());
     // What the operator itself writes into a status is no reason to look again.
     let is_news = predicates::generation.combine(predicates::annotations).combine(predicates::finalizers);
-    let changed = reflector(writer, watcher(buckets, watcher::Config::default()))
+    let changed = reflector(writer, watcher(buckets, watch_config()))
         .default_backoff()
         .applied_objects()
         .predicate_filter(is_news, PredicateConfig::default());
-    let of_ours = watcher::Config::default().labels(&format!("{}={}", MANAGED_BY.0, MANAGED_BY.1));
+    let of_ours = watch_config().labels(&format!("{}={}", MANAGED_BY.0, MANAGED_BY.1));
     // When a watch begins anew it tells all that there is.
     let secrets =
         watcher(secrets, of_ours).touched_objects().predicate_filter(predicates::resource_version, PredicateConfig::default());

@@ -63,6 +63,11 @@ impl Election {
 
     /// Lets others take the right at once.
     pub async fn resign(&self) {
+        // Shutdown must fit into the pod's grace period. A Lease that is not released expires.
+        let _ = tokio::time::timeout(EVERY, self.clear_holder()).await;
+    }
+
+    async fn clear_holder(&self) {
         let Ok(Some(mut lease)) = self.leases.get_opt(&self.name).await else { return };
         let Some(spec) = lease.spec.as_mut().filter(|spec| spec.holder_identity.as_ref() == Some(&self.identity)) else { return };
         spec.holder_identity = None;

@@ -11,7 +11,9 @@
 //! What is to be done is decided by pure functions ([`credentials`], [`secrets`], [`status`]); [`reconcile`] does it. The gateway is known by [`gateway::Gateway`] only.
 
 pub mod bucket;
+mod client;
 pub mod controller;
+mod cozystack;
 pub mod credentials;
 mod ending;
 pub mod fuse;

@@ -13,6 +13,7 @@ use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Precon
 use kube::runtime::controller::Action;
 use kube::runtime::events::{Event, EventType, Recorder};
 use kube::runtime::finalizer::{self, finalizer};
+use kube::runtime::reflector::Store;
 use kube::{Api, Client, Resource, ResourceExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -22,10 +23,10 @@ use crate::credentials::{Holder, Plan, plan};
 use crate::ending::{Ended, Ending};
 use crate::fuse::Fuse;
 use crate::gateway::{Access, Credentials, Found, Gateway, GatewayError, Key, Probed, Quota, Tenant};
-use crate::quantity;
 use crate::secrets::{self, Belongs, Endpoint};
-use crate::status::{self, CREDENTIALS_READY, READY, STALLED, Says};
+use crate::status::{self, COZYSTACK_SECRETS_READY, CREDENTIALS_READY, READY, STALLED, Says};
 use crate::tally::{DONE, Tally};
+use crate::{cozystack, quantity};
 
 /// Keeps a resource until its bucket is seen to.
 const FINALIZER: &str = "apps.cozystack.io/bucket";
@@ -37,6 +38,8 @@ const LOOKED_AT_EVERY: Duration = Duration::from_secs(300);
 const BOUNDED_LOOKED_AT_EVERY: Duration = Duration::from_secs(60);
 /// The time between two looks at what was as it should be when the operator started.
 const FIRST_LOOK_EVERY: Duration = Duration::from_millis(30);
+/// The delay after the API server failed to write a Cozystack Secret, which may still hold a replaced key.
+const COPY_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest pause after failures.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The status of a patch whose tests do not hold.
@@ -118,6 +121,8 @@ pub struct Operator {
     pub made: Mutex<HashMap<(String, String), Vec<Instant>>>,
     /// The resources that this operator has met, by their UIDs.
     pub met: Mutex<HashSet<String>>,
+    /// The cached Buckets of each watch.
+    pub caches: Mutex<Vec<Store<Bucket>>>,
     /// What was done, in numbers.
     pub tally: Arc<Tally>,
     /// Burns before each change.
@@ -245,12 +250,17 @@ impl Operator {
         }
         .await;
         match outcome {
-            Ok(found) => {
+            Ok((found, copy_failure)) => {
+                let copies = match &copy_failure {
+                    None => Says::new(COZYSTACK_SECRETS_READY, true, "Issued", ""),
+                    Some(failure) => Says::new(COZYSTACK_SECRETS_READY, false, failure.reason(), failure.to_string()),
+                };
                 let says = [
                     Says::new(READY, true, "Available", "a request with the key of its Secret was answered"),
                     Says::new(CREDENTIALS_READY, true, "Issued", "every user has a Secret with a key"),
                     Says::new(STALLED, false, "Available", ""),
                     status::room(&found),
+                    copies,
                 ];
                 let (now, name) = (Timestamp::now(), bucket.name_any());
                 self.say(buckets, bucket, &says, |status| {
@@ -260,8 +270,11 @@ impl Operator {
                     true
                 })
                 .await?;
-                let is_bounded = found.quota != Quota::default();
-                Ok(Action::requeue(if is_bounded { BOUNDED_LOOKED_AT_EVERY } else { LOOKED_AT_EVERY }))
+                Ok(Action::requeue(match copy_failure {
+                    Some(Failure::Kubernetes(_)) => COPY_RETRY_INTERVAL,
+                    None if found.quota == Quota::default() => LOOKED_AT_EVERY,
+                    _ => BOUNDED_LOOKED_AT_EVERY,
+                }))
             }
             Err(failure) => {
                 self.say_failure(buckets, bucket, &failure).await;
@@ -444,8 +457,9 @@ impl<'a> Work<'a> {
         Api::namespaced(self.operator.client.clone(), &self.holder.namespace)
     }
 
-    /// The bucket, its keys and Secrets.
-    async fn settle(&self) -> Result<Found, Failure> {
+    /// Reconciles the bucket, its keys and its Secrets. A failure to write a Cozystack Secret is returned beside the bucket,
+    /// because it must not make the Bucket unready.
+    async fn settle(&self) -> Result<(Found, Option<Failure>), Failure> {
         let gateway = &*self.operator.gateway;
         let mut found = gateway.bucket(&self.tenant, &self.name).await?;
         if found.is_none() {
@@ -462,15 +476,47 @@ impl<'a> Work<'a> {
         let keys = gateway.keys(&self.tenant, &self.holder.begins()).await?;
         let of_ours = ListParams::default().labels(&format!("{}={}", secrets::BUCKET_LABEL, self.holder.name));
         let listed = self.secrets().list(&of_ours).await?.items;
-        let listed: Listed = listed.into_iter().map(|secret| (secret.name_any(), secret)).collect();
-        self.forget_others(&listed, &keys, &users).await?;
+        let mut listed: Listed = listed.into_iter().map(|secret| (secret.name_any(), secret)).collect();
+        self.forget_others(&mut listed, &keys, &users).await?;
         // What is wrong with one user keeps no other from its key.
-        for (user, access) in &users {
-            if let Err(failure) = self.serve(*user, *access, &listed, &keys).await {
-                problem.get_or_insert(failure);
+        let mut issued = Vec::new();
+        for (&user, &access) in &users {
+            let outcome = async {
+                let credentials = self.credentials(user, access, &listed, &keys).await?;
+                issued.extend(user.map(|user| (user, credentials.clone())));
+                self.serve(user, access, &listed, &credentials).await
+            };
+            problem = problem.or(outcome.await.err());
+        }
+        // The copies come last, so that the primary Secrets get what is left of a ResourceQuota.
+        let mut copy_failure = None;
+        for (user, credentials) in issued {
+            for copy in cozystack::copies(self.bucket, &self.operator.group, user, &self.operator.endpoint, &credentials) {
+                copy_failure = copy_failure.or(self.write_copy(user, &listed, copy).await.err());
             }
         }
-        problem.map_or(Ok(found), Err)
+        problem.map_or(Ok((found, copy_failure)), Err)
+    }
+
+    /// Writes one of a user's Cozystack Secrets, under the rules of [`cozystack`].
+    async fn write_copy(&self, user: &str, listed: &Listed, copy: Secret) -> Result<(), Failure> {
+        let name = copy.name_any();
+        let is_incumbent =
+            listed.get(&name).is_some_and(|found| self.is_ours(found) && cozystack::user_of_copy(found) == Some(user));
+        if !is_incumbent {
+            let cached: Vec<_> = self.operator.caches.lock().iter().flat_map(Store::state).collect();
+            let neighbors =
+                cached.iter().map(AsRef::as_ref).filter(|other| other.metadata.namespace == self.bucket.metadata.namespace);
+            if let Some(message) = cozystack::rival(&name, self.bucket, user, neighbors) {
+                return Err(Failure::Stalls { reason: CONFLICT, message });
+            }
+        }
+        let found = self.lookup(listed, &name).await?;
+        self.write(self.claim(found).await?, copy).await
+    }
+
+    fn is_ours(&self, secret: &Secret) -> bool {
+        secrets::belongs(secret, self.bucket, &self.operator.group) == Belongs::ToUs
     }
 
     /// What the bucket does with what is in it, and how much that may be.
@@ -514,31 +560,33 @@ impl<'a> Work<'a> {
         (users, problem)
     }
 
-    /// Gives a user a key that opens the bucket.
-    async fn serve(&self, user: Option<&str>, access: Access, listed: &Listed, keys: &[Key]) -> Result<(), Failure> {
-        let credentials = self.credentials(user, access, listed, keys).await?;
+    /// Writes the COSI Secret for the default user, and probes the bucket with the user's key.
+    async fn serve(&self, user: Option<&str>, access: Access, listed: &Listed, credentials: &Credentials) -> Result<(), Failure> {
         let Operator { gateway, endpoint, group, .. } = self.operator;
         if user.is_none() {
-            let wanted = secrets::container_object_storage(self.bucket, group, endpoint, &credentials);
+            let wanted = secrets::container_object_storage(self.bucket, group, endpoint, credentials);
             self.write(self.own(listed, &wanted.name_any()).await?, wanted).await?;
         }
-        match gateway.probe(endpoint, &self.name, access, &credentials).await {
+        match gateway.probe(endpoint, &self.name, access, credentials).await {
             Probed::Opens => Ok(()),
             Probed::Not(message) => Err(Failure::Waits { reason: "NotAnswering", message }),
         }
     }
 
     /// Takes away what users had who are not named any more, and an earlier resource of this name.
-    async fn forget_others(&self, listed: &Listed, keys: &[Key], users: &BTreeMap<Option<&str>, Access>) -> Result<(), Failure> {
-        let name = &self.holder.name;
-        let is_wanted = |secret: &str| {
-            let mut of_users = users.keys().map(|user| secrets::credentials_name(name, *user));
-            secret == secrets::container_object_storage_name(name) || of_users.any(|own| secret == own)
+    async fn forget_others(
+        &self,
+        listed: &mut Listed,
+        keys: &[Key],
+        users: &BTreeMap<Option<&str>, Access>,
+    ) -> Result<(), Failure> {
+        let is_wanted = |name: &str, found: &Secret| {
+            let is_primary = secrets::is_primary_name(self.bucket, name);
+            cozystack::user_of_copy(found).map_or(is_primary, |user| !is_primary && users.contains_key(&Some(user)))
         };
-        for (name, found) in listed {
-            if secrets::belongs(found, self.bucket, &self.operator.group) == Belongs::ToUs && !is_wanted(name) {
-                self.delete(found).await?;
-            }
+        let unwanted: Vec<_> = listed.extract_if(.., |name, found| self.is_ours(found) && !is_wanted(name, found)).collect();
+        for (_, found) in unwanted {
+            self.delete(&found).await?;
         }
         for key in keys {
             let is_left = self.holder.user_of(key).is_some_and(|user| !users.contains_key(&user));
@@ -560,12 +608,24 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// The Secret that has a name of ours, if it is this resource's.
+    async fn lookup(&self, listed: &Listed, name: &str) -> Result<Option<Secret>, kube::Error> {
+        match listed.get(name) {
+            Some(found) => Ok(Some(found.clone())),
+            None => self.secrets().get_opt(name).await,
+        }
+    }
+
+    /// Returns this Bucket's primary Secret of that name, if it exists. Another Bucket's Cozystack copy gives up the name.
     async fn own(&self, listed: &Listed, name: &str) -> Result<Option<Secret>, Failure> {
-        let found = match listed.get(name) {
-            Some(found) => Some(found.clone()),
-            None => self.secrets().get_opt(name).await?,
-        };
+        let mut found = self.lookup(listed, name).await?;
+        if let Some(copy) = found.take_if(|found| cozystack::user_of_copy(found).is_some()) {
+            self.delete(&copy).await?;
+        }
+        self.claim(found).await
+    }
+
+    /// Returns the Secret if this Bucket owns it, and deletes it if an earlier Bucket of the same name left it behind.
+    async fn claim(&self, found: Option<Secret>) -> Result<Option<Secret>, Failure> {
         let Some(found) = found else { return Ok(None) };
         match secrets::belongs(&found, self.bucket, &self.operator.group) {
             Belongs::ToUs => Ok(Some(found)),
@@ -576,7 +636,8 @@ impl<'a> Work<'a> {
             Belongs::ToOthers => Err(Failure::Stalls {
                 reason: CONFLICT,
                 message: format!(
-                    "the Secret {name} is there already and is not this bucket's. It was left as it is: delete or rename it, or give the bucket another name"
+                    "the Secret {} already exists and does not belong to this Bucket. Delete that Secret, or choose another bucket or user name",
+                    found.name_any()
                 ),
             }),
         }

@@ -131,20 +131,13 @@ pub fn credentials(
         ca_bundle: endpoint.ca_bundle.as_deref(),
     };
     let Credentials { access_key_id, secret_access_key } = credentials;
-    let mut secret = secret(
-        bucket,
-        group,
-        credentials_name(&name, user),
-        vec![
-            ("accessKeyID", access_key_id.clone()),
-            ("accessSecretKey", secret_access_key.clone()),
-            ("bucketInfo", serde_json::to_string(&info).unwrap_or_default()),
-            ("accessKey", access_key_id.clone()),
-            ("secretKey", secret_access_key.clone()),
-            ("endpoint", endpoint.authority()),
-            ("bucketName", name.clone()),
-        ],
-    );
+    let mut data = cozystack_fields(bucket, endpoint, credentials);
+    data.extend([
+        ("accessKeyID", access_key_id.clone()),
+        ("accessSecretKey", secret_access_key.clone()),
+        ("bucketInfo", serde_json::to_string(&info).unwrap_or_default()),
+    ]);
+    let mut secret = secret(bucket, group, credentials_name(&name, user), data);
     if let Some(authority) = &endpoint.ca_bundle {
         secret.data.get_or_insert_default().insert(AUTHORITY.to_owned(), ByteString(authority.clone().into_bytes()));
     }
@@ -153,6 +146,16 @@ pub fn credentials(
         secret.annotations_mut().insert(ROTATED.to_owned(), asked.clone());
     }
     secret
+}
+
+/// The fields that Cozystack's consumers read from a credentials Secret.
+pub(crate) fn cozystack_fields(bucket: &Bucket, endpoint: &Endpoint, credentials: &Credentials) -> Vec<(&'static str, String)> {
+    vec![
+        ("accessKey", credentials.access_key_id.clone()),
+        ("secretKey", credentials.secret_access_key.clone()),
+        ("endpoint", endpoint.authority()),
+        ("bucketName", bucket.name_any()),
+    ]
 }
 
 /// The secret half has 238 random bits: nothing is learnt of it from this.
@@ -198,7 +201,15 @@ pub fn container_object_storage_name(bucket: &str) -> String {
     format!("bucket-{bucket}")
 }
 
-fn secret(bucket: &Bucket, group: &ApiGroup, name: String, data: Vec<(&str, String)>) -> Secret {
+/// Whether the Bucket needs a Secret of this name to become ready.
+pub(crate) fn is_primary_name(bucket: &Bucket, name: &str) -> bool {
+    let bucket_name = bucket.name_any();
+    let mut users = bucket.spec.users.keys().map(|user| Some(user.as_str())).chain([None]);
+    name == container_object_storage_name(&bucket_name) || users.any(|user| name == credentials_name(&bucket_name, user))
+}
+
+/// Builds a Secret that the Bucket owns.
+pub(crate) fn secret(bucket: &Bucket, group: &ApiGroup, name: String, data: Vec<(&str, String)>) -> Secret {
     let labels = [(MANAGED_BY.0, MANAGED_BY.1.to_owned()), (BUCKET_LABEL, bucket.name_any())];
     Secret {
         metadata: ObjectMeta {

@@ -10,6 +10,8 @@ use crate::gateway::Found;
 pub const READY: &str = "Ready";
 /// All Secrets are there.
 pub const CREDENTIALS_READY: &str = "CredentialsReady";
+/// Every user has its two Cozystack Secrets. This does not affect [`READY`].
+pub const COZYSTACK_SECRETS_READY: &str = "CozystackSecretsReady";
 /// Somebody has to change something before it can go on.
 pub const STALLED: &str = "Stalled";
 /// The bucket holds as much as it may.

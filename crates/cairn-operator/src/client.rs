@@ -1,0 +1,98 @@
+//! The Kubernetes client, with a timeout on every request.
+//!
+//! kube has no response timeout by default. One connection to an API server that stopped responding would block a reconcile
+//! forever, while the Lease is still renewed on another connection.
+
+use std::time::Duration;
+
+use http::{Request, Response};
+use kube::Client;
+use kube::client::Body;
+use kube::runtime::watcher;
+
+/// The limit for a whole request, including kube's retries and the response body. For a watch it covers only the headers.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// The API server ends a watch after this many seconds. kube reconnects if the watch stays silent for 5 s longer.
+const WATCH_SECONDS: u32 = 60;
+
+/// Wraps a client so that no request outlasts [`REQUEST_TIMEOUT`].
+pub fn with_timeouts(client: Client) -> Client {
+    let namespace = client.default_namespace().to_owned();
+    Client::new(tower::service_fn(move |request| send(client.clone(), request)), namespace)
+}
+
+/// Watch settings that detect a dead connection in about a minute.
+pub fn watch_config() -> watcher::Config {
+    watcher::Config::default().timeout(WATCH_SECONDS)
+}
+
+async fn send(client: Client, request: Request<Body>) -> Result<Response<Body>, tower::BoxError> {
+    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let is_watch = uri.query().is_some_and(|query| query.split('&').any(|parameter| parameter == "watch=true"));
+    let exchange = async {
+        let (parts, body) = client.send(request).await?.into_parts();
+        let body = if is_watch { body } else { body.collect_bytes().await?.into() };
+        Ok(Response::from_parts(parts, body))
+    };
+    let timed_out = |_| format!("{method} {} timed out after {} s", uri.path(), REQUEST_TIMEOUT.as_secs());
+    tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.map_err(timed_out)?
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+
+    use futures::{StreamExt as _, stream};
+    use http_body_util::StreamBody;
+    use k8s_openapi::api::core::v1::Secret;
+    use kube::Api;
+    use parking_lot::Mutex;
+    use tokio::time::{Instant, timeout};
+
+    use super::*;
+
+    /// A client of a server that lists no Secrets. Its other responses stall after the headers, or before them for `silent`.
+    /// Also returns the times at which watches were opened.
+    fn stalling() -> (Api<Secret>, Arc<Mutex<Vec<Instant>>>) {
+        let watches = Arc::new(Mutex::new(Vec::new()));
+        let opened = Arc::clone(&watches);
+        let server = tower::service_fn(move |request: Request<Body>| {
+            let uri = request.uri().to_string();
+            if uri.contains("watch=true") {
+                opened.lock().push(Instant::now());
+            }
+            async move {
+                if uri.contains("silent") {
+                    std::future::pending::<()>().await;
+                }
+                let body = if uri.contains("limit=") {
+                    let list = br#"{"metadata":{"resourceVersion":"1"},"items":[]}"#.as_slice();
+                    stream::iter([Ok::<_, Infallible>(http_body::Frame::data(list.into()))]).boxed()
+                } else {
+                    stream::pending().boxed()
+                };
+                Ok::<_, Infallible>(Response::new(StreamBody::new(body)))
+            }
+        });
+        (Api::default_namespaced(with_timeouts(Client::new(server, "shop"))), watches)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn request_times_out_before_headers_and_within_body() {
+        let (secrets, _) = stalling();
+        for name in ["silent", "truncated"] {
+            let error = timeout(REQUEST_TIMEOUT * 2, secrets.get(name)).await.expect("the request hangs").unwrap_err();
+            assert!(error.to_string().contains(&format!("GET /api/v1/namespaces/shop/secrets/{name} timed out")), "{error}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_watch_outlives_request_timeout_and_then_reconnects() {
+        let (secrets, watches) = stalling();
+        let events = watcher(secrets, watch_config()).for_each(|event| async { drop(event.unwrap()) });
+        timeout(Duration::from_secs(100), events).await.unwrap_err();
+        let [first, second] = watches.lock()[..] else { panic!("expected one reconnect") };
+        assert!(second - first >= Duration::from_secs(WATCH_SECONDS.into()));
+    }
+}
