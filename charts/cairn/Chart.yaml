@@ -1,9 +1,9 @@
 apiVersion: v2
 name: cairn
-description: S3 object storage whose data always stands in three zones, and buckets as Kubernetes resources
+description: S3 object storage replicated across three zones, with buckets as Kubernetes resources
 type: application
 version: 0.1.0
 appVersion: "0.1.0"
-# Rules of the resource's definition, and containers that wait before they stop.
+# The CRD uses CEL validation rules, and the gateways use the preStop sleep action.
 kubeVersion: ">=1.30.0-0"
 keywords: [s3, object-storage, bucket]

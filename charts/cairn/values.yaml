@@ -1,101 +1,132 @@
-# What can be said of an installation. values.schema.json refuses what is not here.
+# docs/reference/helm-values.md describes the same values. values.schema.json refuses unknown ones.
 
+# The Cairn image, used by the gateways and the operator.
 image:
-  # No image is published yet: docs/getting-started/kubernetes.md says how to build one. Say here where it is.
+  # Required. No image is published: build one with `cargo xtask image`.
   repository: ""
-  # The chart's appVersion where it is empty.
+  # Defaults to the chart's appVersion.
   tag: ""
+  # `Always`, `IfNotPresent` or `Never`.
   pullPolicy: IfNotPresent
+  # Image pull Secrets, as a list of `{name: NAME}`.
   pullSecrets: []
 
-# "directories": one gateway that keeps its three zones on three volumes.
-# "clusters": gateways in three zones, on a SeaweedFS cluster in each and on PostgreSQL.
+# Deployment mode. `directories` (embedded) runs one gateway on three volumes. `clusters` (clustered) runs gateways in
+# three zones on SeaweedFS and PostgreSQL. It cannot change after installation.
 mode: directories
 
+# The S3 endpoint.
 s3:
-  # Where clients reach S3, as it will stand in their Secrets, such as https://s3.example. The Service in the cluster where it is empty.
+  # URL that is written into bucket Secrets, such as `https://s3.example`. Defaults to the in-cluster Service.
   endpoint: ""
+  # Region that clients sign requests for.
   region: us-east-1
-  # Domains whose subdomains are buckets.
+  # Base domains for virtual-hosted-style requests.
   domains: []
-  # A Secret of the type kubernetes.io/tls: gateways serve HTTPS themselves. Not needed behind an Ingress that does.
+  # TLS Secret with which the gateways serve HTTPS. Not needed behind an Ingress that terminates TLS.
   tlsSecret: ""
-  # A Secret with ca.crt, the authority of that certificate, where it is none that machines trust.
-  authoritySecret: ""
+  # Secret with `ca.crt`, if a private CA signed the S3 certificate. The operator copies it into bucket Secrets.
+  caSecret: ""
   service:
+    # Type of the S3 Service: `ClusterIP`, `LoadBalancer` or `NodePort`.
     type: ClusterIP
+    # Annotations of the S3 Service.
     annotations: {}
 
-# With mode: directories. Names and their order are part of the store: they never change.
+# Settings for `mode: directories`.
 directories:
+  # Exactly three zones, each on its own volume. Their names and order cannot change.
   zones:
-    - name: geneva
-      size: 100Gi
-      storageClass: ""
-    - name: gland
-      size: 100Gi
-      storageClass: ""
-    - name: lucerne
-      size: 100Gi
-      storageClass: ""
+    - {name: geneva, size: 100Gi, storageClass: ""}
+    - {name: gland, size: 100Gi, storageClass: ""}
+    - {name: lucerne, size: 100Gi, storageClass: ""}
 
-# With mode: clusters.
+# Settings for `mode: clusters`.
 clusters:
-  # A Secret with master-key, 32 random bytes as 64 hexadecimal digits. It seals the keys in the catalog; keep a copy where the database's backups are not.
+  # Required. Secret with `master-key`: 64 hexadecimal digits that encrypt the access keys in the catalog. Back it up
+  # separately from the database.
   masterKeySecret: ""
-  # Three, always in the same order.
+  # Exactly three zones. Their names and order cannot change.
   zones: []
   # - name: geneva
-  #   # The nodes' label topology.kubernetes.io/zone; any node where it is empty.
+  #   # Runs the zone's pods on nodes with this `topology.kubernetes.io/zone` label. Defaults to any node.
   #   topologyZone: europe-1a
-  #   # The masters of a SeaweedFS cluster that is there, HOST:PORT. Where there are none, this chart runs one.
+  #   # `HOST:PORT` of the masters of an existing SeaweedFS cluster. If empty, the chart runs a cluster.
   #   masters: []
-  #   # Copies within the zone, as SeaweedFS writes them.
+  #   # SeaweedFS replication within the zone. A cluster that the chart runs supports `00N`, with more than N volume
+  #   # servers.
   #   replication: ""
-  # SeaweedFS, where the chart runs it.
+  # `required` keeps the zones' SeaweedFS pods, and the PostgreSQL instances, on different nodes. `preferred` lets them
+  # share a node and is only for trials.
+  antiAffinity: required
+  # The SeaweedFS clusters that the chart runs.
   seaweedfs:
-    image: chrislusf/seaweedfs:4.48
-    # In each zone. Never fewer than there were.
+    # SeaweedFS image. The start script and the probes need the BusyBox tools of the official image.
+    image: 'chrislusf/seaweedfs:4.48'
+    # Volume servers per zone. It can never be lowered.
     volumeServers: 1
+    # Disk size of each volume server. One volume's size stays free for vacuum, so use at least 10 times
+    # `volumeSizeLimitMB`.
     size: 1Ti
+    # StorageClass of the SeaweedFS disks.
     storageClass: ""
+    # Size of a SeaweedFS volume in MiB. At most 30720, unless the image is tagged `large_disk`.
     volumeSizeLimitMB: 30000
     resources:
       requests: {cpu: 100m, memory: 512Mi}
     nodeSelector: {}
     tolerations: []
     priorityClassName: ""
+  # How the gateways reach the catalog database.
   postgresql:
-    # A PostgreSQL that is there: "host=… user=cairn dbname=cairn". Where it is empty, this chart makes a Cluster of CloudNativePG, whose operator has to be there.
+    # Connection string of an existing PostgreSQL, such as `host=db user=cairn dbname=cairn`. If empty, the chart
+    # creates a CloudNativePG Cluster.
     connection: ""
-    # A Secret with password, and one with ca.crt.
+    # Secret with `password` for the existing PostgreSQL.
     passwordSecret: ""
-    authoritySecret: ""
-    # The etcd of its Patroni.
+    # Secret with `ca.crt`, the CA certificate that verifies the existing PostgreSQL.
+    caSecret: ""
+    # How long requests wait for a primary during a failover, from `1s` to `1h`. Defaults to `2m` with CloudNativePG and
+    # to the gateway's `45s` otherwise. The shutdown timeout, termination grace period, startup probe and Ingress
+    # timeouts follow it.
+    primaryWait: ""
     patroni:
+      # etcd endpoints of the Patroni cluster that manages the existing PostgreSQL.
       etcd: []
+      # Patroni's `scope` setting.
       scope: ""
+      # Patroni's `namespace` setting, a key prefix in etcd.
       namespace: ""
-    # Your word that a primary without its manager stops by itself.
+    # Set to true only if the existing PostgreSQL primary is guaranteed to stop when its cluster manager fails.
     watchdog: false
+  # The catalog database that the chart creates. It needs CloudNativePG 1.28 or later, whose operator must have replicas
+  # in at least two zones.
   cloudNativePG:
+    # Name of the Cluster. Defaults to the release's resource name plus `-catalog`. Change it only to restore a backup.
+    name: ""
+    # PostgreSQL instances, at least 3. Each needs its own topology zone, or its own node if a zone has no
+    # `topologyZone`.
     instances: 3
+    # Volume size of each instance. `max_slot_wal_keep_size` is set to a quarter of it, or to half of
+    # `spec.walStorage.size`.
     size: 20Gi
+    # StorageClass of the PostgreSQL volumes.
     storageClass: ""
     resources:
       requests: {cpu: 500m, memory: 1Gi}
-    # Anything else of a Cluster's spec, such as its backups: docs/getting-started/three-datacentres.md says why there must be some.
+    # Merged over the Cluster's spec. Configure backups here. `bootstrap.recovery` replaces the chart's `initdb`.
     spec: {}
 
+# The gateways, which serve S3.
 gateway:
-  # In each zone; with mode: directories there is one.
+  # Gateways per zone. `mode: directories` runs at most one. 0 stops all gateways.
   replicas: 2
-  # A Secret with accessKeyID and secretAccessKey: the root key. Where it is not given, the chart makes one. With mode: clusters only what is there at the very first start counts; later there is
-  # `cairn admin key create --root`.
+  # Secret with the root key in `accessKeyID` and `secretAccessKey`. Generated if empty. `mode: clusters` reads it only
+  # at the first start; later, use `cairn admin key create --root`.
   rootCredentialsSecret: ""
-  # "[::]" where pods have IPv6 addresses alone.
+  # Address that all pods listen on. Use `[::]` in an IPv6-only cluster.
   listenAddress: 0.0.0.0
-  # Any setting of docs/reference/configuration.md by its variable, such as CAIRN_MAX_CONNECTIONS: "20000".
+  # `CAIRN_*` variables from docs/reference/configuration.md. They override the chart's settings.
   environment: {}
   resources:
     requests: {cpu: 500m, memory: 1Gi}
@@ -105,26 +136,30 @@ gateway:
   tolerations: []
   priorityClassName: ""
 
-# The administration API, by which the operator works. Where nothing is given, the chart makes a token and a certificate. An installation by Argo CD or Flux makes new ones each
-# time: give it Secrets there.
+# Credentials of the admin API, which the operator uses. Supply both Secrets if a tool such as Argo CD applies the
+# output of `helm template`, because each rendering generates new ones.
 admin:
-  # A Secret with tokens, lines as docs/operations/administration.md has them.
+  # Secret with `tokens`, one `NAME TOKEN` per line. Generated if empty.
   tokenSecret: ""
-  # A Secret of the type kubernetes.io/tls, with ca.crt, for the names of the Service *-admin.
+  # TLS Secret, including `ca.crt`, for the DNS names of the `-admin` Service. Generated if empty.
   tlsSecret: ""
 
+# The operator, which reconciles Bucket resources.
 operator:
+  # Whether to run the operator.
   enabled: true
+  # Operator pods. One is the leader and the others stand by.
   replicas: 2
-  # The name of this Kubernetes cluster among those that the gateways serve; the UID of kube-system where it is empty. It never changes: with another one, every Bucket gets a new and empty bucket.
+  # Name of this Kubernetes cluster in tenant names. Defaults to the UID of `kube-system`. Never change it: every Bucket
+  # would get a new, empty bucket.
   clusterName: ""
-  # The name of this store, where Buckets ask for one by spec.storagePool.
+  # Name that Buckets may give in `spec.storagePool`.
   storagePool: ""
-  # The namespaces whose buckets it sees to; all where none is named. They have to be there. It then reaches the Secrets of these alone.
+  # Existing namespaces to reconcile. The operator can then access Secrets only in these. Defaults to all namespaces.
   watchNamespaces: []
-  # Another API group for the resource, where apps.cozystack.io is served by another program.
+  # API group of the Bucket resource. Change it if Cozystack already serves the default group.
   apiGroup: apps.cozystack.io
-  # How long a key lives on that was replaced on demand.
+  # How long the old access key stays valid after a rotation.
   credentialsOverlapSeconds: 86400
   resources:
     requests: {cpu: 50m, memory: 64Mi}
@@ -132,31 +167,42 @@ operator:
   nodeSelector: {}
   tolerations: []
 
-# The definition of the resource stays when the chart is uninstalled, and with it all buckets.
-definition:
+# The CustomResourceDefinition of Bucket.
+crd:
+  # Whether the release manages the CRD. The CRD and all Buckets remain after `helm uninstall`.
   install: true
 
+# An Ingress for S3.
 ingress:
+  # Whether to create the Ingress.
   enabled: false
+  # IngressClass.
   className: ""
-  # Hosts by which clients reach S3, such as s3.example and *.s3.example.
+  # Host names that S3 clients use, such as `s3.example` and `*.s3.example`.
   hosts: []
-  # A Secret of the type kubernetes.io/tls for them.
+  # TLS Secret for these hosts.
   tlsSecret: ""
-  # Beside those that let large bodies through as they come.
+  # Merged over the chart's ingress-nginx annotations, which stream bodies of any size.
   annotations: {}
 
+# Prometheus metrics.
 metrics:
+  # Whether to expose the metrics of the gateways and the operator through Services.
   enabled: true
-  # For the Prometheus operator.
   serviceMonitor:
+    # Whether to create a ServiceMonitor for the Prometheus operator.
     enabled: false
+    # Scrape interval.
     interval: 30s
+    # Extra labels of the ServiceMonitor.
     labels: {}
 
-# Only gateways and operators reach what is theirs, in clusters whose network keeps to such policies. In others every pod reaches SeaweedFS, which asks nobody who they are.
+# NetworkPolicies for the admin API, the metrics and SeaweedFS. SeaweedFS does not authenticate clients, so every pod
+# can access it if the network plugin ignores these policies.
 networkPolicy:
+  # Whether to create the policies. Must be true if the chart runs SeaweedFS.
   enabled: true
-  # Who else may use the administration API, and who may read metrics: peers as a NetworkPolicy has them. Metrics are for everybody in the cluster where nobody is named.
+  # NetworkPolicy peers that may reach the admin API, besides the operator.
   adminFrom: []
+  # NetworkPolicy peers that may scrape the gateways. Defaults to all.
   metricsFrom: []

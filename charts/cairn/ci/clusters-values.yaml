@@ -1,4 +1,4 @@
-# Three zones, with SeaweedFS and PostgreSQL of the chart's own.
+# Three zones on SeaweedFS and PostgreSQL that the chart runs.
 image:
   repository: registry.example/cairn
   pullSecrets: [{name: registry}]

@@ -1,3 +1,3 @@
-# One gateway on three volumes, and nothing said that need not be.
+# The minimum: one gateway on three volumes.
 image:
   repository: registry.example/cairn

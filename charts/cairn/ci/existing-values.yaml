@@ -1,11 +1,11 @@
-# On clusters of SeaweedFS and a PostgreSQL that are there, with certificates and keys of one's own, and an operator that sees two namespaces.
+# Existing SeaweedFS clusters and PostgreSQL, your own certificates and keys, and an operator limited to two namespaces.
 image:
   repository: registry.example/cairn
   tag: latest
 mode: clusters
 s3:
   tlsSecret: s3-tls
-  authoritySecret: s3-authority
+  caSecret: s3-ca
 clusters:
   masterKeySecret: cairn-master-key
   zones:
@@ -15,7 +15,7 @@ clusters:
   postgresql:
     connection: host=10.0.1.4,10.0.2.4,10.0.3.4 user=cairn dbname=cairn target_session_attrs=read-write
     passwordSecret: catalog-password
-    authoritySecret: catalog-authority
+    caSecret: catalog-ca
     patroni: {etcd: ["http://10.0.1.5:2379"], scope: cairn, namespace: /service/}
     watchdog: true
 gateway:

@@ -1,6 +1,21 @@
-{{- /* The pod of a gateway: `root`, and `zone` where it is one of several. */ -}}
+{{- /* The pod template of a gateway. Takes `root`, and `zone` with mode: clusters. */ -}}
 {{- define "cairn.gatewayPod" -}}
 {{- $root := .root -}}
+{{- /* CAIRN_CONFIG and CAIRN_DATA let `kubectl exec ... cairn admin` and `cairn doctor` work without flags. */ -}}
+{{- $variables := dict "CAIRN_CONFIG" "/etc/cairn/cairn.toml" "CAIRN_DATA" "/var/lib/cairn/data" -}}
+{{- with .zone }}{{ $_ := set $variables "CAIRN_OWN_ZONE" .name }}{{ end -}}
+{{- $given := include "cairn.environment" $root | fromYaml -}}
+{{- $wait := include "cairn.primaryWaitSeconds" $root | int -}}
+{{- /* A request that waits for a primary may finish during shutdown. The gateway's default timeout is 30 s. */ -}}
+{{- $shutdown := max 30 $wait -}}
+{{- with $given.CAIRN_SHUTDOWN_TIMEOUT | default $given.CAIRN_SHUTDOWN_TIMEOUT_MS -}}
+  {{- $shutdown = include "cairn.seconds" (dict "duration" . "unit" "ms") -}}
+{{- else -}}
+  {{- if $wait }}{{ $_ := set $variables "CAIRN_SHUTDOWN_TIMEOUT_MS" (mul 1000 $shutdown | toString) }}{{ end -}}
+{{- end -}}
+{{- /* A variable, because an older image ignores unknown variables but refuses unknown keys in cairn.toml. */ -}}
+{{- if $wait }}{{ $_ := set $variables "CAIRN_POSTGRESQL_PRIMARY_WAIT" (printf "%ds" $wait) }}{{ end -}}
+{{- $variables = mergeOverwrite $variables $given -}}
 {{- with .root.Values -}}
 metadata:
   labels:
@@ -12,11 +27,11 @@ metadata:
     checksum/configuration: {{ include (print $root.Template.BasePath "/configmap.yaml") $root | sha256sum }}
     {{- with .gateway.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
-  # It needs nothing of Kubernetes.
+  # The gateway does not use the Kubernetes API.
   automountServiceAccountToken: false
   enableServiceLinks: false
-  # What runs may end; then the longest drain of docs/reference/limits.md, and a little.
-  terminationGracePeriodSeconds: 60
+  # The preStop sleep, the shutdown timeout for running requests, and 25 s to close the store.
+  terminationGracePeriodSeconds: {{ add 5 $shutdown 25 }}
   {{- with .image.pullSecrets }}
   imagePullSecrets: {{ toYaml . | nindent 4 }}
   {{- end }}
@@ -50,17 +65,14 @@ spec:
       imagePullPolicy: {{ .image.pullPolicy }}
       args: [serve, --config, /etc/cairn/cairn.toml]
       env:
-        {{- if $.zone }}
-        - {name: CAIRN_OWN_ZONE, value: {{ $.zone.name | quote }}}
+        {{- range $name, $key := dict "CAIRN_ROOT_ACCESS_KEY_ID" "accessKeyID" "CAIRN_ROOT_SECRET_ACCESS_KEY" "secretAccessKey" }}
+        {{- if not (hasKey $variables $name) }}
+        - name: {{ $name }}
+          valueFrom: {secretKeyRef: {name: {{ include "cairn.rootSecret" $root }}, key: {{ $key }}}}
         {{- end }}
-        - name: CAIRN_ROOT_ACCESS_KEY_ID
-          valueFrom: {secretKeyRef: {name: {{ include "cairn.rootSecret" $root }}, key: accessKeyID}}
-        - name: CAIRN_ROOT_SECRET_ACCESS_KEY
-          valueFrom: {secretKeyRef: {name: {{ include "cairn.rootSecret" $root }}, key: secretAccessKey}}
-        {{- range $name, $value := .gateway.environment }}
-        {{- /* Numbers of a file of values are floating ones, and a large one would be written with an exponent. */}}
-        {{- if kindIs "float64" $value }}{{ if eq $value (floor $value) }}{{ $value = int64 $value }}{{ end }}{{ end }}
-        - {name: {{ $name }}, value: {{ $value | toString | quote }}}
+        {{- end }}
+        {{- range $name, $value := $variables }}
+        - {name: {{ $name }}, value: {{ quote $value }}}
         {{- end }}
       ports:
         - {name: s3, containerPort: 9000}
@@ -69,12 +81,13 @@ spec:
         {{- if .metrics.enabled }}
         - {name: metrics, containerPort: 9100}
         {{- end }}
-      # A store that was away for long catches up before it serves.
-      startupProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 2, failureThreshold: 300}
+      # At startup a gateway may replay its log or wait for a PostgreSQL primary. /healthz does not depend on the catalog
+      # or the zones, so a failover never restarts a gateway.
+      startupProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 2, failureThreshold: {{ add 300 (div $wait 2) }}}
       livenessProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 10, failureThreshold: 6}
       readinessProbe: {httpGet: {path: /readyz, port: health}, periodSeconds: 2, failureThreshold: 2, timeoutSeconds: 2}
       lifecycle:
-        # Until balancers know that it goes.
+        # Gives load balancers time to remove the pod.
         preStop: {sleep: {seconds: 5}}
       resources: {{- toYaml .gateway.resources | nindent 8 }}
       securityContext: {{- include "cairn.containerSecurity" $root | nindent 8 }}
@@ -95,13 +108,13 @@ spec:
         {{- if or .clusters.postgresql.passwordSecret (include "cairn.hasDatabase" $root) }}
         - {name: postgresql, mountPath: /etc/cairn/postgresql, readOnly: true}
         {{- end }}
-        {{- if or .clusters.postgresql.authoritySecret (include "cairn.hasDatabase" $root) }}
+        {{- if or (include "cairn.caSecret" .clusters.postgresql) (include "cairn.hasDatabase" $root) }}
         - {name: postgresql-ca, mountPath: /etc/cairn/postgresql-ca, readOnly: true}
         {{- end }}
         {{- end }}
   volumes:
     - {name: configuration, configMap: {name: {{ include "cairn.name" $root }}}}
-    # The administration socket, and nothing that has to be kept.
+    # Holds the admin socket and no durable data.
     - {name: data, emptyDir: {}}
     - {name: admin-token, secret: {secretName: {{ include "cairn.tokenSecret" $root }}, defaultMode: 0400}}
     - {name: admin-tls, secret: {secretName: {{ include "cairn.adminTlsSecret" $root }}, defaultMode: 0400}}
@@ -109,15 +122,15 @@ spec:
     - {name: s3-tls, secret: {secretName: {{ .s3.tlsSecret }}, defaultMode: 0400}}
     {{- end }}
     {{- if eq .mode "clusters" }}
-    - {name: master-key, secret: {secretName: {{ required "clusters.masterKeySecret: make the master key once, and keep it (docs/getting-started/kubernetes.md)" .clusters.masterKeySecret }}, defaultMode: 0400}}
+    - {name: master-key, secret: {secretName: {{ required "clusters.masterKeySecret is required: create the master key once and back it up (docs/getting-started/kubernetes.md)" .clusters.masterKeySecret }}, defaultMode: 0400}}
     {{- if include "cairn.hasDatabase" $root }}
-    - {name: postgresql, secret: {secretName: {{ include "cairn.name" $root }}-catalog-app, defaultMode: 0400}}
-    - {name: postgresql-ca, secret: {secretName: {{ include "cairn.name" $root }}-catalog-ca, defaultMode: 0400, items: [{key: ca.crt, path: ca.crt}]}}
+    - {name: postgresql, secret: {secretName: {{ include "cairn.databasePasswordSecret" $root }}, defaultMode: 0400}}
+    - {name: postgresql-ca, secret: {secretName: {{ include "cairn.databaseCaSecret" $root }}, defaultMode: 0400, items: [{key: ca.crt, path: ca.crt}]}}
     {{- else }}
     {{- with .clusters.postgresql.passwordSecret }}
     - {name: postgresql, secret: {secretName: {{ . }}, defaultMode: 0400}}
     {{- end }}
-    {{- with .clusters.postgresql.authoritySecret }}
+    {{- with include "cairn.caSecret" .clusters.postgresql }}
     - {name: postgresql-ca, secret: {secretName: {{ . }}, defaultMode: 0400}}
     {{- end }}
     {{- end }}

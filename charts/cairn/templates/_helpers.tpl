@@ -16,7 +16,7 @@ helm.sh/chart: {{ printf "%s-%s" .root.Chart.Name .root.Chart.Version }}
 {{- end }}
 
 {{- define "cairn.image" -}}
-{{ required "image.repository: no image is published yet; build one (docs/getting-started/kubernetes.md) and say where it is" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{ required "image.repository is required: no image is published, so build one (docs/getting-started/kubernetes.md) and set its repository" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
 
 {{- define "cairn.podSecurity" -}}
@@ -24,7 +24,7 @@ runAsNonRoot: true
 runAsUser: 65532
 runAsGroup: 65532
 fsGroup: 65532
-# Volumes with many files are not walked through at each start.
+# Avoids a recursive ownership change of large volumes at every start.
 fsGroupChangePolicy: OnRootMismatch
 seccompProfile: {type: RuntimeDefault}
 {{- end }}
@@ -53,7 +53,7 @@ capabilities: {drop: [ALL]}
 {{ .Values.admin.tlsSecret | default (printf "%s-admin-tls" (include "cairn.name" .)) }}
 {{- end }}
 
-{{- /* The masters of a zone, as SeaweedFS's own tools take them. */ -}}
+{{- /* The master addresses of a zone, as a JSON list of HOST:PORT. */ -}}
 {{- define "cairn.masters" -}}
 {{- if .zone.masters }}{{ .zone.masters | toJson }}{{ else -}}
 {{- $name := printf "%s-%s-master" (include "cairn.name" .root) .zone.name -}}
@@ -61,15 +61,68 @@ capabilities: {drop: [ALL]}
 {{- end }}
 {{- end }}
 
-{{- define "cairn.hasDatabase" -}}
-{{- if and (eq .Values.mode "clusters") (not .Values.clusters.postgresql.connection) }}yes{{ end -}}
-{{- end }}
-
-{{- define "cairn.zones" -}}
-{{- if ne (len .) 3 }}{{ fail (printf "a store has three zones, and here are %d: directories.zones or clusters.zones" (len .)) }}{{ end -}}
-{{- end }}
-
 {{- /* Whether the chart runs SeaweedFS in any zone. */ -}}
 {{- define "cairn.hasSeaweedfs" -}}
 {{- if eq .Values.mode "clusters" }}{{ range .Values.clusters.zones }}{{ if not .masters }}yes{{ end }}{{ end }}{{ end -}}
+{{- end }}
+
+{{- /*
+`helm upgrade --reuse-values` keeps the defaults of the old chart. Values that were added after 0.1.0 can therefore be
+missing, and their defaults are repeated in the templates.
+*/ -}}
+{{- define "cairn.antiAffinity" -}}
+{{ .Values.clusters.antiAffinity | default "required" }}
+{{- end }}
+
+{{- /* definition.install is the former name of crd.install. */ -}}
+{{- define "cairn.installsCrd" -}}
+{{- if and (dig "install" true (.Values.crd | default dict)) (dig "install" true (.Values.definition | default dict)) }}yes{{ end -}}
+{{- end }}
+
+{{- /* The caSecret of a section of the values. authoritySecret is its former name. */ -}}
+{{- define "cairn.caSecret" -}}
+{{- if and .caSecret .authoritySecret (ne .caSecret .authoritySecret) -}}
+  {{- fail (printf "caSecret is %q and authoritySecret, its former name, is %q. Set only caSecret" .caSecret .authoritySecret) -}}
+{{- end -}}
+{{ .caSecret | default .authoritySecret | default "" }}
+{{- end }}
+
+{{- /* Converts a Kubernetes quantity such as 1.5Ti to whole MiB. */ -}}
+{{- define "cairn.mebibytes" -}}
+{{- $units := dict "k" 1e3 "K" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "E" 1e18 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 "Ei" 0x1p60 -}}
+{{- $unit := regexFind "[A-Za-z]*$" (toString .) -}}
+{{ divf (mulf (trimSuffix $unit (toString .)) (get $units $unit | default 1)) 1048576 | int64 }}
+{{- end }}
+
+{{- /* Converts the `duration` (such as 1m30s) to whole seconds, rounded up. A bare number is in the given `unit`. */ -}}
+{{- define "cairn.seconds" -}}
+{{- $units := dict "ms" 1 "s" 1000 "m" 60000 "min" 60000 "h" 3600000 "d" 86400000 -}}
+{{- $milliseconds := 0.0 -}}
+{{- range regexFindAll "[0-9.]+ *[a-z]*" (lower .duration) -1 -}}
+  {{- $factor := get $units (regexFind "[a-z]+" . | default $.unit) | required (printf "%q is not a duration such as 90s or 2m" $.duration) -}}
+  {{- $milliseconds = addf $milliseconds (mulf (regexFind "[0-9.]+" .) $factor) -}}
+{{- end -}}
+{{ divf $milliseconds 1000 | ceil | int64 }}
+{{- end }}
+
+{{- /* gateway.environment with every value as a string. Helm reads numbers as floats and prints large ones with an exponent. */ -}}
+{{- define "cairn.environment" -}}
+{{- $variables := dict -}}
+{{- range $name, $value := .Values.gateway.environment -}}
+  {{- if kindIs "float64" $value }}{{ if eq $value (floor $value) }}{{ $value = int64 $value }}{{ end }}{{ end -}}
+  {{- $_ := set $variables $name (toString $value) -}}
+{{- end -}}
+{{- toYaml $variables -}}
+{{- end }}
+
+{{- /*
+How long requests wait for a PostgreSQL primary, or empty for the gateway's default. CloudNativePG needs 40 to 55 s to notice
+a lost node, and only then promotes a standby.
+*/ -}}
+{{- define "cairn.primaryWaitSeconds" -}}
+{{- if eq .Values.mode "clusters" -}}
+  {{- $wait := (include "cairn.environment" . | fromYaml).CAIRN_POSTGRESQL_PRIMARY_WAIT | default .Values.clusters.postgresql.primaryWait -}}
+  {{- if and (not $wait) (include "cairn.hasDatabase" .) }}{{ $wait = "2m" }}{{ end -}}
+  {{- with $wait }}{{ include "cairn.seconds" (dict "duration" . "unit" "s") }}{{ end -}}
+{{- end -}}
 {{- end }}

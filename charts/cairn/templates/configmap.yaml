@@ -39,7 +39,6 @@ data:
     [log]
     format = "json"
     {{- if eq .Values.mode "directories" }}
-    {{- include "cairn.zones" .Values.directories.zones }}
     {{- range .Values.directories.zones }}
 
     [[zones]]
@@ -47,7 +46,6 @@ data:
     directory = {{ printf "/zones/%s/store" .name | toJson }}
     {{- end }}
     {{- else }}
-    {{- include "cairn.zones" .Values.clusters.zones }}
     {{- with .Values.clusters.postgresql }}
 
     [postgresql]
@@ -56,17 +54,17 @@ data:
     {{- if .passwordSecret }}
     password_file = "/etc/cairn/postgresql/password"
     {{- end }}
-    {{- if .authoritySecret }}
+    {{- if include "cairn.caSecret" . }}
     ca = "/etc/cairn/postgresql-ca/ca.crt"
     {{- end }}
     {{- if .watchdog }}
     watchdog = true
     {{- end }}
     {{- else }}
-    connection = {{ printf "host=%s-catalog-rw port=5432 user=cairn dbname=cairn" $name | toJson }}
+    connection = {{ printf "host=%s-rw port=5432 user=cairn dbname=cairn" (include "cairn.databaseName" $) | toJson }}
     password_file = "/etc/cairn/postgresql/password"
     ca = "/etc/cairn/postgresql-ca/ca.crt"
-    # A primary that neither the API server nor another instance reaches is stopped by its own probe, and one without its manager with its container.
+    # CloudNativePG fences the primary: its liveness probe stops it when it is isolated, and it exits with its instance manager.
     watchdog = true
     {{- end }}
     {{- with .patroni }}

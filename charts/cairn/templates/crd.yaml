@@ -1,9 +1,9 @@
-{{- if .Values.definition.install }}
+{{- if include "cairn.installsCrd" . }}
 {{- $group := .Values.operator.apiGroup -}}
-{{- $definition := .Files.Get "files/bucket.crd.yaml" | fromYaml -}}
-{{- /* Deleting it would delete every Bucket. */ -}}
-{{- $_ := set $definition.metadata "annotations" (dict "helm.sh/resource-policy" "keep") -}}
-{{- $_ := set $definition.metadata "name" (printf "buckets.%s" $group) -}}
-{{- $_ := set $definition.spec "group" $group -}}
-{{- toYaml $definition }}
+{{- $crd := .Files.Get "files/bucket.crd.yaml" | fromYaml -}}
+{{- /* Deleting the CRD would delete every Bucket. */ -}}
+{{- $_ := set $crd.metadata "annotations" (dict "helm.sh/resource-policy" "keep") -}}
+{{- $_ := set $crd.metadata "name" (printf "buckets.%s" $group) -}}
+{{- $_ := set $crd.spec "group" $group -}}
+{{- toYaml $crd }}
 {{- end }}

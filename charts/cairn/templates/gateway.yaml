@@ -1,25 +1,20 @@
 {{- $name := include "cairn.name" . -}}
 {{- $labels := include "cairn.labels" (dict "root" . "component" "gateway") -}}
 {{- $selector := include "cairn.selector" (dict "root" . "component" "gateway") -}}
-{{- /* The other mode is another store, and it would be an empty one under this one's name. */ -}}
-{{- $words := "this release has a store in the other mode. Another one takes another release; docs/how-to/migrate.md says how what is in it gets there" -}}
 {{- if eq .Values.mode "directories" -}}
-{{- range (lookup "apps/v1" "Deployment" .Release.Namespace "").items -}}
-{{- if and (eq (dig "metadata" "labels" "app.kubernetes.io/instance" "" .) $.Release.Name) (eq (dig "metadata" "labels" "app.kubernetes.io/component" "" .) "gateway") }}{{ fail $words }}{{ end -}}
-{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- $labels | nindent 4 }}
 spec:
-  # The three volumes are one store: one gateway has them.
-  replicas: 1
+  # Only one gateway can open the three volumes.
+  replicas: {{ min 1 .Values.gateway.replicas }}
   serviceName: {{ $name }}
   selector:
     matchLabels: {{- $selector | nindent 6 }}
   template: {{- include "cairn.gatewayPod" (dict "root" .) | nindent 4 }}
-  # Nothing removes them but you.
+  # Only an administrator deletes the volumes.
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   volumeClaimTemplates:
     {{- range .Values.directories.zones }}
@@ -33,7 +28,6 @@ spec:
         resources: {requests: {storage: {{ .size }}}}
     {{- end }}
 {{- else }}
-{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}{{ fail $words }}{{ end }}
 {{- range .Values.clusters.zones }}
 ---
 apiVersion: apps/v1
@@ -43,6 +37,7 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   replicas: {{ $.Values.gateway.replicas }}
+  # An upgrade rolls all three zones at once, so each starts a new gateway before it stops an old one.
   strategy: {rollingUpdate: {maxUnavailable: 0, maxSurge: 1}}
   selector:
     matchLabels:
@@ -73,7 +68,7 @@ metadata:
 spec:
   type: {{ .Values.s3.service.type }}
   {{- if eq .Values.mode "directories" }}
-  # A store that is full is not ready for writes. What is in it can be read and deleted, and there is no other pod to ask.
+  # A full store is not ready, but its only pod must still serve reads and deletes.
   publishNotReadyAddresses: true
   {{- end }}
   selector: {{- $selector | nindent 4 }}

@@ -1,8 +1,10 @@
 {{- if .Values.ingress.enabled }}
 {{- with .Values.ingress -}}
 {{- $port := ternary 443 80 (ne $.Values.s3.tlsSecret "") -}}
-{{- /* Bodies of any size, as they come, in both directions. Paths go on as they are: two slashes are two. */ -}}
-{{- $nginx := dict "proxy-body-size" "0" "proxy-request-buffering" "off" "proxy-buffering" "off" "proxy-http-version" "1.1" "proxy-read-timeout" "300" "proxy-send-timeout" "300" "backend-protocol" (ternary "HTTPS" "HTTP" (eq $port 443)) -}}
+{{- /* The proxy must outwait a request that waits for a PostgreSQL primary. */ -}}
+{{- $timeout := include "cairn.primaryWaitSeconds" $ | int | add 30 | max 300 | toString -}}
+{{- /* Streams bodies of any size in both directions. */ -}}
+{{- $nginx := dict "proxy-body-size" "0" "proxy-request-buffering" "off" "proxy-buffering" "off" "proxy-http-version" "1.1" "proxy-read-timeout" $timeout "proxy-send-timeout" $timeout "backend-protocol" (ternary "HTTPS" "HTTP" (eq $port 443)) -}}
 {{- $annotations := dict -}}
 {{- range $name, $value := $nginx }}{{ $_ := set $annotations (printf "nginx.ingress.kubernetes.io/%s" $name) $value }}{{ end -}}
 apiVersion: networking.k8s.io/v1
@@ -21,7 +23,6 @@ spec:
       hosts: {{- toYaml .hosts | nindent 8 }}
   {{- end }}
   rules:
-    {{- if not .hosts }}{{ fail "ingress.hosts: by which hosts do clients reach S3?" }}{{ end }}
     {{- range .hosts }}
     - host: {{ . | quote }}
       http:

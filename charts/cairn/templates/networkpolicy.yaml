@@ -1,6 +1,3 @@
-{{- if and (not .Values.networkPolicy.enabled) (include "cairn.hasSeaweedfs" .) }}
-{{- fail "networkPolicy.enabled: SeaweedFS trusts whoever reaches it, so it is not run where every pod may" }}
-{{- end }}
 {{- if .Values.networkPolicy.enabled }}
 {{- $name := include "cairn.name" . -}}
 {{- $gateway := include "cairn.selector" (dict "root" . "component" "gateway") -}}
@@ -44,7 +41,7 @@ spec:
 {{- end }}
 {{- if include "cairn.hasSeaweedfs" $ }}
 ---
-# SeaweedFS trusts whoever reaches it.
+# SeaweedFS does not authenticate its clients.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -2,6 +2,7 @@
 {{- $name := printf "%s-operator" (include "cairn.name" .) -}}
 {{- $labels := include "cairn.labels" (dict "root" . "component" "operator") -}}
 {{- $selector := include "cairn.selector" (dict "root" . "component" "operator") -}}
+{{- $caSecret := include "cairn.caSecret" .Values.s3 -}}
 {{- with .Values -}}
 apiVersion: apps/v1
 kind: Deployment
@@ -9,7 +10,7 @@ metadata:
   name: {{ $name }}
   labels: {{- $labels | nindent 4 }}
 spec:
-  # One works, the others wait for its Lease.
+  # The replica that holds the Lease reconciles. The others stand by.
   replicas: {{ .operator.replicas }}
   selector:
     matchLabels: {{- $selector | nindent 6 }}
@@ -43,10 +44,10 @@ spec:
             - operator
             - --admin-endpoint=https://{{ include "cairn.name" $ }}-admin.{{ $.Release.Namespace }}.svc:9443
             - --token-file=/etc/cairn/admin-token/tokens
-            - --ca-cert=/etc/cairn/admin-authority/ca.crt
+            - --ca-cert=/etc/cairn/admin-ca/ca.crt
             - --s3-endpoint={{ include "cairn.s3Endpoint" $ }}
-            {{- if .s3.authoritySecret }}
-            - --s3-ca-cert=/etc/cairn/s3-authority/ca.crt
+            {{- if $caSecret }}
+            - --s3-ca-cert=/etc/cairn/s3-ca/ca.crt
             {{- end }}
             - --region={{ .s3.region }}
             - --listen={{ .gateway.listenAddress }}:9001
@@ -63,6 +64,7 @@ spec:
             - --watch-namespaces={{ join "," . }}
             {{- end }}
           env:
+            - {name: CAIRN_LOG_FORMAT, value: json}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
           ports:
@@ -73,15 +75,15 @@ spec:
           securityContext: {{- include "cairn.containerSecurity" $ | nindent 12 }}
           volumeMounts:
             - {name: admin-token, mountPath: /etc/cairn/admin-token, readOnly: true}
-            - {name: admin-authority, mountPath: /etc/cairn/admin-authority, readOnly: true}
-            {{- if .s3.authoritySecret }}
-            - {name: s3-authority, mountPath: /etc/cairn/s3-authority, readOnly: true}
+            - {name: admin-ca, mountPath: /etc/cairn/admin-ca, readOnly: true}
+            {{- if $caSecret }}
+            - {name: s3-ca, mountPath: /etc/cairn/s3-ca, readOnly: true}
             {{- end }}
       volumes:
         - {name: admin-token, secret: {secretName: {{ include "cairn.tokenSecret" $ }}, defaultMode: 0400}}
-        - {name: admin-authority, secret: {secretName: {{ include "cairn.adminTlsSecret" $ }}, items: [{key: ca.crt, path: ca.crt}]}}
-        {{- with .s3.authoritySecret }}
-        - {name: s3-authority, secret: {secretName: {{ . }}, items: [{key: ca.crt, path: ca.crt}]}}
+        - {name: admin-ca, secret: {secretName: {{ include "cairn.adminTlsSecret" $ }}, items: [{key: ca.crt, path: ca.crt}]}}
+        {{- with $caSecret }}
+        - {name: s3-ca, secret: {secretName: {{ . }}, items: [{key: ca.crt, path: ca.crt}]}}
         {{- end }}
 ---
 apiVersion: policy/v1

@@ -9,7 +9,7 @@ metadata:
   name: {{ $name }}
   labels: {{- $labels | nindent 4 }}
 ---
-# The Lease by which one of several works.
+# Leader election and cleanup records, in the release namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -17,9 +17,9 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ $name }}], verbs: [get, update]}
-  # What is to be made has no name yet.
+  # RBAC cannot restrict create by resource name.
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
-  # Notes of buckets whose namespace has ended before the gateway could see to them.
+  # Cleanup records for buckets whose namespace was deleted before the gateway could delete them.
   - {apiGroups: [""], resources: [configmaps], verbs: [get, list, create, delete]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -30,7 +30,7 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects: {{- toYaml $subjects | nindent 2 }}
 ---
-# Buckets everywhere, because one whose namespace ends is seen to when that has taken all Roles away. Secrets are another matter.
+# Access to Buckets is always cluster-wide, because a terminating namespace loses its Roles before its Buckets are finalized.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -41,11 +41,11 @@ rules:
   - {apiGroups: [{{ $group }}], resources: [buckets/status], verbs: [get, patch]}
   - {apiGroups: [""], resources: [namespaces], verbs: [get]}
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create, patch]}
-  # Whether the resource is defined, and whether another program serves it.
+  # At startup the operator checks that the CRD exists and that no other API server serves the group.
   - {apiGroups: [apiextensions.k8s.io], resources: [customresourcedefinitions], resourceNames: [buckets.{{ $group }}], verbs: [get]}
   - {apiGroups: [apiregistration.k8s.io], resources: [apiservices], resourceNames: [v1alpha1.{{ $group }}], verbs: [get]}
   {{- if not .Values.operator.watchNamespaces }}
-  {{- include "cairn.secrets" . | nindent 2 }}
+  {{- include "cairn.secretRules" . | nindent 2 }}
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -55,7 +55,7 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ .Release.Namespace }}-{{ $name }}}
 subjects: {{- toYaml $subjects | nindent 2 }}
-{{- range .Values.operator.watchNamespaces }}
+{{- range uniq .Values.operator.watchNamespaces }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -64,7 +64,7 @@ metadata:
   namespace: {{ . | quote }}
   labels: {{- $labels | nindent 4 }}
 rules:
-  {{- include "cairn.secrets" $ | nindent 2 }}
+  {{- include "cairn.secretRules" $ | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -77,7 +77,7 @@ subjects: {{- toYaml $subjects | nindent 2 }}
 {{- end }}
 {{- range $role, $verbs := dict "edit" (list "get" "list" "watch" "create" "update" "patch" "delete" "deletecollection") "view" (list "get" "list" "watch") }}
 ---
-# Whoever may {{ $role }} what is in a namespace may do so with its buckets.
+# Adds Buckets to the built-in {{ $role }} role.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -90,6 +90,6 @@ rules:
 {{- end }}
 {{- end }}
 
-{{- define "cairn.secrets" -}}
+{{- define "cairn.secretRules" -}}
 - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch, create, patch, delete]}
 {{- end }}

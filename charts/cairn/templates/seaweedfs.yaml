@@ -6,19 +6,20 @@
 {{- if not .masters }}
 {{- $zone := . }}
 {{- $prefix := printf "%s-%s" (include "cairn.name" $root) .name }}
-{{- if gt (len (printf "%s-volume" $prefix)) 52 }}{{ fail (printf "%s-volume is too long a name for a StatefulSet: give the release or the zone a shorter one" $prefix) }}{{ end }}
+{{- if gt (len (printf "%s-volume" $prefix)) 52 }}{{ fail (printf "the StatefulSet name %s-volume is longer than 52 characters. Shorten the release name or the zone name" $prefix) }}{{ end }}
 {{- $component := include "cairn.selector" (dict "root" $root "component" "seaweedfs") }}
 {{- $selector := printf "%s\ncairn/zone: %q" (include "cairn.selector" (dict "root" $root "component" "seaweedfs")) .name }}
 {{- $labels := printf "%s\ncairn/zone: %q" (include "cairn.labels" (dict "root" $root "component" "seaweedfs")) .name }}
-{{- /* Each zone is a cluster of its own, that knows nothing of the others. */ -}}
+{{- /* Each zone is an independent SeaweedFS cluster. */ -}}
 {{- range $role := list "master" "volume" }}
 {{- $name := printf "%s-%s" $prefix $role }}
 {{- $replicas := ternary 1 (int $weed.volumeServers) (eq $role "master") }}
 {{- $found := lookup "apps/v1" "StatefulSet" $root.Release.Namespace $name }}
 {{- if and $found (lt $replicas (int (dig "spec" "replicas" 0 $found))) }}
-{{- fail (printf "%s has more servers than clusters.seaweedfs.volumeServers says. What they hold would be gone in all three zones" $name) }}
+{{- fail (printf "clusters.seaweedfs.volumeServers is lower than the replicas of %s. Removing volume servers would lose their data in all three zones" $name) }}
 {{- end }}
-{{- $own := printf "-ip=$(POD_NAME).%s.%s.svc" $name $root.Release.Namespace }}
+{{- $domain := printf "%s.%s.svc" $name $root.Release.Namespace }}
+{{- $master := include "cairn.masters" (dict "root" $root "zone" $zone) | fromJsonArray | first }}
 ---
 apiVersion: v1
 kind: Service
@@ -27,7 +28,7 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   clusterIP: None
-  # They look for each other before they are ready.
+  # Pods must resolve each other before they are ready, and gateways must reach a zone that is only partly ready.
   publishNotReadyAddresses: true
   selector:
     {{- $selector | nindent 4 }}
@@ -44,7 +45,7 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   replicas: {{ $replicas }}
-  # All zones at one time would be none. Whoever upgrades deletes the pods of one zone after the other (docs/getting-started/kubernetes.md).
+  # A rolling update would restart all three zones at once. The administrator deletes the pods one zone at a time.
   updateStrategy: {type: OnDelete}
   serviceName: {{ $name }}
   podManagementPolicy: Parallel
@@ -75,13 +76,17 @@ spec:
       {{- end }}
       affinity:
         podAntiAffinity:
-          # What two zones hold must not be lost with one machine.
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- $component | nindent 18 }}
-                matchExpressions: [{key: cairn/zone, operator: NotIn, values: [{{ $zone.name | quote }}]}]
+          # Losing one node must not take out two zones.
+          {{- $isRequired := eq (include "cairn.antiAffinity" $root) "required" }}
+          {{- $otherZones := list (dict "key" "cairn/zone" "operator" "NotIn" "values" (list $zone.name)) }}
+          {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (fromYaml $component) "matchExpressions" $otherZones) }}
+          {{- if $isRequired }}
+          requiredDuringSchedulingIgnoredDuringExecution: [{{ toJson $term }}]
+          {{- end }}
           preferredDuringSchedulingIgnoredDuringExecution:
+            {{- if not $isRequired }}
+            - {weight: 100, podAffinityTerm: {{ toJson $term }}}
+            {{- end }}
             - weight: 100
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
@@ -92,10 +97,15 @@ spec:
       containers:
         - name: {{ $role }}
           image: {{ $weed.image }}
+          {{- if eq $role "master" }}
           command: [weed]
+          {{- else }}
+          # The script appends -max, so that the volume slots leave room for vacuum.
+          command: [sh, -c, {{ $root.Files.Get "files/volume-slots.sh" | quote }}, volume-slots, /data, "{{ int64 $weed.volumeSizeLimitMB }}", weed]
+          {{- end }}
           args:
             - {{ $role }}
-            - {{ $own }}
+            - -ip=$(POD_NAME).{{ $domain }}
             - -ip.bind={{ $root.Values.gateway.listenAddress }}
             - -port={{ $port }}
             - -port.grpc={{ add $port 10000 }}
@@ -106,10 +116,8 @@ spec:
             - -telemetry=false
             {{- else }}
             - -dir=/data
-            # As many volumes as the disk has room for.
-            - -max=0
             - -dataCenter={{ $zone.name }}
-            - -master={{ include "cairn.masters" (dict "root" $root "zone" $zone) | fromJsonArray | join "," }}
+            - -master={{ $master }}
             {{- end }}
           env:
             - name: POD_NAME
@@ -117,7 +125,31 @@ spec:
           ports:
             - {name: http, containerPort: {{ $port }}}
             - {name: grpc, containerPort: {{ add $port 10000 }}}
-          readinessProbe: {tcpSocket: {port: http}, periodSeconds: 5}
+          # The disruption budget counts ready pods, so a pod is ready only while its zone can serve. There is no liveness
+          # probe: a restart does not bring back a missing peer, and it would interrupt a server that is loading its volumes.
+          readinessProbe:
+            exec:
+              command:
+                - sh
+                - -c
+                {{- $self := printf "http://%s:%d" (ternary "[::1]" "127.0.0.1" (eq $root.Values.gateway.listenAddress "[::]")) $port }}
+                {{- $get := "wget -q -Y off -T 3 -O -" }}
+                {{- if eq $role "master" }}
+                # The master is the leader, and all volume servers have registered with it.
+                - >-
+                  {{ $get }} '{{ $self }}/cluster/healthz' &&
+                  [ "$({{ $get }} '{{ $self }}/dir/status' | grep -o '"Url":' | wc -l)" -ge {{ int $weed.volumeServers }} ]
+                {{- else }}
+                # /healthz alone returns 200 even while the master has no leader, so the master must also list this server.
+                - >-
+                  {{ $get }} '{{ $self }}/healthz' &&
+                  {{ $get }} 'http://{{ $master }}/dir/status' | grep -qF "\"$POD_NAME.{{ $domain }}:{{ $port }}\""
+                {{- end }}
+            periodSeconds: 3
+            timeoutSeconds: 7
+            failureThreshold: 1
+            # 15 s of successes: a gateway's circuit breaker retries an offline zone after at most 10 s.
+            successThreshold: 6
           resources: {{- toYaml $weed.resources | nindent 12 }}
           securityContext: {{- include "cairn.containerSecurity" $root | nindent 12 }}
           volumeMounts:
@@ -147,7 +179,7 @@ metadata:
   name: {{ include "cairn.name" . }}-seaweedfs
   labels: {{- include "cairn.labels" (dict "root" . "component" "seaweedfs") | nindent 4 }}
 spec:
-  # One pod of one zone.
+  # One budget covers all zones, so evictions disrupt one zone at a time.
   maxUnavailable: 1
   selector:
     matchLabels: {{- include "cairn.selector" (dict "root" . "component" "seaweedfs") | nindent 6 }}

@@ -1,4 +1,4 @@
-{{- /* What the operator and the gateways know each other by. Made once, and left as it is by later upgrades. */ -}}
+{{- /* The admin token, the root key and the admin certificate. Each is generated once and kept across upgrades. */ -}}
 {{- $name := include "cairn.name" . -}}
 {{- $labels := include "cairn.labels" (dict "root" . "component" "admin") -}}
 {{- if not .Values.admin.tokenSecret }}
@@ -17,14 +17,14 @@ data:
 {{- $secret := include "cairn.rootSecret" . }}
 {{- $found := (lookup "v1" "Secret" .Release.Namespace $secret).data | default dict }}
 ---
-# The key that opens everything. Gateways on clusters take it when they start for the first time, and no other one later.
+# The root access key. With mode: clusters, the gateways read it only when they create the store.
 apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $secret }}
   labels: {{- $labels | nindent 4 }}
   annotations:
-    # As long as there is the store that it opens.
+    # The store outlives the release, and so must its key.
     helm.sh/resource-policy: keep
 type: Opaque
 data:
@@ -46,12 +46,12 @@ data:
   {{- toYaml $found | nindent 2 }}
   {{- else }}
   {{- $host := printf "%s-admin" $name }}
-  {{- /* And that by which it is reached through `kubectl port-forward`. */}}
+  {{- /* localhost is for `kubectl port-forward`. */}}
   {{- $names := list "localhost" $host (printf "%s.%s" $host .Release.Namespace) (printf "%s.%s.svc" $host .Release.Namespace) (printf "%s.%s.svc.cluster.local" $host .Release.Namespace) }}
-  {{- $authority := genCA (printf "%s administration" $name) 3650 }}
-  {{- $made := genSignedCert $host nil $names 3650 $authority }}
-  ca.crt: {{ $authority.Cert | b64enc }}
-  tls.crt: {{ $made.Cert | b64enc }}
-  tls.key: {{ $made.Key | b64enc }}
+  {{- $ca := genCA (printf "%s administration" $name) 3650 }}
+  {{- $certificate := genSignedCert $host nil $names 3650 $ca }}
+  ca.crt: {{ $ca.Cert | b64enc }}
+  tls.crt: {{ $certificate.Cert | b64enc }}
+  tls.key: {{ $certificate.Key | b64enc }}
   {{- end }}
 {{- end }}

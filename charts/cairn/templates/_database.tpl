@@ -1,0 +1,133 @@
+{{- /* The CloudNativePG Cluster that holds the catalog. */ -}}
+
+{{- define "cairn.hasDatabase" -}}
+{{- if and (eq .Values.mode "clusters") (not .Values.clusters.postgresql.connection) }}yes{{ end -}}
+{{- end }}
+
+{{- define "cairn.databaseName" -}}
+{{ .Values.clusters.cloudNativePG.name | default (printf "%s-catalog" (include "cairn.name" .)) }}
+{{- end }}
+
+{{- /* The chart's defaults, with clusters.cloudNativePG.spec merged over them. */ -}}
+{{- define "cairn.databaseSpec" -}}
+{{- $spec := mergeOverwrite (include "cairn.databaseDefaults" . | fromYaml) (deepCopy .Values.clusters.cloudNativePG.spec) -}}
+{{- $_ := set $spec "bootstrap" (include "cairn.bootstrap" . | fromYaml) -}}
+{{- $parameters := $spec.postgresql.parameters -}}
+{{- if not (hasKey $parameters "max_slot_wal_keep_size") -}}
+  {{- /*
+  CloudNativePG keeps the replication slot of an offline standby, and heartbeats alone add about 4.5 GiB of WAL a day.
+  Slots may hold a quarter of the data volume, or half of a dedicated WAL volume.
+  */ -}}
+  {{- $volume := $spec.walStorage | default $spec.storage -}}
+  {{- $size := $volume.size | default (dig "pvcTemplate" "resources" "requests" "storage" $spec.storage.size $volume) -}}
+  {{- $limit := div (include "cairn.mebibytes" $size) (ternary 4 2 (empty $spec.walStorage)) -}}
+  {{- $_ := set $parameters "max_slot_wal_keep_size" (printf "%dMB" (max 1 $limit)) -}}
+{{- end -}}
+{{- toYaml $spec -}}
+{{- end }}
+
+{{- define "cairn.databaseDefaults" -}}
+{{- $labelled := true -}}
+{{- range .Values.clusters.zones }}{{ if not .topologyZone }}{{ $labelled = false }}{{ end }}{{ end -}}
+{{- with .Values.clusters.cloudNativePG -}}
+instances: {{ .instances }}
+storage:
+  size: {{ .size | quote }}
+  {{- with .storageClass }}
+  storageClass: {{ . }}
+  {{- end }}
+{{- with .resources }}
+resources: {{- toYaml . | nindent 2 }}
+{{- end }}
+affinity:
+  podAntiAffinityType: {{ include "cairn.antiAffinity" $ }}
+  # Unless every zone names its topologyZone, the nodes may lack the zone label.
+  topologyKey: {{ ternary "topology.kubernetes.io/zone" "kubernetes.io/hostname" $labelled }}
+postgresql:
+  synchronous: {method: any, number: 1, dataDurability: required, failoverQuorum: true}
+  parameters:
+    # A gateway opens up to 36 connections, and a rolling update adds one gateway per zone. Stopped gateways count as the
+    # default two, because lowering this parameter restarts PostgreSQL.
+    max_connections: {{ add 100 (mul 3 40 (add1 (int $.Values.gateway.replicas | default 2))) | quote }}
+    max_locks_per_transaction: "256"
+# A primary that reaches neither the API server nor another instance shuts down without waiting for its clients.
+probes: {liveness: {isolationCheck: {enabled: true}}}
+smartShutdownTimeout: 0
+{{- end }}
+{{- end }}
+
+{{- /* CloudNativePG accepts one bootstrap method, and each method defaults to a database and an owner named "app". */ -}}
+{{- define "cairn.bootstrap" -}}
+{{- $key := "clusters.cloudNativePG.spec.bootstrap" -}}
+{{- $methods := dict -}}
+{{- range $method, $settings := .Values.clusters.cloudNativePG.spec.bootstrap -}}
+  {{- if $settings }}{{ $_ := set $methods $method (deepCopy $settings) }}{{ end -}}
+{{- end -}}
+{{- if gt (len $methods) 1 -}}
+  {{- fail (printf "%s: CloudNativePG accepts one method, but %s are set" $key (keys $methods | sortAlpha | join " and ")) -}}
+{{- end -}}
+{{- $methods = $methods | default (dict "initdb" dict) -}}
+{{- range $method, $settings := $methods -}}
+  {{- range $field := list "database" "owner" -}}
+    {{- if ne (get $settings $field | default "cairn") "cairn" -}}
+      {{- fail (printf "%s.%s.%s must be \"cairn\": the gateways connect with that name" $key $method $field) -}}
+    {{- end -}}
+    {{- $_ := set $settings $field "cairn" -}}
+  {{- end -}}
+  {{- /* The other methods copy a whole instance, including this grant. */ -}}
+  {{- if eq $method "initdb" -}}
+    {{- $statements := append ($settings.postInitApplicationSQL | default list) "GRANT pg_read_all_stats TO cairn" -}}
+    {{- $_ := set $settings "postInitApplicationSQL" (uniq $statements) -}}
+  {{- end -}}
+{{- end -}}
+{{- toYaml $methods -}}
+{{- end }}
+
+{{- /* CloudNativePG generates these two Secrets only if the spec names no others. */ -}}
+{{- define "cairn.databasePasswordSecret" -}}
+{{- $settings := include "cairn.bootstrap" . | fromYaml | values | first -}}
+{{ dig "secret" "name" (printf "%s-app" (include "cairn.databaseName" .)) $settings }}
+{{- end }}
+
+{{- define "cairn.databaseCaSecret" -}}
+{{ dig "certificates" "serverCASecret" (printf "%s-ca" (include "cairn.databaseName" .)) .Values.clusters.cloudNativePG.spec }}
+{{- end }}
+
+{{- /*
+Before 1.28 the API server drops failoverQuorum, and a failover could then lose acknowledged commits. Reading the CRD needs
+cluster-wide permissions, so a release with only namespaced resources skips the check.
+*/ -}}
+{{- define "cairn.checkCloudNativePG" -}}
+{{- if or .Values.operator.enabled (include "cairn.installsCrd" .) -}}
+  {{- $crd := lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" "clusters.postgresql.cnpg.io" -}}
+  {{- range dig "spec" "versions" list $crd -}}
+    {{- $fields := dig "properties" "spec" "properties" "postgresql" "properties" "synchronous" "properties" dict .schema.openAPIV3Schema -}}
+    {{- if and (eq .name "v1") (not (hasKey $fields "failoverQuorum")) -}}
+      {{- fail "the catalog needs CloudNativePG 1.28 or later: the installed version has no failoverQuorum, so a failover could lose acknowledged writes. Upgrade CloudNativePG first" -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
+{{- /* Refuses upgrades that would silently skip a restore, or serve two catalogs or an empty one on the same zones. */ -}}
+{{- define "cairn.checkRestore" -}}
+{{- if .Capabilities.APIVersions.Has "postgresql.cnpg.io/v1" -}}
+  {{- $guide := "See docs/how-to/restore-on-kubernetes.md" -}}
+  {{- $name := include "cairn.databaseName" . -}}
+  {{- $existing := lookup "postgresql.cnpg.io/v1" "Cluster" .Release.Namespace $name -}}
+  {{- $isEmpty := hasKey (include "cairn.bootstrap" . | fromYaml) "initdb" -}}
+  {{- if and (not $isEmpty) (dig "spec" "bootstrap" "initdb" dict $existing) -}}
+    {{- fail (printf "the Cluster %s already exists, so CloudNativePG would ignore the restore. Set clusters.cloudNativePG.name to a new name. %s" $name $guide) -}}
+  {{- end -}}
+  {{- $config := dig "data" "cairn.toml" "" (lookup "v1" "ConfigMap" .Release.Namespace (include "cairn.name" .)) -}}
+  {{- $inUse := regexFind "host=[a-z0-9-]+-rw port=5432 " $config | trimPrefix "host=" | trimSuffix "-rw port=5432 " -}}
+  {{- if and $inUse (ne $inUse $name) -}}
+    {{- if and $isEmpty (not $existing) -}}
+      {{- fail (printf "clusters.cloudNativePG.name: %s would be an empty catalog in place of %s. Set clusters.cloudNativePG.spec.bootstrap.recovery. %s" $name $inUse $guide) -}}
+    {{- end -}}
+    {{- if int .Values.gateway.replicas -}}
+      {{- fail (printf "set gateway.replicas=0 to switch the catalog from %s to %s: gateways on two catalogs would delete each other's data. %s" $inUse $name $guide) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}

@@ -1,0 +1,66 @@
+{{- /* Refuses combinations of values that cannot work, and names the cause. Renders nothing. */ -}}
+{{- $key := printf "%s.zones" .Values.mode }}
+{{- $zones := (get .Values .Values.mode).zones }}
+{{- if ne (len $zones) 3 }}{{ fail (printf "%s: a store needs exactly three zones, but the list has %d" $key (len $zones)) }}{{ end }}
+{{- $names := list }}
+{{- range $zones }}
+  {{- if has .name $names }}{{ fail (printf "%s: the zone name %q appears twice" $key .name) }}{{ end }}
+  {{- $names = append $names .name }}
+{{- end }}
+
+{{- if eq .Values.mode "clusters" }}
+  {{- $weed := .Values.clusters.seaweedfs }}
+  {{- if and .Values.operator.enabled (has "operator" $names) }}
+    {{- fail "clusters.zones: a zone named \"operator\" would share its Deployment name with the operator. Choose another name" }}
+  {{- end }}
+  {{- $masters := list }}
+  {{- range $zone := $zones }}
+    {{- range .masters }}
+      {{- if has . $masters }}
+        {{- fail (printf "clusters.zones: the master %s is listed for two zones. Each zone needs its own SeaweedFS cluster" .) }}
+      {{- end }}
+    {{- end }}
+    {{- $masters = concat $masters (.masters | default list) }}
+    {{- if and .replication (not .masters) }}
+      {{- $setting := printf "clusters.zones: replication %q of zone %s" .replication .name }}
+      {{- if not (hasPrefix "00" .replication) }}
+        {{- fail (printf "%s needs several data centers or racks, but the chart runs each zone as one rack. Use \"00N\" for N extra copies" $setting) }}
+      {{- end }}
+      {{- $copies := add1 (atoi .replication) }}
+      {{- if gt $copies (int64 $weed.volumeServers) }}
+        {{- fail (printf "%s needs %d volume servers. Raise clusters.seaweedfs.volumeServers" $setting $copies) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+  {{- if include "cairn.hasSeaweedfs" . }}
+    {{- if and (gt (int64 $weed.volumeSizeLimitMB) 30720) (not (contains "large_disk" $weed.image)) }}
+      {{- fail "clusters.seaweedfs.volumeSizeLimitMB: the standard SeaweedFS build does not start above 30720. Lower it, or use an image tagged large_disk" }}
+    {{- end }}
+    {{- if not .Values.networkPolicy.enabled }}
+      {{- fail "networkPolicy.enabled must be true when the chart runs SeaweedFS, because SeaweedFS does not authenticate its clients" }}
+    {{- end }}
+  {{- end }}
+  {{- if and (include "cairn.hasDatabase" .) .Values.clusters.postgresql.patroni.etcd }}
+    {{- fail "clusters.postgresql.patroni.etcd needs clusters.postgresql.connection: the chart's own database runs under CloudNativePG, not Patroni" }}
+  {{- end }}
+  {{- with include "cairn.primaryWaitSeconds" . }}
+    {{- if or (lt (int .) 1) (gt (int .) 3600) }}{{ fail "clusters.postgresql.primaryWait must be between 1s and 1h" }}{{ end }}
+  {{- end }}
+{{- end }}
+
+{{- if and .Values.ingress.enabled (not .Values.ingress.hosts) }}
+  {{- fail "ingress.hosts is empty: list the host names that S3 clients use" }}
+{{- end }}
+
+{{- /* A change of mode would replace the store with an empty one under the same name. */ -}}
+{{- $otherMode := "mode: this release already holds a store in the other mode. Install a second release and migrate the data (docs/how-to/migrate.md)" }}
+{{- if eq .Values.mode "directories" }}
+  {{- range (lookup "apps/v1" "Deployment" .Release.Namespace "").items }}
+    {{- $labels := dig "metadata" "labels" dict . }}
+    {{- if and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (eq (get $labels "app.kubernetes.io/component") "gateway") }}
+      {{- fail $otherMode }}
+    {{- end }}
+  {{- end }}
+{{- else if lookup "apps/v1" "StatefulSet" .Release.Namespace (include "cairn.name" .) }}
+  {{- fail $otherMode }}
+{{- end }}
