@@ -107,6 +107,9 @@ pub const CLOUDNATIVEPG: Tool = Tool {
     },
 };
 
+/// wget, which the chart's SeaweedFS probes call.
+pub const WGET: Tool = Tool { name: "wget", recipe: Recipe::Debian { packages: &["wget"], program: "/usr/bin/wget" } };
+
 /// Lua, the language of Argo CD's health checks.
 pub const LUA: Tool = Tool { name: "lua", recipe: Recipe::Debian { packages: &["lua5.4"], program: "/usr/bin/lua5.4" } };
 

@@ -194,6 +194,8 @@ pub const STEPS: &[Step] = &[
             &provision::RESTIC,
             &provision::S3CMD,
             &provision::LUA,
+            &provision::SEAWEEDFS,
+            &provision::WGET,
         ],
         minutes_max: 30,
         run: e2e::kubernetes,

@@ -3,7 +3,11 @@
 mod chart;
 pub(super) mod cluster;
 mod contract;
+mod cozystack;
 mod faults;
+mod manifests;
+mod probes;
+mod upgrade;
 mod velero;
 mod world;
 
@@ -43,6 +47,7 @@ pub fn velero(context: &mut Context<'_>) -> anyhow::Result<Counts> {
 
 fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let mut world = World::start(suite)?;
+    let silent = faults::SilentApiServer::start(&world, suite)?;
     suite.check("a bucket with nothing but a name has a Secret that opens it, and only it", |suite| {
         std::fs::write(
             suite.scratch.join("bucket.yaml"),
@@ -289,9 +294,10 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("a steady state writes nothing but what is told of usage", |suite| steady(&mut world, suite))?;
     suite.check("a bucket is there for its user within seconds", |suite| quick(&world, suite))?;
     contract::scenarios(&world, suite)?;
+    cozystack::scenarios(&world, suite)?;
     faults::scenarios(&mut world, suite)?;
     chart::scenarios(&mut world, suite)?;
-    suite.check("the lines of docs/getting-started/kubernetes.md do what it says", |suite| page(&world, suite))?;
+    suite.check("the commands in the Kubernetes pages work", |suite| page(&world, suite))?;
     if let Some(mut operator) = world.operator.take() {
         let ended = operator.stop()?;
         suite.check("the operator ends well when it is asked to stop", |_| {
@@ -299,7 +305,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
             Ok(())
         })?;
     }
-    Ok(())
+    suite.check("an operator whose API server never responds times out and exits", |suite| silent.check(suite))
 }
 
 /// Kills the operator in the middle, and looks whether another one finishes what it had begun.
@@ -419,7 +425,7 @@ fn quick(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
 
 /// Runs the page's blocks of shell lines, as they stand there.
 fn page(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let blocks = world::page(suite, "kubernetes.md")?;
+    let blocks = [world::page(suite, "getting-started/kubernetes.md")?, world::page(suite, "operations/kubernetes.md")?].concat();
     let authority = suite.service.certificate_authority().context("it speaks TLS")?.to_path_buf();
     let key = world.key(suite, "default", "my-data-credentials")?;
     world.apply(suite, "default", &bucket("old-data", &Value::Null))?;
@@ -441,7 +447,7 @@ fn page(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         match block.kind {
             Kind::Run(name) if name.starts_with("settings") => settings.push_str(&block.text),
             Kind::Run(name) if name != contract::HEALTH => {
-                suite.context.say(&format!("docs/getting-started/kubernetes.md: {name}"))?;
+                suite.context.say(&format!("running the block {name:?}"))?;
                 let mut command = world.command(suite, &format!("{settings}{}", block.text));
                 suite.output(command.env("RCLONE_CA_CERT", &authority))?;
                 ran += 1;

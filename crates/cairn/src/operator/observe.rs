@@ -16,11 +16,11 @@ use crate::metrics::families::families;
 const CONNECTIONS_MAX: usize = 16;
 
 families! {
-    WORKS = "cairn_operator_works" Gauge [] "1 while this operator sees to buckets, 0 while it waits for another one to end.";
+    WORKS = "cairn_operator_works" Gauge [] "1 while this operator is the leader, 0 while it is on standby.";
     SEEN = "cairn_operator_reconciliations_total" Counter ["outcome"]
-        "How often a bucket was seen to: Done, or the reason that the resource says.";
-    TIMES = "cairn_operator_reconciliation_duration_seconds" Histogram [] "How long that took.";
-    FAILING = "cairn_operator_buckets_failing" Gauge [] "Buckets that are not where they should be.";
+        "Reconciles by outcome: Done, or the reason in the Ready condition.";
+    TIMES = "cairn_operator_reconciliation_duration_seconds" Histogram [] "Duration of a reconcile.";
+    FAILING = "cairn_operator_buckets_failing" Gauge [] "Buckets whose last reconcile failed.";
 }
 
 /// Serves until `stop` holds true.
@@ -77,12 +77,12 @@ mod tests {
     fn each_metric_is_told_and_documented() {
         let tally = Tally::default();
         tally.saw("Done", Duration::from_millis(7));
-        let (told, page) = (text(&tally), include_str!("../../../../docs/getting-started/kubernetes.md"));
+        let (told, page) = (text(&tally), include_str!("../../../../docs/operations/kubernetes.md"));
         for Family { name, kind, help, .. } in ALL {
             assert!(told.contains(&format!("# TYPE {name} {}", kind.name())), "{told}");
             assert!(
                 page.contains(&format!("| `{name}` | {} |", kind.name())) && page.contains(help),
-                "docs/getting-started/kubernetes.md: {name}"
+                "docs/operations/kubernetes.md: {name}"
             );
         }
         assert!(told.contains(r#"cairn_operator_reconciliations_total{outcome="Done"} 1"#), "{told}");

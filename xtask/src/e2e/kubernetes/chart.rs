@@ -9,41 +9,20 @@ use serde_json::Value;
 
 use super::super::{Suite, fresh_directory, is_ready};
 use super::world::{AS_INSTALLED, Launch, READY, World, bucket, decode};
+use super::{manifests, probes, upgrade};
 use crate::ports;
-use crate::process::{Running, Streams, capture};
-use crate::provision::{CLOUDNATIVEPG, PROMETHEUS_OPERATOR};
+use crate::process::{Running, Streams};
 
 /// Where it is installed.
 pub const NAMESPACE: &str = "storage";
 /// How long a key lives on that was replaced on demand.
 const OVERLAP_SECONDS: u64 = 20;
 
-/// What the chart promises for a set of values, all of them where none is named: the kind of a resource, a place in it, and what stands there.
-const PROMISED: [(&str, &str, &str, &str); 17] = [
-    ("", "CustomResourceDefinition", "/metadata/annotations/helm.sh~1resource-policy", "keep"),
-    ("", "PodDisruptionBudget", "/metadata/name", "check-cairn-operator"),
-    ("", "Deployment", "/spec/template/spec/topologySpreadConstraints/0/topologyKey", "topology.kubernetes.io/zone"),
-    ("directories-values.yaml", "StatefulSet", "/spec/volumeClaimTemplates/0/metadata/name", "zone-geneva"),
-    ("directories-values.yaml", "StatefulSet", "/spec/volumeClaimTemplates/1/metadata/name", "zone-gland"),
-    ("directories-values.yaml", "StatefulSet", "/spec/volumeClaimTemplates/2/metadata/name", "zone-lucerne"),
-    ("directories-values.yaml", "NetworkPolicy", "/metadata/name", "check-cairn"),
-    ("clusters-values.yaml", "NetworkPolicy", "/metadata/name", "check-cairn-seaweedfs"),
-    ("clusters-values.yaml", "PodDisruptionBudget", "/metadata/name", "check-cairn"),
-    ("clusters-values.yaml", "ServiceMonitor", "/spec/endpoints/0/port", "metrics"),
-    ("clusters-values.yaml", "Cluster", "/spec/postgresql/synchronous/dataDurability", "required"),
-    ("clusters-values.yaml", "Deployment", "/spec/template/spec/nodeSelector/topology.kubernetes.io~1zone", "europe-1a"),
-    ("clusters-values.yaml", "StatefulSet", "/spec/template/spec/nodeSelector/topology.kubernetes.io~1zone", "europe-1b"),
-    ("clusters-values.yaml", "Ingress", "/metadata/annotations/nginx.ingress.kubernetes.io~1proxy-body-size", "0"),
-    ("clusters-values.yaml", "Ingress", "/metadata/annotations/nginx.ingress.kubernetes.io~1proxy-buffering", "off"),
-    ("clusters-values.yaml", "Ingress", "/metadata/annotations/nginx.ingress.kubernetes.io~1proxy-request-buffering", "off"),
-    ("clusters-values.yaml", "Ingress", "/spec/rules/0/http/paths/0/path", "/"),
-];
-
 /// Installs the chart, which defines the resource and gives the operator its rights.
 pub fn install(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let values = serde_json::json!({
         "image": { "repository": "registry.example/cairn" },
-        "s3": { "endpoint": suite.service.endpoint(), "authoritySecret": "s3-authority" },
+        "s3": { "endpoint": suite.service.endpoint(), "caSecret": "s3-ca" },
         "operator": { "clusterName": "test", "credentialsOverlapSeconds": OVERLAP_SECONDS },
     });
     std::fs::write(suite.scratch.join("values.yaml"), values.to_string())?;
@@ -60,7 +39,9 @@ fn put(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
 
 /// Runs every scenario.
 pub fn scenarios(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    suite.check("the chart says what Kubernetes takes, whatever is asked of it", |suite| renders(world, suite))?;
+    manifests::scenarios(world, suite)?;
+    suite.check("SeaweedFS pods are ready only while their zone can serve", |suite| probes::follow_the_zone(world, suite))?;
+    upgrade::scenarios(world, suite)?;
     suite.check(
         "a gateway serves with the configuration and the Secrets of the chart, and keeps nothing where pods lose it",
         |suite| serves(world, suite),
@@ -79,55 +60,6 @@ pub fn scenarios(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result
         ensure!(after.id == before.id, "it has another key");
         suite.output(&mut world.aws(suite, &after, "s3 ls s3://my-data")).map(drop)
     })
-}
-
-/// Has the API server look at all that the chart may say.
-fn renders(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let tools = suite.context.workspace.tools();
-    for definitions in [&CLOUDNATIVEPG, &PROMETHEUS_OPERATOR] {
-        let directory = definitions.program(&tools);
-        world.shell(suite, &format!("kubectl apply --server-side -f {}", directory.display()))?;
-    }
-    world.shell(suite, "kubectl wait --for=condition=Established crd --all && kubectl create namespace billing")?;
-    let mut sets: Vec<_> = std::fs::read_dir(suite.scratch.join("chart").join("ci"))?.collect::<Result<_, _>>()?;
-    sets.sort_by_key(std::fs::DirEntry::file_name);
-    ensure!(sets.len() >= 3, "there are {} sets of values", sets.len());
-    for set in sets {
-        let (file, set) = (set.file_name(), set.path().display().to_string());
-        world.shell(suite, &format!("helm lint --strict chart --values {set}"))?;
-        let taken = capture(&mut world.command(
-            suite,
-            &format!(
-                "helm template check chart --namespace {NAMESPACE} --values {set} > rendered.yaml
-                 kubectl apply --server-side --force-conflicts --dry-run=server --validate=strict --output json --filename rendered.yaml 2> warnings"
-            ),
-        ))?;
-        // They are of fields that are no more, or never were.
-        let warnings = std::fs::read_to_string(suite.scratch.join("warnings"))?;
-        ensure!(!warnings.contains("Warning"), "{warnings}");
-        let taken: Value = serde_json::from_str(&taken)?;
-        let all = taken["items"].as_array().context("what the API server has taken")?;
-        for (_, kind, place, value) in PROMISED.into_iter().filter(|(of, ..)| file == *of || of.is_empty()) {
-            let mut of_kind = all.iter().filter(|one| one["kind"] == kind);
-            ensure!(
-                of_kind.any(|one| one.pointer(place).is_some_and(|found| *found == value)),
-                "{set}: no {kind} has {value} at {place}"
-            );
-        }
-    }
-    for (values, words) in [
-        ("mode=directories", "image.repository"),
-        ("image.repository=a,replicas=3", "replicas"),
-        ("image.repository=a,mode=clusters", "three zones"),
-        (
-            "image.repository=a,mode=clusters,networkPolicy.enabled=false,clusters.masterKeySecret=a,clusters.zones[0].name=a,clusters.zones[1].name=b,clusters.zones[2].name=c",
-            "networkPolicy.enabled",
-        ),
-        ("image.repository=a,ingress.enabled=true", "ingress.hosts"),
-    ] {
-        suite.fails_with(&mut world.command(suite, &format!("helm template check chart --set '{values}'")), words)?;
-    }
-    Ok(())
 }
 
 /// Writes what a Secret holds as its volume would have it.
@@ -164,10 +96,13 @@ fn serves(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         std::fs::create_dir_all(pod.join(volume))?;
     }
     let [(_, s3), (_, health), (_, admin), _] = ports;
+    let workload = world.get(suite, NAMESPACE, "statefulset cairn")?;
+    let in_pod = |value: &str| if value.starts_with('/') { format!("{root}{value}") } else { value.to_owned() };
+    let variables: Vec<_> = manifests::variables(&workload).map(|(name, value)| (name, in_pod(value))).collect();
     let start = |suite: &Suite<'_, '_>| -> anyhow::Result<Running> {
         let log = File::options().create(true).append(true).open(pod.join("log"))?;
         let mut command = suite.command(&suite.context.cairn());
-        command.args(["serve", "--config"]).arg(pod.join("etc/cairn/cairn.toml"));
+        command.args(["serve", "--config"]).arg(pod.join("etc/cairn/cairn.toml")).envs(variables.clone());
         let running = Running::start(&mut command, Streams::to_log(&log)?)?;
         World::until("the gateway is ready", || Ok(is_ready(health))).with_context(|| {
             let said = std::fs::read_to_string(pod.join("log")).unwrap_or_default();
@@ -181,6 +116,8 @@ fn serves(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     );
     let running = start(suite)?;
     world.shell(suite, &format!("{administer} zone status"))?;
+    // `kubectl exec` gives a command only the container's variables.
+    suite.output(world.command(suite, "cairn admin zone status").envs(variables.clone()))?;
     let key = world.shell(suite, &format!("{administer} --output json key create --whole-tenant"))?;
     let key: Value = serde_json::from_str(&key)?;
     let text = |name: &str| key[name].as_str().unwrap_or_default().to_owned();
@@ -218,7 +155,7 @@ fn narrow(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     world.shell(
         suite,
         "kubectl create namespace narrow; kubectl create namespace one; kubectl create namespace two; kubectl create namespace three
-         helm install narrow chart --namespace narrow --values values.yaml --set 'operator.watchNamespaces={one,two}' --set definition.install=false",
+         helm install narrow chart --namespace narrow --values values.yaml --set 'operator.watchNamespaces={one,two}' --set crd.install=false",
     )?;
     let (group, account) = ("buckets.apps.cozystack.io", "system:serviceaccount:narrow:narrow-cairn-operator");
     let may = |namespace: &str| format!("kubectl auth can-i list secrets --as={account} --namespace {namespace}");

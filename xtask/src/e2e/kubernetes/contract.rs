@@ -15,7 +15,7 @@ use crate::{clock, process};
 const FLOOD: usize = 500;
 /// How long they may take until all are ready, seconds.
 const FLOOD_SECONDS_MAX: f64 = 60.0;
-/// The block of `docs/getting-started/kubernetes.md` that Argo CD runs.
+/// The block of `docs/operations/kubernetes.md` that Argo CD runs.
 pub const HEALTH: &str = "the health of a Bucket";
 
 /// Runs every scenario.
@@ -162,7 +162,7 @@ fn lua(value: &Value) -> String {
 
 /// Runs the script that the docs give to Argo CD, as it would, over resources in every state.
 fn health(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let script = page(suite, "kubernetes.md")?
+    let script = page(suite, "operations/kubernetes.md")?
         .into_iter()
         .find(|block| block.kind == Kind::Run(HEALTH.to_owned()))
         .context("the script")?

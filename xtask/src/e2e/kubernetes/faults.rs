@@ -1,5 +1,7 @@
 //! Whatever ends or is away in the middle: buckets, keys and Secrets come to where they should be.
 
+use std::fs::File;
+use std::net::TcpListener;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -9,6 +11,7 @@ use serde_json::Value;
 use super::super::Suite;
 use super::world::{AS_INSTALLED, Launch, READY, World, bucket, buckets, condition, decode};
 use crate::clock;
+use crate::process::{Running, Streams};
 
 /// More changes than any step makes.
 const CHANGES_MAX: u64 = 40;
@@ -49,6 +52,38 @@ pub fn scenarios(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result
     suite.check("a namespace has as many buckets as its ResourceQuota allows, when fifty are made at once", |suite| {
         bounded(world, suite)
     })
+}
+
+/// An operator whose API server accepts connections and never responds. It waits for its timeout while other scenarios run.
+pub struct SilentApiServer {
+    operator: Running,
+    _listener: TcpListener,
+}
+
+impl SilentApiServer {
+    /// Starts the listener and the operator.
+    pub fn start(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let kubeconfig = serde_json::json!({
+            "clusters": [{ "name": "silent", "cluster": { "server": format!("http://{}", listener.local_addr()?) } }],
+            "contexts": [{ "name": "silent", "context": { "cluster": "silent" } }],
+            "current-context": "silent",
+        });
+        std::fs::write(suite.scratch.join("silent.kubeconfig"), kubeconfig.to_string())?;
+        let mut command =
+            world.operator_command(suite, &Launch { but: &[("--lease", "silent")], may_all: true, ..AS_INSTALLED })?;
+        let log = File::create(suite.scratch.join("silent.log"))?;
+        let operator = Running::start(command.env("KUBECONFIG", "silent.kubeconfig"), Streams::to_log(&log)?)?;
+        Ok(Self { operator, _listener: listener })
+    }
+
+    /// Checks that the operator failed, and that it names the timeout.
+    pub fn check(mut self, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
+        World::until("the operator has exited", || Ok(self.operator.ended()?.is_some_and(|status| !status.success())))?;
+        let log = std::fs::read_to_string(suite.scratch.join("silent.log"))?;
+        ensure!(log.contains("GET /version timed out"), "{log}");
+        Ok(())
+    }
 }
 
 /// Operators that end before their first change, their second, and so on, until one has come to where `is_done`. How many it took.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::path::PathBuf;
 use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
@@ -51,6 +52,7 @@ impl World {
     /// Starts all of it.
     pub fn start(suite: &mut Suite<'_, '_>) -> anyhow::Result<Self> {
         let mut world = Self { cluster: Cluster::start(suite)?, operator: None, metrics_port: ports::port() };
+        File::create(Self::operator_log(suite))?;
         chart::install(&world, suite)?;
         world.start_operator(suite)?;
         Ok(world)
@@ -73,9 +75,13 @@ impl World {
     /// Starts another one.
     pub fn launch(&self, suite: &mut Suite<'_, '_>, launch: &Launch<'_>) -> anyhow::Result<Running> {
         let mut command = self.operator_command(suite, launch)?;
-        let path = suite.context.workspace.logs().join(format!("{}.operator.log", suite.context.name));
-        let log = File::options().create(true).append(true).open(path)?;
+        let log = File::options().create(true).append(true).open(Self::operator_log(suite))?;
         Running::start(&mut command, Streams::to_log(&log)?)
+    }
+
+    /// The file that all operators of this run log to.
+    pub fn operator_log(suite: &Suite<'_, '_>) -> PathBuf {
+        suite.context.workspace.logs().join(format!("{}.operator.log", suite.context.name))
     }
 
     /// The command that a pod of the chart runs, with the addresses and files of this test, and the rights of its service account.
@@ -109,6 +115,7 @@ impl World {
         let tried = suite.context.workspace.target().join("debug").join("cairn");
         let mut command = suite.command(&if launch.changes_max.is_some() { tried } else { suite.context.cairn() });
         command.arg("operator").args(arguments.iter().map(|(name, value)| format!("{name}={value}")));
+        command.envs(super::manifests::variables(&deployment));
         if !launch.may_all {
             let words = format!("--namespace {namespace} create token {name} --duration=3h");
             let token = capture(&mut self.cluster.kubectl(suite, &words))?;

@@ -1,0 +1,255 @@
+//! The chart's rendered manifests, as a real API server with the real CRDs accepts them, and the values that the chart refuses.
+
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+
+use super::super::Suite;
+use super::chart::NAMESPACE;
+use super::world::World;
+use crate::process::capture;
+use crate::provision::{CLOUDNATIVEPG, PROMETHEUS_OPERATOR};
+
+const GRACE_PERIOD: &str = "/spec/template/spec/terminationGracePeriodSeconds";
+const WAL_LIMIT: &str = "/spec/postgresql/parameters/max_slot_wal_keep_size";
+const REQUIRED_ANTI_AFFINITY: &str =
+    "/spec/template/spec/affinity/podAntiAffinity/requiredDuringSchedulingIgnoredDuringExecution";
+const READ_TIMEOUT: &str = "/metadata/annotations/nginx.ingress.kubernetes.io~1proxy-read-timeout";
+const PRIMARY_WAIT: &str = "CAIRN_POSTGRESQL_PRIMARY_WAIT";
+
+/// The values file in `ci` (empty for all of them), a kind, a JSON pointer, and the value that some resource of that kind has.
+const EXPECTED: &[(&str, &str, &str, &str)] = &[
+    ("", "CustomResourceDefinition", "/metadata/annotations/helm.sh~1resource-policy", "keep"),
+    ("", "PodDisruptionBudget", "/metadata/name", "check-cairn-operator"),
+    ("", "Deployment", "/spec/template/spec/topologySpreadConstraints/0/topologyKey", "topology.kubernetes.io/zone"),
+    ("directories", "StatefulSet", "/spec/volumeClaimTemplates/0/metadata/name", "zone-geneva"),
+    ("directories", "StatefulSet", "/spec/volumeClaimTemplates/1/metadata/name", "zone-gland"),
+    ("directories", "StatefulSet", "/spec/volumeClaimTemplates/2/metadata/name", "zone-lucerne"),
+    ("directories", "NetworkPolicy", "/metadata/name", "check-cairn"),
+    ("clusters", "NetworkPolicy", "/metadata/name", "check-cairn-seaweedfs"),
+    ("clusters", "PodDisruptionBudget", "/metadata/name", "check-cairn"),
+    ("clusters", "ServiceMonitor", "/spec/endpoints/0/port", "metrics"),
+    ("clusters", "Cluster", "/spec/postgresql/synchronous/dataDurability", "required"),
+    ("clusters", "Deployment", "/spec/template/spec/nodeSelector/topology.kubernetes.io~1zone", "europe-1a"),
+    ("clusters", "StatefulSet", "/spec/template/spec/nodeSelector/topology.kubernetes.io~1zone", "europe-1b"),
+    ("clusters", "Ingress", "/metadata/annotations/nginx.ingress.kubernetes.io~1proxy-body-size", "0"),
+    ("clusters", "Ingress", "/metadata/annotations/nginx.ingress.kubernetes.io~1proxy-buffering", "off"),
+    ("clusters", "Ingress", "/metadata/annotations/nginx.ingress.kubernetes.io~1proxy-request-buffering", "off"),
+    ("clusters", "Ingress", "/spec/rules/0/http/paths/0/path", "/"),
+    ("clusters", "Cluster", WAL_LIMIT, "5120MB"),
+    ("clusters", "Cluster", "/spec/affinity/podAntiAffinityType", "required"),
+    ("clusters", "Cluster", "/spec/bootstrap/initdb/postInitApplicationSQL/0", "GRANT pg_read_all_stats TO cairn"),
+    ("trial", "Cluster", WAL_LIMIT, "1280MB"),
+    ("trial", "Cluster", "/spec/affinity/podAntiAffinityType", "preferred"),
+];
+
+/// `--set` arguments on top of `ci/clusters-values.yaml`, and a part of the chart's error message.
+const REFUSED: &[(&str, &str)] = &[
+    ("image.repository=", "image.repository"),
+    ("replicas=3", "replicas"),
+    ("clusters.masterKeySecret=", "clusters.masterKeySecret"),
+    ("clusters.zones[3].name=bern", "three zones"),
+    ("clusters.zones[1].name=geneva", "appears twice"),
+    ("clusters.zones[0].name=operator", "share its Deployment name"),
+    ("clusters.zones[0].masters={a:9333},clusters.zones[1].masters={a:9333}", "listed for two zones"),
+    ("clusters.zones[0].replication=010", "one rack"),
+    ("clusters.zones[0].replication=002", "needs 3 volume servers"),
+    ("clusters.seaweedfs.volumeSizeLimitMB=30721", "above 30720"),
+    ("clusters.postgresql.patroni.etcd={http://etcd:2379}", "not Patroni"),
+    ("clusters.postgresql.primaryWait=61m", "between 1s and 1h"),
+    ("clusters.cloudNativePG.spec.bootstrap.recovery.database=app", "must be \"cairn\""),
+    (
+        "clusters.cloudNativePG.spec.bootstrap.recovery.source=a,clusters.cloudNativePG.spec.bootstrap.initdb.encoding=UTF8",
+        "one method",
+    ),
+    ("s3.caSecret=a,s3.authoritySecret=b", "Set only caSecret"),
+    ("networkPolicy.enabled=false", "networkPolicy.enabled"),
+    ("ingress.hosts=null", "ingress.hosts"),
+];
+
+/// Runs every scenario. The first one installs the CRDs that the chart's other scenarios need.
+pub fn scenarios(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    suite.check("the API server accepts the manifests of every example values file", |suite| examples(world, suite))?;
+    suite.check("no upgrade or eviction restarts two zones, and vacuum has a reserve", |suite| seaweedfs(world, suite))?;
+    suite.check("timeouts follow the wait for a primary", |suite| primary_wait(world, suite))?;
+    suite.check("the Cluster spec keeps the administrator's settings", |suite| cluster_overrides(world, suite))?;
+    suite.check("values that cannot work are refused with the cause", |suite| {
+        for (settings, cause) in REFUSED {
+            let script = format!("helm template check chart --values chart/ci/clusters-values.yaml --set '{settings}'");
+            suite.fails_with(&mut world.command(suite, &script), cause).context(*settings)?;
+        }
+        let large = "clusters.seaweedfs.volumeSizeLimitMB=100000,clusters.seaweedfs.image=chrislusf/seaweedfs:4.48_large_disk";
+        Manifests::of_example(world, suite, "trial", large).map(drop)
+    })?;
+    suite.check("every chart value has a description and is in the reference", |suite| {
+        let schema = std::fs::read_to_string(suite.scratch.join("chart/values.schema.json"))?;
+        let page = std::fs::read_to_string(suite.context.workspace.root().join("docs/reference/helm-values.md"))?;
+        is_documented("", &serde_json::from_str(&schema)?, &page)
+    })
+}
+
+/// The resources of a release named `check`, as the API server would store them.
+pub struct Manifests(Vec<Value>);
+
+impl Manifests {
+    /// Renders the chart with these arguments of `helm template`.
+    pub fn render(world: &World, suite: &Suite<'_, '_>, arguments: &str) -> anyhow::Result<Self> {
+        let script = format!(
+            "helm template check chart --namespace {NAMESPACE} {arguments} > rendered.yaml
+             kubectl apply --server-side --force-conflicts --dry-run=server --validate=strict --warnings-as-errors --output json --filename rendered.yaml"
+        );
+        let list: Value = serde_json::from_str(&capture(&mut world.command(suite, &script))?)?;
+        Ok(Self(list["items"].as_array().context("the list of accepted resources")?.clone()))
+    }
+
+    /// Renders `ci/NAME-values.yaml` with `--set` arguments. It generates no certificate, which is slow.
+    pub fn of_example(world: &World, suite: &Suite<'_, '_>, name: &str, settings: &str) -> anyhow::Result<Self> {
+        Self::render(world, suite, &format!("--values chart/ci/{name}-values.yaml --set 'admin.tlsSecret=admin,{settings}'"))
+    }
+
+    fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Value> {
+        self.0.iter().filter(move |resource| resource["kind"] == kind)
+    }
+
+    /// Returns the resource named `check-cairn` plus the suffix.
+    pub fn get<'a>(&'a self, kind: &'a str, suffix: &str) -> anyhow::Result<&'a Value> {
+        let name = format!("check-cairn{suffix}");
+        self.of_kind(kind).find(|resource| resource["metadata"]["name"] == name).with_context(|| format!("no {kind} {name}"))
+    }
+}
+
+/// Returns the first container of a Deployment or `StatefulSet`.
+pub fn container(workload: &Value) -> &Value {
+    &workload["spec"]["template"]["spec"]["containers"][0]
+}
+
+/// Returns the variables that have a literal value in the first container.
+pub fn variables(workload: &Value) -> impl Iterator<Item = (&str, &str)> {
+    let variables = container(workload)["env"].as_array().into_iter().flatten();
+    variables.filter_map(|variable| variable["name"].as_str().zip(variable["value"].as_str()))
+}
+
+/// Fails unless the resource has this value at the JSON pointer. `null` stands for an absent field.
+pub fn expect(resource: &Value, pointer: &str, expected: impl Into<Value>) -> anyhow::Result<()> {
+    let (found, expected) = (resource.pointer(pointer).unwrap_or(&Value::Null), expected.into());
+    ensure!(*found == expected, "{} has {found} at {pointer}, expected {expected}", resource["metadata"]["name"]);
+    Ok(())
+}
+
+fn examples(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let tools = suite.context.workspace.tools();
+    for crds in [&CLOUDNATIVEPG, &PROMETHEUS_OPERATOR] {
+        world.shell(suite, &format!("kubectl apply --server-side -f {}", crds.program(&tools).display()))?;
+    }
+    world.shell(suite, "kubectl wait --for=condition=Established crd --all")?;
+    for name in ["shop", "billing"] {
+        world.apply(suite, "default", &json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name } }))?;
+    }
+    let files: Vec<_> = std::fs::read_dir(suite.scratch.join("chart").join("ci"))?.collect::<Result<_, _>>()?;
+    ensure!(files.len() >= 4, "only {} example values files", files.len());
+    for file in files {
+        let file = file.file_name().display().to_string();
+        world.shell(suite, &format!("helm lint --strict chart --values chart/ci/{file}"))?;
+        let manifests = Manifests::render(world, suite, &format!("--values chart/ci/{file}"))?;
+        for (_, kind, pointer, value) in EXPECTED.iter().filter(|(example, ..)| file.starts_with(example)) {
+            let is_found = manifests.of_kind(kind).any(|resource| expect(resource, pointer, *value).is_ok());
+            ensure!(is_found, "{file}: no {kind} has {value} at {pointer}");
+        }
+    }
+    Ok(())
+}
+
+fn seaweedfs(world: &World, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
+    let script = std::fs::read_to_string(suite.scratch.join("chart/files/volume-slots.sh"))?;
+    ensure!(!script.contains("$$"), "Kubernetes would reduce $$ in a container's command to $");
+    let manifests = Manifests::of_example(world, suite, "clusters", "clusters.seaweedfs.volumeSizeLimitMB=30720")?;
+    let trial = Manifests::of_example(world, suite, "trial", "")?;
+    let budget = manifests.get("PodDisruptionBudget", "-seaweedfs")?;
+    expect(budget, "/spec/maxUnavailable", 1)?;
+    let selector = budget["spec"]["selector"]["matchLabels"].as_object().context("the budget's selector")?;
+    for zone in ["geneva", "gland", "lucerne"] {
+        expect(manifests.get("Deployment", &format!("-{zone}"))?, "/spec/strategy/rollingUpdate/maxUnavailable", 0)?;
+        let names = ["master", "volume"].map(|role| format!("-{zone}-{role}"));
+        for name in &names {
+            let servers = manifests.get("StatefulSet", name)?;
+            let labels = &servers["spec"]["template"]["metadata"]["labels"];
+            ensure!(selector.iter().all(|(label, value)| labels[label] == *value), "{name} is outside the disruption budget");
+            expect(servers, "/spec/updateStrategy/type", "OnDelete")?;
+            expect(servers, &format!("{REQUIRED_ANTI_AFFINITY}/0/labelSelector/matchExpressions/0/values"), json!([zone]))?;
+            expect(trial.get("StatefulSet", name)?, REQUIRED_ANTI_AFFINITY, Value::Null)?;
+            expect(container(servers), "/livenessProbe", Value::Null)?;
+            let probe = |field: &str| container(servers)["readinessProbe"][field].as_u64().unwrap_or(1);
+            // The longest backoff of a gateway's circuit breaker is 10 s.
+            ensure!(probe("periodSeconds") * (probe("successThreshold") - 1) > 10, "{name} is ready before gateways use it");
+        }
+        let (master, volume) = (manifests.get("StatefulSet", &names[0])?, manifests.get("StatefulSet", &names[1])?);
+        expect(container(volume), "/command", json!(["sh", "-c", script, "volume-slots", "/data", "30720", "weed"]))?;
+        ensure!(container(master)["args"].to_string().contains("\"-volumeSizeLimitMB=30720\""), "{}", container(master));
+        ensure!(!container(volume)["args"].to_string().contains("-max"), "{}", container(volume));
+    }
+    Ok(())
+}
+
+fn primary_wait(world: &World, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
+    let ingress = "ingress.enabled=true,ingress.hosts={s3.example}";
+    for (example, settings, wait, shutdown_ms, grace_period, proxy_timeout) in [
+        ("trial", "", Some("120s"), Some("120000"), 150, "300"),
+        ("trial", "clusters.postgresql.primaryWait=10m30s", Some("630s"), Some("630000"), 660, "660"),
+        ("trial", "gateway.environment.CAIRN_POSTGRESQL_PRIMARY_WAIT=5m", Some("5m"), Some("300000"), 330, "330"),
+        ("trial", "gateway.environment.CAIRN_SHUTDOWN_TIMEOUT_MS=3000000", Some("120s"), Some("3000000"), 3030, "300"),
+        ("existing", "", None, None, 60, "300"),
+    ] {
+        let manifests = Manifests::of_example(world, suite, example, &format!("{ingress},{settings}"))?;
+        let gateway = manifests.get("Deployment", "-geneva")?;
+        let variable = |name: &str| variables(gateway).find(|variable| variable.0 == name).map(|variable| variable.1);
+        let found = (variable(PRIMARY_WAIT), variable("CAIRN_SHUTDOWN_TIMEOUT_MS"));
+        ensure!(found == (wait, shutdown_ms), "{example} with {settings:?}: {found:?}");
+        expect(gateway, GRACE_PERIOD, grace_period)?;
+        // /readyz fails when the wait runs out, so it must never be the reason for a restart.
+        expect(container(gateway), "/livenessProbe/httpGet/path", "/healthz")?;
+        expect(manifests.get("Ingress", "")?, READ_TIMEOUT, proxy_timeout)?;
+    }
+    Ok(())
+}
+
+fn cluster_overrides(world: &World, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
+    for (setting, pointer, expected) in [
+        ("size=1.5Ti", WAL_LIMIT, json!("393216MB")),
+        ("spec.storage.size=100G", WAL_LIMIT, json!("23841MB")),
+        ("spec.walStorage.size=8Gi", WAL_LIMIT, json!("4096MB")),
+        ("spec.postgresql.parameters.max_slot_wal_keep_size=7GB", WAL_LIMIT, json!("7GB")),
+        (
+            "spec.bootstrap.initdb.postInitApplicationSQL={SELECT 1}",
+            "/spec/bootstrap/initdb/postInitApplicationSQL",
+            json!(["SELECT 1", "GRANT pg_read_all_stats TO cairn"]),
+        ),
+        (
+            "spec.bootstrap.pg_basebackup.source=old",
+            "/spec/bootstrap",
+            json!({ "pg_basebackup": { "source": "old", "database": "cairn", "owner": "cairn" } }),
+        ),
+    ] {
+        let manifests = Manifests::of_example(world, suite, "trial", &format!("clusters.cloudNativePG.{setting}"))?;
+        expect(manifests.get("Cluster", "-catalog")?, pointer, expected)?;
+    }
+    let settings = "clusters.cloudNativePG.spec.bootstrap.initdb.secret.name=own-password,clusters.cloudNativePG.spec.certificates.serverCASecret=own-ca";
+    let manifests = Manifests::of_example(world, suite, "trial", settings)?;
+    let volumes = manifests.get("Deployment", "-geneva")?["spec"]["template"]["spec"]["volumes"].to_string();
+    ensure!(volumes.contains("own-password") && volumes.contains("own-ca"), "{volumes}");
+    let stopped = Manifests::of_example(world, suite, "directories", "gateway.replicas=0")?;
+    expect(stopped.get("StatefulSet", "")?, "/spec/replicas", 0)
+}
+
+fn is_documented(path: &str, schema: &Value, page: &str) -> anyhow::Result<()> {
+    let (prefix, fields) = match (schema["properties"].as_object(), schema["items"]["properties"].as_object()) {
+        (Some(fields), _) => (format!("{path}."), fields),
+        (_, Some(fields)) => (format!("{path}[]."), fields),
+        _ => {
+            let description = schema["description"].as_str().with_context(|| format!("{path} has no description"))?;
+            let row = page.lines().find(|line| line.starts_with(&format!("| `{path}` |")));
+            let is_listed = row.is_some_and(|row| row.contains(description) || description.starts_with("Former name"));
+            ensure!(is_listed || path == "global", "docs/reference/helm-values.md and the schema differ on {path}");
+            return Ok(());
+        }
+    };
+    fields.iter().try_for_each(|(name, field)| is_documented(format!("{prefix}{name}").trim_start_matches('.'), field, page))
+}
