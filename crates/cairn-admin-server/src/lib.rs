@@ -151,31 +151,23 @@ pub struct Listeners {
 
 impl Listeners {
     /// Listens in the data directory, which must be locked, and on these addresses.
-    pub async fn start(
+    pub fn start(
         admin: &Arc<Admin>,
         data: &Path,
-        health: Option<SocketAddr>,
-        network: Option<network::Settings>,
+        health: Option<TcpListener>,
+        network: Option<(network::Settings, TcpListener)>,
     ) -> Result<Self, String> {
         let stop = watch::Sender::new(false);
-        // Before the socket: a start that fails leaves none behind.
-        let health = bind(health, "--admin-listen").await?;
-        let network = match network {
-            Some(settings) => bind(Some(settings.address), "--admin-api-listen").await?.map(|bound| (settings, bound)),
-            None => None,
-        };
         let socket = socket::Listener::bind(data)
             .map_err(|error| format!("the administration socket {} cannot be made: {error}", data.join(SOCKET_NAME).display()))?;
         let mut listeners = Self { health: None, network: None, admin: admin.clone(), running: Vec::new(), stop };
-        let stopped = || listeners.stop.subscribe();
-        if let Some((listener, address)) = health {
-            listeners.running.push(tokio::spawn(health::run(admin.clone(), listener, stopped())));
-            listeners.health = Some(address);
+        if let Some(listener) = health {
+            listeners.health = listener.local_addr().ok();
+            listeners.running.push(tokio::spawn(health::run(admin.clone(), listener, listeners.stop.subscribe())));
         }
-        let stopped = || listeners.stop.subscribe();
-        if let Some((settings, (listener, address))) = network {
-            listeners.running.push(tokio::spawn(network::run(admin.clone(), settings, listener, stopped())));
-            listeners.network = Some(address);
+        if let Some((settings, listener)) = network {
+            listeners.network = listener.local_addr().ok();
+            listeners.running.push(tokio::spawn(network::run(admin.clone(), settings, listener, listeners.stop.subscribe())));
         }
         listeners.running.push(tokio::spawn(socket.run(admin.clone(), listeners.stop.subscribe())));
         Ok(listeners)
@@ -191,14 +183,4 @@ impl Listeners {
             tracing::warn!("stopped while a change was being made: look whether it was");
         }
     }
-}
-
-/// A listener on this address, and where it really is; the option names another.
-async fn bind(address: Option<SocketAddr>, option: &str) -> Result<Option<(TcpListener, SocketAddr)>, String> {
-    let Some(address) = address else { return Ok(None) };
-    let listener = TcpListener::bind(address)
-        .await
-        .map_err(|error| format!("cannot listen on {address}: {error}. Give another address with {option}."))?;
-    let address = listener.local_addr().unwrap_or(address);
-    Ok(Some((listener, address)))
 }

@@ -148,6 +148,12 @@ pub fn size_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, Inval
     }
 }
 
+/// Returns a parser for bytes per second in `range`: a [`size`], optionally followed by `/s`.
+pub fn rate_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, InvalidValue> + Clone {
+    let parse = size_in(range);
+    move |text| parse(text.trim().strip_suffix("/s").unwrap_or(text))
+}
+
 /// Returns a parser for a [`duration`] in `range`.
 pub fn duration_in(range: RangeInclusive<Duration>) -> impl Fn(&str) -> Result<Duration, InvalidValue> + Clone {
     move |text| match duration(text)? {

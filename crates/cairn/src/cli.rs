@@ -1,421 +1,437 @@
-//! The command line: flags, and `CAIRN_*` variables where a flag is not given.
+//! The command line, and the one declaration of every option of `cairn serve`.
+//!
+//! A declaration gives the flag (`long`), the variable (`env`) and the key in the configuration file (`id`). Its doc comment is the
+//! text of `--help` and of `docs/reference/configuration.md`; the first paragraph must fit on one line of `-h`. Options that few
+//! deployments need have `hide_short_help`. [`crate::config`] combines the three sources.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use cairn_catalog::embedded::keyvalue::lsm_tree::LsmTreeOptions;
+use cairn_config::value::{boolean, choice, count_in, duration, duration_in, format_duration, format_size};
+use cairn_config::value::{listen_address, rate_in, size, size_in};
 use cairn_replica::compact::CompactionConfig;
 use cairn_replica::condemned::CondemnedConfig;
 use cairn_replica::scrub::ScrubConfig;
 use cairn_s3::observe::{AccessLogConfig, Form, Which};
 use cairn_types::ZoneName;
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 
 use crate::admin::command::AdminOptions;
-use crate::config::{DatabaseSettings, ZoneSettings};
+use crate::config::{DatabaseSettings, Sources, ZoneSettings};
 use crate::doctor::DoctorOptions;
 use crate::limits::LimitOptions;
+use crate::logging::LogFormat;
 use crate::operator::{GroupOptions, OperatorOptions};
 
-/// S3 object storage whose data always stands in three datacentres.
+/// The zone names when none are configured.
+pub const DEFAULT_ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
+
+const MIB: u64 = 1 << 20;
+const GIB: u64 = 1 << 30;
+
+const STORE: &str = "Store";
+const S3: &str = "S3 endpoint";
+const CACHES: &str = "Caches and the embedded catalog";
+const BACKGROUND: &str = "Background jobs";
+
+/// S3 object storage replicated across three datacentres.
 #[derive(Debug, Parser)]
 #[command(name = "cairn", version, about, propagate_version = true)]
 pub struct Cli {
-    /// What to do.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// What Cairn can do.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Serve S3 from three zones. Without any option: from three directories below ./cairn-data, on 127.0.0.1:9000.
+    /// Run an S3 gateway. By default it stores three zones under ./cairn-data and listens on 127.0.0.1:9000
+    #[command(after_help = "--help also lists the limits and tuning options, and each option's CAIRN_* variable.")]
+    #[command(
+        after_long_help = "Sizes take a unit: 10GB is 10 x 1000^3 bytes and 10GiB is 10 x 1024^3. Durations need one: 500ms, 90s, 1h, 7d."
+    )]
     Serve(ServeOptions),
-    /// Administer the service that runs on a data directory: zones, keys, tenants, accounts, buckets.
+    /// Manage a running gateway: zones, access keys, tenants, accounts and buckets
     Admin(AdminOptions),
-    /// Look whether a configuration, its disks and the service on it are sound. Changes nothing.
+    /// Check a configuration, its storage and the gateway that runs on it, without changing anything
     Doctor(DoctorOptions),
-    /// See to buckets that are resources of a Kubernetes cluster: `kubectl apply` one, and there is a Secret that opens it.
+    /// Run the Kubernetes operator, which creates a bucket and its credentials for each Bucket resource
     Operator(OperatorOptions),
-    /// Print the definition of that resource: cairn crd | kubectl apply --server-side -f -
+    /// Print the CustomResourceDefinition of Bucket: cairn crd | kubectl apply --server-side -f -
     Crd(GroupOptions),
 }
 
-/// How to serve.
+/// The options of a gateway.
 #[derive(Debug, Clone, Args)]
 pub struct ServeOptions {
-    /// A file with settings (docs/reference/configuration.md). Flags and variables go before what stands in it.
-    #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE")]
+    /// TOML configuration file. Flags and variables override it
+    #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE", help_heading = STORE)]
     pub config: Option<PathBuf>,
-    /// Where the three zones' directories, the root key and the administration socket are.
-    #[arg(long, env = "CAIRN_DATA", value_name = "DIR", default_value = "cairn-data")]
+    /// Directory for the zones, root key and admin socket
+    #[arg(id = "data", long = "data", env = "CAIRN_DATA", value_name = "DIR", default_value = "cairn-data", help_heading = STORE)]
     pub data: PathBuf,
-    /// Where S3 is served.
-    #[arg(long, env = "CAIRN_LISTEN", value_name = "ADDR:PORT", default_value = "127.0.0.1:9000", value_parser = parse_address)]
-    pub listen: SocketAddr,
-    /// Where /healthz and /readyz are served; nowhere when not given.
-    #[arg(long, env = "CAIRN_ADMIN_LISTEN", value_name = "ADDR:PORT", value_parser = parse_address)]
-    pub admin_listen: Option<SocketAddr>,
-    /// A zone with a directory of its own, for example on a disk of its own; three times, or never.
-    #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone)]
+    /// A zone and its directory, such as a disk of its own. Give all three or none
+    #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone, help_heading = STORE)]
     pub zones: Vec<(ZoneName, PathBuf)>,
-    /// The zones of the configuration file, in its order.
-    #[arg(skip)]
-    pub file_zones: Vec<ZoneSettings>,
-    /// The catalog databases of the configuration file beside the first one.
-    #[arg(skip)]
-    pub file_databases: Vec<DatabaseSettings>,
-    /// The zone that this gateway is in, from which it reads first.
-    #[arg(long, env = "CAIRN_OWN_ZONE", value_name = "NAME")]
+    /// The zone that this gateway runs in and reads from first
+    #[arg(id = "own_zone", long = "own-zone", env = "CAIRN_OWN_ZONE", value_name = "NAME", help_heading = STORE)]
     pub own_zone: Option<ZoneName>,
-    /// Serve a store that was moved away, with what it held then; or one whose filling by a move was interrupted at its very end. Whatever was written to the other one since is not here.
-    #[arg(long)]
-    pub serve_moved: bool,
-    /// The region that clients sign their requests for.
-    #[arg(long, env = "CAIRN_REGION", default_value = "us-east-1")]
-    pub region: String,
-    /// A domain whose subdomains are buckets (virtual-host style). Path style works always.
-    #[arg(long = "domain", env = "CAIRN_DOMAIN", value_name = "DOMAIN", value_delimiter = ',', value_parser = parse_domain)]
-    pub domains: Vec<String>,
-    /// The certificate chain for HTTPS, PEM.
-    #[arg(long, env = "CAIRN_TLS_CERT", value_name = "FILE")]
-    pub tls_cert: Option<PathBuf>,
-    /// The certificate's private key, PEM.
-    #[arg(long, env = "CAIRN_TLS_KEY", value_name = "FILE")]
-    pub tls_key: Option<PathBuf>,
-    /// The largest object, bytes.
-    #[arg(long, env = "CAIRN_MAX_OBJECT_SIZE", value_name = "BYTES", default_value_t = 5 << 40, value_parser = parse_bytes)]
-    pub max_object_size: u64,
-    /// A read of a zone's catalog that makes no step for so many milliseconds hangs, and is made in another zone: 10 to 60000.
-    #[arg(long, env = "CAIRN_READ_HANGS_AFTER_MS", value_name = "MS", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(10..=60_000))]
-    pub read_hangs_after_ms: u64,
-    /// The most listings at one time in one zone's catalog, each of which occupies a thread: 1 to 32.
-    #[arg(long, env = "CAIRN_LISTINGS_MAX", value_name = "COUNT", default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=32))]
-    pub listings_max: u64,
-    /// How long what was deleted or overwritten stays on the disks, for reads that began before; seconds, 10 to 604800.
-    #[arg(long, env = "CAIRN_GARBAGE_GRACE_S", value_name = "S", default_value_t = 3600, value_parser = clap::value_parser!(u64).range(10..=604_800))]
-    pub garbage_grace_s: u64,
-    /// Chunks of garbage that are deleted in each zone a second, 1 to 1000000. The rate rises while garbage waits; a zone that is short of space has no limit.
-    #[arg(long, env = "CAIRN_GARBAGE_DELETES_PER_SECOND", value_name = "COUNT", default_value_t = CondemnedConfig::default().deletes_per_second, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
-    pub garbage_deletes_per_second: u64,
-    /// Chunks that compaction moves in each zone a second, 1 to 1000000. The rate rises while chunks wait; all zones together move 16 MiB/s at most.
-    #[arg(long, env = "CAIRN_GARBAGE_MOVES_PER_SECOND", value_name = "COUNT", default_value_t = CompactionConfig::default().moves_per_second, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
-    pub garbage_moves_per_second: u64,
-    /// How fast the scrub reads the copies of chunks, all zones together; MiB a second, 1 to 65536.
-    #[arg(long, env = "CAIRN_SCRUB_MIB_PER_SECOND", value_name = "MIB", default_value_t = ScrubConfig::default().bytes_per_second >> 20, value_parser = clap::value_parser!(u64).range(1..=65_536))]
-    pub scrub_mib_per_second: u64,
-    /// How fast each zone that is a directory reads the files of its catalog; MiB a second, 1 to 4000.
-    #[arg(long, env = "CAIRN_SCRUB_CATALOG_MIB_PER_SECOND", value_name = "MIB", default_value_t = LsmTreeOptions::default().scrub_bytes_per_second >> 20, value_parser = clap::value_parser!(u32).range(1..=4000))]
-    pub scrub_catalog_mib_per_second: u32,
-    /// How long each of the two rests after it has read everything; seconds, 1 to 31536000.
-    #[arg(long, env = "CAIRN_SCRUB_REST_S", value_name = "S", default_value_t = ScrubConfig::default().pause.as_secs(), value_parser = clap::value_parser!(u64).range(1..=31_536_000))]
-    pub scrub_rest_s: u64,
-    /// For how many days a bucket that was deleted with what it held can be had back, 0 to 3650.
-    #[arg(long, env = "CAIRN_TRASH_DAYS", value_name = "DAYS", default_value_t = 7, value_parser = clap::value_parser!(u64).range(0..=3650))]
-    pub trash_days: u64,
-    /// Memory in which the catalog keeps rows and small bodies that were read, all zones together; MiB, 8 to 65536.
-    #[arg(long, env = "CAIRN_CATALOG_CACHE_MIB", value_name = "MIB", default_value_t = 384, value_parser = clap::value_parser!(u64).range(8..=65_536))]
-    pub catalog_cache_mib: u64,
-    /// Memory in which a gateway keeps what is read again and again of large objects, MiB, 0 to 65536. When not given: an eighth of the memory that it may use, from
-    /// 256 to 4096, where zones are SeaweedFS clusters; none where they are directories, whose files the system keeps in memory itself.
-    #[arg(long, env = "CAIRN_CHUNK_CACHE_MIB", value_name = "MIB", value_parser = clap::value_parser!(u64).range(..=65_536))]
-    pub chunk_cache_mib: Option<u64>,
-    /// The master key under which secrets are sealed in the catalog, 64 hexadecimal digits: for a store on several machines, whose gateways share it.
-    #[arg(long, env = "CAIRN_MASTER_KEY_FILE", value_name = "FILE")]
+    /// Master key that all gateways of a clustered store share
+    ///
+    /// It encrypts the secrets in the catalog. The file holds 64 hexadecimal digits.
+    #[arg(id = "master_key_file", long = "master-key-file", env = "CAIRN_MASTER_KEY_FILE", value_name = "FILE")]
+    #[arg(help_heading = STORE)]
     pub master_key_file: Option<PathBuf>,
-    /// The catalog on PostgreSQL.
+    /// Serve a store that is marked as the source or the unfinished target of a migration
+    ///
+    /// The source lacks everything that was written to the target since. Use it on a target only if the source reports the
+    /// migration as complete.
+    #[arg(long, alias = "serve-moved", help_heading = STORE, hide_short_help = true)]
+    pub serve_migrated: bool,
+
+    /// Address of the S3 API
+    #[arg(id = "s3.listen", long = "listen", env = "CAIRN_LISTEN", value_name = "ADDR:PORT", help_heading = S3)]
+    #[arg(default_value = "127.0.0.1:9000", value_parser = listen_address)]
+    pub listen: SocketAddr,
+    /// Region that clients sign their requests for
+    #[arg(id = "s3.region", long = "region", env = "CAIRN_REGION", value_name = "NAME", help_heading = S3)]
+    #[arg(default_value = "us-east-1")]
+    pub region: String,
+    /// Base domains for virtual-hosted-style requests (BUCKET.DOMAIN)
+    ///
+    /// Path-style requests always work.
+    #[arg(id = "s3.domains", long = "domain", env = "CAIRN_DOMAIN", value_name = "DOMAIN", help_heading = S3)]
+    #[arg(value_delimiter = ',', value_parser = parse_domain)]
+    pub domains: Vec<String>,
+    /// Certificate chain (PEM). Enables HTTPS
+    #[arg(id = "s3.tls_cert", long = "tls-cert", env = "CAIRN_TLS_CERT", value_name = "FILE", help_heading = S3)]
+    pub tls_cert: Option<PathBuf>,
+    /// Private key (PEM) of that certificate
+    #[arg(id = "s3.tls_key", long = "tls-key", env = "CAIRN_TLS_KEY", value_name = "FILE", help_heading = S3)]
+    pub tls_key: Option<PathBuf>,
+    /// Maximum size of an object
+    #[arg(id = "s3.max_object_size", long = "max-object-size", env = "CAIRN_MAX_OBJECT_SIZE", value_name = "SIZE")]
+    #[arg(default_value = "5TiB", value_parser = size, help_heading = S3)]
+    pub max_object_size: u64,
+
     #[command(flatten)]
-    pub postgresql: PostgresqlOptions,
-    /// The administration API over the network.
+    pub monitoring: MonitoringOptions,
     #[command(flatten)]
     pub admin_api: AdminApiOptions,
-    /// What clients may make the service do.
+    #[command(flatten)]
+    pub postgresql: PostgresqlOptions,
+
+    /// Memory for cached chunks of large objects, up to 64GiB
+    ///
+    /// In clustered mode the default is an eighth of the memory limit, between 256MiB and 4GiB. In embedded mode it is 0, because
+    /// the page cache holds the zones' files.
+    #[arg(id = "chunks.cache_size", long = "chunk-cache-size", env = "CAIRN_CHUNK_CACHE_SIZE", value_name = "SIZE")]
+    #[arg(value_parser = size_in(0..=64 * GIB), help_heading = CACHES, hide_short_help = true)]
+    pub chunk_cache_size: Option<u64>,
+    /// Memory for cached catalog rows and small objects, shared by all zones; 8MiB to 64GiB. Embedded mode only
+    #[arg(id = "catalog.cache_size", long = "catalog-cache-size", env = "CAIRN_CATALOG_CACHE_SIZE", value_name = "SIZE")]
+    #[arg(default_value = "384MiB", value_parser = size_in(8 * MIB..=64 * GIB), help_heading = CACHES, hide_short_help = true)]
+    pub catalog_cache_size: u64,
+    /// A catalog read that makes no progress for this long is retried in another zone; 10ms to 1m. Embedded mode only
+    #[arg(
+        id = "catalog.read_timeout",
+        long = "catalog-read-timeout",
+        env = "CAIRN_CATALOG_READ_TIMEOUT",
+        value_name = "DURATION"
+    )]
+    #[arg(default_value = "1s", value_parser = duration_in(Duration::from_millis(10)..=Duration::from_mins(1)))]
+    #[arg(help_heading = CACHES, hide_short_help = true)]
+    pub catalog_read_timeout: Duration,
+    /// Maximum concurrent listings per zone, each of which occupies a thread; 1 to 32. Embedded mode only
+    #[arg(id = "catalog.listings_max", long = "listings-max", env = "CAIRN_LISTINGS_MAX", value_name = "COUNT")]
+    #[arg(default_value_t = 16, value_parser = count_in(1..=32_usize), help_heading = CACHES, hide_short_help = true)]
+    pub listings_max: usize,
+
+    /// How long a bucket that was deleted with its contents can be restored from the trash; up to 3650d
+    #[arg(id = "trash.retention", long = "trash-retention", env = "CAIRN_TRASH_RETENTION", value_name = "DURATION")]
+    #[arg(default_value = "7d", value_parser = duration_in(Duration::ZERO..=days(3650)))]
+    #[arg(help_heading = BACKGROUND, hide_short_help = true)]
+    pub trash_retention: Duration,
+    /// How long deleted or overwritten data stays on disk for reads that are in progress; 10s to 7d
+    #[arg(
+        id = "garbage.grace_period",
+        long = "garbage-grace-period",
+        env = "CAIRN_GARBAGE_GRACE_PERIOD",
+        value_name = "DURATION"
+    )]
+    #[arg(default_value = "1h", value_parser = duration_in(Duration::from_secs(10)..=days(7)))]
+    #[arg(help_heading = BACKGROUND, hide_short_help = true)]
+    pub garbage_grace_period: Duration,
+    /// Chunks that garbage collection deletes per second, per zone and catalog database; 1 to 1000000
+    ///
+    /// The rate rises while there is a backlog. A zone that is low on space has no limit.
+    #[arg(id = "garbage.deletes_per_second", long = "garbage-deletes-per-second", env = "CAIRN_GARBAGE_DELETES_PER_SECOND")]
+    #[arg(default_value_t = CondemnedConfig::default().deletes_per_second, value_parser = count_in(1..=1_000_000_u64))]
+    #[arg(value_name = "COUNT", help_heading = BACKGROUND, hide_short_help = true)]
+    pub garbage_deletes_per_second: u64,
+    /// Chunks that compaction moves per second, per zone and catalog database; 1 to 1000000
+    ///
+    /// The rate rises while there is a backlog. All zones together move at most 16 MiB/s.
+    #[arg(id = "garbage.moves_per_second", long = "garbage-moves-per-second", env = "CAIRN_GARBAGE_MOVES_PER_SECOND")]
+    #[arg(default_value_t = CompactionConfig::default().moves_per_second, value_parser = count_in(1..=1_000_000_u64))]
+    #[arg(value_name = "COUNT", help_heading = BACKGROUND, hide_short_help = true)]
+    pub garbage_moves_per_second: u64,
+    /// Bytes per second that the scrub reads from all zones together, per catalog database; 1MiB to 64GiB
+    #[arg(id = "scrub.rate", long = "scrub-rate", env = "CAIRN_SCRUB_RATE", value_name = "SIZE")]
+    #[arg(default_value = format_size(ScrubConfig::default().bytes_per_second), value_parser = rate_in(MIB..=64 * GIB))]
+    #[arg(help_heading = BACKGROUND, hide_short_help = true)]
+    pub scrub_rate: u64,
+    /// Bytes per second that the scrub reads from each zone's catalog files; 1MiB to 4000MiB. Embedded mode only
+    #[arg(id = "scrub.catalog_rate", long = "scrub-catalog-rate", env = "CAIRN_SCRUB_CATALOG_RATE", value_name = "SIZE")]
+    #[arg(default_value = format_size(LsmTreeOptions::default().scrub_bytes_per_second.into()))]
+    #[arg(value_parser = rate_in(MIB..=4000 * MIB), help_heading = BACKGROUND, hide_short_help = true)]
+    pub scrub_catalog_rate: u64,
+    /// Time between the end of one scrub pass and the start of the next, for chunks and for the catalog; 1s to 365d
+    #[arg(id = "scrub.interval", long = "scrub-interval", env = "CAIRN_SCRUB_INTERVAL", value_name = "DURATION")]
+    #[arg(default_value = format_duration(ScrubConfig::default().pause))]
+    #[arg(value_parser = duration_in(Duration::from_secs(1)..=days(365)), help_heading = BACKGROUND, hide_short_help = true)]
+    pub scrub_interval: Duration,
+
     #[command(flatten)]
     pub limits: LimitOptions,
-    /// What is seen of the service.
-    #[command(flatten)]
-    pub observing: ObservingOptions,
+
+    /// The `[[zones]]` of the configuration file, in file order.
+    #[arg(skip)]
+    pub file_zones: Vec<ZoneSettings>,
+    /// The `[[additional_databases]]` of the configuration file, in file order.
+    #[arg(skip)]
+    pub file_databases: Vec<DatabaseSettings>,
+    /// Where each option was set, for error messages.
+    #[arg(skip)]
+    pub sources: Sources,
 }
+
+/// Options that have no effect without another one: the first of each pair requires the second.
+const REQUIREMENTS: [(&str, &str); 11] = [
+    ("s3.tls_cert", "s3.tls_key"),
+    ("s3.tls_key", "s3.tls_cert"),
+    ("admin_api.tls_cert", "admin_api.tls_key"),
+    ("admin_api.tls_key", "admin_api.tls_cert"),
+    ("admin_api.tls_cert", "admin_api.listen"),
+    ("admin_api.token_file", "admin_api.listen"),
+    ("admin_api.client_ca", "admin_api.listen"),
+    // An administrator who forgets the connection string must not get an embedded store instead.
+    ("postgresql.password_file", "postgresql.connection"),
+    ("postgresql.ca", "postgresql.connection"),
+    ("patroni.etcd", "postgresql.connection"),
+    ("patroni.etcd_ca", "postgresql.connection"),
+];
 
 impl ServeOptions {
-    /// What belongs together is there together, wherever it was given; in words what is missing.
+    /// Validates the options that depend on each other, whichever source set them.
     pub fn check(&self) -> Result<(), String> {
-        let api = &self.admin_api;
-        let pairs = [
-            (self.tls_cert.is_some(), "--tls-cert", self.tls_key.is_some(), "--tls-key"),
-            (api.tls_cert.is_some(), "--admin-api-tls-cert", api.tls_key.is_some(), "--admin-api-tls-key"),
-        ];
-        for (has_first, first, has_second, second) in pairs {
-            if has_first != has_second {
-                let (given, missing) = if has_first { (first, second) } else { (second, first) };
-                return Err(format!("{given} was given without {missing}; give both, or neither"));
-            }
-        }
-        let of_api = [
-            (api.tls_cert.is_some(), "--admin-api-tls-cert"),
-            (api.token_file.is_some(), "--admin-api-token-file"),
-            (api.client_ca.is_some(), "--admin-api-client-ca"),
-        ];
-        if let Some((_, given)) = of_api.into_iter().find(|(is_given, _)| *is_given && api.listen.is_none()) {
-            return Err(format!("{given} was given without --admin-api-listen; give that, too"));
-        }
-        if !self.file_databases.is_empty() && self.postgresql.connection.is_none() {
-            return Err("further catalog databases were given, and no first one; give --postgresql, too".to_owned());
-        }
-        self.check_clusters()?;
-        self.postgresql.check()
-    }
-
-    /// A store has one of two forms: directories of one machine, or a catalog on PostgreSQL and zones on SeaweedFS. They are never mixed.
-    fn check_clusters(&self) -> Result<(), String> {
+        self.sources.require(&REQUIREMENTS)?;
+        let (database, key) = (self.sources.name("postgresql.connection"), self.sources.name("master_key_file"));
         let has_clusters = self.file_zones.iter().any(|zone| zone.cluster.is_some());
-        let (has_database, has_key) = (self.postgresql.connection.is_some(), self.master_key_file.is_some());
-        match (has_database, has_clusters, has_key) {
+        // A store is either embedded or clustered, never a mix.
+        match (self.postgresql.connection.is_some(), has_clusters, self.master_key_file.is_some()) {
+            (false, ..) if !self.file_databases.is_empty() => {
+                Err(format!("additional catalog databases need a first one; set {database}"))
+            }
             (true, true, true) | (false, false, false) => Ok(()),
-            (false, true, _) => Err("zones on SeaweedFS go with a catalog on PostgreSQL; give --postgresql, too".to_owned()),
-            (true, false, _) => Err(
-                "--postgresql was given, and the zones are directories: a catalog on PostgreSQL goes with zones on SeaweedFS, which the configuration file names (docs/getting-started/three-datacentres.md)".to_owned(),
-            ),
-            (true, true, false) => Err("gateways of one store share their master key; give --master-key-file, too".to_owned()),
+            (false, true, _) => Err(format!("zones on SeaweedFS need a catalog on PostgreSQL; set {database}")),
+            (true, false, _) => Err(format!(
+                "{database} is set, but the zones are directories. A catalog on PostgreSQL needs zones on SeaweedFS: list their \
+                 masters in the configuration file (docs/getting-started/three-datacentres.md)"
+            )),
+            (true, true, false) => Err(format!("all gateways of a clustered store share one master key; set {key}")),
             (false, false, true) => {
-                Err("--master-key-file is for a store on several machines; one in directories keeps its master key in them".to_owned())
+                Err(format!("{key} is only for clustered mode; an embedded store keeps its master key in its zones"))
             }
         }
     }
 }
 
-/// The catalog on PostgreSQL, for a store that stands on several machines.
+/// The catalog database of a clustered store.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "A store on several machines: the catalog on PostgreSQL")]
+#[command(next_help_heading = "Clustered mode: the catalog on PostgreSQL")]
 pub struct PostgresqlOptions {
-    /// Where the catalog's database is, as libpq takes it, all members by commas: host=a,b,c user=cairn dbname=cairn
-    #[arg(
-        id = "postgresql",
-        long = "postgresql",
-        env = "CAIRN_POSTGRESQL",
-        value_name = "CONNECTION",
-        hide_env_values = true,
-        hide_default_value = true
-    )]
+    /// libpq connection string with all hosts: host=a,b,c user=cairn dbname=cairn
+    #[arg(id = "postgresql.connection", long = "postgresql", env = "CAIRN_POSTGRESQL", value_name = "CONNECTION")]
+    #[arg(hide_env_values = true)]
     pub connection: Option<String>,
-    /// The password for it; a file that only its owner can read.
-    #[arg(
-        id = "postgresql_password_file",
-        long = "postgresql-password-file",
-        env = "CAIRN_POSTGRESQL_PASSWORD_FILE",
-        value_name = "FILE"
-    )]
+    /// File with the password, readable only by its owner
+    #[arg(id = "postgresql.password_file", long = "postgresql-password-file", env = "CAIRN_POSTGRESQL_PASSWORD_FILE")]
+    #[arg(value_name = "FILE")]
     pub password_file: Option<PathBuf>,
-    /// The authority that its certificates are of, PEM: then all connections are encrypted.
-    #[arg(id = "postgresql_ca", long = "postgresql-ca", env = "CAIRN_POSTGRESQL_CA", value_name = "FILE")]
+    /// CA certificate (PEM) used to verify the servers. Enables TLS
+    ///
+    /// Without it connections are not encrypted, even with sslmode=prefer, and sslmode=require is rejected.
+    #[arg(id = "postgresql.ca", long = "postgresql-ca", env = "CAIRN_POSTGRESQL_CA", value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// The schema that the catalog has to itself.
-    #[arg(
-        id = "postgresql_schema",
-        long = "postgresql-schema",
-        env = "CAIRN_POSTGRESQL_SCHEMA",
-        value_name = "NAME",
-        default_value = "cairn"
-    )]
+    /// Schema for the catalog's tables. Nothing else may use it
+    #[arg(id = "postgresql.schema", long = "postgresql-schema", env = "CAIRN_POSTGRESQL_SCHEMA", value_name = "NAME")]
+    #[arg(default_value = "cairn", hide_short_help = true)]
     pub schema: String,
-    /// The most connections of this gateway: 4 to 1000.
-    #[arg(id = "postgresql_connections", long = "postgresql-connections", env = "CAIRN_POSTGRESQL_CONNECTIONS", value_name = "COUNT", default_value_t = 32, value_parser = clap::value_parser!(u64).range(4..=1000))]
-    pub connections: u64,
-    /// Whether a commit has to stand on a synchronous standby before it counts. Waived, the loss of the server is the loss of the store: for trials.
-    #[arg(
-        id = "postgresql_replication",
-        long = "postgresql-replication",
-        env = "CAIRN_POSTGRESQL_REPLICATION",
-        value_enum,
-        value_name = "WHETHER",
-        default_value = "required"
-    )]
+    /// Size of this gateway's connection pool; 4 to 1000
+    #[arg(id = "postgresql.connections", long = "postgresql-connections", env = "CAIRN_POSTGRESQL_CONNECTIONS")]
+    #[arg(value_name = "COUNT", default_value_t = 32, value_parser = count_in(4..=1000_usize), hide_short_help = true)]
+    pub connections: usize,
+    /// How long requests wait for a primary during a failover before they fail; 10s to 10m
+    ///
+    /// /readyz reports ready for as long. Set it above your failover time, and the timeouts of proxies and clients above it.
+    /// Admin API requests wait for at most 1m.
+    // The upper limit stays well below the 30 minutes for which a gateway can still settle a commit with an unknown outcome (P2).
+    #[arg(id = "postgresql.primary_wait", long = "postgresql-primary-wait", env = "CAIRN_POSTGRESQL_PRIMARY_WAIT")]
+    #[arg(value_name = "DURATION", default_value = "45s", hide_short_help = true)]
+    #[arg(value_parser = duration_in(Duration::from_secs(10)..=Duration::from_mins(10)))]
+    pub primary_wait: Duration,
+    /// Whether a commit must reach a synchronous standby: required, or waived
+    ///
+    /// Waive it only for tests: the server may then run without fsync, and losing it loses the store.
+    #[arg(id = "postgresql.replication", long = "postgresql-replication", env = "CAIRN_POSTGRESQL_REPLICATION")]
+    #[arg(value_name = "MODE", default_value = "required", value_parser = choice::<PostgresqlReplication>())]
+    #[arg(hide_possible_values = true, hide_short_help = true)]
     pub replication: PostgresqlReplication,
-    /// Your word that a primary whose manager has died stops by itself (Patroni's watchdog), where Patroni's etcd cannot be asked.
-    #[arg(id = "postgresql_watchdog", long = "postgresql-watchdog", env = "CAIRN_POSTGRESQL_WATCHDOG", value_name = "BOOL", default_value_t = false, action = clap::ArgAction::Set)]
+    /// Declare that a primary stops by itself when its HA manager dies, as with Patroni's watchdog
+    ///
+    /// Use it when the gateway cannot query Patroni's etcd. Without either, orphaned chunks are not collected and compaction is off.
+    #[arg(id = "postgresql.watchdog", long = "postgresql-watchdog", env = "CAIRN_POSTGRESQL_WATCHDOG", value_name = "BOOL")]
+    #[arg(default_value_t = false, action = ArgAction::Set, value_parser = boolean, hide_short_help = true)]
     pub watchdog: bool,
-    /// Whether new buckets are given to this database, where the store has others, too (`[[further_databases]]`).
-    #[arg(id = "postgresql_new_buckets", long = "postgresql-new-buckets", env = "CAIRN_POSTGRESQL_NEW_BUCKETS", value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
+    /// Whether new buckets are placed in this database when the catalog has additional databases
+    #[arg(id = "postgresql.new_buckets", long = "postgresql-new-buckets", env = "CAIRN_POSTGRESQL_NEW_BUCKETS")]
+    #[arg(value_name = "BOOL", default_value_t = true, action = ArgAction::Set, value_parser = boolean, hide_short_help = true)]
     pub new_buckets: bool,
-    /// The members of the etcd in which Patroni keeps its lock, the nearest first: http://10.0.1.1:2379
-    #[arg(id = "patroni_etcd", long = "patroni-etcd", env = "CAIRN_PATRONI_ETCD", value_name = "URL", value_delimiter = ',')]
+    /// etcd members that hold Patroni's leader lock, nearest first
+    ///
+    /// For example http://10.0.1.1:2379.
+    #[arg(id = "patroni.etcd", long = "patroni-etcd", env = "CAIRN_PATRONI_ETCD", value_name = "URL", value_delimiter = ',')]
     pub patroni_etcd: Vec<String>,
-    /// The authority that their certificates are of, PEM.
-    #[arg(id = "patroni_etcd_ca", long = "patroni-etcd-ca", env = "CAIRN_PATRONI_ETCD_CA", value_name = "FILE")]
+    /// CA certificate (PEM) used to verify the etcd members
+    #[arg(id = "patroni.etcd_ca", long = "patroni-etcd-ca", env = "CAIRN_PATRONI_ETCD_CA", value_name = "FILE")]
+    #[arg(hide_short_help = true)]
     pub patroni_etcd_ca: Option<PathBuf>,
-    /// Patroni's scope: its name for the cluster.
-    #[arg(
-        id = "patroni_scope",
-        long = "patroni-scope",
-        env = "CAIRN_PATRONI_SCOPE",
-        value_name = "NAME",
-        default_value = "cairn"
-    )]
+    /// Patroni's scope (its cluster name)
+    #[arg(id = "patroni.scope", long = "patroni-scope", env = "CAIRN_PATRONI_SCOPE", value_name = "NAME")]
+    #[arg(default_value = "cairn", hide_short_help = true)]
     pub patroni_scope: String,
-    /// Patroni's namespace in etcd.
-    #[arg(
-        id = "patroni_namespace",
-        long = "patroni-namespace",
-        env = "CAIRN_PATRONI_NAMESPACE",
-        value_name = "NAME",
-        default_value = "service"
-    )]
+    /// Patroni's namespace in etcd
+    #[arg(id = "patroni.namespace", long = "patroni-namespace", env = "CAIRN_PATRONI_NAMESPACE", value_name = "NAME")]
+    #[arg(default_value = "service", hide_short_help = true)]
     pub patroni_namespace: String,
 }
 
-impl PostgresqlOptions {
-    /// Who has forgotten the database itself must not get a store in directories instead.
-    fn check(&self) -> Result<(), String> {
-        let of_database = [
-            (self.password_file.is_some(), "--postgresql-password-file"),
-            (self.ca.is_some(), "--postgresql-ca"),
-            (self.patroni_etcd.iter().any(|endpoint| !endpoint.is_empty()), "--patroni-etcd"),
-            (self.patroni_etcd_ca.is_some(), "--patroni-etcd-ca"),
-        ];
-        match of_database.into_iter().find(|(is_given, _)| *is_given && self.connection.is_none()) {
-            Some((_, given)) => {
-                Err(format!("{given} was given without --postgresql; give that, too, or neither for a store in directories"))
-            }
-            None => Ok(()),
-        }
-    }
-}
-
-/// Whether a commit has to stand on a synchronous standby.
+/// Whether a commit must reach a synchronous standby (P3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum PostgresqlReplication {
-    /// It has.
     Required,
-    /// It has not.
     Waived,
 }
 
-/// How the administration API is served over the network. Without an address, it is at the administration socket only.
+/// The admin API's network listener. The Unix socket is always available.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "The administration API over the network")]
+#[command(next_help_heading = "Admin API over the network")]
 pub struct AdminApiOptions {
-    /// Where the administration API is served, by TLS, for tokens or client certificates; nowhere when not given.
-    #[arg(
-        id = "admin_api_listen",
-        long = "admin-api-listen",
-        env = "CAIRN_ADMIN_API_LISTEN",
-        value_name = "ADDR:PORT",
-        value_parser = parse_address
-    )]
+    /// Address of the admin API (TLS only). Off by default
+    #[arg(id = "admin_api.listen", long = "admin-api-listen", env = "CAIRN_ADMIN_API_LISTEN", value_name = "ADDR:PORT")]
+    #[arg(value_parser = listen_address)]
     pub listen: Option<SocketAddr>,
-    /// Its certificate chain, PEM; the one of S3 (--tls-cert) when not given.
-    #[arg(id = "admin_api_tls_cert", long = "admin-api-tls-cert", env = "CAIRN_ADMIN_API_TLS_CERT", value_name = "FILE")]
+    /// Certificate chain (PEM) of the admin API. Defaults to the S3 certificate
+    #[arg(id = "admin_api.tls_cert", long = "admin-api-tls-cert", env = "CAIRN_ADMIN_API_TLS_CERT", value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
-    /// The certificate's private key, PEM.
-    #[arg(id = "admin_api_tls_key", long = "admin-api-tls-key", env = "CAIRN_ADMIN_API_TLS_KEY", value_name = "FILE")]
+    /// Private key (PEM) of that certificate
+    #[arg(id = "admin_api.tls_key", long = "admin-api-tls-key", env = "CAIRN_ADMIN_API_TLS_KEY", value_name = "FILE")]
     pub tls_key: Option<PathBuf>,
-    /// The tokens that open it, one on a line; CAIRN_ADMIN_API_TOKEN gives them without a file.
-    #[arg(id = "admin_api_token_file", long = "admin-api-token-file", env = "CAIRN_ADMIN_API_TOKEN_FILE", value_name = "FILE")]
+    /// Accepted bearer tokens, one per line
+    ///
+    /// To pass them without a file, set CAIRN_ADMIN_API_TOKEN instead.
+    #[arg(id = "admin_api.token_file", long = "admin-api-token-file", env = "CAIRN_ADMIN_API_TOKEN_FILE", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// The authority whose client certificates open it, PEM.
-    #[arg(id = "admin_api_client_ca", long = "admin-api-client-ca", env = "CAIRN_ADMIN_API_CLIENT_CA", value_name = "FILE")]
+    /// CA certificate (PEM) whose client certificates are accepted
+    #[arg(id = "admin_api.client_ca", long = "admin-api-client-ca", env = "CAIRN_ADMIN_API_CLIENT_CA", value_name = "FILE")]
     pub client_ca: Option<PathBuf>,
 }
 
-/// What is seen of the service: metrics and logs.
+/// Health checks, metrics and logs.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Metrics and logs")]
-pub struct ObservingOptions {
-    /// Where /metrics is served, for Prometheus; nowhere when not given. It names tenants and buckets, and asks for no password.
-    #[arg(long, env = "CAIRN_METRICS_LISTEN", value_name = "ADDR:PORT", value_parser = parse_address)]
+#[command(next_help_heading = "Health checks, metrics and logs")]
+pub struct MonitoringOptions {
+    /// Address of /healthz and /readyz. Off by default
+    #[arg(id = "health.listen", long = "health-listen", env = "CAIRN_HEALTH_LISTEN", value_name = "ADDR:PORT")]
+    #[arg(value_parser = listen_address)]
+    pub health_listen: Option<SocketAddr>,
+    /// Address of /metrics for Prometheus. Off by default
+    ///
+    /// The endpoint has no authentication and shows tenant and bucket names.
+    #[arg(id = "metrics.listen", long = "metrics-listen", env = "CAIRN_METRICS_LISTEN", value_name = "ADDR:PORT")]
+    #[arg(value_parser = listen_address)]
     pub metrics_listen: Option<SocketAddr>,
-    /// Buckets that have metrics of their own: the first so many that are used. All others share those of the bucket _other.
-    #[arg(long, env = "CAIRN_METRICS_BUCKETS", value_name = "COUNT", default_value_t = 100, value_parser = parse_buckets)]
-    pub metrics_buckets: u64,
-    /// Which requests have a line on standard error. Slow ones always have.
-    #[arg(long, env = "CAIRN_ACCESS_LOG", value_enum, value_name = "WHICH", default_value = "none")]
-    pub access_log: AccessLogWhich,
-    /// Of requests that do well, one in so many has a line. Errors and slow requests are never left out.
-    #[arg(long, env = "CAIRN_ACCESS_LOG_ONE_IN", value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
-    pub access_log_one_in: u64,
-    /// A request is slow when it takes longer than this, and a second for every 4 MiB of its body; milliseconds.
-    #[arg(long, env = "CAIRN_SLOW_REQUEST_MS", value_name = "MS", default_value_t = 5000)]
-    pub slow_request_ms: u64,
-    /// How lines on standard error are written: for people (requests as logfmt), or all as JSON.
-    #[arg(long, env = "CAIRN_LOG_FORMAT", value_enum, value_name = "FORM", default_value = "text")]
+    /// Number of buckets that get their own metrics, in order of first use; up to 100000
+    ///
+    /// All other buckets are counted under the name _other.
+    #[arg(id = "metrics.buckets", long = "metrics-buckets", env = "CAIRN_METRICS_BUCKETS", value_name = "COUNT")]
+    #[arg(default_value_t = 100, value_parser = count_in(0..=100_000_usize), hide_short_help = true)]
+    pub metrics_buckets: usize,
+    /// Log format: text, or json for one object per line
+    #[arg(id = "log.format", long = "log-format", env = "CAIRN_LOG_FORMAT", value_name = "FORMAT")]
+    #[arg(default_value = "text", value_parser = choice::<LogFormat>(), hide_possible_values = true)]
     pub log_format: LogFormat,
+    /// Requests to log: none, errors, changes or all
+    ///
+    /// changes includes errors and every request that may have modified something. Slow requests are always logged.
+    #[arg(id = "log.access", long = "access-log", env = "CAIRN_ACCESS_LOG", value_name = "LEVEL")]
+    #[arg(default_value = "none", value_parser = choice::<AccessLogLevel>(), hide_possible_values = true)]
+    pub access_log: AccessLogLevel,
+    /// Log only one in this many successful requests. Errors and slow requests are never sampled
+    #[arg(id = "log.access_one_in", long = "access-log-one-in", env = "CAIRN_ACCESS_LOG_ONE_IN", value_name = "COUNT")]
+    #[arg(default_value_t = 1, value_parser = count_in(1..=u64::MAX), hide_short_help = true)]
+    pub access_log_one_in: u64,
+    /// A request is slow if it takes longer than this plus one second per 4 MiB of body
+    #[arg(id = "log.slow_request_threshold", long = "slow-request-threshold", env = "CAIRN_SLOW_REQUEST_THRESHOLD")]
+    #[arg(value_name = "DURATION", default_value = "5s", value_parser = duration, hide_short_help = true)]
+    pub slow_request_threshold: Duration,
 }
 
-/// Which requests have a line in the log.
+/// Which requests the access log records, besides slow ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum AccessLogWhich {
-    /// None but slow ones.
+pub enum AccessLogLevel {
     None,
-    /// Those that were refused or failed.
     Errors,
-    /// These, and all that may have changed something.
     Changes,
-    /// All.
     All,
 }
 
-/// How lines on standard error are written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum LogFormat {
-    /// For people; lines of the access log as logfmt.
-    Text,
-    /// One JSON object a line.
-    Json,
-}
-
-impl ObservingOptions {
-    /// What is logged of requests.
+impl MonitoringOptions {
     pub fn access_log(&self) -> AccessLogConfig {
         AccessLogConfig {
             which: match self.access_log {
-                AccessLogWhich::None => Which::None,
-                AccessLogWhich::Errors => Which::Errors,
-                AccessLogWhich::Changes => Which::Changes,
-                AccessLogWhich::All => Which::All,
+                AccessLogLevel::None => Which::None,
+                AccessLogLevel::Errors => Which::Errors,
+                AccessLogLevel::Changes => Which::Changes,
+                AccessLogLevel::All => Which::All,
             },
             form: match self.log_format {
                 LogFormat::Text => Form::Logfmt,
                 LogFormat::Json => Form::Json,
             },
             one_in: self.access_log_one_in,
-            slow_after: Duration::from_millis(self.slow_request_ms),
+            slow_after: self.slow_request_threshold,
             ..AccessLogConfig::default()
         }
     }
 }
 
-/// More would be a load for whoever collects them.
-const METRICS_BUCKETS_MAX: u64 = 100_000;
-
-fn parse_buckets(text: &str) -> Result<u64, String> {
-    let count = text.parse().ok().filter(|count| *count <= METRICS_BUCKETS_MAX);
-    count.ok_or_else(|| format!("write a number of buckets from 0 to {METRICS_BUCKETS_MAX}"))
+pub(crate) const fn days(count: u64) -> Duration {
+    Duration::from_hours(24 * count)
 }
 
-fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
-    text.parse().map_err(|_| "write an address as IP:PORT, such as 127.0.0.1:9000, 0.0.0.0:9000 or [::1]:9000")
-}
-
-/// Hosts are compared without their ports. With a domain that none can end in, `PUT /key` of a bucket's host would make a bucket `key`.
+/// Hosts are matched without their port. If a domain can never match, a virtual-hosted `PUT /key` would create a bucket `key`.
 fn parse_domain(text: &str) -> Result<String, &'static str> {
+    let text = text.trim();
     if text.starts_with('.') || !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)) {
-        return Err("write a name without a scheme, a port or a wildcard, such as s3.example.org");
+        return Err("expected a name without a scheme, a port or a wildcard, such as s3.example.org");
     }
     Ok(text.to_owned())
 }
 
-fn parse_bytes(text: &str) -> Result<u64, &'static str> {
-    text.parse().map_err(|_| "write a number of bytes, such as 5368709120 for 5 GiB")
-}
-
 pub(crate) fn parse_zone(text: &str) -> Result<(ZoneName, PathBuf), String> {
-    let (name, directory) = text.split_once('=').ok_or("write a zone as NAME=DIR")?;
-    if directory.is_empty() {
-        return Err("write a zone as NAME=DIR".to_owned());
-    }
+    let (name, directory) = text.split_once('=').filter(|(_, directory)| !directory.is_empty()).ok_or("expected NAME=DIR")?;
     Ok((name.parse().map_err(|error: cairn_types::ids::InvalidZoneName| error.to_string())?, PathBuf::from(directory)))
 }
-
-/// The zones when none are given.
-pub const DEFAULT_ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];

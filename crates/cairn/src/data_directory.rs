@@ -19,30 +19,31 @@ pub struct DataDirectory {
 }
 
 impl DataDirectory {
-    /// Makes the directory where it is missing, and locks it.
-    pub async fn open(path: &Path) -> Result<Self, ServeError> {
+    /// Creates the directory if it is missing, and locks it. Errors refer to `option`, the flag, variable or key that set `path`.
+    pub async fn open(path: &Path, option: &str) -> Result<Self, ServeError> {
         let disk = RealDisk::new();
         let failed = |error: std::io::Error| {
-            let next = match error.kind() {
+            let advice = match error.kind() {
                 std::io::ErrorKind::PermissionDenied => {
-                    let user = rustix::process::geteuid().as_raw();
-                    format!(
-                        "It must belong to the user that serves, which is user {user} now; or give another directory with --data."
-                    )
+                    format!("It must belong to user {}, who runs Cairn. ", rustix::process::geteuid().as_raw())
                 }
                 std::io::ErrorKind::AlreadyExists | std::io::ErrorKind::NotADirectory => {
-                    "It is a file, or there is one on the way to it. Give a directory with --data.".to_owned()
+                    "It or one of its parents is a file. ".to_owned()
                 }
-                _ => "Give another directory with --data.".to_owned(),
+                _ => String::new(),
             };
-            ServeError(format!("the data directory {} cannot be used: {error}. {next}", path.display()))
+            ServeError(format!(
+                "the data directory {} cannot be used: {error}. {advice}Set another directory with {option}.",
+                path.display()
+            ))
         };
         disk.create_directory(path).await.map_err(failed)?;
         let absolute = std::fs::canonicalize(path).map_err(failed)?;
         let lock = disk.lock(&absolute.join("lock")).await.map_err(|error| match error.kind() {
-            std::io::ErrorKind::WouldBlock => {
-                ServeError(format!("another process serves from {}. Stop it first, or give another --data.", absolute.display()))
-            }
+            std::io::ErrorKind::WouldBlock => ServeError(format!(
+                "another process is using {}. Stop it first, or set another directory with {option}.",
+                absolute.display()
+            )),
             _ => failed(error),
         })?;
         Ok(Self { path: absolute, _lock: lock })
@@ -82,9 +83,13 @@ pub fn zone_places(data: &Path, options: &ServeOptions) -> Result<[ZonePlace; ZO
     if options.file_zones.is_empty() {
         return places(data, &options.zones);
     }
+    places(data, &directories(data, &options.file_zones))
+}
+
+/// The name and directory of each zone of a configuration file.
+pub fn directories(data: &Path, zones: &[ZoneSettings]) -> Vec<(ZoneName, PathBuf)> {
     let directory = |zone: &ZoneSettings| zone.directory.clone().unwrap_or_else(|| data.join(zone.name.as_str()));
-    let zones: Vec<_> = options.file_zones.iter().map(|zone| (zone.name.clone(), directory(zone))).collect();
-    places(data, &zones)
+    zones.iter().map(|zone| (zone.name.clone(), directory(zone))).collect()
 }
 
 /// The zones as reads prefer them: the gateway's own first.
@@ -92,9 +97,7 @@ pub fn preference(zones: [&ZoneName; ZONE_COUNT], own: Option<&ZoneName>) -> Res
     let Some(own) = own else { return Ok(ZoneIndex::ALL) };
     let Some(at) = zones.iter().position(|zone| *zone == own) else {
         let names = zones.map(ZoneName::as_str).join(", ");
-        return Err(ServeError(format!(
-            "this gateway's own zone is said to be {own}, and the zones are {names}. Name one of these."
-        )));
+        return Err(ServeError(format!("there is no zone {own}; the zones are {names}")));
     };
     let mut preference = ZoneIndex::ALL;
     preference.rotate_left(at);

@@ -26,10 +26,11 @@ use crate::{clustered, data_directory, embedded, master_key, memory};
 /// What a new zone takes of its disk before anything is stored: prewritten files of the log, and a little.
 const NEW_ZONE_BYTES: u64 = 100 << 20;
 
-/// How long a request waits where the catalog is a database that may be replaced: Patroni's own fail-over takes up to half a minute.
-const REPLACEMENT_MAX: Duration = Duration::from_secs(45);
-/// The silence after which other gateways take this one for dead; longer than any replacement, through which nobody can be heard.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// A session is closed by other gateways after it has been silent for the primary wait plus this margin. No heartbeat gets
+/// through during a failover, so the limit must outlast one.
+const SILENCE_MARGIN: Duration = Duration::from_secs(15);
+/// The lowest such limit, so that a gateway with a short wait does not close the sessions of gateways with the default wait.
+const SILENCE_MIN: Duration = Duration::from_secs(60);
 
 /// What the configuration asks for. Nothing is open or made yet.
 pub enum Foundation {
@@ -42,21 +43,21 @@ pub enum Foundation {
 impl Foundation {
     /// By these options, for a process with this data directory.
     pub fn of(data: &Path, options: &ServeOptions) -> Result<Self, ServeError> {
-        let limits = Limits { garbage_grace: Duration::from_secs(options.garbage_grace_s), ..Limits::default() };
+        let limits = Limits { garbage_grace: options.garbage_grace_period, ..Limits::default() };
         if let Some(settings) = ClusteredSettings::of(options, limits.clone())? {
             return Ok(Self::Clusters(Box::new(settings)));
         }
         let reads = ReadSettings {
-            hangs_after: Duration::from_millis(options.read_hangs_after_ms),
-            scans_max: usize::try_from(options.listings_max).unwrap_or(ReadSettings::SCANS_MAX),
+            hangs_after: options.catalog_read_timeout,
+            scans_max: options.listings_max,
             ..ReadSettings::default()
         };
-        let (scrub_rest, usual) = (Duration::from_secs(options.scrub_rest_s), LsmTreeOptions::default());
+        let (scrub_rest, usual) = (options.scrub_interval, LsmTreeOptions::default());
         let rows = LsmTreeOptions {
-            cache_bytes: options.catalog_cache_mib << 20,
+            cache_bytes: options.catalog_cache_size,
             scrub_after: usual.scrub_after.min(scrub_rest),
             scrub_rest,
-            scrub_bytes_per_second: options.scrub_catalog_mib_per_second << 20,
+            scrub_bytes_per_second: u32::try_from(options.scrub_catalog_rate).unwrap_or(u32::MAX),
             ..usual
         };
         let key_value = Arc::new(LsmTreeEngine::new(rows));
@@ -122,16 +123,12 @@ impl Engines {
         }
     }
 
-    /// How a store on these engines waits.
+    /// The store's settings for this deployment mode.
     pub fn store_config(&self) -> StoreConfig {
-        let mut config = StoreConfig::default();
-        if let Self::Clusters(..) = self {
-            config.patience = REPLACEMENT_MAX;
-            config.replicator.chunk_cache_memory = memory::for_chunks(memory::usable());
-            config.session.silence_max = REPLACEMENT_MAX;
-            config.session_silence_max = SILENCE_MAX;
+        match self {
+            Self::Directories(_) => StoreConfig::default(),
+            Self::Clusters(engines, _) => clustered_store_config(engines.primary_wait),
         }
-        config
     }
 
     /// The engines, for administration.
@@ -172,6 +169,16 @@ impl Engines {
             Self::Clusters(engines, _) => engines.close().await,
         }
     }
+}
+
+/// Derives the store's deadlines from the primary wait. The S3 layer has no deadline of its own for the store, and readiness lasts
+/// as long as the writer session is in use.
+pub(crate) fn clustered_store_config(primary_wait: Duration) -> StoreConfig {
+    let mut config = StoreConfig { patience: primary_wait, ..StoreConfig::default() };
+    config.session.silence_max = primary_wait;
+    config.session_silence_max = SILENCE_MIN.max(primary_wait + SILENCE_MARGIN);
+    config.replicator.chunk_cache_memory = memory::for_chunks(memory::usable());
+    config
 }
 
 /// Says where there is little space, which may be why a start failed.

@@ -3,6 +3,7 @@
 
 pub use cairn_admin_client::fuzz::endpoint;
 pub use cairn_admin_server::fuzz::{bearer_token, request, tokens};
+use cairn_config::value;
 use cairn_operator::{ApiGroup, Endpoint, quantity};
 
 use crate::doctor::certificate::validity;
@@ -11,8 +12,8 @@ use crate::{cli, clustered, config, root_key};
 /// `cairn.toml`. What is refused is refused with words, and with a place in the file.
 pub fn configuration(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
-    if let Err(wrong) = config::read::settings(text, "/etc/cairn".as_ref()) {
-        assert!(!wrong.words.is_empty() && text.is_char_boundary(wrong.at), "at {}: {}", wrong.at, wrong.words);
+    if let Err(error) = config::read::settings(text, "/etc/cairn".as_ref()) {
+        assert!(!error.message.is_empty() && text.is_char_boundary(error.offset), "{error:?}");
     }
 }
 
@@ -30,7 +31,12 @@ pub fn option_value(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     if let Ok(count) = quantity::parse(text) {
         assert_eq!(quantity::parse(&count.to_string()), Ok(count));
+        assert_eq!(value::size(text), Ok(count));
     }
+    if let Ok(bytes) = value::size(text) {
+        assert_eq!(value::size(&value::format_size(bytes)), Ok(bytes));
+    }
+    let _ = (value::duration(text), value::listen_address(text));
     if let Ok(endpoint) = Endpoint::parse(text, "", None) {
         assert_eq!(Endpoint::parse(&endpoint.url(), "", None), Ok(endpoint));
     }

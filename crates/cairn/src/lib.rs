@@ -5,6 +5,7 @@
 
 mod access_log;
 mod admin;
+mod banner;
 mod cli;
 pub mod clustered;
 mod config;
@@ -15,6 +16,7 @@ pub mod embedded;
 mod foundation;
 pub mod fuzz;
 mod limits;
+mod logging;
 pub mod master_key;
 mod memory;
 mod metrics;
@@ -26,20 +28,26 @@ mod tls;
 
 use std::process::ExitCode;
 
-use crate::cli::{Command, LogFormat, ObservingOptions, ServeOptions};
+use crate::cli::Command;
+use crate::config::Invocation;
+use crate::logging::LogFormat;
 
 /// Does what the command line says.
 #[must_use]
 pub fn run() -> ExitCode {
-    let cli = config::command_line();
-    let filter = tracing_subscriber::EnvFilter::try_from_env("CAIRN_LOG").unwrap_or_else(|_| "info,lsm_tree=warn".into());
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_target(false);
-    match &cli.command {
-        Command::Serve(ServeOptions { observing: ObservingOptions { log_format: LogFormat::Json, .. }, .. }) => {
-            log.json().flatten_event(true).init();
-        }
-        _ => log.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).init(),
+    let Invocation { cli, log_format, warnings } = Invocation::of_process();
+    log_format.install();
+    for warning in warnings {
+        tracing::warn!("{warning}");
     }
+    let cli = match cli {
+        Ok(cli) => cli,
+        Err(error) if log_format == LogFormat::Json && error.use_stderr() => {
+            log_format.fatal(&config::message(&error));
+            return ExitCode::from(2);
+        }
+        Err(error) => error.exit(),
+    };
     let result = match cli.command {
         Command::Serve(options) => serve::run(options),
         Command::Admin(options) => return admin::command::run(options),
@@ -50,7 +58,7 @@ pub fn run() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("cairn: {error}");
+            log_format.fatal(&error.0);
             ExitCode::FAILURE
         }
     }

@@ -1,159 +1,161 @@
-//! What clients may make the service do: every bound of the S3 front is an option (`docs/reference/limits.md`, which a test holds against this).
+//! The options that limit what S3 clients can consume. `docs/reference/limits.md` describes how the limits interact.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use cairn_config::value::{boolean, count_in, duration_in, rate_in, size, size_in};
 use cairn_s3::{Http2Limits, Limits};
-use clap::Args;
+use clap::{ArgAction, Args};
 
-/// Bounds on what clients may make the service do.
+use crate::cli::days;
+
+const TIMEOUT: RangeInclusive<Duration> = Duration::from_millis(1)..=days(1);
+/// A window starts at 65,535 bytes (RFC 9113, section 6.9.2). No real link benefits from more than 64 MiB.
+const WINDOW: RangeInclusive<u64> = 65_535..=64 << 20;
+
+/// Limits of the S3 endpoint, declared as [`crate::cli`] describes.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Limits of S3")]
+#[command(next_help_heading = "Request limits")]
 pub struct LimitOptions {
-    /// Connections at once; further ones wait in the kernel's queue.
-    #[arg(long, env = "CAIRN_MAX_CONNECTIONS", value_name = "COUNT", default_value_t = 8192, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    /// Maximum open connections; 1 to 1000000. Further ones wait in the kernel's accept queue
+    #[arg(id = "limits.max_connections", long = "max-connections", env = "CAIRN_MAX_CONNECTIONS")]
+    #[arg(value_name = "COUNT", default_value = "8192", value_parser = count_in(1..=1_000_000_u32), hide_short_help = true)]
     pub max_connections: u32,
-    /// Connections of one address at once (of IPv6, of one network of 64 bits); further ones are closed. 0: any number.
-    #[arg(long, env = "CAIRN_MAX_CONNECTIONS_PER_ADDRESS", value_name = "COUNT", default_value_t = 0)]
-    pub max_connections_per_address: u32,
-    /// Requests that run at once; further ones wait.
-    #[arg(long, env = "CAIRN_MAX_REQUESTS", value_name = "COUNT", default_value_t = 2048, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
-    pub max_requests: u32,
-    /// Requests that wait at once; further ones are answered SlowDown. 0: none waits.
-    #[arg(long, env = "CAIRN_MAX_WAITING_REQUESTS", value_name = "COUNT", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(..=1_000_000))]
-    pub max_waiting_requests: u32,
-    /// How long a request waits before it is answered SlowDown, milliseconds.
-    #[arg(long, env = "CAIRN_MAX_REQUEST_WAIT_MS", value_name = "MS", default_value_t = 2000, value_parser = clap::value_parser!(u64).range(..=TIMEOUT_MS_MAX))]
-    pub max_request_wait_ms: u64,
-    /// Memory that bodies on their way in may take beside what the store has for them, bytes; each counts with its length up to
-    /// --http2-stream-window. Requests with further bodies wait.
-    #[arg(long, env = "CAIRN_MAX_BODY_MEMORY", value_name = "BYTES", default_value_t = 384 << 20, value_parser = clap::value_parser!(u64).range(1 << 20..))]
+    /// Maximum connections per client address (per /64 for IPv6). Further ones are closed
+    ///
+    /// 0 means no limit, which is the right value behind a proxy.
+    #[arg(
+        id = "limits.max_connections_per_address",
+        long = "max-connections-per-address",
+        env = "CAIRN_MAX_CONNECTIONS_PER_ADDRESS"
+    )]
+    #[arg(value_name = "COUNT", default_value = "0", value_parser = count_in(0..=u32::MAX as usize), hide_short_help = true)]
+    pub max_connections_per_address: usize,
+    /// Maximum concurrent requests over all connections; 1 to 1000000. Further ones are queued
+    #[arg(id = "limits.max_requests", long = "max-requests", env = "CAIRN_MAX_REQUESTS")]
+    #[arg(value_name = "COUNT", default_value = "2048", value_parser = count_in(1..=1_000_000_usize), hide_short_help = true)]
+    pub max_requests: usize,
+    /// Maximum queued requests; up to 1000000. Further ones get SlowDown
+    #[arg(id = "limits.max_waiting_requests", long = "max-waiting-requests", env = "CAIRN_MAX_WAITING_REQUESTS")]
+    #[arg(value_name = "COUNT", default_value = "1024", value_parser = count_in(0..=1_000_000_usize), hide_short_help = true)]
+    pub max_waiting_requests: usize,
+    /// How long a request stays queued before it gets SlowDown; up to 1d
+    #[arg(id = "limits.max_request_wait", long = "max-request-wait", env = "CAIRN_MAX_REQUEST_WAIT")]
+    #[arg(value_name = "DURATION", default_value = "2s", value_parser = duration_in(Duration::ZERO..=days(1)), hide_short_help = true)]
+    pub max_request_wait: Duration,
+    /// Memory for incoming request bodies, in addition to the store's write buffers; at least 1MiB
+    ///
+    /// A body counts with its length up to the HTTP/2 stream window, and an XML document with its whole length. Further requests
+    /// with a body are queued.
+    #[arg(id = "limits.max_body_memory", long = "max-body-memory", env = "CAIRN_MAX_BODY_MEMORY")]
+    #[arg(value_name = "SIZE", default_value = "384MiB", value_parser = size_in(1 << 20..=u64::MAX), hide_short_help = true)]
     pub max_body_memory: u64,
-    /// The first line and the headers of a request, bytes.
-    #[arg(long, env = "CAIRN_MAX_HEADER_BYTES", value_name = "BYTES", default_value_t = 64 << 10, value_parser = clap::value_parser!(u32).range(8 << 10..=1 << 20))]
-    pub max_header_bytes: u32,
-    /// Headers of a request.
-    #[arg(long, env = "CAIRN_MAX_HEADERS", value_name = "COUNT", default_value_t = 512, value_parser = clap::value_parser!(u32).range(16..=4096))]
-    pub max_headers: u32,
-    /// How long a TLS handshake may take, and then the head of a request, from its first byte, milliseconds.
-    #[arg(long, env = "CAIRN_HEADER_TIMEOUT_MS", value_name = "MS", default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_MS_MAX))]
-    pub header_timeout_ms: u64,
-    /// How long a connection may be open without a request, milliseconds.
-    #[arg(long, env = "CAIRN_IDLE_TIMEOUT_MS", value_name = "MS", default_value_t = 90_000, value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_MS_MAX))]
-    pub idle_timeout_ms: u64,
-    /// How long a client may send nothing of a body, or take nothing of an answer, milliseconds.
-    #[arg(long, env = "CAIRN_BODY_TIMEOUT_MS", value_name = "MS", default_value_t = 60_000, value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_MS_MAX))]
-    pub body_timeout_ms: u64,
-    /// What a client must send of a body, or take of an answer, in a second, in the long run, bytes: who is slower loses what is left of
-    /// --body-timeout-ms little by little. 0: only who stops altogether is given up.
-    #[arg(long, env = "CAIRN_MIN_BODY_RATE", value_name = "BYTES", default_value_t = 512)]
+    /// Maximum size of the request line and headers; 8KiB to 1MiB
+    ///
+    /// Over HTTP/2 each header counts 32 bytes more (RFC 9113, section 6.5.2).
+    #[arg(id = "limits.max_header_bytes", long = "max-header-bytes", env = "CAIRN_MAX_HEADER_BYTES")]
+    #[arg(value_name = "SIZE", default_value = "64KiB", value_parser = size_in(8 << 10..=1 << 20), hide_short_help = true)]
+    pub max_header_bytes: u64,
+    /// Maximum number of request headers; 16 to 4096
+    #[arg(id = "limits.max_headers", long = "max-headers", env = "CAIRN_MAX_HEADERS")]
+    #[arg(value_name = "COUNT", default_value = "512", value_parser = count_in(16..=4096_usize), hide_short_help = true)]
+    pub max_headers: usize,
+    /// Time limit for the TLS handshake, for the request headers and for the fields of a POST upload; 1ms to 1d
+    #[arg(id = "limits.header_timeout", long = "header-timeout", env = "CAIRN_HEADER_TIMEOUT")]
+    #[arg(value_name = "DURATION", default_value = "30s", value_parser = duration_in(TIMEOUT), hide_short_help = true)]
+    pub header_timeout: Duration,
+    /// How long a connection stays open without a request; 1ms to 1d
+    #[arg(id = "limits.idle_timeout", long = "idle-timeout", env = "CAIRN_IDLE_TIMEOUT")]
+    #[arg(value_name = "DURATION", default_value = "90s", value_parser = duration_in(TIMEOUT), hide_short_help = true)]
+    pub idle_timeout: Duration,
+    /// How long a client may stall while it sends a body or receives a response; 1ms to 1d
+    #[arg(id = "limits.body_timeout", long = "body-timeout", env = "CAIRN_BODY_TIMEOUT")]
+    #[arg(value_name = "DURATION", default_value = "1m", value_parser = duration_in(TIMEOUT), hide_short_help = true)]
+    pub body_timeout: Duration,
+    /// Minimum sustained transfer rate of a client, in bytes per second
+    ///
+    /// A slower client gradually uses up its body timeout. With 0, only a client that stalls completely times out.
+    #[arg(id = "limits.min_body_rate", long = "min-body-rate", env = "CAIRN_MIN_BODY_RATE")]
+    #[arg(value_name = "SIZE", default_value = "512", value_parser = rate_in(0..=u64::MAX), hide_short_help = true)]
     pub min_body_rate: u64,
-    /// Whether HTTP/2 is offered where TLS is spoken.
-    #[arg(long, env = "CAIRN_HTTP2", value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
+    /// Whether to offer HTTP/2 on TLS connections
+    #[arg(id = "limits.http2", long = "http2", env = "CAIRN_HTTP2")]
+    #[arg(value_name = "BOOL", default_value = "true", value_parser = boolean, action = ArgAction::Set, hide_short_help = true)]
     pub http2: bool,
-    /// Requests at once on one connection of HTTP/2.
-    #[arg(long, env = "CAIRN_HTTP2_MAX_STREAMS", value_name = "COUNT", default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    /// Maximum concurrent requests per HTTP/2 connection; 1 to 10000
+    #[arg(id = "limits.http2_max_streams", long = "http2-max-streams", env = "CAIRN_HTTP2_MAX_STREAMS")]
+    #[arg(value_name = "COUNT", default_value = "128", value_parser = count_in(1..=10_000_u32), hide_short_help = true)]
     pub http2_max_streams: u32,
-    /// How much of one body may come by HTTP/2 before it is asked for, bytes.
-    #[arg(long, env = "CAIRN_HTTP2_STREAM_WINDOW", value_name = "BYTES", default_value_t = 256 << 10, value_parser = clap::value_parser!(u32).range(WINDOW))]
-    pub http2_stream_window: u32,
-    /// How much may come on one connection of HTTP/2 before it is asked for, bytes.
-    #[arg(long, env = "CAIRN_HTTP2_CONNECTION_WINDOW", value_name = "BYTES", default_value_t = 1 << 20, value_parser = clap::value_parser!(u32).range(WINDOW))]
-    pub http2_connection_window: u32,
-    /// Memory of the larger windows that connections of HTTP/2 get with the first large body, 8 MiB each: without one, 256 KiB come in a round
-    /// trip. 0: none gets any.
-    #[arg(long, env = "CAIRN_HTTP2_UPLOAD_MEMORY", value_name = "BYTES", default_value_t = 128 << 20)]
+    /// HTTP/2 flow-control window per request; 65535 to 64MiB
+    #[arg(id = "limits.http2_stream_window", long = "http2-stream-window", env = "CAIRN_HTTP2_STREAM_WINDOW")]
+    #[arg(value_name = "SIZE", default_value = "256KiB", value_parser = size_in(WINDOW), hide_short_help = true)]
+    pub http2_stream_window: u64,
+    /// HTTP/2 flow-control window per connection; 65535 to 64MiB
+    #[arg(id = "limits.http2_connection_window", long = "http2-connection-window", env = "CAIRN_HTTP2_CONNECTION_WINDOW")]
+    #[arg(value_name = "SIZE", default_value = "1MiB", value_parser = size_in(WINDOW), hide_short_help = true)]
+    pub http2_connection_window: u64,
+    /// Memory for enlarged HTTP/2 windows. 0 disables them
+    ///
+    /// A connection gets an 8 MiB window with its first large upload and keeps it until it closes. Without one, an upload is limited
+    /// to one stream window per round trip.
+    #[arg(id = "limits.http2_upload_memory", long = "http2-upload-memory", env = "CAIRN_HTTP2_UPLOAD_MEMORY")]
+    #[arg(value_name = "SIZE", default_value = "128MiB", value_parser = size, hide_short_help = true)]
     pub http2_upload_memory: u64,
-    /// Requests that a client of HTTP/2 may take back in a row; each second gives it a tenth of them back, and one too many costs the connection.
-    #[arg(long, env = "CAIRN_HTTP2_MAX_RESETS", value_name = "COUNT", default_value_t = 200)]
+    /// Stream resets that an HTTP/2 client may send in a burst before its connection is closed
+    ///
+    /// A tenth of the budget is restored each second.
+    #[arg(id = "limits.http2_max_resets", long = "http2-max-resets", env = "CAIRN_HTTP2_MAX_RESETS")]
+    #[arg(value_name = "COUNT", default_value = "200", value_parser = count_in(0..=u32::MAX), hide_short_help = true)]
     pub http2_max_resets: u32,
-    /// Requests without a valid signature, or taken back, after which a client of HTTP/2 is told to go on with a new connection. Those that run are answered.
-    #[arg(long, env = "CAIRN_HTTP2_MAX_SUSPECT_REQUESTS", value_name = "COUNT", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
+    /// Unauthenticated or reset requests after which an HTTP/2 connection gets GOAWAY
+    ///
+    /// Requests in progress still complete. A request that got SlowDown before its signature was checked counts too.
+    #[arg(
+        id = "limits.http2_max_suspect_requests",
+        long = "http2-max-suspect-requests",
+        env = "CAIRN_HTTP2_MAX_SUSPECT_REQUESTS"
+    )]
+    #[arg(value_name = "COUNT", default_value = "10000", value_parser = count_in(1..=u32::MAX), hide_short_help = true)]
     pub http2_max_suspect_requests: u32,
-    /// Threads that compute MD5, and as many that compute SHA-256, of large bodies that come at the same time: several together take a fraction of the
-    /// processor time. 0: one for each four processors.
-    #[arg(long, env = "CAIRN_DIGEST_THREADS", value_name = "COUNT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=64))]
-    pub digest_threads: u32,
-    /// How long requests that run may go on when the service is told to stop, milliseconds.
-    #[arg(long, env = "CAIRN_SHUTDOWN_TIMEOUT_MS", value_name = "MS", default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(..=TIMEOUT_MS_MAX))]
-    pub shutdown_timeout_ms: u64,
+    /// Threads for each of MD5 and SHA-256 that hash concurrent large bodies together; up to 64
+    ///
+    /// Hashing bodies together takes a fraction of the CPU time. 0 means one thread per four cores.
+    #[arg(id = "limits.digest_threads", long = "digest-threads", env = "CAIRN_DIGEST_THREADS")]
+    #[arg(value_name = "COUNT", default_value = "0", value_parser = count_in(0..=64_usize), hide_short_help = true)]
+    pub digest_threads: usize,
+    /// How long requests in progress may continue after SIGTERM; up to 1d
+    #[arg(id = "limits.shutdown_timeout", long = "shutdown-timeout", env = "CAIRN_SHUTDOWN_TIMEOUT")]
+    #[arg(value_name = "DURATION", default_value = "30s", value_parser = duration_in(Duration::ZERO..=days(1)), hide_short_help = true)]
+    pub shutdown_timeout: Duration,
 }
 
-/// A day.
-const TIMEOUT_MS_MAX: u64 = 86_400_000;
-/// RFC 9113, section 6.9.2: at first a window has 65,535 bytes. More than 64 MiB helps on no line that there is.
-const WINDOW: std::ops::RangeInclusive<i64> = 65_535..=64 << 20;
-
 impl LimitOptions {
-    /// As the front takes them, beside what is no option here.
+    /// The S3 layer's limits. Those without an option keep their defaults.
     pub fn limits(&self) -> Limits {
-        let count = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
         Limits {
-            connections_max: count(self.max_connections),
-            connections_per_source_max: Some(count(self.max_connections_per_address)).filter(|most| *most > 0),
-            requests_max: count(self.max_requests),
-            requests_waiting_max: count(self.max_waiting_requests),
-            request_wait_max: Duration::from_millis(self.max_request_wait_ms),
+            connections_max: self.max_connections as usize,
+            connections_per_source_max: Some(self.max_connections_per_address).filter(|count| *count > 0),
+            requests_max: self.max_requests,
+            requests_waiting_max: self.max_waiting_requests,
+            request_wait_max: self.max_request_wait,
             body_bytes_max: self.max_body_memory,
-            header_bytes_max: count(self.max_header_bytes),
-            header_count_max: count(self.max_headers),
-            header_timeout: Duration::from_millis(self.header_timeout_ms),
-            idle_timeout: Duration::from_millis(self.idle_timeout_ms),
-            body_idle_timeout: Duration::from_millis(self.body_timeout_ms),
+            header_bytes_max: self.max_header_bytes as usize,
+            header_count_max: self.max_headers,
+            header_timeout: self.header_timeout,
+            idle_timeout: self.idle_timeout,
+            body_idle_timeout: self.body_timeout,
             body_rate_min: self.min_body_rate,
             http2: Http2Limits {
                 streams_max: self.http2_max_streams,
-                stream_window_bytes: self.http2_stream_window,
-                connection_window_bytes: self.http2_connection_window.max(self.http2_stream_window),
+                stream_window_bytes: self.http2_stream_window as u32,
+                connection_window_bytes: self.http2_connection_window.max(self.http2_stream_window) as u32,
                 wide_windows_bytes_max: self.http2_upload_memory,
                 resets_max: self.http2_max_resets,
                 suspect_requests_max: self.http2_max_suspect_requests,
             },
-            digest_threads: Some(count(self.digest_threads)).filter(|count| *count > 0),
-            shutdown_timeout: Duration::from_millis(self.shutdown_timeout_ms),
+            digest_threads: Some(self.digest_threads).filter(|count| *count > 0),
+            shutdown_timeout: self.shutdown_timeout,
             ..Limits::default()
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::{CommandFactory, FromArgMatches};
-
-    use super::*;
-
-    const PAGE: &str = include_str!("../../../docs/reference/limits.md");
-
-    #[derive(Debug, clap::Parser)]
-    struct Command {
-        #[command(flatten)]
-        limits: LimitOptions,
-    }
-
-    #[test]
-    fn without_options_the_limits_are_the_front_s_own() {
-        let matches = Command::command().get_matches_from(["cairn"]);
-        let limits = Command::from_arg_matches(&matches).unwrap().limits.limits();
-        assert_eq!(format!("{limits:?}"), format!("{:?}", Limits::default()));
-    }
-
-    #[test]
-    fn the_page_has_every_option_with_its_variable_and_default() {
-        let row = |argument: &clap::Arg| {
-            let flag = argument.get_long().unwrap();
-            let variable = argument.get_env().unwrap().to_str().unwrap();
-            let default = argument.get_default_values()[0].to_str().unwrap();
-            format!("| `--{flag}` | `{variable}` | {default} |")
-        };
-        let command = Command::command();
-        let rows: Vec<String> = command.get_arguments().map(row).collect();
-        assert_eq!(rows.len(), 21);
-        for row in &rows {
-            assert!(PAGE.contains(row.as_str()), "docs/reference/limits.md lacks {row}");
-        }
-        assert_eq!(
-            PAGE.lines().filter(|line| line.starts_with("| `--")).count(),
-            rows.len(),
-            "the page has an option that is none"
-        );
     }
 }

@@ -4,14 +4,17 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use cairn_config::file::{Cause, FileError, read_text};
+use cairn_config::variable;
 use cairn_disk::Random;
 use cairn_store::administration::Credentials;
 
 use crate::serve::ServeError;
 
 const ID_VARIABLE: &str = "CAIRN_ROOT_ACCESS_KEY_ID";
-const SECRET_VARIABLE: &str = "CAIRN_ROOT_SECRET_ACCESS_KEY";
+pub const SECRET_VARIABLE: &str = "CAIRN_ROOT_SECRET_ACCESS_KEY";
 const FILE_NAME: &str = "root-credentials";
+const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The root key and where it is kept.
 pub struct RootKey {
@@ -25,26 +28,26 @@ pub struct RootKey {
 
 /// Takes the root key from the environment, else from the data directory; `None` where it is in neither.
 pub fn load(data: &Path) -> Result<Option<RootKey>, ServeError> {
-    match (std::env::var(ID_VARIABLE), std::env::var(SECRET_VARIABLE)) {
-        (Ok(id), Ok(secret)) => {
+    match (variable(ID_VARIABLE), variable(SECRET_VARIABLE)) {
+        (Some(id), Some(secret)) => {
             let credentials = Credentials::existing(&id, &secret).map_err(|error| {
                 ServeError(format!("the root key in {ID_VARIABLE} and {SECRET_VARIABLE} cannot be used: {error}"))
             })?;
             return Ok(Some(RootKey { credentials, file: None, is_new: false }));
         }
-        (Err(_), Err(_)) => {}
+        (None, None) => {}
         _ => return Err(ServeError(format!("set both {ID_VARIABLE} and {SECRET_VARIABLE}, or neither"))),
     }
     let file = data.join(FILE_NAME);
-    match std::fs::read_to_string(&file) {
+    match read_text(&file, FILE_BYTES_MAX) {
         Ok(text) => {
             let credentials = parse(&text).ok_or_else(|| {
                 ServeError(format!("{} is not a root key. Restore it, or remove it to have a new root key made.", file.display()))
             })?;
             Ok(Some(RootKey { credentials, file: Some(file), is_new: false }))
         }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(ServeError(format!("the root key {} cannot be read: {error}", file.display()))),
+        Err(FileError { cause: Cause::Io(error), .. }) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(ServeError(format!("the root key {error}"))),
     }
 }
 

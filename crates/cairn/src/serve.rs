@@ -1,6 +1,6 @@
 //! `cairn serve`: everything put together, started and stopped in order.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,15 +14,16 @@ use cairn_store::administration::AdministrationError;
 use cairn_store::migration::{self, Moved};
 use cairn_store::secrets::KeyRing;
 use cairn_store::{Store, StoreConfig, StoreParts};
+use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::TenantName;
-use cairn_types::{ZoneIndex, ZoneName};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::access_log::Lines;
 use crate::admin::{load_destination, network};
+use crate::banner::Banner;
 use crate::cli::ServeOptions;
 use crate::data_directory::{self, DataDirectory};
 use crate::databases::Databases;
@@ -51,10 +52,11 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let environment = Environment::real();
     let hangups = crate::tls::hangups();
     let open_files_max = open_files::raise();
-    let data = DataDirectory::open(&options.data).await?;
+    let data = DataDirectory::open(&options.data, options.sources.name("data")).await?;
     let foundation = Foundation::of(&data.path, &options)?;
     let zones = foundation.zones();
-    let preference = data_directory::preference(zones.each_ref().map(|(name, _)| name), options.own_zone.as_ref())?;
+    let preference = data_directory::preference(zones.each_ref().map(|(name, _)| name), options.own_zone.as_ref());
+    let preference = preference.map_err(|error| ServeError(format!("{}: {error}", options.sources.name("own_zone"))))?;
     let tls = match (&options.tls_cert, &options.tls_key) {
         (Some(certificate), Some(key)) => {
             // Their place must not change with the directory of the process.
@@ -66,14 +68,16 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         _ => None,
     };
     let (admin_api, admin_certificates) = network::settings(&options)?.unzip();
-    let listener = listen(options.listen, options.limits.max_connections).map_err(|error| {
-        ServeError(format!("cannot listen on {}: {error}. Give another address with --listen.", options.listen))
-    })?;
+    let listener = listen(options.listen, options.limits.max_connections)
+        .map_err(|error| cannot_listen(options.listen, options.sources.name("s3.listen"), &error))?;
     let root = root_key::load(&data.path)?;
     let admin = Admin::new(zones.clone(), load_destination);
     let certificates: Vec<_> = tls.iter().chain(&admin_certificates).cloned().collect();
-    let observed = Observed::start(&admin, &certificates, options.observing.metrics_listen).await?;
-    let administration = Listeners::start(&admin, &data.path, options.admin_listen, admin_api).await.map_err(ServeError)?;
+    let metrics = bind(options.monitoring.metrics_listen, options.sources.name("metrics.listen")).await?;
+    let health = bind(options.monitoring.health_listen, options.sources.name("health.listen")).await?;
+    let admin_listener = bind(options.admin_api.listen, options.sources.name("admin_api.listen")).await?;
+    let observed = Observed::start(&admin, &certificates, metrics);
+    let administration = Listeners::start(&admin, &data.path, health, admin_api.zip(admin_listener)).map_err(ServeError)?;
     let engines = match foundation.open(&environment).await {
         Ok(engines) => engines,
         Err(error) => {
@@ -81,7 +85,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
             return Err(error);
         }
     };
-    let may_serve = check_moved(&*engines.catalog(), options.serve_moved).await;
+    let may_serve = check_moved(&*engines.catalog(), options.serve_migrated).await;
     let opening = async {
         may_serve?;
         let keys = engines.keys(&environment).await?;
@@ -101,18 +105,18 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     };
     admin.opened(databases.open(&environment, &engines));
     engines.serve(&store);
-    let counted_buckets_max = usize::try_from(options.observing.metrics_buckets).unwrap_or(usize::MAX);
+    let counted_buckets_max = options.monitoring.metrics_buckets;
     let mut limits = Limits { object_bytes_max: options.max_object_size, counted_buckets_max, ..options.limits.limits() };
     limits.connections_max = open_files::allowed_connections(open_files_max, limits.connections_max);
     let drain_max = limits.shutdown_timeout;
     let config = Config { region: options.region.clone(), domains: options.domains.clone(), is_tls: tls.is_some(), limits };
     let service =
         S3Service::new(databases.front(), Arc::new(GrantAuthorizer), config, environment.clock.clone(), &*environment.random);
-    let log = observed.lines.log(options.observing.access_log(), std::io::stderr());
+    let log = observed.lines.log(options.monitoring.access_log(), std::io::stderr());
     service.set_access_log(log.map_err(|error| ServeError(format!("no thread for the access log: {error}")))?);
     observed.metrics.serving(service.clone());
     let mut server = Server::new(service);
-    let scheme = if tls.is_some() { "https" } else { "http" };
+    let is_tls = tls.is_some();
     if let Some(tls) = tls {
         server = server.with_handshake(Arc::new(Tls(tls)));
     }
@@ -122,9 +126,21 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let serving = tokio::spawn(server.run(listener, stopped));
     // Whoever is told that it serves may tell it to stop.
     let told_to_stop = wait_for_signal();
-    greet(scheme, address, &options.region, (&data.path, &zones), root.as_ref(), (&administration, observed.address));
+    let log_format = options.monitoring.log_format;
+    let banner = Banner {
+        s3: address,
+        is_tls,
+        region: &options.region,
+        data: &data.path,
+        zones: &zones,
+        root: root.as_ref(),
+        health: administration.health,
+        admin_api: administration.network,
+        metrics: observed.address,
+    };
+    banner.print(log_format);
     told_to_stop.await;
-    println!("Stopping: requests that run are finished, new ones refused.");
+    log_format.announce("Stopping: finishing the requests in progress and refusing new ones.");
     admin.stopping();
     stop.send_replace(true);
     let _ = serving.await;
@@ -133,8 +149,18 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     administration.stop().await;
     databases.stop(drain_max).await;
     engines.close().await;
-    println!("Stopped. Everything that was acknowledged is on the disks.");
+    log_format.announce("Stopped. All acknowledged writes are durable.");
     Ok(())
+}
+
+/// Listens on `address` if there is one. An error refers to `option`, the flag, variable or key that set it.
+pub(crate) async fn bind(address: Option<SocketAddr>, option: &str) -> Result<Option<TcpListener>, ServeError> {
+    let Some(address) = address else { return Ok(None) };
+    TcpListener::bind(address).await.map(Some).map_err(|error| cannot_listen(address, option, &error))
+}
+
+fn cannot_listen(address: SocketAddr, option: &str, error: &std::io::Error) -> ServeError {
+    ServeError(format!("cannot listen on {address}: {error}. Set another address with {option}."))
 }
 
 /// Listens so that as many can be connecting at once as may be connected, as far as the kernel allows (`net.core.somaxconn`): of a crowd that comes
@@ -178,17 +204,15 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     let mut config = engines.store_config();
     let databases = 1 + engines.further().len();
     config.replicator.preference = preference;
-    if let Some(mebibytes) = options.chunk_cache_mib {
-        config.replicator.chunk_cache_memory = usize::try_from(mebibytes << 20).unwrap_or(usize::MAX);
+    if let Some(bytes) = options.chunk_cache_size {
+        config.replicator.chunk_cache_memory = usize::try_from(bytes).unwrap_or(usize::MAX);
     }
     config.condemned.deletes_per_second = options.garbage_deletes_per_second;
     config.compaction.moves_per_second = options.garbage_moves_per_second;
-    config.scrub.bytes_per_second = options.scrub_mib_per_second << 20;
-    config.scrub.pause = Duration::from_secs(options.scrub_rest_s);
-    config.trash.keep_for = Duration::from_hours(24 * options.trash_days);
-    if options.trash_days == 0 {
-        config.trash.look_every = TRASH_EMPTIED_EVERY;
-    }
+    config.scrub.bytes_per_second = options.scrub_rate;
+    config.scrub.pause = options.scrub_interval;
+    config.trash.keep_for = options.trash_retention;
+    config.trash.look_every = options.trash_retention.clamp(TRASH_EMPTIED_EVERY, config.trash.look_every);
     config.replicator.chunk_cache_memory /= databases;
     config.replicator.write_memory /= databases;
     config.replicator.read_memory /= databases;
@@ -271,22 +295,12 @@ struct Observed {
 }
 
 impl Observed {
-    async fn start(
-        admin: &Arc<Admin>,
-        certificates: &[Arc<Certificates>],
-        listen: Option<SocketAddr>,
-    ) -> Result<Self, ServeError> {
+    fn start(admin: &Arc<Admin>, certificates: &[Arc<Certificates>], listener: Option<TcpListener>) -> Self {
         let (lines, stop) = (Arc::new(Lines::default()), watch::Sender::new(false));
         let metrics = Metrics::new(admin.clone(), lines.clone(), certificates.to_vec());
-        let mut observed = Self { metrics, lines, address: None, stop, running: None };
-        if let Some(address) = listen {
-            let listener = TcpListener::bind(address).await.map_err(|error| {
-                ServeError(format!("cannot listen on {address}: {error}. Give another address with --metrics-listen."))
-            })?;
-            observed.address = Some(listener.local_addr().unwrap_or(address));
-            observed.running = Some(tokio::spawn(observed.metrics.clone().run(listener, observed.stop.subscribe())));
-        }
-        Ok(observed)
+        let address = listener.as_ref().and_then(|listener| listener.local_addr().ok());
+        let running = listener.map(|listener| tokio::spawn(metrics.clone().run(listener, stop.subscribe())));
+        Self { metrics, lines, address, stop, running }
     }
 
     async fn stop(self) {
@@ -295,69 +309,6 @@ impl Observed {
             let _ = running.await;
         }
     }
-}
-
-fn greet(
-    scheme: &str,
-    address: SocketAddr,
-    region: &str,
-    (data, zones): (&Path, &[(ZoneName, String); ZONE_COUNT]),
-    root: Option<&RootKey>,
-    (administration, metrics): (&Listeners, Option<SocketAddr>),
-) {
-    // Every address is none that a client could connect to.
-    let mut reachable = address;
-    let everywhere = if address.ip().is_unspecified() {
-        reachable.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
-        ", and at every address of this machine"
-    } else {
-        ""
-    };
-    let endpoint = format!("{scheme}://{reachable}");
-    println!("Cairn serves S3 at {endpoint}{everywhere} (region {region}); its three zones are in {}.", places(data, zones));
-    let Some(root) = root else {
-        println!("Its root key is kept by whoever made the store.");
-        greet_administrators(data, administration, metrics);
-        return;
-    };
-    if let Some(file) = &root.file {
-        let made = if root.is_new { "was made just now and is kept" } else { "is kept" };
-        println!("The root key {} {made} in {} (mode 0600).", root.credentials.access_key_id, file.display());
-        println!();
-        println!("  export AWS_SHARED_CREDENTIALS_FILE={}", file.display());
-    } else {
-        println!("The root key {} is the one that the environment gave.", root.credentials.access_key_id);
-        println!();
-        println!("  export AWS_ACCESS_KEY_ID={}", root.credentials.access_key_id);
-        println!("  export AWS_SECRET_ACCESS_KEY=...");
-    }
-    println!("  export AWS_DEFAULT_REGION={region}");
-    println!("  aws --endpoint-url {endpoint} s3 mb s3://first");
-    println!("  aws --endpoint-url {endpoint} s3 sync . s3://first");
-    println!("  aws --endpoint-url {endpoint} s3 ls s3://first");
-    println!();
-    greet_administrators(data, administration, metrics);
-}
-
-/// Where zones are, in a few words: below the data directory, or each by itself.
-fn places(data: &Path, zones: &[(ZoneName, String); ZONE_COUNT]) -> String {
-    if zones.iter().all(|(_, place)| Path::new(place).starts_with(data)) {
-        return data.display().to_string();
-    }
-    zones.each_ref().map(|(name, place)| format!("{name} ({place})")).join(", ")
-}
-
-fn greet_administrators(data: &Path, administration: &Listeners, metrics: Option<SocketAddr>) {
-    if let Some(health) = administration.health {
-        println!("Health is at http://{health}/healthz and http://{health}/readyz.");
-    }
-    if let Some(address) = administration.network {
-        println!("The administration API is at https://{address}.");
-    }
-    if let Some(metrics) = metrics {
-        println!("Metrics are at http://{metrics}/metrics.");
-    }
-    println!("`cairn admin --data {}` administers it. Ctrl-C stops it.", data.display());
 }
 
 /// Ends when the process is told to stop. It is listened to from this call on: before, whoever says so ends the process at once.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_config::file::read_pem;
 use cairn_metrics::Counter;
 use cairn_s3::{Handshake, Protocol, Shaken};
 use futures::future::BoxFuture;
@@ -21,11 +22,9 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{RootCertStore, ServerConfig, version};
+use zeroize::Zeroizing;
 
 use crate::doctor::certificate;
-
-/// The longest of the files, bytes.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// How often S3's files are looked at: as often as a person who has just replaced them looks whether it did.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
@@ -243,18 +242,11 @@ const HTTP1: &[u8] = b"http/1.1";
 type Usable = (Arc<ServerConfig>, Option<(u64, u64)>);
 
 /// What the files hold, in their order.
-struct Contents(Vec<Vec<u8>>);
+struct Contents(Vec<Zeroizing<String>>);
 
 impl Contents {
     fn read(files: &Files) -> Result<Self, String> {
-        let read = |path: &Path| {
-            let unreadable = |error: &dyn std::fmt::Display| format!("{} cannot be used: {error}", path.display());
-            let length = std::fs::metadata(path).map_err(|error| unreadable(&error))?.len();
-            if length > FILE_BYTES_MAX {
-                return Err(unreadable(&"it is too long to be certificates"));
-            }
-            std::fs::read(path).map_err(|error| unreadable(&error))
-        };
+        let read = |path| read_pem(path).map_err(|error| error.to_string());
         Ok(Self(files.all().map(read).collect::<Result<_, _>>()?))
     }
 
@@ -262,7 +254,7 @@ impl Contents {
         let mut hash = Sha256::new();
         for content in &self.0 {
             hash.update((content.len() as u64).to_le_bytes());
-            hash.update(content);
+            hash.update(content.as_bytes());
         }
         hash.finalize().into()
     }
@@ -274,7 +266,7 @@ impl Contents {
         let unusable = |file: &Path, error: &dyn std::fmt::Display| format!("{} cannot be used: {error}", file.display());
         let chain = certificates(certificate).map_err(|words| unusable(&files.certificate, &words))?;
         let validity = chain.first().and_then(|first| certificate::validity(first));
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| unusable(&files.key, &error))?;
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| unusable(&files.key, &error))?;
         let builder = match purpose {
             Purpose::S3 { .. } => ServerConfig::builder(),
             Purpose::Administration => ServerConfig::builder_with_protocol_versions(&[&version::TLS13]),
@@ -304,9 +296,10 @@ impl Contents {
     }
 }
 
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let found: Vec<_> =
-        CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|error| format!("it is not PEM: {error}"))?;
+fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    let found: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes())
+        .collect::<Result<_, _>>()
+        .map_err(|error| format!("it is not PEM: {error}"))?;
     if found.is_empty() {
         return Err("it holds no certificate in PEM".to_owned());
     }

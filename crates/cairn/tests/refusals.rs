@@ -1,9 +1,10 @@
 //! What a person reads when the service cannot start: what is wrong, what to do next, and an exit code that scripts can tell apart. Nothing
 //! is made that was not there.
 
+use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 /// How it ended.
 struct Refused {
@@ -38,8 +39,8 @@ fn a_command_line_that_is_wrong_is_put_right_in_words() {
     let root = tempfile::tempdir().unwrap();
     let serve = |arguments: &[&str]| serve(root.path(), arguments, &[]);
     assert_says(&serve(&["--lisen", "127.0.0.1:0"]), 2, &["--lisen", "--listen"]);
-    assert_says(&serve(&["--listen", "localhost:9000"]), 2, &["IP:PORT", "127.0.0.1:9000"]);
-    assert_says(&serve(&["--max-object-size", "5TiB"]), 2, &["a number of bytes"]);
+    assert_says(&serve(&["--listen", "gateway.invalid:9000"]), 2, &["IP:PORT", "127.0.0.1:9000"]);
+    assert_says(&serve(&["--max-object-size", "5 tons"]), 2, &["expected a size"]);
     assert_says(&serve(&["--tls-cert", "chain.pem"]), 2, &["--tls-key"]);
     assert_says(&serve(&["--zone", "geneva"]), 2, &["NAME=DIR"]);
     assert_says(&serve(&["--zone", "geneva=a", "--zone", "gland=b"]), 1, &["three times, or never", "2 times"]);
@@ -48,7 +49,7 @@ fn a_command_line_that_is_wrong_is_put_right_in_words() {
         1,
         &["geneva and gland must differ", "--zone NAME=DIR"],
     );
-    assert_says(&serve(&["--tls-cert", "chain.pem", "--tls-key", "key.pem"]), 1, &["chain.pem cannot be used"]);
+    assert_says(&serve(&["--tls-cert", "chain.pem", "--tls-key", "key.pem"]), 1, &["chain.pem cannot be read"]);
     assert!(!root.path().join("a").exists() && !root.path().join("cairn-data/geneva").exists());
 }
 
@@ -57,17 +58,17 @@ fn a_configuration_that_is_wrong_is_put_right_in_words_and_variables_go_before_i
     let root = tempfile::tempdir().unwrap();
     std::fs::write(root.path().join("cairn.toml"), "data = \"of-the-file\"\n\n[s3]\nlisen = \"127.0.0.1:0\"\n").unwrap();
     let wrong = serve(root.path(), &["--config", "cairn.toml"], &[]);
-    assert_says(&wrong, 2, &["cairn.toml, line 4: there is no setting lisen in [s3]. Did you mean listen?"]);
-    assert_says(&serve(root.path(), &[], &[("CAIRN_CONFIG", "none.toml")]), 2, &["none.toml: it cannot be read"]);
+    assert_says(&wrong, 2, &["cairn.toml, line 4: unknown key lisen in [s3]. Did you mean listen?"]);
+    assert_says(&serve(root.path(), &[], &[("CAIRN_CONFIG", "none.toml")]), 2, &["CAIRN_CONFIG: none.toml cannot be read"]);
     // Data directories that cannot be one tell which was taken.
     for file in ["of-the-file", "of-the-variable", "of-the-flag"] {
         std::fs::write(root.path().join(file), "mine").unwrap();
     }
     std::fs::write(root.path().join("cairn.toml"), "data = \"of-the-file\"\n").unwrap();
     let arguments = ["--config", "cairn.toml"];
-    assert_says(&serve(root.path(), &arguments, &[]), 1, &["of-the-file cannot be used"]);
+    assert_says(&serve(root.path(), &arguments, &[]), 1, &["of-the-file cannot be used", "with data."]);
     let variable = [("CAIRN_DATA", "of-the-variable")];
-    assert_says(&serve(root.path(), &arguments, &variable), 1, &["of-the-variable cannot be used"]);
+    assert_says(&serve(root.path(), &arguments, &variable), 1, &["of-the-variable cannot be used", "with CAIRN_DATA."]);
     let with_flag = ["--config", "cairn.toml", "--data", "of-the-flag"];
     assert_says(&serve(root.path(), &with_flag, &variable), 1, &["of-the-flag cannot be used"]);
 }
@@ -76,7 +77,7 @@ fn a_configuration_that_is_wrong_is_put_right_in_words_and_variables_go_before_i
 fn a_data_directory_that_cannot_be_one_is_left_as_it_is() {
     let root = tempfile::tempdir().unwrap();
     std::fs::write(root.path().join("file"), "mine").unwrap();
-    assert_says(&serve(root.path(), &["--data", "file"], &[]), 1, &["file cannot be used", "Give a directory with --data"]);
+    assert_says(&serve(root.path(), &["--data", "file"], &[]), 1, &["file cannot be used", "Set another directory with --data"]);
     assert_says(&serve(root.path(), &["--data", "file/below"], &[]), 1, &["file/below cannot be used", "--data"]);
     assert_eq!(std::fs::read(root.path().join("file")).unwrap(), b"mine");
 }
@@ -89,6 +90,9 @@ fn an_address_that_is_taken_is_named() {
     assert_says(&serve(root.path(), &["--listen", &address], &[]), 1, &[&address, "--listen"]);
     let administration = ["--listen", "127.0.0.1:0", "--admin-listen", &address];
     assert_says(&serve(root.path(), &administration, &[]), 1, &[&address, "--admin-listen"]);
+    for name in ["CAIRN_HEALTH_LISTEN", "CAIRN_METRICS_LISTEN"] {
+        assert_says(&serve(root.path(), &["--listen", "127.0.0.1:0"], &[(name, &address)]), 1, &[&address, name]);
+    }
     assert!(!root.path().join("cairn-data/geneva").exists(), "a store was made by a start that failed");
 }
 
@@ -113,7 +117,7 @@ fn two_zones_that_are_gone_are_asked_for() {
     let data = root.path().join("cairn-data");
     let mut service = Command::new(env!("CARGO_BIN_EXE_cairn"));
     service.args(["serve", "--listen", "127.0.0.1:0", "--data"]).arg(&data);
-    service.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
+    service.stdout(Stdio::null()).stderr(Stdio::null());
     let mut running = service.spawn().unwrap();
     for _ in 0..600 {
         if data.join("root-credentials").exists() {
@@ -122,7 +126,7 @@ fn two_zones_that_are_gone_are_asked_for() {
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
     // A second one is told who has the directory.
-    assert_says(&serve(root.path(), &["--listen", "127.0.0.1:0"], &[]), 1, &["another process serves from", "Stop it first"]);
+    assert_says(&serve(root.path(), &["--listen", "127.0.0.1:0"], &[]), 1, &["another process is using", "Stop it first"]);
     running.kill().unwrap();
     running.wait().unwrap();
     for zone in ["geneva", "gland"] {
@@ -167,7 +171,7 @@ fn administration_over_the_network_is_not_served_openly() {
     write(token, 0o644);
     refused(&with_file, &[], 1, &["its mode is 0644", "chmod 600"]);
     write(token, 0o600);
-    refused(&with_file, &[], 1, &["the TLS file", "chain.pem cannot be used"]);
+    refused(&with_file, &[], 1, &["the TLS file", "chain.pem cannot be read"]);
     refused(&with_file, &[("CAIRN_ADMIN_API_TOKEN", token)], 1, &["either --admin-api-token-file or CAIRN_ADMIN_API_TOKEN"]);
     refused(&tls, &[("CAIRN_ADMIN_API_TOKEN", "guess-me")], 1, &["CAIRN_ADMIN_API_TOKEN: line 1: a token is made of"]);
     refused(&["--admin-api-tls-cert", "chain.pem"], &[], 2, &["--admin-api-tls-key"]);
@@ -182,7 +186,7 @@ fn settings_that_could_have_no_effect_are_refused() {
     // A start that gets past its options ends at this.
     std::fs::write(root.path().join("file"), "").unwrap();
     let serve = |flag, value| serve(root.path(), &["--data", "file", flag, value], &[]);
-    for domain in ["s3.example:9000", "https://s3.example", "*.s3.example", ".s3.example", "a.example, b.example"] {
+    for domain in ["s3.example:9000", "https://s3.example", "*.s3.example", ".s3.example", "a.example b.example"] {
         assert_says(&serve("--domain", domain), 2, &["such as s3.example.org"]);
     }
     for flag in ["--postgresql-password-file", "--postgresql-ca", "--patroni-etcd", "--patroni-etcd-ca"] {
@@ -191,4 +195,47 @@ fn settings_that_could_have_no_effect_are_refused() {
     for (flag, value) in [("--domain", "S3.example,my_host,s3.example."), ("--domain", ""), ("--patroni-etcd", "")] {
         assert_says(&serve(flag, value), 1, &["file cannot be used"]);
     }
+}
+
+/// Returns the `message` of each line, all of which must be JSON objects.
+fn json_messages(output: &str) -> String {
+    let parse = |line| serde_json::from_str::<serde_json::Value>(line).unwrap_or_else(|_| panic!("not JSON: {line}"));
+    output.lines().map(|line| parse(line)["message"].as_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn with_json_logs_startup_errors_and_warnings_are_json() {
+    let root = tempfile::tempdir().unwrap();
+    std::fs::write(root.path().join("cairn.toml"), "[s3]\nlisen = 1\n[log]\nformat = \"json\"\n").unwrap();
+    let json = ("CAIRN_LOG_FORMAT", "json");
+    for (arguments, variables, code, expected) in [
+        (&["--lisen", "x", "--log-format", "json"][..], &[][..], 2, "--lisen"),
+        (&["--config", "cairn.toml"], &[], 2, "unknown key lisen"),
+        (&["--data", "cairn.toml"], &[json, ("CAIRN_LOG", "off")], 1, "cairn.toml cannot be used"),
+        (&["--data", "cairn.toml"], &[json, ("CAIRN_LOG", ""), ("CAIRN_REGOIN", "eu")], 1, "Did you mean CAIRN_REGION?"),
+    ] {
+        let refused = serve(root.path(), arguments, variables);
+        assert!(refused.code == Some(code) && json_messages(&refused.words).contains(expected), "{}", refused.words);
+    }
+    let mut operator = Command::new(env!("CARGO_BIN_EXE_cairn"));
+    operator.args(["operator", "--log-format=json", "--admin-endpoint=none", "--s3-endpoint=none", "--s3-ca-cert=missing.pem"]);
+    let errors = operator.current_dir(root.path()).output().unwrap().stderr;
+    assert!(json_messages(&String::from_utf8(errors).unwrap()).contains("--s3-ca-cert: missing.pem cannot be read"));
+}
+
+#[test]
+fn with_json_logs_the_banner_and_the_shutdown_are_json() {
+    let root = tempfile::tempdir().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_cairn"));
+    command.args(["serve", "--listen", "localhost:0", "--log-format", "json"]).current_dir(root.path());
+    command.envs(["CAIRN_DATA", "CAIRN_ROOT_ACCESS_KEY_ID", "CAIRN_ROOT_SECRET_ACCESS_KEY"].map(|name| (name, "")));
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let (mut stdout, mut output) = (BufReader::new(child.stdout.take().unwrap()), String::new());
+    while !output.contains("Ctrl-C") && stdout.read_line(&mut output).unwrap() > 0 {}
+    rustix::process::kill_process(rustix::process::Pid::from_child(&child), rustix::process::Signal::TERM).unwrap();
+    stdout.read_to_string(&mut output).unwrap();
+    let ended = child.wait_with_output().unwrap();
+    output += &String::from_utf8(ended.stderr).unwrap();
+    let messages = json_messages(&output);
+    assert!(ended.status.success() && messages.contains("Cairn serves S3 at") && messages.contains("Stopped."), "{output}");
 }

@@ -54,8 +54,6 @@ This address speaks TLS only: use https://. If you have just sent a token, other
 
 /// How the API is served over the network.
 pub struct Settings {
-    /// Where.
-    pub address: SocketAddr,
     /// The TLS configuration.
     pub tls: CurrentTls,
     /// The accepted tokens, if any.
@@ -69,7 +67,7 @@ pub type CurrentTls = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 
 /// Serves the API until `stop` holds true and those that are being answered are, within bounds.
 pub(crate) async fn run(admin: Arc<Admin>, settings: Settings, listener: TcpListener, mut stop: watch::Receiver<bool>) {
-    let Settings { tls, tokens, takes_certificates, .. } = settings;
+    let Settings { tls, tokens, takes_certificates } = settings;
     let server = Arc::new(Server { admin, tls, gate: Gate { tokens, takes_certificates, attempts: Attempts::default() } });
     let sources = Sources::new(CONNECTIONS_PER_SOURCE_MAX);
     let slots = connections::slots(CONNECTIONS_MAX);

@@ -57,7 +57,7 @@ pub async fn run(data: &std::path::Path, options: AdoptOptions, output: Output) 
     if !data.is_dir() {
         return Err(failed(format!("There is no data directory {}. Nothing was changed.", data.display())));
     }
-    let data = DataDirectory::open(data).await.map_err(|error| failed(error.0))?;
+    let data = DataDirectory::open(data, "--data").await.map_err(|error| failed(error.0))?;
     let places = places(&data.path, &zones).map_err(|error| failed(error.0))?;
     let environment = Environment::real();
     let adoption = examine(&environment, &places, &names).await.map_err(|error| failed(error.to_string()))?;

@@ -67,7 +67,7 @@ pub fn load_destination(configuration: &Path) -> Result<Box<dyn Destination>, St
     let options = crate::config::of_file(configuration)?;
     let foundation = Foundation::of(&options.data, &options).map_err(|error| error.0)?;
     if !options.file_databases.is_empty() {
-        return Err("all that is moved comes into one catalog database: leave [[further_databases]] out, and add them once the store was moved".to_owned());
+        return Err("all that is moved comes into one catalog database: leave [[additional_databases]] out, and add them once the store was moved".to_owned());
     }
     Ok(Box::new(ConfiguredDestination { data: options.data, foundation }))
 }
@@ -90,7 +90,7 @@ impl Destination for ConfiguredDestination {
             // An embedded store is locked by this process for the whole migration. A clustered store keeps nothing that a
             // migration needs in a gateway's data directory.
             let directory = match &self.foundation {
-                Foundation::Directories(..) => Some(DataDirectory::open(&self.data).await.map_err(|error| error.0)?),
+                Foundation::Directories(..) => Some(DataDirectory::open(&self.data, "data").await.map_err(|error| error.0)?),
                 Foundation::Clusters(_) => None,
             };
             let engines = self.foundation.open(&environment).await.map_err(|error| error.0)?;

@@ -18,6 +18,12 @@ use super::adopt::{self, AdoptOptions};
 /// Whom to ask, and what.
 #[derive(Debug, Clone, Args)]
 pub struct AdminOptions {
+    /// The gateway's configuration file, which supplies the data directory and the zones
+    #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE", global = true)]
+    pub config: Option<PathBuf>,
+    /// The zones of that file.
+    #[arg(skip)]
+    pub file_zones: Vec<crate::config::ZoneSettings>,
     /// The data directory of the running service, where its administration socket is. Not looked at with --admin-endpoint.
     #[arg(long, env = "CAIRN_DATA", value_name = "DIR", default_value = "cairn-data", global = true)]
     pub data: PathBuf,
@@ -134,7 +140,7 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
         return options.output.result(&openapi::document(), openapi::text);
     }
     let client = client(&options)?;
-    let AdminOptions { output, command, data, admin_endpoint, .. } = options;
+    let AdminOptions { output, command, data, admin_endpoint, file_zones, .. } = options;
     match command {
         AdminCommand::Zone(ZoneCommand::Online(command)) => zone::run(&client, output, command).await,
         // Whoever names another machine never changes this one.
@@ -143,7 +149,12 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
             message: "A zone's directory is adopted on its own machine, while nothing serves: leave out --admin-endpoint. Nothing was changed."
                 .to_owned(),
         }),
-        AdminCommand::Zone(ZoneCommand::AdoptDirectory(options)) => adopt::run(&data, options, output).await,
+        AdminCommand::Zone(ZoneCommand::AdoptDirectory(mut options)) => {
+            if options.zones.is_empty() {
+                options.zones = crate::data_directory::directories(&data, &file_zones);
+            }
+            adopt::run(&data, options, output).await
+        }
         AdminCommand::Catalog(command) => catalog::run(&client, output, command).await,
         AdminCommand::Tenant(command) => tenant::run(&client, output, command).await,
         AdminCommand::Account(command) => account::run(&client, output, command).await,

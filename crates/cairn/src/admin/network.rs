@@ -40,7 +40,7 @@ pub fn settings(options: &ServeOptions) -> Result<Option<(Settings, Arc<Certific
     let certificates = Certificates::load(Purpose::Administration, files);
     let certificates = Arc::new(certificates.map_err(|reason| refuse(&format!("the TLS file {reason}")))?);
     let current = certificates.clone();
-    Ok(Some((Settings { address, tls: Box::new(move || current.current()), tokens, takes_certificates }, certificates)))
+    Ok(Some((Settings { tls: Box::new(move || current.current()), tokens, takes_certificates }, certificates)))
 }
 
 fn tokens(options: &ServeOptions) -> Result<Option<TokenSource>, String> {

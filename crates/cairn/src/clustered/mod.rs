@@ -47,6 +47,8 @@ pub struct Engines {
     pub states: [Arc<ClusterState>; ZONE_COUNT],
     /// Whether new buckets are given to it.
     pub takes_buckets: bool,
+    /// How long requests wait for a primary.
+    pub primary_wait: Duration,
     /// Of the first database: those of the others, in the order of their numbers.
     pub further: Vec<Self>,
     /// Given once the store is open: then one gateway seals for all.
@@ -104,6 +106,7 @@ impl Engines {
     ) -> Result<Self, ServeError> {
         let ClusteredSettings { limits, zones, keys, chunks, look_every, .. } = settings;
         let Database { postgres, takes_buckets } = database;
+        let primary_wait = postgres.wait_max;
         patiently("the catalog database cannot be used yet", || migrate(&postgres)).await?;
         let machine = PostgresMachine::new(postgres, limits.clone(), environment.clock.clone());
         let catalog = Arc::new(PostgresCatalog::new(machine));
@@ -148,7 +151,7 @@ impl Engines {
             })
             .collect();
         keepers.push(following);
-        Ok(Self { catalog, store, slots, states, takes_buckets, further: Vec::new(), serving, stop, keepers })
+        Ok(Self { catalog, store, slots, states, takes_buckets, primary_wait, further: Vec::new(), serving, stop, keepers })
     }
 
     /// The zones' chunks, as the replica layer takes them.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_catalog::Limits;
 use cairn_catalog::postgres::{ConnectionString, Patroni, PatroniSettings, PostgresSettings, Replication, TlsSettings};
-use cairn_config::file::{Kind, read_secret};
+use cairn_config::file::{read_pem, read_secret_line};
 use cairn_config::tls;
 use cairn_store::secrets::{KeyRing, MASTER_KEY_LENGTH, MasterKey};
 use cairn_types::ZoneName;
@@ -90,18 +90,8 @@ impl ClusteredSettings {
     }
 }
 
-fn read_file(what: &str, file: &Path) -> Result<Vec<u8>, ServeError> {
-    std::fs::read(file).map_err(|error| ServeError(format!("{what} {} cannot be read: {error}", file.display())))
-}
-
-/// The first line of a file that only its owner can read.
-fn secret(what: &str, file: &Path) -> Result<Zeroizing<String>, ServeError> {
-    let text = read_secret(file, Kind::OrPipe).map_err(|words| ServeError(format!("{what} {words}")))?;
-    let line = text.lines().next().unwrap_or_default().trim();
-    if line.is_empty() {
-        return Err(ServeError(format!("{what} {} is empty", file.display())));
-    }
-    Ok(Zeroizing::new(line.to_owned()))
+fn secret(purpose: &str, file: &Path) -> Result<Zeroizing<String>, ServeError> {
+    read_secret_line(file).map_err(|error| ServeError(format!("{purpose} {error}")))
 }
 
 /// 32 bytes, written as 64 hexadecimal digits.
@@ -113,8 +103,11 @@ fn master_key(file: &Path) -> Result<MasterKey, ServeError> {
     let digits = Zeroizing::new(digits.unwrap_or_default());
     if digits.len() != 2 * MASTER_KEY_LENGTH {
         return Err(ServeError(format!(
-            "the master key {} is none: it is 32 random bytes, written as 64 hexadecimal digits. Make one once, for all gateways, and keep it: (umask 077; openssl rand -hex 32 > FILE)",
-            file.display()
+            "the master key {} is invalid: it must be 64 hexadecimal digits, and its first line has {} characters. If the store \
+             already exists, restore its original key, because no other key can decrypt it. Only for a new store, generate one \
+             key for all gateways: (umask 077; openssl rand -hex 32 > FILE)",
+            file.display(),
+            text.chars().count()
         )));
     }
     for (byte, pair) in key.iter_mut().zip(digits.chunks_exact(2)) {
@@ -164,16 +157,18 @@ fn postgres(connection: &str, options: &PostgresqlOptions) -> Result<PostgresSet
         settings.tls = Some(authorities("the catalog database's authority", file)?);
     }
     settings.schema.clone_from(&options.schema);
-    settings.connections_max = usize::try_from(options.connections).unwrap_or(usize::MAX);
+    settings.connections_max = options.connections;
+    settings.wait_max = options.primary_wait;
     settings.has_watchdog = options.watchdog;
     settings.replication = match options.replication {
         PostgresqlReplication::Required => Replication::Required,
         PostgresqlReplication::Waived => Replication::Waived,
     };
-    if !options.patroni_etcd.is_empty() {
+    let endpoints: Vec<_> = options.patroni_etcd.iter().map(|url| url.trim().to_owned()).filter(|url| !url.is_empty()).collect();
+    if !endpoints.is_empty() {
         let tls = options.patroni_etcd_ca.as_deref().map(|file| authorities("etcd's authority", file)).transpose()?;
         let patroni = PatroniSettings {
-            endpoints: options.patroni_etcd.clone(),
+            endpoints,
             namespace: options.patroni_namespace.clone(),
             scope: options.patroni_scope.clone(),
             tls,
@@ -229,7 +224,8 @@ fn tls(files: &TlsFiles) -> Result<Option<Tls>, String> {
 }
 
 fn authorities(what: &str, file: &Path) -> Result<TlsSettings, ServeError> {
-    TlsSettings::trusting(&read_file(what, file)?).map_err(|error| ServeError(format!("{what} {}: {error}", file.display())))
+    let pem = read_pem(file).map_err(|error| ServeError(format!("{what} {error}")))?;
+    TlsSettings::trusting(pem.as_bytes()).map_err(|error| ServeError(format!("{what} {}: {error}", file.display())))
 }
 
 fn is_plain(endpoint: &str) -> bool {
@@ -272,6 +268,8 @@ mod tests {
             std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
         };
         write(&format!("{}\n", "0f".repeat(32)));
+        assert_eq!(*master_key(&file).unwrap().expose(), [15; 32]);
+        write(&format!("\u{feff} {}\r\n", "0F".repeat(32)));
         assert_eq!(*master_key(&file).unwrap().expose(), [15; 32]);
         for wrong in ["0f".repeat(31), "0g".repeat(32), "é".repeat(32), "0f".repeat(33)] {
             write(&wrong);

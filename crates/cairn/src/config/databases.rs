@@ -4,9 +4,8 @@ use std::path::{Path, PathBuf};
 
 use toml::de::{DeTable, DeValue};
 
-use super::read::{Value, Wrong, did_you_mean, entries, path, wrong};
-use super::suggest;
-use super::zones::{list, text};
+use super::read::{ParseError, Value, entries, error_at, path, scalar, string, strings};
+use super::suggest::{did_you_mean, nearest};
 
 /// A further catalog database. What is not said of it is as with the first one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,27 +44,27 @@ pub const KEYS: [&str; 9] = [
 ];
 
 /// The databases, in the order in which they stand in the file, which is that of their numbers.
-pub fn settings(value: &Value<'_>, at: usize, directory: &Path) -> Result<Vec<DatabaseSettings>, Wrong> {
-    const WRITE: &str = "write [[further_databases]] for each, with its connection below";
+pub fn settings(list: &str, value: &Value<'_>, offset: usize, directory: &Path) -> Result<Vec<DatabaseSettings>, ParseError> {
+    let advice = format!("write one [[{list}]] table with a connection for each database");
     let DeValue::Array(tables) = value.get_ref() else {
-        return wrong(at, format!("further databases are tables of one list: {WRITE}"));
+        return error_at(offset, format!("{list} must be an array of tables: {advice}"));
     };
     let mut databases: Vec<DatabaseSettings> = Vec::new();
     for table in tables {
-        let at = table.span().start;
-        let DeValue::Table(entries_of) = table.get_ref() else {
-            return wrong(at, format!("a database is a table: {WRITE}"));
+        let offset = table.span().start;
+        let DeValue::Table(keys) = table.get_ref() else {
+            return error_at(offset, format!("a database must be a table: {advice}"));
         };
-        let database = database(entries_of, at, directory)?;
+        let database = database(list, keys, offset, directory)?;
         if databases.iter().any(|other| other.connection == database.connection && other.schema == database.schema) {
-            return wrong(at, "this database and schema stand above already");
+            return error_at(offset, "this database and schema are listed twice");
         }
         databases.push(database);
     }
     Ok(databases)
 }
 
-fn database(table: &DeTable<'_>, at: usize, directory: &Path) -> Result<DatabaseSettings, Wrong> {
+fn database(list: &str, table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<DatabaseSettings, ParseError> {
     let mut found = DatabaseSettings {
         connection: String::new(),
         password_file: None,
@@ -77,29 +76,32 @@ fn database(table: &DeTable<'_>, at: usize, directory: &Path) -> Result<Database
         patroni_namespace: None,
         new_buckets: true,
     };
-    let file = |key: &str, value: &Value<'_>| text(key, value).map(|given| Some(PathBuf::from(path(given, directory))));
+    let file = |key: &str, value: &Value<'_>| string(key, value).map(|given| Some(PathBuf::from(path(given, directory))));
     for (key, value) in entries(table) {
         match &**key.get_ref() {
-            "connection" => text("connection", value)?.clone_into(&mut found.connection),
+            "connection" => string("connection", value)?.clone_into(&mut found.connection),
             "password_file" => found.password_file = file("password_file", value)?,
             "ca" => found.ca = file("ca", value)?,
-            "schema" => found.schema = Some(text("schema", value)?.to_owned()),
-            "patroni_etcd" => found.patroni_etcd = Some(list("patroni_etcd", value)?),
+            "schema" => found.schema = Some(string("schema", value)?.to_owned()),
+            "patroni_etcd" => found.patroni_etcd = Some(strings("patroni_etcd", value)?),
             "patroni_etcd_ca" => found.patroni_etcd_ca = file("patroni_etcd_ca", value)?,
-            "patroni_scope" => found.patroni_scope = Some(text("patroni_scope", value)?.to_owned()),
-            "patroni_namespace" => found.patroni_namespace = Some(text("patroni_namespace", value)?.to_owned()),
-            "new_buckets" => match value.get_ref() {
-                DeValue::Boolean(is_so) => found.new_buckets = *is_so,
-                _ => return wrong(value.span().start, "new_buckets takes true or false"),
-            },
+            "patroni_scope" => found.patroni_scope = Some(string("patroni_scope", value)?.to_owned()),
+            "patroni_namespace" => found.patroni_namespace = Some(string("patroni_namespace", value)?.to_owned()),
+            "new_buckets" => {
+                let parsed = cairn_config::value::boolean(&scalar(value.get_ref()).unwrap_or_default());
+                found.new_buckets = parsed.or_else(|error| error_at(value.span().start, format!("new_buckets: {error}")))?;
+            }
             other => {
-                let meant = suggest::nearest(other, KEYS).map(str::to_owned);
-                return wrong(key.span().start, format!("a further database has no setting {other}.{}", did_you_mean(meant)));
+                let suggestion = nearest(other, KEYS);
+                return error_at(key.span().start, format!("unknown key {other} in [[{list}]].{}", did_you_mean(suggestion)));
             }
         }
     }
     if found.connection.is_empty() {
-        return wrong(at, "this database has no connection: write connection = \"host=… dbname=…\" below [[further_databases]]");
+        return error_at(
+            offset,
+            format!("this database has no connection: write connection = \"host=… dbname=…\" below [[{list}]]"),
+        );
     }
     Ok(found)
 }

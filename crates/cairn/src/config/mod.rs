@@ -1,165 +1,225 @@
-//! `cairn.toml`: one file with every setting of the command line, and what the command line has no words for.
+//! Combines flags, `CAIRN_*` variables and the configuration file, in that order of precedence, for every subcommand.
 //!
-//! A setting is taken from its flag, else from its variable, else from the file, else it has its default. The file becomes defaults of the same
-//! options, so that one parser and one set of checks holds for all three. Nothing in it is passed over: an unknown key is refused, with its line
-//! and with what may have been meant. Secrets do not stand in it; it names files that only their owner can read. Relative paths begin at the
-//! file's own directory.
+//! The command line is parsed twice. The first pass finds the subcommand, the flags that are present and the configuration file.
+//! Each remaining option then takes its value from its variable or its key, validated by the option's own parser so that an error
+//! names that source. The value becomes the option's default for the second pass, which produces the result.
 
 mod databases;
-mod keys;
 pub(crate) mod read;
+mod renamed;
+mod setting;
 mod suggest;
+mod variables;
 mod zones;
 
-use std::ffi::OsString;
-use std::fmt;
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-use clap::builder::{OsStr, Resettable};
 use clap::error::ErrorKind;
-use clap::{CommandFactory, FromArgMatches};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, ValueEnum};
 
+pub use self::databases::DatabaseSettings;
+use self::read::FileSettings;
+use self::renamed::Renamed;
+use self::setting::Setting;
+pub use self::setting::Sources;
+use self::variables::Variables;
+pub use self::zones::{ClusterSettings, TlsFiles, ZoneSettings};
 use crate::cli::{Cli, Command, ServeOptions};
+use crate::doctor::DoctorOptions;
+use crate::logging::LogFormat;
 
-pub use databases::DatabaseSettings;
-#[cfg(test)]
-use keys::KEYS;
-pub use zones::{ClusterSettings, TlsFiles, ZoneSettings};
-
-/// The flag that names the file.
-const FLAG: &str = "--config";
-/// The variable that names it where there is no flag.
-const VARIABLE: &str = "CAIRN_CONFIG";
-/// The longest configuration file, bytes.
+/// Size limit of the configuration file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// What is wrong with a file, and where.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConfigError {
-    /// The file, as it was given.
-    pub file: PathBuf,
-    /// The line, from 1 on; `None` where it is about all of it.
-    pub line: Option<usize>,
-    /// In words.
-    pub words: String,
+/// The options of this process.
+pub struct Invocation {
+    /// The parsed command, a usage error, or the text of `--help` or `--version`.
+    pub cli: Result<Cli, clap::Error>,
+    /// The log format, as far as it can be determined even if `cli` is an error.
+    pub log_format: LogFormat,
+    /// Messages about unknown variables.
+    pub warnings: Vec<String>,
 }
 
-impl fmt::Display for ConfigError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}", self.file.display())?;
-        if let Some(line) = self.line {
-            write!(formatter, ", line {line}")?;
-        }
-        write!(formatter, ": {}", self.words)
+impl Invocation {
+    /// Reads the process's arguments and environment, and the configuration file that they name.
+    pub fn of_process() -> Self {
+        Self::new(&std::env::args_os().collect::<Vec<_>>(), &Variables::new(std::env::vars_os()))
+    }
+
+    fn new(arguments: &[OsString], variables: &Variables) -> Self {
+        let mut resolver = Resolver { arguments, variables, file_log_format: None, sources: Sources::default() };
+        let cli = resolver.parse();
+        Self { cli, log_format: resolver.log_format(), warnings: variables.warnings(&Cli::command()) }
     }
 }
 
-/// What a file says.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct FileSettings {
-    /// The command line's options, by their ids, as they would be written behind their flags.
-    pub options: Vec<(&'static str, String)>,
-    /// The zones, in the order in which they stand there: none, or three.
-    pub zones: Vec<ZoneSettings>,
-    /// Catalog databases beside the first one, in the order of their numbers.
-    pub databases: Vec<DatabaseSettings>,
-}
-
-/// The command line with the file that it names behind it. Ends the process with words where either is wrong, as the command line's parser does.
-pub fn command_line() -> Cli {
-    parse(std::env::args_os().collect(), std::env::var_os(VARIABLE)).unwrap_or_else(|error| error.exit())
-}
-
-fn parse(arguments: Vec<OsString>, variable: Option<OsString>) -> Result<Cli, clap::Error> {
-    let mut command = Cli::command();
-    let (mut zones, mut databases) = (Vec::new(), Vec::new());
-    if let Some(file) = named(&arguments).or_else(|| variable.filter(|_| takes_a_file(&arguments)).map(PathBuf::from)) {
-        let settings = load(&file).map_err(|error| command.error(ErrorKind::ValueValidation, error))?;
-        for subcommand in ["serve", "doctor"] {
-            command = command.mut_subcommand(subcommand, |mut subcommand| {
-                for (id, value) in &settings.options {
-                    subcommand = subcommand.mut_arg(id, |argument| argument.default_value(value.clone()));
-                }
-                subcommand
-            });
-        }
-        (zones, databases) = (settings.zones, settings.databases);
-    }
-    let mut cli = Cli::from_arg_matches(&command.try_get_matches_from_mut(arguments)?)?;
-    if let Command::Serve(options) | Command::Doctor(crate::doctor::DoctorOptions { serve: options, .. }) = &mut cli.command {
-        if !zones.is_empty() && !options.zones.is_empty() {
-            let words = "the configuration file has zones, and --zone was given, too; keep them in one of both";
-            return Err(Cli::command().error(ErrorKind::ArgumentConflict, words));
-        }
-        (options.file_zones, options.file_databases) = (zones, databases);
-        options.check().map_err(|words| Cli::command().error(ErrorKind::MissingRequiredArgument, words))?;
-    }
-    Ok(cli)
-}
-
-/// What a service with this file and nothing else would be told: of flags and variables, whoever asks has its own.
-///
-/// # Errors
-/// In words.
+/// Returns the options of a gateway that is configured by `file` alone, without flags or variables.
 pub fn of_file(file: &Path) -> Result<ServeOptions, String> {
-    let settings = load(file).map_err(|error| error.to_string())?;
-    let command = Cli::command().mut_subcommand("serve", |mut subcommand| {
-        subcommand = subcommand.mut_args(|argument| argument.env(Resettable::<OsStr>::Reset));
-        for (id, value) in &settings.options {
-            subcommand = subcommand.mut_arg(id, |argument| argument.default_value(value.clone()));
-        }
-        subcommand
-    });
-    let matches = command.try_get_matches_from(["cairn", "serve"]).map_err(|error| error.to_string())?;
-    match Cli::from_arg_matches(&matches).map_err(|error| error.to_string())?.command {
-        Command::Serve(mut options) => {
-            let has_data = settings.options.iter().any(|(id, _)| *id == "data");
-            (options.file_zones, options.file_databases) = (settings.zones, settings.databases);
-            options.check()?;
-            if !has_data && options.postgresql.connection.is_none() {
-                return Err(format!("{} does not say where the store is: write data = \"/a/directory\"", file.display()));
-            }
-            Ok(options)
-        }
-        _ => Err("the file describes no service".to_owned()),
+    let mut flag = OsString::from("--config=");
+    flag.push(file);
+    let cli = Invocation::new(&["cairn".into(), "serve".into(), flag], &Variables::default()).cli;
+    match cli.map_err(|error| message(&error))?.command {
+        Command::Serve(options) if options.sources.is_set("data") || options.postgresql.connection.is_some() => Ok(options),
+        _ => Err(format!("{} does not say where the store is: add data = \"/a/directory\"", file.display())),
     }
 }
 
-/// The file that the command line names: it has to be known before the rest can be read.
-fn named(arguments: &[OsString]) -> Option<PathBuf> {
-    let mut rest = arguments.iter().take_while(|argument| *argument != "--");
-    while let Some(argument) = rest.next() {
-        if argument == FLAG {
-            return rest.next().map(PathBuf::from);
-        }
-        if let Some(file) = argument.to_str().and_then(|argument| argument.strip_prefix(FLAG)?.strip_prefix('=')) {
-            return Some(PathBuf::from(file));
-        }
-    }
-    None
+/// The text of a usage error without clap's prefix.
+pub fn message(error: &clap::Error) -> String {
+    error.to_string().trim().trim_start_matches("error: ").to_owned()
 }
 
-fn takes_a_file(arguments: &[OsString]) -> bool {
-    arguments.iter().any(|argument| argument == "serve" || argument == "doctor")
+fn usage_error(message: impl std::fmt::Display) -> clap::Error {
+    clap::Error::raw(ErrorKind::ValueValidation, format!("{message}\n"))
 }
 
-/// Reads and checks a file.
-pub fn load(file: &Path) -> Result<FileSettings, ConfigError> {
-    let whole = |words: String| ConfigError { file: file.to_owned(), line: None, words };
-    let unreadable = |error: std::io::Error| whole(format!("it cannot be read: {error}. Give another file with {FLAG}."));
-    let length = std::fs::metadata(file).map_err(unreadable)?.len();
-    if length > FILE_BYTES_MAX {
-        return Err(whole(format!("it has {length} bytes; a configuration has at most {FILE_BYTES_MAX}")));
-    }
-    let text = std::fs::read_to_string(file).map_err(unreadable)?;
-    let directory = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
-    let directory = directory.parent().unwrap_or(Path::new("/")).to_owned();
-    read::settings(&text, &directory).map_err(|error| ConfigError {
-        file: file.to_owned(),
-        line: Some(text.get(..error.at).map_or(1, |before| before.matches('\n').count() + 1)),
-        words: error.words,
+/// Applies `change` to a command and to all commands below it.
+fn map_commands(command: clap::Command, change: &impl Fn(clap::Command) -> clap::Command) -> clap::Command {
+    change(command).mut_subcommands(|subcommand| map_commands(subcommand, change))
+}
+
+/// The declared commands, with a hidden flag for each old name.
+fn declared() -> clap::Command {
+    map_commands(Cli::command(), &|command| {
+        let renamed: Vec<_> = command.get_arguments().filter_map(|arg| Renamed::of(arg.get_id().as_str())).collect();
+        let hidden = |old: &Renamed| Arg::new(old.flag).long(old.flag).value_name("VALUE").hide(true).conflicts_with(old.id);
+        command.args(renamed.into_iter().map(hidden))
     })
 }
 
+struct Resolver<'a> {
+    arguments: &'a [OsString],
+    variables: &'a Variables,
+    /// `log.format` of the configuration file, which is known even if the file has an error elsewhere.
+    file_log_format: Option<String>,
+    sources: Sources,
+}
+
+impl Resolver<'_> {
+    fn parse(&mut self) -> Result<Cli, clap::Error> {
+        let declared = declared();
+        // clap must not read variables itself: it takes an empty one for a value, and its errors name the flag.
+        let flags_only = map_commands(declared.clone(), &|command| command.mut_args(|arg| arg.env(None)));
+        let Ok(first) = flags_only.clone().ignore_errors(true).try_get_matches_from(self.arguments) else {
+            return self.help(declared);
+        };
+        let file = self.file(&first).map_err(usage_error)?;
+        let command = self.resolve(&declared, flags_only, &first, &file.options).map_err(usage_error)?;
+        let mut cli = Cli::from_arg_matches(&command.try_get_matches_from(self.arguments)?)?;
+        match &mut cli.command {
+            Command::Serve(options) | Command::Doctor(DoctorOptions { serve: options, .. }) => {
+                if !file.zones.is_empty() && !options.zones.is_empty() {
+                    return Err(usage_error("zones are set both in the configuration file and with --zone; use only one"));
+                }
+                (options.file_zones, options.file_databases) = (file.zones, file.databases);
+                options.sources = self.sources.clone();
+                options.check().map_err(usage_error)?;
+            }
+            Command::Admin(options) => options.file_zones = file.zones,
+            Command::Operator(options) => {
+                self.sources.require(&[("client_cert", "client_key"), ("client_key", "client_cert")]).map_err(usage_error)?;
+                options.sources = self.sources.clone();
+            }
+            Command::Crd(_) => {}
+        }
+        Ok(cli)
+    }
+
+    /// Renders `--help` or `--version`, which clap returns as errors. `-h` omits the variables to fit each option on one line.
+    fn help(&self, declared: clap::Command) -> Result<Cli, clap::Error> {
+        let is_short = self.arguments.iter().any(|argument| argument == "-h");
+        let hide = |arg: Arg| if arg.get_env().is_some() { arg.hide_env(is_short).hide_env_values(true) } else { arg };
+        Cli::from_arg_matches(&map_commands(declared, &|command| command.mut_args(hide)).try_get_matches_from(self.arguments)?)
+    }
+
+    /// Loads the configuration file, if the subcommand takes one and one is named.
+    fn file(&mut self, first: &ArgMatches) -> Result<FileSettings, String> {
+        let Some((subcommand @ ("serve" | "doctor" | "admin"), matches)) = first.subcommand() else {
+            return Ok(FileSettings::default());
+        };
+        if let Some(file) = matches.get_one::<PathBuf>("config") {
+            return self.load(file, "--config");
+        }
+        let Some(file) = self.variables.get("CAIRN_CONFIG") else { return Ok(FileSettings::default()) };
+        let is_given = |id, variable| is_flag(matches, id) || self.variables.get(variable).is_some();
+        // An admin command that names its gateway works without the file, which its user may be unable to read.
+        let is_optional =
+            subcommand == "admin" && (is_given("data", "CAIRN_DATA") || is_given("admin_endpoint", "CAIRN_ADMIN_ENDPOINT"));
+        self.load(Path::new(file), "CAIRN_CONFIG")
+            .or_else(|error| if is_optional { Ok(FileSettings::default()) } else { Err(error) })
+    }
+
+    fn load(&mut self, file: &Path, source: &str) -> Result<FileSettings, String> {
+        let text = cairn_config::file::read_text(file, FILE_BYTES_MAX).map_err(|error| format!("{source}: {error}"))?;
+        self.file_log_format = read::log_format(&text);
+        let absolute = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
+        read::settings(&text, absolute.parent().unwrap_or(Path::new("/"))).map_err(|error| {
+            let line = text.get(..error.offset).map_or(1, |before| before.matches('\n').count() + 1);
+            format!("{}, line {line}: {}", file.display(), error.message)
+        })
+    }
+
+    /// Sets the defaults of `command`, and of the subcommands that were invoked, from the sources other than current flags.
+    fn resolve(
+        &mut self,
+        declared: &clap::Command,
+        mut command: clap::Command,
+        matches: &ArgMatches,
+        file: &BTreeMap<String, Setting>,
+    ) -> Result<clap::Command, String> {
+        for arg in declared.get_arguments().filter(|arg| arg.get_env().is_some()) {
+            let (id, flag) = (arg.get_id().as_str(), format!("--{}", arg.get_long().unwrap_or_default()));
+            if is_flag(matches, id) {
+                self.sources.record(id, flag, matches.get_raw(id).into_iter().flatten().any(|value| !value.is_empty()));
+            } else if let Some(Setting { name, value }) = self.setting(arg, matches)?.or_else(|| file.get(id).cloned()) {
+                self.sources.record(id, name, !value.is_empty());
+                command = command.mut_arg(id, |arg| arg.default_value(value).hide_default_value(true).required(false));
+            } else {
+                self.sources.record(id, flag, false);
+            }
+        }
+        if let Some((name, matches)) = matches.subcommand()
+            && let Some((declared, subcommand)) = declared.find_subcommand(name).zip(command.find_subcommand_mut(name))
+        {
+            *subcommand = self.resolve(declared, std::mem::take(subcommand), matches, file)?;
+        }
+        Ok(command)
+    }
+
+    /// Returns the first of the option's old flag, its variable and its old variable that is set.
+    fn setting(&self, arg: &Arg, matches: &ArgMatches) -> Result<Option<Setting>, String> {
+        let old = Renamed::of(arg.get_id().as_str());
+        let variable = |name: String, unit| self.variables.get(&name).map(|value| (name, value.as_os_str(), unit));
+        let found = old
+            .and_then(|old| Some((format!("--{}", old.flag), matches.get_raw(old.flag)?.next()?, old.unit)))
+            .or_else(|| variable(arg.get_env()?.to_str()?.to_owned(), ""))
+            .or_else(|| variable(old?.variable(), old?.unit));
+        found.map(|(name, value, unit)| Setting::new(arg, name, value, unit)).transpose()
+    }
+
+    /// Finds the log format without clap, so that a usage error can be reported in that format too.
+    fn log_format(&self) -> LogFormat {
+        if !self.arguments.get(1).is_some_and(|subcommand| subcommand == "serve" || subcommand == "operator") {
+            return LogFormat::Text;
+        }
+        let words: Vec<_> = self.arguments.iter().filter_map(|argument| argument.to_str()).collect();
+        let joined = words.iter().find_map(|word| word.strip_prefix("--log-format="));
+        let flag = joined.or_else(|| words.windows(2).find(|pair| pair[0] == "--log-format").map(|pair| pair[1]));
+        let variable = || self.variables.get("CAIRN_LOG_FORMAT").map(OsString::as_os_str).and_then(OsStr::to_str);
+        let text = flag.or_else(variable).or(self.file_log_format.as_deref());
+        text.and_then(|text| LogFormat::from_str(text.trim(), true).ok()).unwrap_or(LogFormat::Text)
+    }
+}
+
+fn is_flag(matches: &ArgMatches, id: &str) -> bool {
+    matches.value_source(id) == Some(ValueSource::CommandLine)
+}
+
+#[cfg(test)]
+mod reference;
 #[cfg(test)]
 mod tests;

@@ -1,158 +1,205 @@
-//! Reads the text of a file.
+//! Parses `cairn.toml`.
+//!
+//! Its keys are the ids of the options of `cairn serve`, plus the `[[zones]]` and `[[additional_databases]]` tables. An unknown key
+//! is an error. The file holds no secrets, only paths to them. Relative paths start at the file's directory.
 
-use std::path::Path;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
-use clap::{CommandFactory, error::ContextKind, error::ContextValue};
+use clap::{Arg, Args};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::keys::{FURTHER_DATABASES, KEYS, Key, Kind, ZONES};
-use super::{FileSettings, databases, suggest, zones};
-use crate::cli::Cli;
+use super::renamed::RENAMED;
+use super::setting::Setting;
+use super::suggest::{did_you_mean, nearest};
+use super::{DatabaseSettings, ZoneSettings, databases, zones};
+use crate::cli::ServeOptions;
 
-/// What is wrong, and at which byte.
+/// The contents of a configuration file.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FileSettings {
+    /// Values by option id.
+    pub options: BTreeMap<String, Setting>,
+    /// None, or three in file order.
+    pub zones: Vec<ZoneSettings>,
+    /// The additional catalog databases, in the order of their numbers.
+    pub databases: Vec<DatabaseSettings>,
+}
+
+/// An error at a byte offset of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wrong {
-    /// Bytes from the beginning.
-    pub at: usize,
-    /// In words.
-    pub words: String,
+pub struct ParseError {
+    pub offset: usize,
+    pub message: String,
 }
 
-/// What is wrong at this byte.
-pub fn wrong<T>(at: usize, words: impl Into<String>) -> Result<T, Wrong> {
-    Err(Wrong { at, words: words.into() })
+pub fn error_at<T>(offset: usize, message: impl Into<String>) -> Result<T, ParseError> {
+    Err(ParseError { offset, message: message.into() })
 }
 
-/// A value and where it stands.
+/// A TOML value with its position.
 pub type Value<'a> = Spanned<DeValue<'a>>;
 
-/// What a file's text says; relative paths begin at `directory`.
-pub fn settings(text: &str, directory: &Path) -> Result<FileSettings, Wrong> {
-    let table = DeTable::parse(text).map_err(|error| Wrong {
-        at: error.span().map_or(0, |span| span.start),
-        words: format!("this is not TOML: {}", error.message()),
-    })?;
-    let mut settings = FileSettings::default();
-    for (name, value) in entries(table.get_ref()) {
-        let at = name.span().start;
-        match (&**name.get_ref(), value.get_ref()) {
-            (ZONES, _) => settings.zones = zones::settings(value, at, directory)?,
-            (FURTHER_DATABASES, _) => settings.databases = databases::settings(value, at, directory)?,
-            (name, DeValue::Table(table)) if KEYS.iter().any(|key| key.table == name) => {
-                read_table(name, table, directory, &mut settings)?;
-            }
-            (name, _) if KEYS.iter().any(|key| key.table == name) => {
-                return wrong(at, format!("{name} is a table: write [{name}], and what belongs to it below"));
-            }
-            (name, DeValue::Table(_)) => {
-                let tables = KEYS.iter().map(|key| key.table).filter(|table| !table.is_empty());
-                let meant = suggest::nearest(name, tables).map(|table| format!("[{table}]"));
-                return wrong(at, format!("there is no table [{name}].{}", did_you_mean(meant)));
-            }
-            (name, _) => read_key("", name, at, value, directory, &mut settings)?,
-        }
-    }
-    Ok(settings)
+/// The options that have a key: those of `cairn serve` with a variable, except the one that names the file.
+pub fn keyed_options() -> Vec<Arg> {
+    let serve = ServeOptions::augment_args(clap::Command::new("serve"));
+    serve.get_arguments().filter(|arg| arg.get_env().is_some() && arg.get_id() != "config").cloned().collect()
 }
 
-/// The entries of a table in the order in which they stand in the file.
-pub fn entries<'a, 'b>(table: &'b DeTable<'a>) -> Vec<(&'b Spanned<std::borrow::Cow<'a, str>>, &'b Value<'a>)> {
+/// Splits a key into its table, which is empty at the top level, and its name.
+fn split(key: &str) -> (&str, &str) {
+    key.split_once('.').unwrap_or(("", key))
+}
+
+/// Returns `log.format` even from a file that has errors.
+pub fn log_format(text: &str) -> Option<String> {
+    let (table, _) = DeTable::parse_recoverable(text);
+    Some(table.get_ref().get("log")?.get_ref().get("format")?.get_ref().as_str()?.to_owned())
+}
+
+/// Parses the text of a file in `directory`.
+pub fn settings(text: &str, directory: &Path) -> Result<FileSettings, ParseError> {
+    let table = DeTable::parse(text)
+        .or_else(|error| error_at(error.span().map_or(0, |span| span.start), format!("invalid TOML: {}", error.message())))?;
+    let options = keyed_options();
+    let tables: Vec<_> = options.iter().map(|arg| split(arg.get_id().as_str()).0).filter(|table| !table.is_empty()).collect();
+    let mut reader = Reader { options: &options, directory, settings: FileSettings::default() };
+    for (name, value) in entries(table.get_ref()) {
+        let offset = name.span().start;
+        match (&**name.get_ref(), value.get_ref()) {
+            ("zones", _) => reader.settings.zones = zones::settings(value, offset, directory)?,
+            // The second name is the released one. Two lists would leave the order of the databases unclear.
+            ("additional_databases" | "further_databases", _) if !reader.settings.databases.is_empty() => {
+                return error_at(offset, "use either [[additional_databases]] or its old name [[further_databases]], not both");
+            }
+            (name @ ("additional_databases" | "further_databases"), _) => {
+                reader.settings.databases = databases::settings(name, value, offset, directory)?;
+            }
+            (table, DeValue::Table(keys)) if tables.contains(&table) => {
+                for (name, value) in entries(keys) {
+                    reader.read_key(table, name, value)?;
+                }
+            }
+            (table, _) if tables.contains(&table) => {
+                return error_at(offset, format!("{table} is a table: write [{table}] with its keys below it"));
+            }
+            (table, DeValue::Table(_)) => {
+                let suggestion = nearest(table, tables).map(|table| format!("[{table}]"));
+                return error_at(offset, format!("unknown table [{table}].{}", did_you_mean(suggestion)));
+            }
+            _ => reader.read_key("", name, value)?,
+        }
+    }
+    Ok(reader.settings)
+}
+
+/// The entries of a table in file order.
+pub fn entries<'a, 'b>(table: &'b DeTable<'a>) -> Vec<(&'b Spanned<Cow<'a, str>>, &'b Value<'a>)> {
     let mut entries: Vec<_> = table.iter().collect();
     entries.sort_by_key(|(name, _)| name.span().start);
     entries
 }
 
-/// A sentence, or none.
-pub fn did_you_mean(meant: Option<String>) -> String {
-    meant.map_or_else(String::new, |meant| format!(" Did you mean {meant}?"))
+struct Reader<'a> {
+    options: &'a [Arg],
+    directory: &'a Path,
+    settings: FileSettings,
 }
 
-fn read_table(table: &str, entries_of: &DeTable<'_>, directory: &Path, settings: &mut FileSettings) -> Result<(), Wrong> {
-    for (name, value) in entries(entries_of) {
-        read_key(table, name.get_ref(), name.span().start, value, directory, settings)?;
+impl Reader<'_> {
+    fn read_key(&mut self, table: &str, name: &Spanned<Cow<'_, str>>, value: &Value<'_>) -> Result<(), ParseError> {
+        let (offset, name) = (name.span().start, &**name.get_ref());
+        let key = if table.is_empty() { name.to_owned() } else { format!("{table}.{name}") };
+        let old = RENAMED.iter().find(|old| !old.key.is_empty() && old.key == key);
+        let (id, unit) = old.map_or((key.as_str(), ""), |old| (old.id, old.unit));
+        let Some(arg) = self.options.iter().find(|arg| arg.get_id() == id) else {
+            return error_at(offset, self.unknown_key(table, name));
+        };
+        let setting =
+            self.flag_value(arg, &key, value.get_ref()).and_then(|text| Setting::new(arg, key.clone(), text.as_ref(), unit));
+        let setting = setting.or_else(|message| error_at(value.span().start, message))?;
+        match self.settings.options.insert(id.to_owned(), setting) {
+            Some(other) => error_at(offset, format!("{key} and {} are the same option; keep one of them", other.name)),
+            None => Ok(()),
+        }
     }
-    Ok(())
-}
 
-fn read_key(
-    table: &str,
-    name: &str,
-    at: usize,
-    value: &Value<'_>,
-    directory: &Path,
-    settings: &mut FileSettings,
-) -> Result<(), Wrong> {
-    let Some(key) = KEYS.iter().find(|key| key.table == table && key.name == name) else {
-        return wrong(at, unknown(table, name));
-    };
-    let text = text(key, value, directory)?;
-    check(key, &text).map_err(|words| Wrong { at: value.span().start, words: format!("{name}: {words}") })?;
-    settings.options.push((key.option, text));
-    Ok(())
-}
-
-/// A key that there is not.
-fn unknown(table: &str, name: &str) -> String {
-    let place = if table.is_empty() { "above all tables".to_owned() } else { format!("in [{table}]") };
-    let mut words = format!("there is no setting {name} {place}.");
-    let here = suggest::nearest(name, KEYS.iter().filter(|key| key.table == table).map(|key| key.name));
-    let elsewhere = KEYS.iter().find(|key| key.name == name || key.option == name);
-    if let Some(meant) = here {
-        words += &did_you_mean(Some(meant.to_owned()));
-    } else if let Some(key) = elsewhere {
-        let place = if key.table.is_empty() { "above all tables".to_owned() } else { format!("in [{}]", key.table) };
-        words += &did_you_mean(Some(format!("{} {place}", key.name)));
-    } else if ["secret", "password", "token", "access_key"].iter().any(|secret| name.contains(secret)) {
-        words += " Secrets do not stand in this file: give them by files or variables (docs/reference/configuration.md).";
+    /// Converts a TOML value to the text that the option's flag would take.
+    fn flag_value(&self, arg: &Arg, key: &str, value: &DeValue<'_>) -> Result<String, String> {
+        let parsed_type = arg.get_value_parser().type_id();
+        let is_path = parsed_type == std::any::TypeId::of::<PathBuf>();
+        let is_text = is_path || parsed_type == std::any::TypeId::of::<String>();
+        let is_list = arg.get_value_delimiter().is_some();
+        let text = match value {
+            DeValue::String(text) if is_path => Some(path(text, self.directory)),
+            DeValue::String(text) => Some(text.to_string()),
+            DeValue::Array(values) if is_list => {
+                let texts: Option<Vec<&str>> = values.iter().map(|value| value.get_ref().as_str()).collect();
+                texts.filter(|texts| texts.iter().all(|text| !text.contains(','))).map(|texts| texts.join(","))
+            }
+            _ if is_text => None,
+            other => scalar(other),
+        };
+        text.ok_or_else(|| match (is_list, is_text) {
+            (true, _) => format!("{key} must be a list of strings, such as [\"a\", \"b\"]"),
+            (false, true) => format!("{key} must be a string in quotes"),
+            (false, false) => format!("{key} must be a single value"),
+        })
     }
-    words
+
+    fn unknown_key(&self, table: &str, name: &str) -> String {
+        let location = |table: &str| if table.is_empty() { "at the top level".to_owned() } else { format!("in [{table}]") };
+        let current = self.options.iter().map(|arg| (split(arg.get_id().as_str()), arg.get_long().unwrap_or_default()));
+        let old = RENAMED.iter().filter(|old| !old.key.is_empty()).map(|old| (split(old.key), old.flag));
+        let mut keys = current.chain(old);
+        let in_table = nearest(name, keys.clone().filter(|((own, _), _)| *own == table).map(|((_, name), _)| name));
+        let suggestion = in_table.map(str::to_owned).or_else(|| {
+            let ((table, name), _) = keys.find(|((_, own), flag)| *own == name || *flag == name.replace('_', "-"))?;
+            Some(format!("{name} {}", location(table)))
+        });
+        let advice = if suggestion.is_none()
+            && ["secret", "password", "token", "access_key"].iter().any(|word| name.contains(word))
+        {
+            " Secrets do not belong in this file: pass them in files or variables (docs/reference/configuration.md).".to_owned()
+        } else {
+            did_you_mean(suggestion)
+        };
+        format!("unknown key {name} {}.{advice}", location(table))
+    }
 }
 
-/// A path as it is meant: relative ones begin at the file's directory.
+/// Formats a string, number or boolean as it would be written after a flag.
+pub fn scalar(value: &DeValue<'_>) -> Option<String> {
+    match value {
+        DeValue::String(text) => Some(text.to_string()),
+        DeValue::Integer(number) => Some(i128::from_str_radix(number.as_str(), number.radix()).ok()?.to_string()),
+        DeValue::Float(number) => Some(number.as_str().to_owned()),
+        DeValue::Boolean(value) => Some(value.to_string()),
+        _ => None,
+    }
+}
+
+/// Resolves a path against the file's directory. If that directory's name is not UTF-8, the path stays as written.
 pub fn path(text: &str, directory: &Path) -> String {
-    // What is no UTF-8 cannot stand in the file, and a directory that is none stays as it is given.
     directory.join(text).to_str().map_or_else(|| text.to_owned(), str::to_owned)
 }
 
-/// A value as it would stand behind its flag.
-fn text(key: &Key, value: &Value<'_>, directory: &Path) -> Result<String, Wrong> {
-    let (at, name) = (value.span().start, key.name);
-    let text = match (key.kind, value.get_ref()) {
-        (Kind::Text, DeValue::String(text)) => Some(text.to_string()),
-        (Kind::Path, DeValue::String(text)) => Some(path(text, directory)),
-        (Kind::Number, DeValue::Integer(number)) => {
-            i128::from_str_radix(number.as_str(), number.radix()).ok().map(|number| number.to_string())
-        }
-        (Kind::Boolean, DeValue::Boolean(is_so)) => Some(is_so.to_string()),
-        (Kind::List, DeValue::Array(values)) => {
-            let texts: Option<Vec<&str>> = values.iter().map(|value| value.get_ref().as_str()).collect();
-            texts.filter(|texts| texts.iter().all(|text| !text.contains(','))).map(|texts| texts.join(","))
-        }
-        _ => None,
-    };
-    text.map_or_else(|| wrong(at, format!("{name} takes {}", key.kind.words())), Ok)
+/// Reads a string that must not be empty.
+pub fn string<'a>(key: &str, value: &'a Value<'_>) -> Result<&'a str, ParseError> {
+    let text = value.get_ref().as_str().filter(|text| !text.is_empty());
+    text.map_or_else(|| error_at(value.span().start, format!("{key} must be a string in quotes")), Ok)
 }
 
-/// Whether the option takes this value: as its flag would say it.
-fn check(key: &Key, text: &str) -> Result<(), String> {
-    let mut command = Cli::command();
-    let long = command.find_subcommand("serve").and_then(|serve| {
-        let argument = serve.get_arguments().find(|argument| argument.get_id() == key.option)?;
-        argument.get_long().map(str::to_owned)
-    });
-    let Some(flag) = long.map(|long| format!("--{long}")) else { return Err("it has no option".to_owned()) };
-    let Err(error) = command.try_get_matches_from_mut(["cairn", "serve", &format!("{flag}={text}")]) else { return Ok(()) };
-    // The environment may hold what is wrong, too; it is looked at when all is together.
-    match error.get(ContextKind::InvalidArg) {
-        Some(ContextValue::String(about)) if about.split(' ').next() == Some(&flag) => {
-            let first = error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned();
-            let valid = match error.get(ContextKind::ValidValue) {
-                Some(ContextValue::Strings(values)) => format!(" (one of {})", values.join(", ")),
-                _ => String::new(),
-            };
-            Err(first + &valid)
-        }
-        _ => Ok(()),
+/// Reads a list of at least one string: an array, or one string with commas as a flag takes it.
+pub fn strings(key: &str, value: &Value<'_>) -> Result<Vec<String>, ParseError> {
+    let texts: Vec<&str> = match value.get_ref() {
+        DeValue::String(text) => text.split(',').map(str::trim).filter(|text| !text.is_empty()).collect(),
+        other => other.as_array().into_iter().flatten().map(|value| string(key, value)).collect::<Result<_, _>>()?,
+    };
+    if texts.is_empty() {
+        return error_at(value.span().start, format!("{key} must be a list of strings, such as [\"a\", \"b\"]"));
     }
+    Ok(texts.into_iter().map(str::to_owned).collect())
 }

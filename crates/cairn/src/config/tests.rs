@@ -1,155 +1,290 @@
-use std::collections::BTreeSet;
+use std::time::Duration;
 
-use clap::CommandFactory;
-
+use super::reference::PAGE;
+use super::renamed::RENAMED;
 use super::*;
-use crate::cli::ServeOptions;
+use crate::clustered::settings::ClusteredSettings;
 
-const PAGE: &str = include_str!("../../../../docs/reference/configuration.md");
+const OPERATOR: &str = "operator --admin-endpoint https://a.invalid --s3-endpoint https://s.invalid";
 
-fn settings(text: &str) -> Result<FileSettings, String> {
+/// Runs `line` with a configuration file of this content in place of the word `FILE`, in the line and in the variables.
+fn invoke(line: &str, variables: &[(&str, &str)], content: impl AsRef<[u8]>) -> Invocation {
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), text).unwrap();
-    load(file.path()).map_err(|error| format!("{}: {}", error.line.unwrap_or(0), error.words))
+    std::fs::write(&file, content).unwrap();
+    let word = |word: &str| if word == "FILE" { file.path().into() } else { OsString::from(word) };
+    let arguments: Vec<_> = ["cairn"].into_iter().chain(line.split_whitespace()).map(word).collect();
+    Invocation::new(&arguments, &Variables::new(variables.iter().map(|(name, value)| (name.into(), word(value)))))
 }
 
-fn serve(text: &str, arguments: &[&str]) -> Result<ServeOptions, String> {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), text).unwrap();
-    let given = format!("--config={}", file.path().display());
-    let arguments = ["cairn", "serve", &given].into_iter().chain(arguments.iter().copied()).map(OsString::from);
-    match parse(arguments.collect(), None).map_err(|error| error.to_string())?.command {
+fn command(line: &str, variables: &[(&str, &str)], content: impl AsRef<[u8]>) -> Result<Command, String> {
+    invoke(line, variables, content).cli.map(|cli| cli.command).map_err(|error| message(&error))
+}
+
+fn serve(flags: &str, variables: &[(&str, &str)], content: impl AsRef<[u8]>) -> Result<ServeOptions, String> {
+    match command(&format!("serve --config FILE {flags}"), variables, content)? {
         Command::Serve(options) => Ok(options),
         other => panic!("{other:?}"),
     }
 }
 
-#[test]
-fn every_option_has_one_key_and_every_key_its_option() {
-    let command = Cli::command();
-    let serve = command.find_subcommand("serve").unwrap();
-    let not_in_the_file = ["config", "zones", "serve_moved", "help", "version"];
-    let options: BTreeSet<&str> = serve.get_arguments().map(|argument| argument.get_id().as_str()).collect();
-    let options: BTreeSet<&str> = options.into_iter().filter(|id| !not_in_the_file.contains(id)).collect();
-    assert_eq!(KEYS.iter().map(|key| key.option).collect::<BTreeSet<_>>(), options);
-    let names: BTreeSet<_> = KEYS.iter().map(|key| (key.table, key.name)).collect();
-    assert_eq!((names.len(), options.len()), (KEYS.len(), KEYS.len()));
+#[track_caller]
+fn assert_error<T: std::fmt::Debug>(result: Result<T, String>, parts: &[&str]) {
+    let message = result.unwrap_err();
+    assert!(parts.iter().all(|part| message.contains(part)), "{message}");
+}
+
+#[track_caller]
+fn assert_rejects(content: &str, parts: &[&str]) {
+    assert_error(serve("", &[], content), parts);
+}
+
+/// The values of the options, without the file's name and the record of their sources.
+fn values(options: ServeOptions) -> String {
+    format!("{:?}", ServeOptions { config: None, sources: Sources::default(), ..options })
 }
 
 #[test]
-fn the_page_has_every_key_and_no_other() {
-    let command = Cli::command();
-    let serve = command.find_subcommand("serve").unwrap();
-    for key in KEYS {
-        let argument = serve.get_arguments().find(|argument| argument.get_id() == key.option).unwrap();
-        let name = if key.table.is_empty() { key.name.to_owned() } else { format!("{}.{}", key.table, key.name) };
-        let variable = argument.get_env().unwrap().to_str().unwrap();
-        let row = format!("| `{name}` | `--{}` | `{variable}` |", argument.get_long().unwrap());
-        assert!(PAGE.contains(&row), "docs/reference/configuration.md lacks {row}");
-    }
-    assert_eq!(PAGE.lines().filter(|line| line.contains("` | `--")).count(), KEYS.len(), "the page has a key that is none");
-    for name in zones::KEYS.into_iter().chain(databases::KEYS) {
-        assert!(PAGE.contains(&format!("| `{name}` |")), "docs/reference/configuration.md lacks {name}");
+fn every_option_has_a_key_and_a_variable_named_after_its_flag() {
+    declared().debug_assert();
+    let keyed = read::keyed_options();
+    let all = Cli::command().find_subcommand("serve").unwrap().get_arguments().cloned().collect::<Vec<_>>();
+    let without: Vec<_> = all.iter().filter(|arg| !keyed.contains(arg)).map(|arg| arg.get_id().as_str()).collect();
+    assert_eq!(without, ["config", "zones", "serve_migrated"]);
+    for arg in keyed {
+        let expected = format!("CAIRN_{}", arg.get_long().unwrap().to_uppercase().replace('-', "_"));
+        assert_eq!(arg.get_env().unwrap().to_str().unwrap(), expected);
     }
 }
 
 #[test]
-fn the_page_s_example_is_one() {
+fn the_default_limits_are_those_of_the_s3_layer() {
+    assert_eq!(format!("{:?}", serve("", &[], "").unwrap().limits.limits()), format!("{:?}", cairn_s3::Limits::default()));
+}
+
+#[test]
+fn short_help_fits_two_screens_and_long_help_has_every_current_name() {
+    let short = command("serve -h", &[], "").unwrap_err();
+    assert!(short.lines().count() <= 50 && short.lines().all(|line| line.len() <= 130), "{short}");
+    let long = command("serve --help", &[("CAIRN_LISTEN", "invalid")], "").unwrap_err();
+    assert!(read::keyed_options().iter().all(|arg| long.contains(arg.get_env().unwrap().to_str().unwrap())), "{long}");
+    assert!(RENAMED.iter().all(|old| !long.contains(&format!("--{}", old.flag))), "{long}");
+}
+
+#[test]
+fn the_example_in_the_reference_is_valid() {
     let example = PAGE.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
-    let settings = settings(example).unwrap();
-    assert_eq!(settings.zones.len(), 3);
-    assert_eq!(settings.zones[2].directory.as_deref(), Some(Path::new("/mnt/lucerne")));
-    let options = serve(example, &[]).unwrap();
+    let options = serve("", &[], example).unwrap();
+    assert_eq!(options.file_zones.len(), 3);
+    assert_eq!(options.file_zones[2].directory.as_deref(), Some(Path::new("/mnt/lucerne")));
     assert_eq!((options.listen.port(), options.own_zone.unwrap().as_str()), (9000, "geneva"));
     assert_eq!(options.domains, ["s3.example", "s3.internal.example"]);
-    assert!(options.limits.http2 && options.catalog_cache_mib == 1024);
+    assert!(options.limits.http2 && options.catalog_cache_size == 1 << 30);
 }
 
 #[test]
-fn a_flag_goes_before_the_file_and_the_file_before_the_default() {
-    let text = "[s3]\nregion = \"eu\"\nlisten = \"127.0.0.1:9001\"\n[limits]\nmax_requests = 1_000\nhttp2 = false\n";
-    let options = serve(text, &["--region", "us"]).unwrap();
-    assert_eq!((options.region.as_str(), options.listen.port()), ("us", 9001));
+fn a_flag_overrides_a_variable_which_overrides_the_file() {
+    let file = "[s3]\nregion = \"eu\"\nlisten = \"127.0.0.1:9001\"\n[limits]\nmax_requests = 1_000\nhttp2 = false\n";
+    let options = serve("--region us", &[("CAIRN_REGION", "ap"), ("CAIRN_LISTEN", "127.0.0.1:9002")], file).unwrap();
+    assert_eq!((options.region.as_str(), options.listen.port()), ("us", 9002));
     assert_eq!((options.limits.max_requests, options.limits.http2, options.limits.max_headers), (1000, false, 512));
-    let variable = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(variable.path(), text).unwrap();
-    let arguments = ["cairn", "doctor", "--json"].map(OsString::from).to_vec();
-    let cli = parse(arguments, Some(variable.path().into())).unwrap();
-    assert!(matches!(cli.command, Command::Doctor(doctor) if doctor.serve.region == "eu" && doctor.json));
-    // The administration has a file of nobody.
-    let arguments = ["cairn", "admin", "zone", "status"].map(OsString::from).to_vec();
-    assert!(parse(arguments, Some("/nowhere".into())).is_ok());
+    assert!(serve("--listen :1", &[("CAIRN_LISTEN", "overridden")], "").is_ok());
+    let doctor = command("doctor --json", &[("CAIRN_CONFIG", "FILE")], file).unwrap();
+    assert!(matches!(doctor, Command::Doctor(doctor) if doctor.serve.region == "eu" && doctor.json));
 }
 
 #[test]
-fn relative_paths_begin_at_the_file() {
+fn every_source_accepts_units_and_common_spellings() {
+    let by_flags = "--max-object-size 10GiB --scrub-interval 7d --http2 NO --listen localhost:9 --log-format JSON --domain a,b";
+    let options = serve(by_flags, &[], "").unwrap();
+    assert_eq!((options.max_object_size, options.scrub_interval.as_secs(), options.limits.http2), (10 << 30, 604_800, false));
+    assert_eq!((options.listen.to_string().as_str(), options.monitoring.log_format), ("127.0.0.1:9", LogFormat::Json));
+    let variables = [
+        ("CAIRN_MAX_OBJECT_SIZE", "10 Gi"),
+        ("CAIRN_SCRUB_INTERVAL", "168h\r"),
+        ("CAIRN_HTTP2", "0"),
+        ("CAIRN_LISTEN", " localhost:9"),
+        ("CAIRN_LOG_FORMAT", "Json "),
+        ("CAIRN_DOMAIN", "a, b"),
+    ];
+    let file = "\u{feff}[s3]\r\nmax_object_size = \"10GiB\"\r\nlisten = \"localhost:9\"\r\ndomains = \"a,b\"\r\n\
+                [scrub]\r\ninterval = \"1w\"\r\n[limits]\r\nhttp2 = \"off\"\r\n[log]\r\nformat = \"JSON\"\r\n";
+    let utf16: Vec<u8> = file.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let expected = values(options);
+    for other in [serve("", &variables, ""), serve("", &[], file), serve("", &[], utf16)] {
+        assert_eq!(values(other.unwrap()), expected);
+    }
+}
+
+#[test]
+fn old_names_keep_the_unit_of_their_bare_numbers() {
+    let keyed = read::keyed_options();
+    for (old, arg) in RENAMED.iter().filter_map(|old| Some((old, keyed.iter().find(|arg| arg.get_id() == old.id)?))) {
+        let (bare, flag) = (if old.unit.is_empty() { "127.0.0.1:33" } else { "33" }, arg.get_long().unwrap());
+        let expected = values(serve(&format!("--{flag} {bare}{}", old.unit), &[], "").unwrap());
+        let file = if old.key.is_empty() { format!("{} = {bare:?}", old.id) } else { format!("{} = {bare}", old.key) };
+        for options in [
+            serve(&format!("--{} {bare}", old.flag), &[(arg.get_env().unwrap().to_str().unwrap(), "overridden")], ""),
+            serve(&format!("--{}={bare}{}", old.flag, old.unit), &[], ""),
+            serve("", &[(&old.variable(), bare)], ""),
+            serve("", &[], file),
+        ] {
+            assert_eq!(values(options.unwrap()), expected, "{}", old.flag);
+        }
+        assert_error(serve(&format!("--{} {bare} --{flag} {bare}{}", old.flag, old.unit), &[], ""), &[old.flag, flag]);
+        let unit_in_name =
+            [("-ms", "ms"), ("-s", "s"), ("-days", "d"), ("-mib", "MiB"), ("-mib-per-second", "MiB"), ("-listen", "")];
+        assert!(unit_in_name.iter().any(|(suffix, unit)| old.flag.ends_with(suffix) && old.unit == *unit), "{}", old.flag);
+    }
+    let operator = command(&format!("{OPERATOR} --credentials-overlap-s 90"), &[], "").unwrap();
+    assert!(matches!(operator, Command::Operator(options) if options.credentials_overlap.as_secs() == 90));
+    assert!(serve("--serve-moved", &[], "").unwrap().serve_migrated);
+    assert_error(serve("--idle-timeout 30", &[], ""), &["--idle-timeout", "with a unit"]);
+    assert_rejects("[scrub]\nrest_s = 1\ninterval = \"1s\"\n", &["line 3: scrub.interval and scrub.rest_s are the same option"]);
+}
+
+#[test]
+fn an_empty_variable_is_unset_for_every_subcommand() {
+    fn collect(command: &clap::Command) -> Vec<String> {
+        let own = command.get_arguments().filter_map(|arg| Some(arg.get_env()?.display().to_string()));
+        own.chain(command.get_subcommands().flat_map(collect)).collect()
+    }
+    let names: Vec<_> = collect(&Cli::command()).into_iter().chain(RENAMED.iter().map(Renamed::variable)).collect();
+    for blank in ["", " \r"] {
+        let variables: Vec<_> = names.iter().map(|name| (name.as_str(), blank)).collect();
+        for line in ["serve", "doctor", "admin zone status", "crd", OPERATOR] {
+            assert_eq!(format!("{:?}", command(line, &variables, "").unwrap()), format!("{:?}", command(line, &[], "").unwrap()));
+        }
+        assert_error(command("operator", &variables, ""), &["required", "--admin-endpoint"]);
+    }
+}
+
+#[test]
+fn required_and_nested_options_come_from_variables_too() {
+    let variables = [("CAIRN_ADMIN_ENDPOINT", "https://a.invalid"), ("CAIRN_S3_ENDPOINT", "s"), ("CAIRN_ADMIN_CLIENT_KEY", "k")];
+    let operator = command("operator --client-cert c", &variables, "").unwrap();
+    assert!(matches!(operator, Command::Operator(options) if options.admin_endpoint == "https://a.invalid"));
+    assert_error(command("operator", &variables, ""), &["CAIRN_ADMIN_CLIENT_KEY is set without --client-cert"]);
+    let key = [("CAIRN_ACCESS_KEY_ID", "IMPORTED"), ("CAIRN_SECRET_ACCESS_KEY", "-secret")];
+    assert!(format!("{:?}", command("admin key import --bucket b", &key, "").unwrap()).contains("IMPORTED"));
+}
+
+#[test]
+fn errors_name_the_flag_variable_or_key_that_was_set() {
+    assert_error(serve("", &[("CAIRN_MAX_REQUESTS", "0")], ""), &["'0' for CAIRN_MAX_REQUESTS", "from 1 to 1000000"]);
+    assert_error(serve("", &[("CAIRN_TRASH_DAYS", "9999")], ""), &["'9999' for CAIRN_TRASH_DAYS", "to 3650d"]);
+    assert_error(serve("--trash-days soon", &[], ""), &["'soon' for --trash-days"]);
+    assert_error(command("crd", &[("CAIRN_API_GROUP", "!")], ""), &["CAIRN_API_GROUP"]);
+    let file = "[admin_api]\nlisten = \"127.0.0.1:0\"\ntoken_file = \"t\"\n[s3]\ntls_key = \"k\"\n";
+    assert!(serve("--tls-cert c", &[], file).is_ok());
+    assert_rejects(file, &["s3.tls_key is set without --tls-cert"]);
+    assert_rejects("[admin_api]\ntoken_file = \"t\"\n", &["admin_api.token_file is set without --admin-api-listen"]);
+    assert_error(serve("", &[("CAIRN_POSTGRESQL", "host=a password=hidden")], ""), &["CAIRN_POSTGRESQL is set, but"]);
+    assert_error(command("serve", &[("CAIRN_CONFIG", "missing.toml")], ""), &["CAIRN_CONFIG: missing.toml cannot be read"]);
+}
+
+#[test]
+fn unknown_variables_get_a_warning_unless_kubernetes_or_a_test_suite_sets_them() {
+    let warnings = |names: &[&str]| invoke("crd", &names.iter().map(|name| (*name, "value")).collect::<Vec<_>>(), "").warnings;
+    let injected = ["CAIRN_S3_SERVICE_HOST", "CAIRN_S3_SERVICE_PORT_HTTPS", "CAIRN_S3_PORT", "CAIRN_S3_PORT_443_TCP_ADDR"];
+    assert_eq!(warnings(&injected), [""; 0]);
+    assert_eq!(
+        warnings(&["CAIRN_SERVICE_HOST", "CAIRN_PORT", "CAIRN_LONG", "CAIRN_TEST_CA", "CAIRN_TRASH_DAYS", "CAIRN_LOG"]),
+        [""; 0]
+    );
+    assert_eq!(
+        warnings(&["CAIRN_LISEN", "CAIRN_PORT", "CAIRNS"]),
+        ["ignoring the unknown variable CAIRN_LISEN. Did you mean CAIRN_LISTEN?", "ignoring the unknown variable CAIRN_PORT."]
+    );
+}
+
+#[test]
+fn admin_commands_find_the_data_directory_in_the_file() {
+    let data = |line: &str, variables: &[(&str, &str)]| match command(line, variables, "data = \"/from-file\"\n")? {
+        Command::Admin(options) => Ok::<_, String>(options.data.display().to_string()),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(data("admin --config FILE zone status", &[]).unwrap(), "/from-file");
+    assert_eq!(data("admin zone status --config FILE", &[]).unwrap(), "/from-file");
+    assert_eq!(data("admin zone status", &[("CAIRN_CONFIG", "FILE")]).unwrap(), "/from-file");
+    assert_eq!(data("admin zone status", &[("CAIRN_CONFIG", "FILE"), ("CAIRN_DATA", "d")]).unwrap(), "d");
+    assert_eq!(data("admin zone status --data d", &[("CAIRN_CONFIG", "/missing")]).unwrap(), "d");
+    assert_error(data("admin zone status", &[("CAIRN_CONFIG", "/missing")]), &["CAIRN_CONFIG: /missing cannot be read"]);
+}
+
+#[test]
+fn relative_paths_start_at_the_file() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("cairn.toml");
-    std::fs::write(&file, "data = \"store\"\n[s3]\ntls_cert = \"/etc/a.pem\"\n").unwrap();
-    let settings = load(&file).unwrap();
-    let store = directory.path().join("store").display().to_string();
-    assert_eq!(settings.options, [("data", store), ("tls_cert", "/etc/a.pem".to_owned())]);
+    std::fs::write(&file, "data = \"store\"\n[s3]\ntls_cert = \"/etc/a.pem\"\ntls_key = \"a.key\"\n").unwrap();
+    let options = of_file(&file).unwrap();
+    assert_eq!((options.data, options.tls_cert.unwrap()), (directory.path().join("store"), "/etc/a.pem".into()));
+    std::fs::write(&file, "").unwrap();
+    assert_error(of_file(&file), &["does not say where the store is"]);
 }
 
 #[test]
-fn what_is_wrong_is_said_with_its_line_and_what_may_be_meant() {
-    let said = |text: &str| settings(text).expect_err(text);
-    let says = |text: &str, parts: &[&str]| {
-        let said = said(text);
-        assert!(parts.iter().all(|part| said.contains(part)), "{text:?}: {said}");
-    };
-    says("\n[s3]\nlisen = \"127.0.0.1:9000\"\n", &["3: there is no setting lisen in [s3]", "Did you mean listen?"]);
-    says("[s3]\nmax_connections = 3\n", &["2:", "Did you mean max_connections in [limits]?"]);
-    says("region = \"eu\"\n", &["1:", "above all tables", "Did you mean region in [s3]?"]);
-    says("[limit]\n", &["1: there is no table [limit]", "[limits]"]);
-    says("s3 = 3\n", &["1: s3 is a table"]);
-    says("[s3]\nlisten = \"localhost:9000\"\n", &["2: listen: ", "IP:PORT"]);
-    says("[s3]\nlisten = 9000\n", &["2: listen takes a text in quotes"]);
-    says("[limits]\nmax_requests = 0\n", &["2: max_requests: ", "1..=1000000"]);
-    says("[log]\naccess = \"al\"\n", &["2: access: ", "errors, changes, all"]);
-    says("[s3]\nsecret_access_key = \"hidden\"\n", &["2:", "Secrets do not stand in this file"]);
-    assert!(!said("[s3]\nsecret_access_key = \"hidden\"\n").contains("hidden"));
-    says("[s3]\nregion = \"a\"\nregion = \"b\"\n", &["3: this is not TOML"]);
-    let missing = load(Path::new("nowhere/cairn.toml")).unwrap_err().to_string();
-    assert!(missing.starts_with("nowhere/cairn.toml: it cannot be read"), "{missing}");
+fn file_errors_have_a_line_number_and_a_suggestion() {
+    assert_rejects("\n[s3]\nlisen = \"127.0.0.1:9000\"\n", &["line 3: unknown key lisen in [s3]", "Did you mean listen?"]);
+    assert_rejects("[s3]\nmax_connections = 3\n", &["line 2:", "Did you mean max_connections in [limits]?"]);
+    assert_rejects("region = \"eu\"\n", &["line 1:", "at the top level", "Did you mean region in [s3]?"]);
+    assert_rejects("[limit]\n", &["line 1: unknown table [limit]", "[limits]"]);
+    assert_rejects("s3 = 3\n", &["line 1: s3 is a table"]);
+    assert_rejects("[s3]\nlisten = 9000\n", &["line 2: invalid value '9000' for s3.listen", "IP:PORT"]);
+    assert_rejects("[s3]\nregion = 1\n", &["line 2: s3.region must be a string in quotes"]);
+    assert_rejects("[limits]\nmax_requests = 0\n", &["line 2:", "limits.max_requests", "from 1 to 1000000"]);
+    assert_rejects("[log]\naccess = \"al\"\n", &["line 2:", "log.access", "errors, changes, all"]);
+    assert_rejects("[s3]\nregion = \"a\"\nregion = \"b\"\n", &["line 3: invalid TOML"]);
+    let secret = serve("", &[], "[s3]\nsecret_access_key = \"hidden\"\n").unwrap_err();
+    assert!(secret.contains("line 2:") && secret.contains("Secrets do not belong") && !secret.contains("hidden"), "{secret}");
 }
 
 #[test]
-fn zones_are_three_with_names_of_their_own() {
+fn there_are_three_zones_with_distinct_names() {
     let with = |first: &str| format!("[[zones]]\n{first}[[zones]]\nname = \"a\"\n[[zones]]\nname = \"b\"\n");
-    let says = |text: &str, parts: &[&str]| {
-        let said = settings(text).expect_err(text);
-        assert!(parts.iter().all(|part| said.contains(part)), "{text:?}: {said}");
-    };
+    assert_rejects(&with(""), &["line 1: this zone has no name"]);
+    assert_rejects(&with("name = 3\n"), &["line 2: name must be a string"]);
+    assert_rejects(&with("name = \"C!\"\n"), &["line 2:"]);
+    assert_rejects(&with("name = \"b\"\n"), &["line 5: zone b is listed twice"]);
+    assert_rejects(
+        &with("name = \"c\"\ndirectroy = \"/mnt/c\"\n"),
+        &["line 3: unknown key directroy", "Did you mean directory?"],
+    );
+    assert_rejects("[[zones]]\nname = \"a\"\n", &["line 1: a store has three zones, but the file has 1"]);
+    assert_rejects("[zones.a]\n", &["line 1: zones must be an array of tables"]);
+    assert_rejects("zones = [1]\n", &["line 1: a zone must be a table"]);
     let three = with("name = \"c\"\ndirectory = \"/mnt/c\"\n");
-    let names: Vec<_> = settings(&three).unwrap().zones.iter().map(|zone| zone.name.to_string()).collect();
-    assert_eq!(names, ["c", "a", "b"], "as they stand in the file");
-    says(&with(""), &["1: this zone has no name"]);
-    says(&with("name = 3\n"), &["2: name takes a text"]);
-    says(&with("name = \"C!\"\n"), &["2:"]);
-    says(&with("name = \"b\"\n"), &["5: there is a zone b above already"]);
-    says(&with("name = \"c\"\ndirectroy = \"/mnt/c\"\n"), &["3: a zone has no setting directroy.", "Did you mean directory?"]);
-    says("[[zones]]\nname = \"a\"\n", &["1: a store has three zones, and here are 1"]);
-    says("[zones.a]\n", &["1: zones are tables of one list"]);
-    says("zones = [1]\n", &["1: a zone is a table"]);
-    let refused = serve(&three, &["--zone", "x=1", "--zone", "y=2", "--zone", "z=3"]).unwrap_err();
-    assert!(refused.contains("keep them in one of both"), "{refused}");
-    let options = serve(&three, &["--own-zone", "a"]).unwrap();
+    assert_error(serve("--zone x=1 --zone y=2 --zone z=3", &[], &three), &["use only one"]);
+    let options = serve("--own-zone a", &[], &three).unwrap();
     let places = crate::data_directory::zone_places(Path::new("/data"), &options).unwrap();
     assert_eq!(places.each_ref().map(|place| place.path.display().to_string()), ["/mnt/c", "/data/a", "/data/b"]);
-    let preference =
-        crate::data_directory::preference(places.each_ref().map(|place| &place.name), options.own_zone.as_ref()).unwrap();
+    let names = places.each_ref().map(|place| &place.name);
+    assert_eq!(names.map(cairn_types::ZoneName::as_str), ["c", "a", "b"], "file order");
+    let preference = crate::data_directory::preference(names, options.own_zone.as_ref()).unwrap();
     assert_eq!(preference.map(cairn_types::ZoneIndex::get), [1, 2, 0]);
-    let stranger = "d".parse().unwrap();
-    assert!(crate::data_directory::preference(places.each_ref().map(|place| &place.name), Some(&stranger)).is_err());
+    assert!(crate::data_directory::preference(names, Some(&"d".parse().unwrap())).is_err());
 }
 
 #[test]
-fn what_belongs_together_is_asked_for_wherever_it_was_given() {
-    let text = "[admin_api]\nlisten = \"127.0.0.1:0\"\ntoken_file = \"t\"\n[s3]\ntls_key = \"k\"\n";
-    assert!(serve(text, &["--tls-cert", "c"]).is_ok());
-    let refused = serve(text, &[]).unwrap_err();
-    assert!(refused.contains("--tls-key was given without --tls-cert"), "{refused}");
-    let refused = serve("[admin_api]\ntoken_file = \"t\"\n", &[]).unwrap_err();
-    assert!(refused.contains("without --admin-api-listen"), "{refused}");
+fn the_primary_wait_sets_the_deadlines_of_every_database_and_of_the_store() {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, "0f".repeat(32)).unwrap();
+    let zones =
+        ["a", "b", "c"].map(|name| format!("[[zones]]\nname = \"{name}\"\nmasters = [\"{name}.invalid:9333\"]\n")).concat();
+    for (list, wait, seconds, closed_after) in [
+        ("further_databases", "", 45, 60),
+        ("additional_databases", "primary_wait = \"2m\"", 120, 135),
+        ("additional_databases", "primary_wait = \"10s\"", 10, 60),
+    ] {
+        let file = format!("[postgresql]\nconnection = \"host=a\"\n{wait}\n[[{list}]]\nconnection = \"host=b\"\n{zones}");
+        let options = serve("", &[("CAIRN_MASTER_KEY_FILE", key.path().to_str().unwrap())], file).unwrap();
+        let settings = ClusteredSettings::of(&options, cairn_catalog::Limits::default()).unwrap().unwrap();
+        let store = crate::foundation::clustered_store_config(options.postgresql.primary_wait);
+        let waits = [
+            settings.database.postgres.wait_max,
+            settings.further[0].postgres.wait_max,
+            store.patience,
+            store.session.silence_max,
+        ];
+        assert_eq!((waits, store.session_silence_max.as_secs()), ([Duration::from_secs(seconds); 4], closed_after));
+    }
 }

@@ -7,8 +7,8 @@ use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
 use toml::de::{DeTable, DeValue};
 
-use super::read::{Value, Wrong, did_you_mean, entries, path, wrong};
-use super::suggest;
+use super::read::{ParseError, Value, entries, error_at, path, string, strings};
+use super::suggest::{did_you_mean, nearest};
 
 /// A zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,77 +78,78 @@ pub const KEYS: [&str; 16] = [
 const PATHS: [&str; 9] =
     ["directory", "write_key_file", "read_key_file", "grpc_ca", "grpc_cert", "grpc_key", "https_ca", "https_cert", "https_key"];
 /// How zones are asked for.
-const WRITE: &str = "write [[zones]] three times, with a name below each, or never";
+const ADVICE: &str = "write three [[zones]] tables, each with a name, or none";
 
 /// The zones, in the order in which they stand in the file.
-pub fn settings(value: &Value<'_>, at: usize, directory: &Path) -> Result<Vec<ZoneSettings>, Wrong> {
+pub fn settings(value: &Value<'_>, offset: usize, directory: &Path) -> Result<Vec<ZoneSettings>, ParseError> {
     let DeValue::Array(tables) = value.get_ref() else {
-        return wrong(at, format!("zones are tables of one list: {WRITE}"));
+        return error_at(offset, format!("zones must be an array of tables: {ADVICE}"));
     };
     let mut zones: Vec<ZoneSettings> = Vec::new();
     for table in tables {
-        let at = table.span().start;
-        let DeValue::Table(entries_of) = table.get_ref() else {
-            return wrong(at, format!("a zone is a table: {WRITE}"));
+        let offset = table.span().start;
+        let DeValue::Table(keys) = table.get_ref() else {
+            return error_at(offset, format!("a zone must be a table: {ADVICE}"));
         };
-        let zone = zone(entries_of, at, directory)?;
+        let zone = zone(keys, offset, directory)?;
         if zones.iter().any(|other| other.name == zone.name) {
-            return wrong(at, format!("there is a zone {} above already", zone.name));
+            return error_at(offset, format!("zone {} is listed twice", zone.name));
         }
         if let Some(other) = zones.iter().find(|other| other.cluster.is_some() != zone.cluster.is_some()) {
-            return wrong(
-                at,
-                format!("{} and {} are of two kinds: all three zones have masters, or none has", other.name, zone.name),
+            return error_at(
+                offset,
+                format!("only one of {} and {} has masters: either all three zones have masters, or none", other.name, zone.name),
             );
         }
         let masters = |zone: &ZoneSettings| zone.cluster.as_ref().map(|cluster| cluster.masters.clone()).unwrap_or_default();
         for other in &zones {
             if let Some(master) = masters(&zone).into_iter().find(|master| masters(other).contains(master)) {
-                let words = format!("the master {master} is one of {}, too: two zones on one cluster are one zone", other.name);
-                return wrong(at, words);
+                let message =
+                    format!("master {master} also belongs to zone {}: each zone needs its own SeaweedFS cluster", other.name);
+                return error_at(offset, message);
             }
         }
         zones.push(zone);
     }
     if zones.len() != ZONE_COUNT {
-        return wrong(at, format!("a store has three zones, and here are {}: {WRITE}", zones.len()));
+        return error_at(offset, format!("a store has three zones, but the file has {}: {ADVICE}", zones.len()));
     }
     Ok(zones)
 }
 
-fn zone(table: &DeTable<'_>, at: usize, directory: &Path) -> Result<ZoneSettings, Wrong> {
+fn zone(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<ZoneSettings, ParseError> {
     let (mut name, mut masters) = (None, None);
     let mut texts: BTreeMap<&'static str, String> = BTreeMap::new();
     for (key, value) in entries(table) {
         match &**key.get_ref() {
             "name" => {
-                let given: Result<ZoneName, _> = text("name", value)?.parse();
-                name = Some(given.or_else(|error| wrong(value.span().start, error.to_string()))?);
+                let given: Result<ZoneName, _> = string("name", value)?.parse();
+                name = Some(given.or_else(|error| error_at(value.span().start, error.to_string()))?);
             }
-            "masters" => masters = Some(list("masters", value)?),
+            "masters" => masters = Some(strings("masters", value)?),
             other => {
                 let Some(known) = KEYS.into_iter().find(|known| *known == other) else {
-                    let meant = suggest::nearest(other, KEYS).map(str::to_owned);
-                    return wrong(key.span().start, format!("a zone has no setting {other}.{}", did_you_mean(meant)));
+                    let suggestion = nearest(other, KEYS);
+                    return error_at(key.span().start, format!("unknown key {other} in [[zones]].{}", did_you_mean(suggestion)));
                 };
-                let given = text(known, value)?;
+                let given = string(known, value)?;
                 texts.insert(known, if PATHS.contains(&known) { path(given, directory) } else { given.to_owned() });
             }
         }
     }
-    let Some(name) = name else { return wrong(at, "this zone has no name: write name = \"…\" below [[zones]]") };
-    let place = texts.remove("directory").map(PathBuf::from);
+    let Some(name) = name else { return error_at(offset, "this zone has no name: write name = \"…\" below [[zones]]") };
+    let zone_directory = texts.remove("directory").map(PathBuf::from);
     let Some(masters) = masters else {
         if let Some(key) = texts.keys().next() {
-            return wrong(
-                at,
-                format!("{key} is a setting of SeaweedFS clusters, and {name} has no masters: write masters = [\"host:9333\"]"),
+            return error_at(
+                offset,
+                format!("{key} applies only to SeaweedFS zones, and {name} has no masters: add masters = [\"host:9333\"]"),
             );
         }
-        return Ok(ZoneSettings { name, directory: place, cluster: None });
+        return Ok(ZoneSettings { name, directory: zone_directory, cluster: None });
     };
-    if place.is_some() {
-        return wrong(at, format!("{name} has a directory and masters, too: a zone is one or the other"));
+    if zone_directory.is_some() {
+        return error_at(offset, format!("{name} has both a directory and masters; keep one of them"));
     }
     let mut file = |key| texts.remove(key).map(PathBuf::from);
     let (write_key_file, read_key_file) = (file("write_key_file"), file("read_key_file"));
@@ -161,18 +162,4 @@ fn zone(table: &DeTable<'_>, at: usize, directory: &Path) -> Result<ZoneSettings
     let cluster =
         ClusterSettings { masters, replication, disk_type, data_center, write_key_file, read_key_file, grpc_tls, https_tls };
     Ok(ZoneSettings { name, directory: None, cluster: Some(cluster) })
-}
-
-pub(super) fn text<'a>(key: &str, value: &'a Value<'_>) -> Result<&'a str, Wrong> {
-    let text = value.get_ref().as_str().filter(|text| !text.is_empty());
-    text.map_or_else(|| wrong(value.span().start, format!("{key} takes a text in quotes")), Ok)
-}
-
-pub(super) fn list(key: &str, value: &Value<'_>) -> Result<Vec<String>, Wrong> {
-    let texts = value.get_ref().as_array().into_iter().flatten().map(|value| text(key, value).map(str::to_owned));
-    let texts = texts.collect::<Result<Vec<_>, _>>()?;
-    if texts.is_empty() {
-        return wrong(value.span().start, format!("{key} takes a list of texts in quotes, such as [\"host:9333\"]"));
-    }
-    Ok(texts)
 }

@@ -318,7 +318,7 @@ fn certificate_file(check: &'static str, chain: &Path, key: &Path, now: u64) -> 
             "Give a certificate chain and its private key, both PEM.",
         );
     }
-    let first = CertificateDer::pem_file_iter(chain).ok().and_then(|mut chain| chain.next()?.ok());
+    let first = cairn_config::file::read_pem(chain).ok().and_then(|pem| CertificateDer::from_pem_slice(pem.as_bytes()).ok());
     let Some((from, to)) = first.and_then(|first| certificate::validity(&first)) else {
         let found = format!("{file}: how long the certificate is good cannot be read.");
         return Finding::warning(check, found, "Clients may refuse it.", "Look at it with openssl x509 -text.");

@@ -10,12 +10,16 @@ use std::time::Duration;
 
 use cairn_admin_client::Client;
 use cairn_admin_client::endpoint::{Endpoint as AdminEndpoint, Means, TOKEN_VARIABLE};
+use cairn_config::value::{choice, duration_in, listen_address};
 use cairn_operator::{ApiGroup, Endpoint, Fuse, OperatorError, Settings, Tally, definition};
 use clap::Args;
 use tokio::sync::watch;
 
 use self::gateway::AdministeredGateway;
-use crate::serve::ServeError;
+use crate::cli::days;
+use crate::config::Sources;
+use crate::logging::LogFormat;
+use crate::serve::{ServeError, bind};
 
 /// Which gateway, and what users are told of it.
 #[derive(Debug, Clone, Args)]
@@ -30,10 +34,10 @@ pub struct OperatorOptions {
     #[arg(long, env = "CAIRN_ADMIN_CA_CERT", value_name = "FILE")]
     pub ca_cert: Option<PathBuf>,
     /// The client certificate for it, PEM.
-    #[arg(long, env = "CAIRN_ADMIN_CLIENT_CERT", value_name = "FILE", requires = "client_key")]
+    #[arg(long, env = "CAIRN_ADMIN_CLIENT_CERT", value_name = "FILE")]
     pub client_cert: Option<PathBuf>,
     /// The client certificate's private key, PEM.
-    #[arg(long, env = "CAIRN_ADMIN_CLIENT_KEY", value_name = "FILE", requires = "client_cert")]
+    #[arg(long, env = "CAIRN_ADMIN_CLIENT_KEY", value_name = "FILE")]
     pub client_key: Option<PathBuf>,
     /// Where users reach S3, as it is to stand in their Secrets: https://s3.example
     #[arg(long, env = "CAIRN_S3_ENDPOINT", value_name = "URL")]
@@ -50,9 +54,10 @@ pub struct OperatorOptions {
     /// The name of this store, where buckets ask for one by spec.storagePool. One that asks for another is not made. It does not divide Buckets among several operators: each sees to namespaces of its own.
     #[arg(long, env = "CAIRN_STORAGE_POOL", value_name = "NAME")]
     pub storage_pool: Option<String>,
-    /// How long a key lives on that was replaced by the annotation apps.cozystack.io/rotate-credentials, seconds; a day when not given, a year at most.
-    #[arg(long, env = "CAIRN_CREDENTIALS_OVERLAP_S", value_name = "S", default_value_t = 86_400, value_parser = clap::value_parser!(u64).range(..=31_536_000))]
-    pub credentials_overlap_s: u64,
+    /// How long an old access key stays valid after the apps.cozystack.io/rotate-credentials annotation replaces it; up to 365d
+    #[arg(long, env = "CAIRN_CREDENTIALS_OVERLAP", value_name = "DURATION", default_value = "1d")]
+    #[arg(value_parser = duration_in(Duration::ZERO..=days(365)))]
+    pub credentials_overlap: Duration,
     /// The Lease by which one of several operators works, in the operator's own namespace. When not given it is cairn-operator, with the API group where that is another one. Operators for other
     /// namespaces need one of their own.
     #[arg(long, env = "CAIRN_LEASE", value_name = "NAME")]
@@ -61,8 +66,15 @@ pub struct OperatorOptions {
     #[arg(long, env = "CAIRN_WATCH_NAMESPACES", value_name = "NAME,…", value_delimiter = ',', value_parser = namespace)]
     pub watch_namespaces: Vec<String>,
     /// Where /healthz, /readyz and /metrics are served; nowhere when not given.
-    #[arg(long, env = "CAIRN_OPERATOR_LISTEN", value_name = "ADDR")]
+    #[arg(long, env = "CAIRN_OPERATOR_LISTEN", value_name = "ADDR:PORT", value_parser = listen_address)]
     pub listen: Option<SocketAddr>,
+    /// Log format: text, or json for one object per line
+    #[arg(long, env = "CAIRN_LOG_FORMAT", value_name = "FORMAT", default_value = "text", value_parser = choice::<LogFormat>())]
+    #[arg(hide_possible_values = true)]
+    pub log_format: LogFormat,
+    /// Where each option was set, for error messages.
+    #[arg(skip)]
+    pub sources: Sources,
     /// The group in which the resource is served.
     #[command(flatten)]
     pub group: GroupOptions,
@@ -84,6 +96,7 @@ fn cluster_name(text: &str) -> Result<String, String> {
 
 /// A namespace is a DNS label (RFC 1123).
 fn namespace(text: &str) -> Result<String, String> {
+    let text = text.trim();
     // A group is such labels, and at least two of them.
     let is_name = text.len() <= 63 && !text.contains('.') && format!("{text}.a").parse::<ApiGroup>().is_ok();
     if is_name { Ok(text.to_owned()) } else { Err("it is the name of a namespace".to_owned()) }
@@ -114,22 +127,10 @@ fn fuse() -> Fuse {
 
 async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
     let (fuse, tally) = (fuse(), Arc::new(Tally::default()));
-    let listener = match options.listen {
-        None => None,
-        Some(address) => Some(
-            tokio::net::TcpListener::bind(address)
-                .await
-                .map_err(|error| ServeError(format!("{address} cannot be listened on: {error}")))?,
-        ),
-    };
-    let authority = match &options.s3_ca_cert {
-        None => None,
-        Some(file) => Some(
-            tokio::fs::read_to_string(file)
-                .await
-                .map_err(|error| ServeError(format!("{} cannot be read: {error}", file.display())))?,
-        ),
-    };
+    let listener = bind(options.listen, options.sources.name("listen")).await?;
+    let authority = options.s3_ca_cert.as_deref().map(cairn_config::file::read_pem).transpose();
+    let authority = authority.map_err(|error| ServeError(format!("{}: {error}", options.sources.name("s3_ca_cert"))))?;
+    let authority = authority.map(|pem| pem.to_string());
     let endpoint = Endpoint::parse(&options.s3_endpoint, &options.region, authority).map_err(ServeError)?;
     if options.s3_ca_cert.is_some() && options.s3_endpoint.starts_with("http://") {
         tracing::warn!(
@@ -141,7 +142,7 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
         authority: options.ca_cert.clone(),
         certificate: options.client_cert.clone().zip(options.client_key.clone()),
     };
-    let admin = AdminEndpoint::new(&options.admin_endpoint, &means, std::env::var(TOKEN_VARIABLE).ok());
+    let admin = AdminEndpoint::new(&options.admin_endpoint, &means, cairn_config::variable(TOKEN_VARIABLE));
     let admin = Client::of_endpoint(admin.map_err(|failure| ServeError(failure.message))?);
     let gateway = AdministeredGateway::new(admin, options.s3_ca_cert.as_deref(), fuse.clone()).map_err(ServeError)?;
     let identity =
@@ -160,7 +161,7 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
         endpoint,
         cluster: options.cluster_name,
         pool: options.storage_pool,
-        overlap: Duration::from_secs(options.credentials_overlap_s),
+        overlap: options.credentials_overlap,
         lease,
         identity: format!("{identity}-{own:016x}"),
         tally: Arc::clone(&tally),

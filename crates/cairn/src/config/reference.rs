@@ -1,0 +1,68 @@
+//! Generates the option tables of `docs/reference/configuration.md` from the declarations.
+
+use std::fmt::Write as _;
+
+use clap::{Arg, CommandFactory};
+
+use super::read::keyed_options;
+use super::renamed::RENAMED;
+use super::{databases, variables, zones};
+use crate::cli::Cli;
+
+pub const PAGE: &str = include_str!("../../../../docs/reference/configuration.md");
+/// Everything after this line is generated.
+const MARKER: &str =
+    "<!-- Generated from the option declarations. To update: CAIRN_BLESS=1 cargo test -p cairn --lib reference -->\n";
+
+fn options_of(subcommand: &str) -> Vec<Arg> {
+    Cli::command().find_subcommand(subcommand).unwrap().get_arguments().cloned().collect()
+}
+
+fn row(arg: &Arg, key: Option<&str>) -> String {
+    let names = [arg.get_long().map(|long| format!("--{long}")), arg.get_env().map(|name| name.display().to_string())];
+    let names: Vec<_> = names.into_iter().flatten().chain(key.map(str::to_owned)).map(|name| format!("`{name}`")).collect();
+    let default = arg.get_default_values().first().map(|value| format!("`{}`", value.display())).unwrap_or_default();
+    let help = arg.get_long_help().or(arg.get_help()).unwrap().to_string();
+    let paragraphs: Vec<_> = help.split("\n\n").map(|paragraph| paragraph.trim_end_matches('.')).collect();
+    format!("| {} | {default} | {}. |\n", names.join("<br>"), paragraphs.join(". "))
+}
+
+fn tables() -> String {
+    let (keyed, serve, operator) = (keyed_options(), options_of("serve"), options_of("operator"));
+    let mut text = "\n## Options of `cairn serve` and `cairn doctor`\n".to_owned();
+    for group in serve.chunk_by(|one, next| one.get_help_heading() == next.get_help_heading()) {
+        let heading = group[0].get_help_heading().unwrap();
+        write!(text, "\n### {heading}\n\n| Flag, variable, key | Default | Description |\n|---|---|---|\n").unwrap();
+        text.extend(group.iter().map(|arg| row(arg, keyed.contains(arg).then(|| arg.get_id().as_str()))));
+    }
+    text += "\n## Options of `cairn operator`\n\n| Flag, variable | Default | Description |\n|---|---|---|\n";
+    text.extend(operator.iter().map(|arg| row(arg, None)));
+    text +=
+        "\n## Old names\n\nThese names keep working. They accept a unit too; a bare number has the unit in the last column.\n\n";
+    text += "| Old flag, variable, key | Current flag | Bare number |\n|---|---|---|\n";
+    for old in RENAMED {
+        let current = serve.iter().chain(&operator).find(|arg| arg.get_id() == old.id).unwrap().get_long().unwrap();
+        let key = if old.key.is_empty() { String::new() } else { format!("<br>`{}`", old.key) };
+        writeln!(text, "| `--{}`<br>`{}`{key} | `--{current}` | {} |", old.flag, old.variable(), old.unit).unwrap();
+    }
+    for arg in &serve {
+        for alias in arg.get_all_aliases().unwrap_or_default() {
+            writeln!(text, "| `--{alias}` | `--{}` |  |", arg.get_long().unwrap()).unwrap();
+        }
+    }
+    text
+}
+
+#[test]
+fn the_page_matches_the_declarations() {
+    let (written, generated) = PAGE.split_once(MARKER).unwrap();
+    if std::env::var_os("CAIRN_BLESS").is_some() {
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
+        std::fs::write(page, format!("{written}{MARKER}{}", tables())).unwrap();
+    } else {
+        assert!(generated == tables(), "docs/reference/configuration.md is out of date: {MARKER}");
+    }
+    for name in zones::KEYS.into_iter().chain(databases::KEYS).chain(variables::WITHOUT_FLAG) {
+        assert!(written.contains(&format!("| `{name}` |")), "docs/reference/configuration.md lacks {name}");
+    }
+}

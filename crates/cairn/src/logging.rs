@@ -1,0 +1,84 @@
+//! Process output as text or JSON: the log, start and stop announcements, fatal errors and panics.
+
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::io::{IsTerminal, Write};
+
+use clap::ValueEnum;
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
+
+const DEFAULT_FILTER: &str = "info,lsm_tree=warn";
+
+/// The format of everything that a gateway or the operator prints.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum LogFormat {
+    Text,
+    Json,
+}
+
+impl LogFormat {
+    /// Starts logging to standard error, filtered by `CAIRN_LOG`.
+    pub fn install(self) {
+        let filter = cairn_config::variable("CAIRN_LOG").map(EnvFilter::try_new).transpose();
+        let invalid = filter.as_ref().err().map(ToString::to_string);
+        let filter = filter.ok().flatten().unwrap_or_else(|| DEFAULT_FILTER.into());
+        let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_target(false);
+        match self {
+            Self::Text => log.with_ansi(std::io::stderr().is_terminal()).init(),
+            Self::Json => {
+                log.json().flatten_event(true).init();
+                std::panic::set_hook(Box::new(|panic| {
+                    let (thread, backtrace) = (std::thread::current(), Backtrace::capture());
+                    let backtrace =
+                        if backtrace.status() == BacktraceStatus::Captured { format!("\n{backtrace}") } else { String::new() };
+                    Self::Json.fatal(&format!("thread '{}' {panic}{backtrace}", thread.name().unwrap_or("unnamed")));
+                }));
+            }
+        }
+        if let Some(error) = invalid {
+            tracing::warn!("ignoring CAIRN_LOG: {error}");
+        }
+    }
+
+    /// Prints a start or stop message to standard output, regardless of the log filter.
+    pub fn announce(self, message: &str) {
+        // A closed output must not stop the process.
+        let _ = writeln!(std::io::stdout(), "{}", self.line("INFO", "", message));
+    }
+
+    /// Prints an error that ends the process or a thread to standard error, regardless of the log filter.
+    pub fn fatal(self, message: &str) {
+        let _ = std::io::stderr().write_all((self.line("ERROR", "cairn: ", message) + "\n").as_bytes());
+    }
+
+    /// A JSON line has the same fields as the log's other lines.
+    fn line(self, level: &str, text_prefix: &str, message: &str) -> String {
+        if self == Self::Text {
+            return format!("{text_prefix}{message}");
+        }
+        let mut timestamp = String::new();
+        let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
+        serde_json::json!({ "timestamp": timestamp, "level": level, "message": message }).to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The panic hook is global, so the test runs itself again in a child process and panics there.
+    #[test]
+    fn a_panic_is_one_json_line() {
+        if std::env::var_os("CAIRN_TEST_PANIC").is_some() {
+            LogFormat::Json.install();
+            assert!(std::thread::spawn(|| panic!("two\nlines")).join().is_err());
+            return;
+        }
+        let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+        child.args(["a_panic_is_one_json_line", "--nocapture"]).env("CAIRN_TEST_PANIC", "1").env("RUST_BACKTRACE", "0");
+        let line: serde_json::Value = serde_json::from_slice(&child.output().unwrap().stderr).unwrap();
+        let message = line["message"].as_str().unwrap();
+        assert!(line["level"] == "ERROR" && message.contains("logging.rs") && message.ends_with("two\nlines"), "{line}");
+    }
+}
