@@ -1,9 +1,9 @@
-//! Fills a bucket with millions of objects, for `cargo xtask bench --size`: through the catalog, past HTTP and bodies. It opens the engines of a
-//! data directory that no service has open (L10), so it is no way into a store that runs, and it is never shipped.
+//! Fills a bucket with millions of objects for `cargo xtask bench --size`, directly through the catalog. It opens a data
+//! directory that no gateway is using (L10), so it cannot reach a running store. It is never shipped.
 //!
-//! Of N objects without bytes N/10 are in the folder `many/`, and the others in 90 folders `folder-NN/`, under eight digits each. So a listing by
-//! delimiter at the bucket's root has 91 lines whatever N is, and one of them stands for N/10 keys. (`crates/cairn-load/src/keys.rs` knows these
-//! keys too.) With more than one version of each object all objects are in `many/`.
+//! Of N empty objects, N/10 have the prefix `many/` and the rest are spread over 90 prefixes `folder-NN/`, each followed by eight
+//! digits. A delimited listing of the bucket's root therefore has 91 entries for any N, and one of them covers N/10 keys.
+//! `crates/cairn-load/src/keys.rs` relies on these keys. With several versions per object, all objects are in `many/`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -26,19 +26,19 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 /// Fill a bucket of a data directory that is not in use. The root key comes from CAIRN_ROOT_ACCESS_KEY_ID and CAIRN_ROOT_SECRET_ACCESS_KEY.
 #[derive(Parser)]
 struct CommandLine {
-    /// The data directory; made when it is not there.
+    /// The data directory; created if it is missing.
     #[arg(long)]
     data: PathBuf,
-    /// The bucket; made when it is not there.
+    /// The bucket; created if it is missing.
     #[arg(long)]
     bucket: String,
-    /// How many versions there are to be, of all objects together.
+    /// The total number of object versions.
     #[arg(long)]
     objects: u64,
-    /// How many of them each object has; the bucket's versioning is enabled where these are several.
+    /// Versions per object. More than one enables versioning.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     versions: u64,
-    /// How many commits are under way at a time.
+    /// The number of concurrent commits.
     #[arg(long, default_value_t = 2048)]
     at_once: usize,
 }
@@ -54,7 +54,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn in_words(error: impl std::fmt::Display) -> String {
+fn to_message(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
@@ -62,13 +62,13 @@ async fn fill(command: CommandLine) -> Result<(), String> {
     let environment = Environment::real();
     let mut places = Vec::new();
     for name in ["geneva", "gland", "lucerne"] {
-        places.push(ZonePlace { name: name.parse().map_err(in_words)?, path: command.data.join(name) });
+        places.push(ZonePlace { name: name.parse().map_err(to_message)?, path: command.data.join(name) });
     }
-    std::fs::create_dir_all(&command.data).map_err(in_words)?;
+    std::fs::create_dir_all(&command.data).map_err(to_message)?;
     let places = places.try_into().map_err(|_| "three places")?;
-    let engines = Engines::open(&environment, &places, EngineSettings::default()).await.map_err(in_words)?;
+    let engines = Engines::open(&environment, &places, EngineSettings::default()).await.map_err(to_message)?;
     let filled = put_objects(&environment, &engines, &command).await;
-    // After an error too: the engines' threads panic where the runtime ends before them.
+    // Close after an error too: the engines' threads panic if the runtime ends first.
     engines.close().await;
     filled
 }
@@ -76,12 +76,12 @@ async fn fill(command: CommandLine) -> Result<(), String> {
 async fn put_objects(environment: &Environment, engines: &Engines, command: &CommandLine) -> Result<(), String> {
     let bucket = bucket(environment, engines, command).await?;
     let catalog = engines.catalog.as_ref();
-    let session = catalog.open_session(OpenSession { gateway: "fill".to_owned() }).await.map_err(in_words)?;
+    let session = catalog.open_session(OpenSession { gateway: "fill".to_owned() }).await.map_err(to_message)?;
     let keys = command.objects / command.versions;
     let many = if command.versions > 1 { keys } else { keys / 10 };
     stream::iter(0..command.objects)
         .map(|number| async move {
-            // An object's versions are written far apart, as they are in a bucket that lives.
+            // The versions of an object are written far apart, as in a real bucket.
             let number = number % keys.max(1);
             let key = if number < many {
                 format!("many/{number:08}")
@@ -89,7 +89,7 @@ async fn put_objects(environment: &Environment, engines: &Engines, command: &Com
                 let rest = number - many;
                 format!("folder-{:02}/{:08}", rest % 90, rest / 90)
             };
-            let key: ObjectKey = key.parse().map_err(in_words)?;
+            let key: ObjectKey = key.parse().map_err(to_message)?;
             let attributes = VersionAttributes {
                 etag: ETag::of_bytes(u128::from(number).to_be_bytes()),
                 checksum: None,
@@ -103,20 +103,20 @@ async fn put_objects(environment: &Environment, engines: &Engines, command: &Com
             };
             let (content, condition) = (NewContent::Inline(Bytes::new()), WriteCondition::None);
             let put = catalog.put_version(PutVersion { session, bucket, key, content, attributes, condition });
-            put.await.map_err(in_words)?;
+            put.await.map_err(to_message)?;
             Ok::<_, String>(())
         })
         .buffer_unordered(command.at_once.max(1))
         .try_collect::<()>()
         .await?;
-    catalog.close_session(session).await.map_err(in_words)?;
+    catalog.close_session(session).await.map_err(to_message)?;
     Ok(())
 }
 
-/// The bucket, owned by the root key's account, as the service makes both.
+/// Creates the bucket and its owner, the root account, as a gateway would.
 async fn bucket(environment: &Environment, engines: &Engines, command: &CommandLine) -> Result<BucketId, String> {
     let name = command.bucket.as_str();
-    let keys = cairn::master_key::load_or_make(environment, engines).await.map_err(in_words)?;
+    let keys = cairn::master_key::load_or_make(environment, engines).await.map_err(to_message)?;
     let store = Store::start(StoreParts {
         catalog: engines.catalog.clone(),
         zones: engines.zones(),
@@ -126,13 +126,13 @@ async fn bucket(environment: &Environment, engines: &Engines, command: &CommandL
     });
     let variable = |name: &str| std::env::var(name).map_err(|error| format!("{name}: {error}"));
     let (id, secret) = (variable("CAIRN_ROOT_ACCESS_KEY_ID")?, variable("CAIRN_ROOT_SECRET_ACCESS_KEY")?);
-    let root = Credentials::existing(&id, &secret).map_err(in_words)?;
-    let account = store.ensure_root(&"default".parse().map_err(in_words)?, "root", &root).await.map_err(in_words)?;
-    let found = store.bucket(TenantId::DEFAULT, name).await.map_err(in_words)?;
+    let root = Credentials::existing(&id, &secret).map_err(to_message)?;
+    let account = store.ensure_root(&"default".parse().map_err(to_message)?, "root", &root).await.map_err(to_message)?;
+    let found = store.bucket(TenantId::DEFAULT, name).await.map_err(to_message)?;
     let bucket = if let Some(bucket) = found {
         bucket
     } else {
-        let name = name.parse().map_err(in_words)?;
+        let name = name.parse().map_err(to_message)?;
         let request = CreateBucket {
             tenant: TenantId::DEFAULT,
             name,
@@ -141,14 +141,14 @@ async fn bucket(environment: &Environment, engines: &Engines, command: &CommandL
             object_ownership: ObjectOwnership::default(),
             lock: None,
         };
-        store.create_bucket(request).await.map_err(in_words)?
+        store.create_bucket(request).await.map_err(to_message)?
     };
     if command.versions > 1 {
-        store.set_versioning(bucket.id, Versioning::Enabled).await.map_err(in_words)?;
+        store.set_versioning(bucket.id, Versioning::Enabled).await.map_err(to_message)?;
     }
     store.stop(Duration::from_secs(10)).await;
-    // Its session is closed; what was left of earlier ones goes too.
+    // The store has closed its session. Close those of earlier runs too.
     let silent_for = Duration::ZERO;
-    engines.catalog.close_silent_sessions(CloseSilentSessions { silent_for }).await.map_err(in_words)?;
+    engines.catalog.close_silent_sessions(CloseSilentSessions { silent_for }).await.map_err(to_message)?;
     Ok(bucket.id)
 }

@@ -1,4 +1,4 @@
-//! Where lines of the access log go: to standard error, by a thread of their own, so that whoever reads them slowly holds up nobody.
+//! Writes the access log to standard error from its own thread, so that a slow reader never delays a request.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -7,22 +7,21 @@ use std::sync::mpsc::{self, SyncSender};
 use cairn_metrics::Counter;
 use cairn_s3::observe::{AccessLog, AccessLogConfig};
 
-/// Lines that may wait to be written; with more, lines are dropped and counted.
+/// The queue's capacity. Further lines are dropped and counted.
 const LINES_MAX: usize = 8192;
 
-/// Takes lines.
+/// The writer of access log lines, and its count of dropped ones.
 #[derive(Default)]
 pub struct Lines {
     dropped: Counter,
 }
 
 impl Lines {
-    /// Lines that were dropped so far.
     pub fn dropped(&self) -> u64 {
         self.dropped.get()
     }
 
-    /// A log that writes here.
+    /// Starts the thread and returns a log that writes to `output`.
     pub fn log(self: &Arc<Self>, config: AccessLogConfig, output: impl Write + Send + 'static) -> std::io::Result<AccessLog> {
         let (sender, receiver) = mpsc::sync_channel(LINES_MAX);
         std::thread::Builder::new().name("access log".to_owned()).spawn(move || write_all(&receiver, output))?;
@@ -39,7 +38,7 @@ impl Lines {
     }
 }
 
-/// Writes until nobody can send any more. What waits is written together: one call for many lines.
+/// Writes until every sender is dropped. Queued lines are batched into one write.
 fn write_all(receiver: &mpsc::Receiver<String>, mut output: impl Write) {
     let mut together = String::new();
     while let Ok(line) = receiver.recv() {
@@ -49,7 +48,7 @@ fn write_all(receiver: &mpsc::Receiver<String>, mut output: impl Write) {
         {
             together.push_str(&more);
         }
-        // Nobody is left to be told.
+        // There is nowhere to report a failure to write the log.
         let _ = output.write_all(together.as_bytes()).and_then(|()| output.flush());
         together.clear();
     }
@@ -59,7 +58,7 @@ fn write_all(receiver: &mpsc::Receiver<String>, mut output: impl Write) {
 mod tests {
     use super::*;
 
-    /// Takes nothing before it is let go.
+    /// A writer that blocks until it is released.
     struct Stuck(mpsc::Receiver<()>, Arc<parking_lot::Mutex<Vec<u8>>>);
 
     impl Write for Stuck {
@@ -75,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_is_stuck_costs_lines_and_holds_up_nobody() {
+    fn a_stalled_reader_drops_lines_without_blocking() {
         let (go_on, stuck) = mpsc::channel();
         let written = Arc::new(parking_lot::Mutex::new(Vec::new()));
         let lines = Arc::new(Lines::default());
@@ -83,7 +82,7 @@ mod tests {
         let output = Stuck(stuck, written.clone());
         let writer = std::thread::spawn(move || write_all(&receiver, output));
         let sink = lines.sink(sender);
-        // More than wait in the queue and in the writer's hands.
+        // More than the queue and the writer's batch can hold.
         let count = 3 * LINES_MAX;
         for number in 0..count {
             sink(format!("{number:020}\n"));

@@ -1,7 +1,7 @@
 //! What `cairn serve` prints once it accepts requests.
 //!
-//! Users paste the example commands into a shell, often in the directory that holds `cairn-data`. The commands therefore upload no
-//! local file and show no secret.
+//! Users paste the example commands into a shell, often in the directory that holds `cairn-data`. The commands therefore upload
+//! no local file and show no secret.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;

@@ -1,8 +1,8 @@
 //! The command line, and the one declaration of every option of `cairn serve`.
 //!
-//! A declaration gives the flag (`long`), the variable (`env`) and the key in the configuration file (`id`). Its doc comment is the
-//! text of `--help` and of `docs/reference/configuration.md`; the first paragraph must fit on one line of `-h`. Options that few
-//! deployments need have `hide_short_help`. [`crate::config`] combines the three sources.
+//! A declaration gives the flag (`long`), the variable (`env`) and the key in the configuration file (`id`). Its doc comment is
+//! the text of `--help` and of `docs/reference/configuration.md`; the first paragraph must fit on one line of `-h`. Options that
+//! few deployments need have `hide_short_help`. [`crate::config`] combines the three sources.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -291,7 +291,8 @@ pub struct PostgresqlOptions {
     pub replication: PostgresqlReplication,
     /// Declare that a primary stops by itself when its HA manager dies, as with Patroni's watchdog
     ///
-    /// Use it when the gateway cannot query Patroni's etcd. Without either, orphaned chunks are not collected and compaction is off.
+    /// Use it when the gateway cannot query Patroni's etcd. Without either, orphaned chunks are not collected and compaction is
+    /// off.
     #[arg(id = "postgresql.watchdog", long = "postgresql-watchdog", env = "CAIRN_POSTGRESQL_WATCHDOG", value_name = "BOOL")]
     #[arg(default_value_t = false, action = ArgAction::Set, value_parser = boolean, hide_short_help = true)]
     pub watchdog: bool,

@@ -1,4 +1,4 @@
-//! The directory that `--data` names: made with mode 0700, used by one process at a time (L10).
+//! The data directory and the zones' directories. The data directory is created with mode 0700 and locked by one process (L10).
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ use crate::cli::{DEFAULT_ZONES, ServeOptions};
 use crate::config::ZoneSettings;
 use crate::serve::ServeError;
 
-/// The data directory of this process.
+/// The locked data directory of this process.
 pub struct DataDirectory {
     /// Its absolute path.
     pub path: PathBuf,
@@ -50,7 +50,7 @@ impl DataDirectory {
     }
 }
 
-/// Where the three zones of this data directory are, where these are given for them, or none.
+/// The three zones' directories: those in `zones`, or the default ones in `data` if `zones` is empty.
 pub fn places(data: &std::path::Path, zones: &[(ZoneName, PathBuf)]) -> Result<[ZonePlace; ZONE_COUNT], ServeError> {
     let places: Vec<ZonePlace> = if zones.is_empty() {
         let place = |name: &str| name.parse().ok().map(|name| ZonePlace { path: data.join(format!("{name}")), name });
@@ -61,7 +61,7 @@ pub fn places(data: &std::path::Path, zones: &[(ZoneName, PathBuf)]) -> Result<[
     };
     let places: [ZonePlace; ZONE_COUNT] = places.try_into().map_err(|given: Vec<_>| {
         ServeError(format!(
-            "a store has three zones: give --zone NAME=DIR three times, or never. It was given {} times.",
+            "a store has three zones: use --zone NAME=DIR three times or not at all. It was used {} times.",
             given.len()
         ))
     })?;
@@ -69,7 +69,7 @@ pub fn places(data: &std::path::Path, zones: &[(ZoneName, PathBuf)]) -> Result<[
         for other in &places[index + 1..] {
             if place.name == other.name || place.path == other.path {
                 return Err(ServeError(format!(
-                    "the zones {} and {} must differ in name and in directory. Give each a directory of its own with --zone NAME=DIR.",
+                    "the zones {} and {} must differ in name and in directory. Give each its own directory with --zone NAME=DIR.",
                     place.name, other.name
                 )));
             }
@@ -78,7 +78,7 @@ pub fn places(data: &std::path::Path, zones: &[(ZoneName, PathBuf)]) -> Result<[
     Ok(places)
 }
 
-/// [`places`] by the options of a service: by its flags, or by its file.
+/// [`places`] for the zones of a gateway's flags or configuration file.
 pub fn zone_places(data: &Path, options: &ServeOptions) -> Result<[ZonePlace; ZONE_COUNT], ServeError> {
     if options.file_zones.is_empty() {
         return places(data, &options.zones);
@@ -92,7 +92,7 @@ pub fn directories(data: &Path, zones: &[ZoneSettings]) -> Vec<(ZoneName, PathBu
     zones.iter().map(|zone| (zone.name.clone(), directory(zone))).collect()
 }
 
-/// The zones as reads prefer them: the gateway's own first.
+/// The order in which reads try the zones, starting with the gateway's own.
 pub fn preference(zones: [&ZoneName; ZONE_COUNT], own: Option<&ZoneName>) -> Result<[ZoneIndex; ZONE_COUNT], ServeError> {
     let Some(own) = own else { return Ok(ZoneIndex::ALL) };
     let Some(at) = zones.iter().position(|zone| *zone == own) else {

@@ -1,4 +1,5 @@
-//! A service over several catalog databases (ADR 16): a store on each, and one front before them. Where there is one only, the front is its store.
+//! Runs one store per catalog database and routes requests between them (ADR 16). In embedded mode the single store is used
+//! directly.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,48 +17,50 @@ use tokio::task::JoinHandle;
 use crate::admin::clustered_backend;
 use crate::foundation::Engines;
 
-/// When a gateway looks first for what others have left between two databases, and how often from then on.
-const TIDY_FIRST: Duration = Duration::from_secs(60);
-const TIDY_EVERY: Duration = Duration::from_secs(3600);
+/// When a gateway first reconciles bucket names across databases, and the interval after that.
+const RECONCILE_DELAY: Duration = Duration::from_secs(60);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// The stores beside the first one, and the front.
+/// The stores of all databases, and the router in front of them.
 pub struct Databases {
     first: Arc<Store>,
     further: Vec<Arc<Store>>,
     front: Arc<dyn ObjectStore>,
     stop: watch::Sender<bool>,
-    tidying: Option<JoinHandle<()>>,
+    reconciler: Option<JoinHandle<()>>,
 }
 
 impl Databases {
-    /// Starts what is beside the first one. `config` is that of the first.
+    /// Starts the stores of the additional databases. `config` is that of the first store.
     pub fn start(environment: &Environment, engines: &Engines, first: &Arc<Store>, keys: &KeyRing, config: &StoreConfig) -> Self {
         let stop = watch::Sender::new(false);
         let further: Vec<Arc<Store>> = (1..)
             .zip(engines.further())
-            .map(|(database, of_it)| {
+            .map(|(database, engines)| {
                 let parts = StoreParts {
-                    catalog: of_it.catalog.clone(),
-                    zones: of_it.zones(),
+                    catalog: engines.catalog.clone(),
+                    zones: engines.zones(),
                     random: environment.random.clone(),
                     keys: keys.clone(),
                     config: StoreConfig { database, ..config.clone() },
                 };
                 let store = Store::start(parts);
-                of_it.serve(store.clone());
+                engines.serve(store.clone());
                 store
             })
             .collect();
-        // A gateway of a store that others have given a further database must see that it does not know it.
+        // Clustered mode always uses the router, so that a gateway notices a database that other gateways added and it does not
+        // know.
         if !engines.catalog().is_shared() {
-            return Self { first: first.clone(), further, front: first.clone(), stop, tidying: None };
+            return Self { first: first.clone(), further, front: first.clone(), stop, reconciler: None };
         }
         let divisions = further.iter().zip(engines.further());
-        let divisions = divisions.map(|(store, of_it)| Division { store: store.clone(), takes_buckets: of_it.takes_buckets });
+        let divisions = divisions.map(|(store, engines)| Division { store: store.clone(), takes_buckets: engines.takes_buckets });
         let divided =
             DividedStore::new(Division { store: first.clone(), takes_buckets: engines.takes_buckets() }, divisions.collect());
-        let tidying = (!further.is_empty()).then(|| tokio::spawn(tidy(first.clone(), divided.clone(), stop.subscribe())));
-        Self { first: first.clone(), further, front: divided, stop, tidying }
+        let reconciler =
+            (!further.is_empty()).then(|| tokio::spawn(reconcile_names(first.clone(), divided.clone(), stop.subscribe())));
+        Self { first: first.clone(), further, front: divided, stop, reconciler }
     }
 
     /// The stores of the additional catalog databases.
@@ -65,12 +68,12 @@ impl Databases {
         &self.further
     }
 
-    /// What clients see.
+    /// The store that serves S3 requests.
     pub fn front(&self) -> Arc<dyn ObjectStore> {
         self.front.clone()
     }
 
-    /// All of it, for administration.
+    /// The admin server's view of all databases.
     pub fn open(&self, environment: &Environment, engines: &Engines) -> Open {
         let one = |store: &Arc<Store>, catalog, below, further| Open {
             store: store.clone(),
@@ -81,25 +84,25 @@ impl Databases {
             further,
         };
         let further = self.further.iter().zip(engines.further());
-        let further = further.map(|(store, of_it)| one(store, of_it.catalog.clone(), clustered_backend(of_it), Vec::new()));
+        let further = further.map(|(store, engines)| one(store, engines.catalog.clone(), clustered_backend(engines), Vec::new()));
         one(&self.first, engines.catalog(), engines.below(), further.collect())
     }
 
-    /// Stops all stores, the first one last: the others need nothing of it by then.
+    /// Stops all stores. The first one stops last, because the others depend on it.
     pub async fn stop(self, at_most: Duration) {
         self.stop.send_replace(true);
-        if let Some(tidying) = self.tidying {
-            let _ = tidying.await;
+        if let Some(reconciler) = self.reconciler {
+            let _ = reconciler.await;
         }
         futures::future::join_all(self.further.iter().map(|store| store.stop(at_most))).await;
         self.first.stop(at_most).await;
     }
 }
 
-/// One gateway does it for all.
-async fn tidy(first: Arc<Store>, divided: Arc<DividedStore>, mut stop: watch::Receiver<bool>) {
-    // Names that were forgotten are given back before somebody takes them.
-    let mut pause = if divided.may_lack_names().await { Duration::ZERO } else { TIDY_FIRST };
+/// Reconciles bucket names with the buckets in other databases. One gateway does this for all.
+async fn reconcile_names(first: Arc<Store>, divided: Arc<DividedStore>, mut stop: watch::Receiver<bool>) {
+    // After a restore, recover lost names at once, before a client can take them.
+    let mut pause = if divided.may_lack_names().await { Duration::ZERO } else { RECONCILE_DELAY };
     loop {
         tokio::select! {
             biased;
@@ -107,7 +110,7 @@ async fn tidy(first: Arc<Store>, divided: Arc<DividedStore>, mut stop: watch::Re
             () = tokio::time::sleep(pause) => {}
         }
         let is_urgent = pause.is_zero();
-        pause = TIDY_EVERY;
+        pause = RECONCILE_INTERVAL;
         if !is_urgent && !first.does(Work::Collect).await {
             continue;
         }
@@ -119,9 +122,9 @@ async fn tidy(first: Arc<Store>, divided: Arc<DividedStore>, mut stop: watch::Re
         match tidied {
             Ok(Tidied { freed: 0, named: 0, nameless: 0 }) => {}
             Ok(Tidied { freed, named, nameless }) => {
-                tracing::warn!(freed, named, nameless, "names and buckets in different catalog databases were put right");
+                tracing::warn!(freed, named, nameless, "reconciled bucket names across the catalog databases");
             }
-            Err(error) => tracing::warn!(%error, "names and buckets in different catalog databases cannot be compared now"),
+            Err(error) => tracing::warn!(%error, "cannot reconcile bucket names across the catalog databases"),
         }
     }
 }

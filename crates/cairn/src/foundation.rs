@@ -1,4 +1,4 @@
-//! What a store is built on: directories of this machine, or a database and clusters. Chosen by the configuration, and then the same to all above.
+//! Selects the engines for the configured deployment mode. Everything above them is the same in both modes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::embedded::EngineSettings;
 use crate::serve::ServeError;
 use crate::{clustered, data_directory, embedded, master_key, memory};
 
-/// What a new zone takes of its disk before anything is stored: prewritten files of the log, and a little.
+/// The disk space that an empty zone needs, mostly for preallocated log files.
 const NEW_ZONE_BYTES: u64 = 100 << 20;
 
 /// A session is closed by other gateways after it has been silent for the primary wait plus this margin. No heartbeat gets
@@ -32,16 +32,16 @@ const SILENCE_MARGIN: Duration = Duration::from_secs(15);
 /// The lowest such limit, so that a gateway with a short wait does not close the sessions of gateways with the default wait.
 const SILENCE_MIN: Duration = Duration::from_secs(60);
 
-/// What the configuration asks for. Nothing is open or made yet.
+/// The settings of the configured mode, before anything is opened or created.
 pub enum Foundation {
-    /// Three directories of this machine.
+    /// Embedded mode: three local directories.
     Directories([ZonePlace; ZONE_COUNT], Box<EngineSettings>),
-    /// A catalog in PostgreSQL, and three SeaweedFS clusters.
+    /// Clustered mode: a catalog in PostgreSQL and three SeaweedFS clusters.
     Clusters(Box<ClusteredSettings>),
 }
 
 impl Foundation {
-    /// By these options, for a process with this data directory.
+    /// Derives the settings from the options and the data directory.
     pub fn of(data: &Path, options: &ServeOptions) -> Result<Self, ServeError> {
         let limits = Limits { garbage_grace: options.garbage_grace_period, ..Limits::default() };
         if let Some(settings) = ClusteredSettings::of(options, limits.clone())? {
@@ -65,7 +65,7 @@ impl Foundation {
         Ok(Self::Directories(data_directory::zone_places(data, options)?, Box::new(settings)))
     }
 
-    /// The zones' names, and where each is, for people.
+    /// Each zone's name and location, for messages.
     pub fn zones(&self) -> [(ZoneName, String); ZONE_COUNT] {
         match self {
             Self::Directories(places, _) => places.each_ref().map(|place| (place.name.clone(), place.path.display().to_string())),
@@ -75,7 +75,7 @@ impl Foundation {
         }
     }
 
-    /// Opens the store, or makes it where there is none.
+    /// Opens the store, or creates it if there is none.
     pub async fn open(self, environment: &Environment) -> Result<Engines, ServeError> {
         match self {
             Self::Directories(places, settings) => match embedded::Engines::open(environment, &places, *settings).await {
@@ -90,16 +90,15 @@ impl Foundation {
     }
 }
 
-/// The engines of a store, open.
+/// The open engines of a store.
 pub enum Engines {
-    /// Three directories of this machine.
+    /// Embedded mode.
     Directories(embedded::Engines),
-    /// A catalog in PostgreSQL, and three SeaweedFS clusters; the master key that gateways share.
+    /// Clustered mode, with the master key that all gateways share.
     Clusters(clustered::Engines, KeyRing),
 }
 
 impl Engines {
-    /// All metadata.
     pub fn catalog(&self) -> Arc<dyn Catalog> {
         match self {
             Self::Directories(engines) => engines.catalog.clone(),
@@ -107,7 +106,6 @@ impl Engines {
         }
     }
 
-    /// The zones' chunks.
     pub fn zones(&self) -> [Arc<dyn Zone>; ZONE_COUNT] {
         match self {
             Self::Directories(engines) => engines.zones(),
@@ -115,7 +113,7 @@ impl Engines {
         }
     }
 
-    /// What secrets are sealed under (K1).
+    /// The master key that encrypts secrets (K1).
     pub async fn keys(&self, environment: &Environment) -> Result<KeyRing, ServeError> {
         match self {
             Self::Directories(engines) => master_key::load_or_make(environment, engines).await,
@@ -131,7 +129,7 @@ impl Engines {
         }
     }
 
-    /// The engines, for administration.
+    /// The admin server's view of the engines.
     pub fn below(&self) -> Below {
         match self {
             Self::Directories(engines) => embedded_backend(engines),
@@ -139,14 +137,14 @@ impl Engines {
         }
     }
 
-    /// The store is open on them.
+    /// Reports that the store is open.
     pub fn serve(&self, store: &Arc<Store>) {
         if let Self::Clusters(engines, _) = self {
             engines.serve(store.clone());
         }
     }
 
-    /// The engines of further catalog databases, in the order of their numbers (ADR 16).
+    /// The engines of the additional catalog databases, in the order of their numbers (ADR 16).
     pub fn further(&self) -> &[clustered::Engines] {
         match self {
             Self::Directories(_) => &[],
@@ -154,7 +152,7 @@ impl Engines {
         }
     }
 
-    /// Whether new buckets are given to the first database.
+    /// Whether new buckets are placed in the first database.
     pub fn takes_buckets(&self) -> bool {
         match self {
             Self::Directories(_) => true,
@@ -162,7 +160,6 @@ impl Engines {
         }
     }
 
-    /// Closes them.
     pub async fn close(self) {
         match self {
             Self::Directories(engines) => engines.close().await,
@@ -171,8 +168,8 @@ impl Engines {
     }
 }
 
-/// Derives the store's deadlines from the primary wait. The S3 layer has no deadline of its own for the store, and readiness lasts
-/// as long as the writer session is in use.
+/// Derives the store's deadlines from the primary wait. The S3 layer has no deadline of its own for the store, and readiness
+/// lasts as long as the writer session is in use.
 pub(crate) fn clustered_store_config(primary_wait: Duration) -> StoreConfig {
     let mut config = StoreConfig { patience: primary_wait, ..StoreConfig::default() };
     config.session.silence_max = primary_wait;
@@ -181,21 +178,21 @@ pub(crate) fn clustered_store_config(primary_wait: Duration) -> StoreConfig {
     config
 }
 
-/// Says where there is little space, which may be why a start failed.
+/// Adds the zones that are low on space to a startup error, since that may be its cause.
 async fn with_free_space(environment: &Environment, places: &[ZonePlace; ZONE_COUNT], error: ServeError) -> ServeError {
-    let mut words = error.0;
+    let mut message = error.0;
     for place in places {
-        // A zone that could not be made has no directory yet.
+        // A zone that could not be created has no directory yet, so try its parent too.
         for directory in place.path.ancestors().take(2) {
             let Ok(free) = environment.disk.free_bytes(directory).await else { continue };
             if free < NEW_ZONE_BYTES {
                 let (free, wanted) = (free >> 20, NEW_ZONE_BYTES >> 20);
-                let place = format!("\n  {} has {free} MiB free; a new zone takes some {wanted} MiB.", directory.display());
-                words += &place;
-                words += " Free some space, or give other directories with --data or --zone.";
+                let place = format!("\n  {} has {free} MiB free; a new zone needs about {wanted} MiB.", directory.display());
+                message += &place;
+                message += " Free some space, or set other directories with --data or --zone.";
             }
             break;
         }
     }
-    ServeError(words)
+    ServeError(message)
 }

@@ -1,5 +1,5 @@
-//! Entry points for fuzzing, one for each parser of bytes that administrators, or whoever reaches the administration's port, can write. They
-//! panic when a property does not hold that callers rely on; `cairn-fuzz` runs them.
+//! Fuzzing entry points for the parsers of input from administrators and from clients of the admin port. Each panics if a
+//! property that callers rely on does not hold. `cairn-fuzz` runs them.
 
 pub use cairn_admin_client::fuzz::endpoint;
 pub use cairn_admin_server::fuzz::{bearer_token, request, tokens};
@@ -9,7 +9,7 @@ use cairn_operator::{ApiGroup, Endpoint, quantity};
 use crate::doctor::certificate::validity;
 use crate::{cli, clustered, config, root_key};
 
-/// `cairn.toml`. What is refused is refused with words, and with a place in the file.
+/// `cairn.toml`. Every error has a message and a valid position.
 pub fn configuration(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     if let Err(error) = config::read::settings(text, "/etc/cairn".as_ref()) {
@@ -17,16 +17,16 @@ pub fn configuration(data: &[u8]) {
     }
 }
 
-/// The file of the root key. What is read is written again as the same key.
+/// The root key file. A parsed key survives a round trip.
 pub fn root_key_file(data: &[u8]) {
     let Some(found) = std::str::from_utf8(data).ok().and_then(root_key::parse) else { return };
     let again = root_key::parse(&root_key::text(&found));
     let is_same =
         again.is_some_and(|again| again.access_key_id == found.access_key_id && again.secret.expose() == found.secret.expose());
-    assert!(is_same, "a root key is not what it was");
+    assert!(is_same, "the root key changed in a round trip");
 }
 
-/// A quantity, an endpoint of S3, an API group, a master's address or a zone. The first two are read again from how they are written.
+/// Option values. Quantities, sizes and S3 endpoints survive a round trip, and a quantity means the same as a size.
 pub fn option_value(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     if let Ok(count) = quantity::parse(text) {
@@ -43,7 +43,7 @@ pub fn option_value(data: &[u8]) {
     let _ = (text.parse::<ApiGroup>(), clustered::settings::grpc_address(text), cli::parse_zone(text));
 }
 
-/// A certificate, DER. What follows it says nothing of how long it is good.
+/// A DER certificate. Trailing bytes do not affect its validity period.
 pub fn certificate(data: &[u8]) {
     if let Some(found) = validity(data) {
         assert_eq!(validity(&data.repeat(2)), Some(found));

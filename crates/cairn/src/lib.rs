@@ -1,7 +1,7 @@
-//! Cairn put together: the engines of one machine opened and closed in order, the store over them, its S3 front, its administration.
+//! The `cairn` binary as a library: option parsing, wiring, telemetry and shutdown.
 //!
-//! The binary is [`run`] and nothing else. [`embedded`] and [`master_key`] can be opened by themselves, on any
-//! [`Environment`](cairn_disk::Environment): so that tests run the whole of it on a simulated machine.
+//! The binary only calls [`run`]. [`embedded`] and [`master_key`] work on any [`Environment`](cairn_disk::Environment), so that
+//! tests can run a whole store on a simulated machine.
 
 mod access_log;
 mod admin;
@@ -32,7 +32,7 @@ use crate::cli::Command;
 use crate::config::Invocation;
 use crate::logging::LogFormat;
 
-/// Does what the command line says.
+/// Runs the subcommand on the process's command line.
 #[must_use]
 pub fn run() -> ExitCode {
     let Invocation { cli, log_format, warnings } = Invocation::of_process();

@@ -96,8 +96,8 @@ pub struct LimitOptions {
     pub http2_connection_window: u64,
     /// Memory for enlarged HTTP/2 windows. 0 disables them
     ///
-    /// A connection gets an 8 MiB window with its first large upload and keeps it until it closes. Without one, an upload is limited
-    /// to one stream window per round trip.
+    /// A connection gets an 8 MiB window with its first large upload and keeps it until it closes. Without one, an upload is
+    /// limited to one stream window per round trip.
     #[arg(id = "limits.http2_upload_memory", long = "http2-upload-memory", env = "CAIRN_HTTP2_UPLOAD_MEMORY")]
     #[arg(value_name = "SIZE", default_value = "128MiB", value_parser = size, hide_short_help = true)]
     pub http2_upload_memory: u64,

@@ -1,8 +1,9 @@
-//! The binary of Cairn: S3 object storage whose data stands in three datacentres.
+//! Cairn: S3 object storage replicated across three datacentres.
 
 use std::process::ExitCode;
 
-/// It takes memory from the system in huge pages, where glibc's takes a system call and a page fault for each block that a cache grows by (ADR 21).
+/// mimalloc takes memory from the kernel in huge pages. glibc needs a system call and a page fault for each block that a cache
+/// grows by (ADR 21).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

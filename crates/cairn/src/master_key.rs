@@ -1,5 +1,5 @@
-//! The master key of an embedded store (K1): made once, kept as one share of three in each zone's directory, and shared anew when a zone
-//! begins a new life.
+//! The master key of an embedded store (K1). It is created once and split into three shares, one per zone directory. A zone with
+//! a new incarnation triggers a new generation of shares.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,88 +20,87 @@ use cairn_types::records::ZoneSet;
 use crate::embedded::Engines;
 use crate::serve::ServeError;
 
-/// How long a start waits for two zones' directories.
+/// How long startup waits for the zones' directories.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// How often it is looked whether a zone needs a share.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// How often the zones are checked for a missing share.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Recovers the master key from the zones, or makes it where the store has no secret yet; then keeps three shares standing.
+/// Reconstructs the master key from its shares, or creates it if the store has no secrets yet. Then keeps all three shares in
+/// place.
 ///
-/// Nothing is sealed under a key before all three zones hold their share, as nothing is acknowledged before all three are formed (L8): with a
-/// zone that never had one, the loss of another would be the loss of the key. A zone that loses its share later gets one again.
+/// Nothing is encrypted with a key before all three zones hold their share, just as nothing is acknowledged before all three
+/// zones are formed (L8). If one zone had never had a share, losing another would lose the key.
 pub async fn load_or_make(environment: &Environment, engines: &Engines) -> Result<KeyRing, ServeError> {
-    let keeper = Keeper { environment: environment.clone(), log: engines.log.clone() };
-    let directories = keeper.directories_when(2).await?;
-    let found = keeper.read(&directories).await?;
+    let supervisor = ShareSupervisor { environment: environment.clone(), log: engines.log.clone() };
+    let directories = supervisor.directories_when(2).await?;
+    let found = supervisor.read(&directories).await?;
     let request = ListAccessKeys { account: None, after: None, limit: 1 };
     let sealed = engines.catalog.list_access_keys(request).await;
-    let sealed = sealed.map_err(|error| ServeError(format!("the catalog does not answer: {error}")))?;
+    let sealed = sealed.map_err(|error| ServeError(format!("cannot list the access keys in the catalog: {error}")))?;
     let key = match recover(&found) {
-        Ok(recovered) if !sealed.entries.is_empty() || stands_everywhere(&found) => recovered.key,
+        Ok(recovered) if !sealed.entries.is_empty() || is_in_every_zone(&found) => recovered.key,
         Err(reason) if !sealed.entries.is_empty() => {
             return Err(ServeError(format!(
-                "The master key cannot be had: {reason}. Access keys are sealed under it. Nothing was changed. Restore a zone's \
-                 directory that has a file key-share-N."
+                "cannot reconstruct the master key, which encrypts the access keys: {reason}. Nothing was changed. Restore the \
+                 key-share-N files of at least two zones (docs/operations/backup-and-restore.md)."
             )));
         }
-        // A start that ended before all three zones had their share.
+        // This is a new store, or an earlier start ended before all three zones had their share.
         _ => {
             let key = MasterKey::generate(&*environment.random);
-            let directories = keeper.directories_when(ZONE_COUNT).await?;
-            let generation = keeper.read(&directories).await?.iter().map(|share| share.generation).max().unwrap_or(0) + 1;
-            keeper.issue(&key, generation, &directories, ZONE_COUNT).await?;
+            let directories = supervisor.directories_when(ZONE_COUNT).await?;
+            let generation = supervisor.read(&directories).await?.iter().map(|share| share.generation).max().unwrap_or(0) + 1;
+            supervisor.issue(&key, generation, &directories, ZONE_COUNT).await?;
             key
         }
     };
     let ring = KeyRing::new(key.clone());
-    environment.executor.spawn_worker("key shares", Box::pin(keeper.run(key)));
+    environment.executor.spawn_worker("key shares", Box::pin(supervisor.run(key)));
     Ok(ring)
 }
 
 /// Whether every zone holds its share of the newest generation.
-fn stands_everywhere(found: &[KeyShare]) -> bool {
+fn is_in_every_zone(found: &[KeyShare]) -> bool {
     let newest = found.iter().map(|share| share.generation).max();
     let zones: ZoneSet = found.iter().filter(|share| Some(share.generation) == newest).map(|share| share.zone).collect();
     zones == ZoneSet::ALL
 }
 
-struct Keeper {
+struct ShareSupervisor {
     environment: Environment,
     log: Arc<Replicated<CatalogMachine>>,
 }
 
 type Directories = [Option<Arc<ZoneDirectory>>; ZONE_COUNT];
 
-impl Keeper {
+impl ShareSupervisor {
     fn directories(&self) -> Directories {
         self.log.zones().each_ref().map(|zone| zone.borrow().directory.clone())
     }
 
-    /// The zones' directories once so many are there.
+    /// Waits until at least `count` zone directories are available.
     async fn directories_when(&self, count: usize) -> Result<Directories, ServeError> {
         let started = self.environment.clock.monotonic();
         loop {
             let directories = self.directories();
             let present = directories.iter().flatten().count();
             let waited = self.environment.clock.monotonic().saturating_sub(started);
-            // A third that is about to come is worth a moment: its share may be the one that fits.
+            // Wait a moment for the third zone, whose share may be the one that is needed.
             if present == ZONE_COUNT || (present >= count && waited > Duration::from_secs(1)) {
                 return Ok(directories);
             }
             if waited > WAIT_MAX {
                 return Err(ServeError(if count < ZONE_COUNT {
-                    "fewer than two zones can be read, so the master key cannot be had".to_owned()
+                    "cannot reconstruct the master key: fewer than two zones are readable".to_owned()
                 } else {
-                    "The store's master key is made once, in all three zones, and not all of them can be written. Nothing is served until \
-                     they can."
-                        .to_owned()
+                    "cannot create the master key: a new store needs all three zones to be writable".to_owned()
                 }));
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// The shares in these zones that are of this store and of the zone they lie in.
+    /// Reads the shares that belong to this store and to the zone that holds them.
     async fn read(&self, directories: &Directories) -> Result<Vec<KeyShare>, ServeError> {
         let mut found = Vec::new();
         for (zone, directory) in ZoneIndex::ALL.into_iter().zip(directories) {
@@ -111,15 +110,15 @@ impl Keeper {
             for (generation, share) in shares {
                 match share {
                     Ok(share) if share.store == self.log.store() && share.zone == zone => found.push(share),
-                    Ok(_) => tracing::warn!(%zone, generation, "a share of another zone's or store's master key is passed over"),
-                    Err(reason) => tracing::warn!(%zone, generation, %reason, "a share of the master key cannot be read"),
+                    Ok(_) => tracing::warn!(%zone, generation, "ignoring a master key share of another zone or store"),
+                    Err(reason) => tracing::warn!(%zone, generation, %reason, "cannot read a master key share"),
                 }
             }
         }
         Ok(found)
     }
 
-    /// Puts a new generation of shares into these zones; fails where fewer than so many take theirs.
+    /// Writes a new generation of shares. Fails if fewer than `count_min` zones accept theirs.
     async fn issue(
         &self,
         key: &MasterKey,
@@ -142,41 +141,41 @@ impl Keeper {
             }
         }
         if written < count_min {
-            let words = format!("the master key's shares could not be kept in {count_min} zones: {}", reasons.join("; "));
-            return Err(ServeError(words));
+            let message = format!("cannot write master key shares to {count_min} zones: {}", reasons.join("; "));
+            return Err(ServeError(message));
         }
         Ok(())
     }
 
     async fn run(self, key: MasterKey) {
         loop {
-            if let Err(error) = self.look(&key).await {
-                tracing::warn!(%error, "the master key could not be shared anew");
+            if let Err(error) = self.check(&key).await {
+                tracing::warn!(%error, "cannot renew the master key shares");
             }
             tokio::select! {
                 biased;
                 () = self.log.stopped() => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
         }
     }
 
-    /// Where all three zones are there and one lacks its share, shares anew; removes generations that are no longer needed.
-    async fn look(&self, key: &MasterKey) -> Result<(), ServeError> {
+    /// While all three zones are online: issues new shares if one is missing, and otherwise deletes obsolete generations.
+    async fn check(&self, key: &MasterKey) -> Result<(), ServeError> {
         let directories = self.directories();
         if directories.iter().any(Option::is_none) {
             return Ok(());
         }
         let found = self.read(&directories).await?;
-        let mut standing: BTreeMap<u64, ZoneSet> = BTreeMap::new();
+        let mut zones_by_generation: BTreeMap<u64, ZoneSet> = BTreeMap::new();
         for share in found.iter().filter(|share| share.key_id == key.id()) {
-            let zones = standing.entry(share.generation).or_default();
+            let zones = zones_by_generation.entry(share.generation).or_default();
             *zones = zones.with(share.zone);
         }
         let newest = found.iter().map(|share| share.generation).max().unwrap_or(0);
-        if standing.get(&newest).is_none_or(|zones| zones.len() < ZONE_COUNT) {
+        if zones_by_generation.get(&newest).is_none_or(|zones| zones.len() < ZONE_COUNT) {
             self.issue(key, newest + 1, &directories, 2).await?;
-            tracing::info!(generation = newest + 1, "the master key was shared anew");
+            tracing::info!(generation = newest + 1, "issued a new generation of master key shares");
             return Ok(());
         }
         for generation in removable(&found, key.id()) {

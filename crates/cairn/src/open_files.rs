@@ -1,35 +1,35 @@
-//! How many files and connections the process may have open.
+//! Fits the connection limit to the file descriptor limit.
 //!
-//! The limit that a shell or a service manager gives is often the "soft" one, made for programs that use select(2): the process may raise it to the
-//! "hard" one by itself, and does. Where that is too low for the connections that are allowed, fewer are: connections that could still be
-//! accepted must never take the descriptors that the zones need.
+//! Shells and service managers often set a low soft limit for programs that use select(2), so the process raises it to the hard
+//! limit. If that is still too low, fewer connections are accepted: clients must never take the descriptors that the zones need.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// What is open beside connections to S3: segments, logs and the key-value stores of three zones, administration, and room.
+/// Descriptors reserved for everything but S3 connections: three zones' segments, logs and key-value stores, the admin API, and a
+/// margin.
 const OTHERS: u64 = 2048;
-/// What is asked for where there is no limit: Linux's own default bound of one process (`fs.nr_open`).
+/// The soft limit to request if there is no hard limit: Linux's default maximum per process (`fs.nr_open`).
 const UNLIMITED: u64 = 1 << 20;
 
-/// Raises the limit as far as it may be raised. Gives what it is then.
+/// Raises the soft limit as far as possible and returns it.
 pub fn raise() -> u64 {
     let before = getrlimit(Resource::Nofile);
     let wanted = before.maximum.unwrap_or(UNLIMITED);
     if before.current.is_some_and(|current| current < wanted)
         && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum: before.maximum })
     {
-        tracing::warn!(%error, "the limit of open files cannot be raised");
+        tracing::warn!(%error, "cannot raise the open file limit");
     }
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// How many connections there may be within this limit of open files, of so many that are wanted.
+/// How many of `wanted` connections fit within `limit` descriptors.
 pub fn connections_within(limit: u64, wanted: usize) -> usize {
     let within = limit.saturating_sub(OTHERS).max(limit / 4).max(1);
     wanted.min(usize::try_from(within).unwrap_or(usize::MAX))
 }
 
-/// The same, with a word in the log where it is fewer.
+/// Like [`connections_within`], with a warning if the result is lower than `wanted`.
 pub fn allowed_connections(limit: u64, wanted: usize) -> usize {
     let allowed = connections_within(limit, wanted);
     if allowed < wanted {
@@ -37,8 +37,8 @@ pub fn allowed_connections(limit: u64, wanted: usize) -> usize {
             open_files_max = limit,
             connections_wanted = wanted,
             connections_max = allowed,
-            "the limit of open files is too low for --max-connections: fewer connections are taken at once. Raise the hard limit to {} \
-             (ulimit -Hn, or LimitNOFILE= in systemd's unit), or give a lower --max-connections",
+            "the open file limit is too low for --max-connections, so fewer connections are accepted. Raise the hard limit to {} \
+             (ulimit -Hn, or LimitNOFILE= in the systemd unit), or lower --max-connections",
             wanted as u64 + OTHERS
         );
     }

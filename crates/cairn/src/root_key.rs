@@ -1,4 +1,4 @@
-//! The root key: taken from the environment, or made once and kept in a file that only its owner can read.
+//! The root key. It comes from the environment, or is created once and stored in a file that only its owner can read.
 
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
@@ -16,17 +16,16 @@ pub const SECRET_VARIABLE: &str = "CAIRN_ROOT_SECRET_ACCESS_KEY";
 const FILE_NAME: &str = "root-credentials";
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The root key and where it is kept.
+/// The root key and its origin.
 pub struct RootKey {
-    /// Both halves.
     pub credentials: Credentials,
     /// The file; `None` when it came from the environment.
     pub file: Option<PathBuf>,
-    /// Whether it was made just now.
+    /// Whether this start created it.
     pub is_new: bool,
 }
 
-/// Takes the root key from the environment, else from the data directory; `None` where it is in neither.
+/// Loads the root key from the environment, or else from the data directory. Returns `None` if neither has one.
 pub fn load(data: &Path) -> Result<Option<RootKey>, ServeError> {
     match (variable(ID_VARIABLE), variable(SECRET_VARIABLE)) {
         (Some(id), Some(secret)) => {
@@ -42,7 +41,7 @@ pub fn load(data: &Path) -> Result<Option<RootKey>, ServeError> {
     match read_text(&file, FILE_BYTES_MAX) {
         Ok(text) => {
             let credentials = parse(&text).ok_or_else(|| {
-                ServeError(format!("{} is not a root key. Restore it, or remove it to have a new root key made.", file.display()))
+                ServeError(format!("{} is not a root key. Restore it, or remove it and Cairn creates a new one.", file.display()))
             })?;
             Ok(Some(RootKey { credentials, file: Some(file), is_new: false }))
         }
@@ -51,12 +50,11 @@ pub fn load(data: &Path) -> Result<Option<RootKey>, ServeError> {
     }
 }
 
-/// Makes a root key and keeps it in the data directory. The file has the form that AWS tools read (`AWS_SHARED_CREDENTIALS_FILE`).
+/// Creates a root key and saves it in the data directory, in the format of `AWS_SHARED_CREDENTIALS_FILE`.
 pub fn make(data: &Path, random: &dyn Random) -> Result<RootKey, ServeError> {
     let file = data.join(FILE_NAME);
     let credentials = Credentials::generate(random);
-    write(&file, &credentials)
-        .map_err(|error| ServeError(format!("the root key cannot be kept in {}: {error}", file.display())))?;
+    write(&file, &credentials).map_err(|error| ServeError(format!("cannot save the root key in {}: {error}", file.display())))?;
     Ok(RootKey { credentials, file: Some(file), is_new: true })
 }
 
@@ -68,10 +66,10 @@ pub(crate) fn parse(text: &str) -> Option<Credentials> {
     Credentials::existing(value("aws_access_key_id")?, value("aws_secret_access_key")?).ok()
 }
 
-/// What [`parse`] reads.
+/// Formats the file that [`parse`] reads.
 pub(crate) fn text(credentials: &Credentials) -> String {
     format!(
-        "# The root key of this Cairn store: it opens everything. AWS tools read it by AWS_SHARED_CREDENTIALS_FILE.\n[default]\n\
+        "# The root key of this Cairn store. It has full access. Point AWS_SHARED_CREDENTIALS_FILE at this file.\n[default]\n\
          aws_access_key_id = {}\naws_secret_access_key = {}\n",
         credentials.access_key_id,
         String::from_utf8_lossy(credentials.secret.expose())
@@ -96,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_only_begins_like_one_of_the_key_is_passed_over() {
+    fn a_line_with_a_longer_name_is_ignored() {
         let secret = "0123456789abcdef";
         let file = format!("aws_access_key_id_of_before = OLD\naws_access_key_id = NEW\naws_secret_access_key = {secret}\n");
         assert_eq!(parse(&file).unwrap().access_key_id, "NEW");

@@ -1,4 +1,4 @@
-//! `cairn serve`: everything put together, started and stopped in order.
+//! `cairn serve`: wires the components together, and starts and stops them in order.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -33,18 +33,18 @@ use crate::open_files;
 use crate::root_key::{self, RootKey};
 use crate::tls::{Certificates, Files, Purpose, Tls};
 
-/// Why the service did not start, or ended: what happened, what was kept, and what comes next, in words for an administrator.
+/// Why the gateway failed to start or had to stop. The message gives the cause, the state of the data and the next step.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ServeError(pub String);
 
-/// So often, once a second, a gateway looks for the root key that another one is making.
-const ROOT_LOOKS_MAX: u32 = 30;
+/// How many seconds a gateway waits for the root key that another gateway is creating.
+const ROOT_KEY_WAIT_SECONDS: u32 = 30;
 
-/// Serves until the process is told to stop (SIGINT or SIGTERM).
+/// Serves until SIGINT or SIGTERM.
 pub(crate) fn run(options: ServeOptions) -> Result<(), ServeError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| ServeError(format!("no threads: {error}")))?;
+    let runtime = runtime.map_err(|error| ServeError(format!("cannot start the async runtime: {error}")))?;
     runtime.block_on(serve(options))
 }
 
@@ -59,11 +59,11 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let preference = preference.map_err(|error| ServeError(format!("{}: {error}", options.sources.name("own_zone"))))?;
     let tls = match (&options.tls_cert, &options.tls_key) {
         (Some(certificate), Some(key)) => {
-            // Their place must not change with the directory of the process.
+            // The files are reloaded later, so their paths must not depend on the working directory.
             let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
             let files = Files { certificate: absolute(certificate), key: absolute(key), client_authority: None };
             let certificates = Certificates::load(Purpose::S3 { http2: options.limits.http2 }, files);
-            Some(Arc::new(certificates.map_err(|words| ServeError(format!("the TLS file {words}")))?))
+            Some(Arc::new(certificates.map_err(|message| ServeError(format!("the TLS file {message}")))?))
         }
         _ => None,
     };
@@ -76,7 +76,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let metrics = bind(options.monitoring.metrics_listen, options.sources.name("metrics.listen")).await?;
     let health = bind(options.monitoring.health_listen, options.sources.name("health.listen")).await?;
     let admin_listener = bind(options.admin_api.listen, options.sources.name("admin_api.listen")).await?;
-    let observed = Observed::start(&admin, &certificates, metrics);
+    let telemetry = Telemetry::start(&admin, &certificates, metrics);
     let administration = Listeners::start(&admin, &data.path, health, admin_api.zip(admin_listener)).map_err(ServeError)?;
     let engines = match foundation.open(&environment).await {
         Ok(engines) => engines,
@@ -85,7 +85,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
             return Err(error);
         }
     };
-    let may_serve = check_moved(&*engines.catalog(), options.serve_migrated).await;
+    let may_serve = check_migration_state(&*engines.catalog(), options.serve_migrated).await;
     let opening = async {
         may_serve?;
         let keys = engines.keys(&environment).await?;
@@ -112,9 +112,9 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let config = Config { region: options.region.clone(), domains: options.domains.clone(), is_tls: tls.is_some(), limits };
     let service =
         S3Service::new(databases.front(), Arc::new(GrantAuthorizer), config, environment.clock.clone(), &*environment.random);
-    let log = observed.lines.log(options.monitoring.access_log(), std::io::stderr());
-    service.set_access_log(log.map_err(|error| ServeError(format!("no thread for the access log: {error}")))?);
-    observed.metrics.serving(service.clone());
+    let log = telemetry.lines.log(options.monitoring.access_log(), std::io::stderr());
+    service.set_access_log(log.map_err(|error| ServeError(format!("cannot start the access log's thread: {error}")))?);
+    telemetry.metrics.serving(service.clone());
     let mut server = Server::new(service);
     let is_tls = tls.is_some();
     if let Some(tls) = tls {
@@ -124,8 +124,8 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let (stop, stopped) = watch::channel(false);
     let following = tokio::spawn(crate::tls::follow(certificates, hangups, stopped.clone()));
     let serving = tokio::spawn(server.run(listener, stopped));
-    // Whoever is told that it serves may tell it to stop.
-    let told_to_stop = wait_for_signal();
+    // Install the signal handlers first: a supervisor may send SIGTERM as soon as it sees the banner.
+    let stop_signal = wait_for_signal();
     let log_format = options.monitoring.log_format;
     let banner = Banner {
         s3: address,
@@ -136,16 +136,16 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         root: root.as_ref(),
         health: administration.health,
         admin_api: administration.network,
-        metrics: observed.address,
+        metrics: telemetry.address,
     };
     banner.print(log_format);
-    told_to_stop.await;
+    stop_signal.await;
     log_format.announce("Stopping: finishing the requests in progress and refusing new ones.");
     admin.stopping();
     stop.send_replace(true);
     let _ = serving.await;
     let _ = following.await;
-    observed.stop().await;
+    telemetry.stop().await;
     administration.stop().await;
     databases.stop(drain_max).await;
     engines.close().await;
@@ -163,8 +163,8 @@ fn cannot_listen(address: SocketAddr, option: &str, error: &std::io::Error) -> S
     ServeError(format!("cannot listen on {address}: {error}. Set another address with {option}."))
 }
 
-/// Listens so that as many can be connecting at once as may be connected, as far as the kernel allows (`net.core.somaxconn`): of a crowd that comes
-/// at one moment, those for whom there is no place in its queue would see their connections reset.
+/// Listens with a backlog as large as the connection limit, as far as `net.core.somaxconn` allows. With a smaller one, a burst of
+/// clients would see connection resets.
 fn listen(address: SocketAddr, connections_max: u32) -> std::io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
@@ -172,34 +172,35 @@ fn listen(address: SocketAddr, connections_max: u32) -> std::io::Result<TcpListe
     socket.listen(connections_max.clamp(128, 65_535))
 }
 
-/// A store that was moved away is served no more, and one that is being filled not yet.
-async fn check_moved(catalog: &dyn Catalog, serves_all_the_same: bool) -> Result<(), ServeError> {
-    let unknown = |error| ServeError(format!("the catalog does not say whether the store was moved: {error}"));
+/// Refuses to serve the source of a completed migration, or the target of an unfinished one.
+async fn check_migration_state(catalog: &dyn Catalog, is_forced: bool) -> Result<(), ServeError> {
+    let unknown = |error| ServeError(format!("cannot read the migration state from the catalog: {error}"));
     let mut moved = migration::moved(catalog).await.map_err(unknown)?;
     while moved == Moved::Ending {
-        tracing::warn!("the store is being moved away at this moment: this gateway waits for what comes of it");
+        tracing::warn!("a migration of this store is in its final step; waiting for the outcome");
         tokio::time::sleep(Duration::from_secs(5)).await;
         moved = migration::moved(catalog).await.map_err(unknown)?;
     }
-    let words = match moved {
-        // A move that was given up at its end may have left a word behind.
+    let message = match moved {
+        // A migration that was cancelled in its final step may have left its marker behind.
         Moved::No | Moved::Ending => return migration::forget_move(catalog).await.map_err(unknown),
-        _ if serves_all_the_same => return migration::forget_move(catalog).await.map_err(unknown),
+        _ if is_forced => return migration::forget_move(catalog).await.map_err(unknown),
         Moved::Away => {
-            "this store was moved away by `cairn admin migrate`: it is served with the configuration that it was moved to. What it held then is still here, and `--serve-moved` serves that again, without whatever was \
-             written to the other one since."
+            "this store was migrated with `cairn admin migrate`. Start Cairn with the target's configuration. The old data is \
+             still here: `--serve-migrated` serves it, without anything that was written to the target since."
         }
         Moved::Filling => {
-            "another store is being moved into this one, and not everything is here yet: `cairn admin migrate status` there says how far it is. If the other one says that it was moved, all is here: then start once with `--serve-moved`."
+            "this store is the target of an unfinished migration. Run `cairn admin migrate status` on the source. If it reports \
+             the migration as complete, all data is here: start once with `--serve-migrated`."
         }
     };
-    Err(ServeError(words.to_owned()))
+    Err(ServeError(message.to_owned()))
 }
 
-/// How often the trash is emptied where nothing is kept in it.
-const TRASH_EMPTIED_EVERY: Duration = Duration::from_secs(5);
+/// The shortest interval between two purges of the trash.
+const TRASH_PURGE_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
-/// How the store of each catalog database works: they share the memory that one would have.
+/// The configuration of each catalog database's store. Together they use the memory that a single one would.
 fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options: &ServeOptions) -> StoreConfig {
     let mut config = engines.store_config();
     let databases = 1 + engines.further().len();
@@ -212,7 +213,7 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     config.scrub.bytes_per_second = options.scrub_rate;
     config.scrub.pause = options.scrub_interval;
     config.trash.keep_for = options.trash_retention;
-    config.trash.look_every = options.trash_retention.clamp(TRASH_EMPTIED_EVERY, config.trash.look_every);
+    config.trash.look_every = options.trash_retention.clamp(TRASH_PURGE_INTERVAL_MIN, config.trash.look_every);
     config.replicator.chunk_cache_memory /= databases;
     config.replicator.write_memory /= databases;
     config.replicator.read_memory /= databases;
@@ -227,7 +228,7 @@ fn format_error(error: cairn_store::api::StoreError) -> ServeError {
     ServeError(format!("cannot set the store format: {error}. Start Cairn again when the catalog is available."))
 }
 
-/// The store on open engines, with its root key, which is made where there is none.
+/// Starts the store on open engines, and creates its root key if there is none.
 async fn open_store(
     environment: &Environment,
     engines: &Engines,
@@ -243,16 +244,17 @@ async fn open_store(
         config: config.clone(),
     });
     store.finalize_if_new().await.map_err(format_error)?;
-    let failed = |error: AdministrationError| ServeError(format!("the root key could not be stored: {error}"));
-    // Gateways share their keys, so one that starts changes none: an earlier key that it was given once must not open anything again.
-    if engines.catalog().is_shared() && !makes_root(&store, &*engines.catalog()).await.map_err(failed)? {
+    let failed = |error: AdministrationError| ServeError(format!("cannot store the root key: {error}"));
+    // Gateways share their access keys, so a starting gateway changes none. Otherwise a revoked root key in its configuration
+    // would become valid again.
+    if engines.catalog().is_shared() && !creates_root_key(&store, &*engines.catalog()).await.map_err(failed)? {
         let known = match &root {
             Some(root) => store.opens_everything(&root.credentials).await.map_err(failed)?,
             None => false,
         };
         if root.is_some() && !known {
             tracing::warn!(
-                "the root key that this gateway was given opens nothing: the store has another one. `cairn admin key create --root` makes a new one, `revoke` ends an old one"
+                "this gateway's root key is not valid for the store and is ignored; create one with `cairn admin key create --root`"
             );
         }
         return Ok((store, root.filter(|_| known)));
@@ -266,8 +268,8 @@ async fn open_store(
     Ok((store, Some(root)))
 }
 
-/// Whether this gateway makes the store's root key: where there is none, of several that start at once the first.
-async fn makes_root(store: &Store, catalog: &dyn Catalog) -> Result<bool, AdministrationError> {
+/// Whether this gateway creates the store's root key. If several start at once on a new store, the first one does.
+async fn creates_root_key(store: &Store, catalog: &dyn Catalog) -> Result<bool, AdministrationError> {
     if store.has_root().await? {
         return Ok(false);
     }
@@ -275,18 +277,18 @@ async fn makes_root(store: &Store, catalog: &dyn Catalog) -> Result<bool, Admini
     if catalog.save_note(note).await.is_ok_and(|is_first| is_first) {
         return Ok(true);
     }
-    for _ in 0..ROOT_LOOKS_MAX {
+    for _ in 0..ROOT_KEY_WAIT_SECONDS {
         tokio::time::sleep(Duration::from_secs(1)).await;
         if store.has_root().await? {
             return Ok(false);
         }
     }
-    // Whoever was first has ended before it was done.
+    // The first gateway exited before it had finished.
     Ok(true)
 }
 
 /// Metrics and the access log.
-struct Observed {
+struct Telemetry {
     metrics: Arc<Metrics>,
     lines: Arc<Lines>,
     address: Option<SocketAddr>,
@@ -294,7 +296,7 @@ struct Observed {
     running: Option<tokio::task::JoinHandle<()>>,
 }
 
-impl Observed {
+impl Telemetry {
     fn start(admin: &Arc<Admin>, certificates: &[Arc<Certificates>], listener: Option<TcpListener>) -> Self {
         let (lines, stop) = (Arc::new(Lines::default()), watch::Sender::new(false));
         let metrics = Metrics::new(admin.clone(), lines.clone(), certificates.to_vec());
@@ -311,17 +313,17 @@ impl Observed {
     }
 }
 
-/// Ends when the process is told to stop. It is listened to from this call on: before, whoever says so ends the process at once.
+/// Completes on SIGINT or SIGTERM. The handlers are installed by this call; before it, either signal kills the process.
 pub(crate) fn wait_for_signal() -> impl Future<Output = ()> + Send {
     let [terminate, interrupt] = [SignalKind::terminate(), SignalKind::interrupt()].map(|kind| signal(kind).ok());
-    let told = async |signal: Option<Signal>| match signal {
+    let received = async |signal: Option<Signal>| match signal {
         Some(mut signal) => drop(signal.recv().await),
         None => std::future::pending().await,
     };
     async move {
         tokio::select! {
-            () = told(terminate) => {}
-            () = told(interrupt) => {}
+            () = received(terminate) => {}
+            () = received(interrupt) => {}
         }
     }
 }

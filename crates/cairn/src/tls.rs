@@ -1,7 +1,7 @@
-//! TLS certificates from files, which are read anew when they have changed: for S3 and for administration.
+//! TLS certificates for S3 and the admin API, reloaded when their files change.
 //!
-//! What cannot be used replaces nothing: the last certificates that could be used stay in force, which the log and a metric say. S3's files are
-//! looked at every few seconds and when the process is sent SIGHUP ([`follow`]), administration's also at each connection.
+//! Invalid files replace nothing: the last valid certificates stay in use, and the log and a metric report the failure. All files
+//! are checked every few seconds and on SIGHUP ([`follow`]), and the admin API's also for each connection.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,24 +26,24 @@ use zeroize::Zeroizing;
 
 use crate::doctor::certificate;
 
-/// How often S3's files are looked at: as often as a person who has just replaced them looks whether it did.
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the files are checked: soon enough for an administrator who has just replaced them.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What certificates are for.
+/// The listener that the certificates are for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// S3, by TLS 1.2 or 1.3.
+    /// S3, with TLS 1.2 or 1.3.
     S3 {
         /// Whether HTTP/2 is offered.
         http2: bool,
     },
-    /// Administration, by TLS 1.3. No connection is resumed: a client certificate is looked at in every handshake, by the authority that is in
-    /// force then.
+    /// The admin API, with TLS 1.3. Sessions are never resumed, so that every handshake verifies the client certificate against
+    /// the current CA.
     Administration,
 }
 
 impl Purpose {
-    /// As metrics and logs say it.
+    /// The name in metrics and logs.
     pub fn name(self) -> &'static str {
         match self {
             Self::S3 { .. } => "s3",
@@ -52,14 +52,14 @@ impl Purpose {
     }
 }
 
-/// Where the certificates are, PEM.
+/// The paths of the PEM files.
 #[derive(Debug, Clone)]
 pub struct Files {
-    /// The service's certificate, followed by those of its issuers.
+    /// The server certificate, followed by its issuers.
     pub certificate: PathBuf,
     /// Its private key.
     pub key: PathBuf,
-    /// Those who sign client certificates, where there are any.
+    /// The CAs of client certificates, if those are accepted.
     pub client_authority: Option<PathBuf>,
 }
 
@@ -69,20 +69,20 @@ impl Files {
     }
 }
 
-/// What is in force, and what was read last.
+/// The certificates in use, and the result of the latest read.
 struct State {
     config: Arc<ServerConfig>,
-    /// From when to when its certificate is good, seconds since 1970, where it says so.
+    /// The start and end of the certificate's validity in Unix seconds, if they could be parsed.
     validity: Option<(u64, u64)>,
-    /// The hash of the contents that were read last, whether or not they can be used.
+    /// The hash of the contents that were read last, valid or not.
     seen: [u8; 32],
-    /// Whether the files could not even be read the last time.
+    /// Whether the latest read failed.
     is_unreadable: bool,
-    /// Whether what was read last cannot be used.
+    /// Whether the contents that were read last are invalid.
     is_unusable: bool,
 }
 
-/// Certificates that follow their files. Connections keep those that they have begun with.
+/// Certificates that are reloaded from their files. Open connections keep the ones that they started with.
 pub struct Certificates {
     purpose: Purpose,
     files: Files,
@@ -91,23 +91,22 @@ pub struct Certificates {
     failed: Counter,
 }
 
-/// How certificates are.
+/// The state of one listener's certificates, for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CertificateStatus {
-    /// What they are for.
     pub purpose: Purpose,
-    /// How often they were replaced since the start.
+    /// Successful reloads since the process started.
     pub replaced: u64,
-    /// How often they should have been, and what the files held could not be used.
+    /// Failed reloads.
     pub failed: u64,
-    /// Whether the files hold now what cannot be used.
+    /// Whether the files are currently unreadable or invalid.
     pub is_stale: bool,
-    /// Until when the certificate in force is good, seconds since 1970.
+    /// When the certificate in use expires, in Unix seconds.
     pub not_after_seconds: Option<u64>,
 }
 
 impl Certificates {
-    /// Reads them; in words why they cannot be used. It blocks on the disk.
+    /// Loads the certificates. Blocks on disk I/O.
     pub fn load(purpose: Purpose, files: Files) -> Result<Self, String> {
         let contents = Contents::read(&files)?;
         let (config, validity) = contents.config(purpose, &files)?;
@@ -115,12 +114,11 @@ impl Certificates {
         Ok(Self { purpose, files, state: Mutex::new(state), replaced: Counter::new(), failed: Counter::new() })
     }
 
-    /// Those in force.
-    pub fn in_force(&self) -> Arc<ServerConfig> {
+    /// The configuration in use, without checking the files.
+    pub fn in_use(&self) -> Arc<ServerConfig> {
         self.state.lock().config.clone()
     }
 
-    /// How they are.
     pub fn status(&self) -> CertificateStatus {
         let state = self.state.lock();
         CertificateStatus {
@@ -132,39 +130,39 @@ impl Certificates {
         }
     }
 
-    /// What replaces a certificate that is good still, is good itself.
-    fn not_expired(&self, usable: Usable, in_force: Option<(u64, u64)>) -> Result<Usable, String> {
+    /// An expired certificate must not replace one that is still valid.
+    fn not_expired(&self, usable: Loaded, in_use: Option<(u64, u64)>) -> Result<Loaded, String> {
         let now = UnixTime::now().as_secs();
         let is_expired = |validity: Option<(u64, u64)>| validity.is_some_and(|(_, not_after)| not_after < now);
-        if is_expired(usable.1) && !is_expired(in_force) {
+        if is_expired(usable.1) && !is_expired(in_use) {
             return Err(format!("{} cannot be used: the certificate in it has expired", self.files.certificate.display()));
         }
         Ok(usable)
     }
 
-    /// Those in force: the ones that the files hold now, or, where these cannot be used, the last ones that could, which is logged once. It
-    /// blocks on the disk.
+    /// Reloads the files if they have changed, and returns the configuration in use. A failure is logged once. Blocks on disk
+    /// I/O.
     pub fn current(&self) -> Arc<ServerConfig> {
-        self.look(false)
+        self.reload(false)
     }
 
-    /// As [`Certificates::current`]; with `is_asked` the outcome is logged in any case.
-    fn look(&self, is_asked: bool) -> Arc<ServerConfig> {
+    /// Like [`Certificates::current`]. With `is_requested`, the outcome is logged even if nothing has changed.
+    fn reload(&self, is_requested: bool) -> Arc<ServerConfig> {
         let contents = Contents::read(&self.files);
         let mut state = self.state.lock();
         let listener = self.purpose.name();
         let outcome = match contents {
-            Err(_) if state.is_unreadable && !is_asked => return state.config.clone(),
-            Err(words) => {
+            Err(_) if state.is_unreadable && !is_requested => return state.config.clone(),
+            Err(message) => {
                 state.is_unreadable = true;
-                Err(words)
+                Err(message)
             }
             Ok(contents) => {
                 state.is_unreadable = false;
                 let hash = contents.hash();
-                if hash == state.seen && !(is_asked && state.is_unusable) {
-                    if is_asked {
-                        tracing::info!(listener, "the TLS certificates are those that were read before");
+                if hash == state.seen && !(is_requested && state.is_unusable) {
+                    if is_requested {
+                        tracing::info!(listener, "the TLS certificates are unchanged");
                     }
                     return state.config.clone();
                 }
@@ -175,15 +173,15 @@ impl Certificates {
         };
         match outcome {
             Ok((config, validity)) => {
-                tracing::info!(listener, "the TLS certificates were read anew");
+                tracing::info!(listener, "reloaded the TLS certificates");
                 self.replaced.add(1);
                 state.config = config;
                 state.validity = validity;
                 state.is_unusable = false;
             }
-            // Also a moment between two files that are being replaced.
+            // This also happens briefly while the two files are replaced one after the other.
             Err(error) => {
-                tracing::error!(listener, error, "the TLS certificates cannot be read anew, and stay as they were");
+                tracing::error!(listener, error, "cannot reload the TLS certificates; keeping the previous ones");
                 self.failed.add(1);
                 state.is_unusable |= !state.is_unreadable;
             }
@@ -192,12 +190,12 @@ impl Certificates {
     }
 }
 
-/// Listens to SIGHUP from now on: who has not begun to is ended by it.
+/// Installs the SIGHUP handler. Until then the signal kills the process.
 pub fn hangups() -> Option<Signal> {
-    signal(SignalKind::hangup()).inspect_err(|error| tracing::warn!(%error, "SIGHUP cannot be listened to")).ok()
+    signal(SignalKind::hangup()).inspect_err(|error| tracing::warn!(%error, "cannot handle SIGHUP")).ok()
 }
 
-/// Follows the files of these until `stop` holds true: every few seconds, and at once when the process is sent SIGHUP.
+/// Reloads certificates every few seconds and on SIGHUP, until `stop` is true.
 pub async fn follow(all: Vec<Arc<Certificates>>, mut hangup: Option<Signal>, mut stop: watch::Receiver<bool>) {
     loop {
         let hung_up = async {
@@ -206,24 +204,24 @@ pub async fn follow(all: Vec<Arc<Certificates>>, mut hangup: Option<Signal>, mut
                 None => std::future::pending().await,
             }
         };
-        let is_asked = tokio::select! {
+        let is_requested = tokio::select! {
             _ = stop.wait_for(|stop| *stop) => return,
-            is_asked = hung_up => is_asked,
-            () = tokio::time::sleep(LOOK_INTERVAL) => false,
+            is_requested = hung_up => is_requested,
+            () = tokio::time::sleep(RELOAD_INTERVAL) => false,
         };
         for certificates in &all {
             let certificates = certificates.clone();
-            let _ = tokio::task::spawn_blocking(move || certificates.look(is_asked)).await;
+            let _ = tokio::task::spawn_blocking(move || certificates.reload(is_requested)).await;
         }
     }
 }
 
-/// Shakes hands for S3 with what is in force, and agrees on HTTP/2 or HTTP/1.1 (ALPN, RFC 7301).
+/// Performs S3's TLS handshake with the current certificates, and negotiates HTTP/2 or HTTP/1.1 (ALPN, RFC 7301).
 pub struct Tls(pub Arc<Certificates>);
 
 impl Handshake for Tls {
     fn accept(&self, stream: TcpStream) -> BoxFuture<'static, io::Result<Shaken>> {
-        let acceptor = TlsAcceptor::from(self.0.in_force());
+        let acceptor = TlsAcceptor::from(self.0.in_use());
         Box::pin(async move {
             let stream = acceptor.accept(stream).await?;
             let protocol = match stream.get_ref().1.alpn_protocol() {
@@ -238,10 +236,10 @@ impl Handshake for Tls {
 const HTTP2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
 
-/// What to shake hands with, and from when to when its certificate is good.
-type Usable = (Arc<ServerConfig>, Option<(u64, u64)>);
+/// A server configuration and its certificate's validity period.
+type Loaded = (Arc<ServerConfig>, Option<(u64, u64)>);
 
-/// What the files hold, in their order.
+/// The files' contents, in the order of [`Files::all`].
 struct Contents(Vec<Zeroizing<String>>);
 
 impl Contents {
@@ -259,12 +257,12 @@ impl Contents {
         hash.finalize().into()
     }
 
-    fn config(&self, purpose: Purpose, files: &Files) -> Result<Usable, String> {
+    fn config(&self, purpose: Purpose, files: &Files) -> Result<Loaded, String> {
         let [certificate, key, authority @ ..] = self.0.as_slice() else {
             return Err("there is no certificate".to_owned());
         };
         let unusable = |file: &Path, error: &dyn std::fmt::Display| format!("{} cannot be used: {error}", file.display());
-        let chain = certificates(certificate).map_err(|words| unusable(&files.certificate, &words))?;
+        let chain = certificates(certificate).map_err(|message| unusable(&files.certificate, &message))?;
         let validity = chain.first().and_then(|first| certificate::validity(first));
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| unusable(&files.key, &error))?;
         let builder = match purpose {
@@ -274,10 +272,10 @@ impl Contents {
         let builder = match (authority, &files.client_authority) {
             ([authority], Some(file)) => {
                 let mut roots = RootCertStore::empty();
-                for certificate in certificates(authority).map_err(|words| unusable(file, &words))? {
+                for certificate in certificates(authority).map_err(|message| unusable(file, &message))? {
                     roots.add(certificate).map_err(|error| unusable(file, &error))?;
                 }
-                // Who has no certificate is told so in HTTP, or has a token.
+                // A client without a certificate may send a token, or else gets an HTTP error.
                 let verifier = WebPkiClientVerifier::builder(Arc::new(roots)).allow_unauthenticated().build();
                 builder.with_client_cert_verifier(verifier.map_err(|error| unusable(file, &error))?)
             }
@@ -301,7 +299,7 @@ fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
         .collect::<Result<_, _>>()
         .map_err(|error| format!("it is not PEM: {error}"))?;
     if found.is_empty() {
-        return Err("it holds no certificate in PEM".to_owned());
+        return Err("it contains no PEM certificate".to_owned());
     }
     Ok(found)
 }

@@ -43,7 +43,7 @@ fn a_command_line_that_is_wrong_is_put_right_in_words() {
     assert_says(&serve(&["--max-object-size", "5 tons"]), 2, &["expected a size"]);
     assert_says(&serve(&["--tls-cert", "chain.pem"]), 2, &["--tls-key"]);
     assert_says(&serve(&["--zone", "geneva"]), 2, &["NAME=DIR"]);
-    assert_says(&serve(&["--zone", "geneva=a", "--zone", "gland=b"]), 1, &["three times, or never", "2 times"]);
+    assert_says(&serve(&["--zone", "geneva=a", "--zone", "gland=b"]), 1, &["three times or not at all", "2 times"]);
     assert_says(
         &serve(&["--zone", "geneva=a", "--zone", "gland=a", "--zone", "lucerne=b"]),
         1,

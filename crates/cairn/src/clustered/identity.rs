@@ -1,4 +1,5 @@
-//! Whose store a catalog holds: noted by the first gateway, and compared by every other one, so that a gateway with another configuration serves nothing.
+//! The identity of the store in a catalog. The first gateway records it and every other gateway compares it with its own
+//! configuration, so that a misconfigured gateway serves nothing.
 
 use bytes::Bytes;
 use cairn_catalog::{Catalog, SaveNote};
@@ -8,11 +9,11 @@ use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{StoreId, ZoneName};
 use serde::{Deserialize, Serialize};
 
-use super::patiently;
+use super::with_retries;
 use crate::serve::ServeError;
 
 const NAME: &str = "store";
-/// The format that is written.
+/// The format version that is written.
 const FORMAT: u32 = 1;
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,16 +21,16 @@ const FORMAT: u32 = 1;
 struct Identity {
     format: u32,
     store: StoreId,
-    /// In their order, which locators go by.
+    /// In index order, which locators depend on.
     zones: [String; ZONE_COUNT],
-    /// Says nothing of the key.
+    /// The key's identifier, which reveals nothing about the key.
     master_key: String,
 }
 
-/// The store of this catalog, which is made where there is none, once `may_begin` says that nothing speaks against it.
-pub async fn settle<Asked: Future<Output = Result<(), ServeError>>>(
+/// Returns the id of the store in `catalog`. If there is none and `may_create` succeeds, creates one.
+pub async fn load_or_create<Attempt: Future<Output = Result<(), ServeError>>>(
     catalog: &dyn Catalog,
-    may_begin: impl Fn() -> Asked,
+    may_create: impl Fn() -> Attempt,
     zones: &[ZoneName; ZONE_COUNT],
     master_key: MasterKeyId,
     random: &dyn Random,
@@ -43,13 +44,14 @@ pub async fn settle<Asked: Future<Output = Result<(), ServeError>>>(
         master_key: master_key.to_string(),
     };
     loop {
-        let found = patiently("the catalog does not say whose store it holds", || catalog.note(NAME.to_owned())).await?;
+        let found = with_retries("cannot read the store's identity from the catalog", || catalog.note(NAME.to_owned())).await?;
         if let Some(found) = found {
             return compare(&found.text, &own).map_err(ServeError);
         }
-        if let Err(refused) = may_begin().await {
-            // What speaks against it may be what another gateway has made since.
-            let found = patiently("the catalog does not say whose store it holds", || catalog.note(NAME.to_owned())).await?;
+        if let Err(refused) = may_create().await {
+            // The obstacle may be the store that another gateway has created in the meantime.
+            let found =
+                with_retries("cannot read the store's identity from the catalog", || catalog.note(NAME.to_owned())).await?;
             return match found {
                 Some(found) => compare(&found.text, &own).map_err(ServeError),
                 None => Err(refused),
@@ -57,36 +59,39 @@ pub async fn settle<Asked: Future<Output = Result<(), ServeError>>>(
         }
         let text = serde_json::to_vec(&own).map_err(|error| ServeError(error.to_string()))?;
         let note = SaveNote { name: NAME.to_owned(), revision: 0, text: Bytes::from(text) };
-        patiently("a store cannot be made in this catalog", || catalog.save_note(note.clone())).await?;
-        // Whoever was first: what stands there now is read.
+        with_retries("cannot create a store in this catalog", || catalog.save_note(note.clone())).await?;
+        // Another gateway may have won the race, so read the identity back.
     }
 }
 
-/// Whether a gateway with this configuration may serve what is noted; in words why not.
+/// Checks that a gateway with the identity `own` may serve the recorded store.
 fn compare(noted: &[u8], own: &Identity) -> Result<StoreId, String> {
     #[derive(Deserialize)]
     struct Format {
         format: u32,
     }
     let unreadable =
-        |error: serde_json::Error| format!("what the catalog says of its store cannot be read: {error}. Nothing was changed.");
+        |error: serde_json::Error| format!("cannot parse the store's identity in the catalog: {error}. Nothing was changed.");
     let Format { format } = serde_json::from_slice(noted).map_err(unreadable)?;
     if format != FORMAT {
         return Err(format!(
-            "the catalog's store is of format {format}, and this version of Cairn knows format {FORMAT}. Nothing was changed: use the version that the other gateways have."
+            "the store has format {format}, and this version of Cairn supports format {FORMAT}. Nothing was changed. Run the same \
+             version as the other gateways."
         ));
     }
     let noted: Identity = serde_json::from_slice(noted).map_err(unreadable)?;
     if noted.zones != own.zones {
         return Err(format!(
-            "the catalog's store has the zones {}, in this order, and this configuration has {}. Nothing was changed: the configuration has to name the zones as those of the other gateways do.",
+            "the store has the zones {}, in this order, but this configuration has {}. Nothing was changed. List the zones as the \
+             other gateways do.",
             noted.zones.join(", "),
             own.zones.join(", ")
         ));
     }
     if noted.master_key != own.master_key {
         return Err(format!(
-            "the store's secrets are sealed under the master key {}, and the file of this gateway holds {}. Nothing was changed: give it the file that the other gateways have.",
+            "the store's secrets are encrypted with master key {}, but this gateway's file holds key {}. Nothing was changed. Use \
+             the same key file as the other gateways.",
             noted.master_key, own.master_key
         ));
     }
@@ -106,33 +111,33 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn gateways_of_one_store_agree_on_it_and_others_are_told_what_differs() {
+    async fn gateways_agree_on_the_store_and_mismatches_are_reported() {
         let random = SystemRandom::new();
         let catalog = InMemoryCatalog::in_memory(Limits::default(), Environment::real().clock);
         let (key, zones) = (MasterKey::generate(&random).id(), names(["a", "b", "c"]));
         let free = || async { Ok(()) };
         let taken = || async { Err(ServeError("taken".to_owned())) };
-        assert_eq!(settle(&catalog, taken, &zones, key, &random).await.unwrap_err().0, "taken");
-        let gateways = (0..8).map(|_| settle(&catalog, free, &zones, key, &random));
+        assert_eq!(load_or_create(&catalog, taken, &zones, key, &random).await.unwrap_err().0, "taken");
+        let gateways = (0..8).map(|_| load_or_create(&catalog, free, &zones, key, &random));
         let settled: Vec<StoreId> = futures::future::join_all(gateways).await.into_iter().map(Result::unwrap).collect();
         assert!(settled.iter().all(|store| *store == settled[0]), "{settled:?}");
 
-        let moved = settle(&catalog, free, &names(["b", "a", "c"]), key, &random).await.unwrap_err();
-        assert!(moved.0.contains("has the zones a, b, c, in this order, and this configuration has b, a, c"), "{moved}");
-        let other = settle(&catalog, free, &zones, MasterKey::generate(&random).id(), &random).await.unwrap_err();
-        assert!(other.0.contains("give it the file that the other gateways have"), "{other}");
+        let moved = load_or_create(&catalog, free, &names(["b", "a", "c"]), key, &random).await.unwrap_err();
+        assert!(moved.0.contains("has the zones a, b, c, in this order, but this configuration has b, a, c"), "{moved}");
+        let other = load_or_create(&catalog, free, &zones, MasterKey::generate(&random).id(), &random).await.unwrap_err();
+        assert!(other.0.contains("same key file as the other gateways"), "{other}");
         assert_eq!(
-            settle(&catalog, taken, &zones, key, &random).await.unwrap(),
+            load_or_create(&catalog, taken, &zones, key, &random).await.unwrap(),
             settled[0],
-            "one that is there is asked nothing"
+            "an existing store needs no permission"
         );
     }
 
     #[test]
-    fn a_store_of_a_later_format_is_left_alone() {
+    fn a_store_with_a_newer_format_is_refused() {
         let own =
             Identity { format: 1, store: StoreId(1), zones: ["a", "b", "c"].map(str::to_owned), master_key: "k".to_owned() };
-        assert!(compare(br#"{"format":2,"whatever":1}"#, &own).unwrap_err().contains("is of format 2"));
-        assert!(compare(b"no", &own).unwrap_err().contains("cannot be read"));
+        assert!(compare(br#"{"format":2,"whatever":1}"#, &own).unwrap_err().contains("has format 2"));
+        assert!(compare(b"no", &own).unwrap_err().contains("cannot parse"));
     }
 }

@@ -1,4 +1,4 @@
-//! What the configuration says of a store on several machines, made into what its engines take.
+//! Converts the options of clustered mode into the settings of its engines.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,61 +19,58 @@ use crate::cli::{PostgresqlOptions, PostgresqlReplication, ServeOptions};
 use crate::config::{ClusterSettings, DatabaseSettings, TlsFiles, ZoneSettings};
 use crate::serve::ServeError;
 
-/// How far SeaweedFS's gRPC is from its HTTP where nothing else is said.
+/// The default distance between a SeaweedFS server's HTTP port and its gRPC port.
 const GRPC_OFFSET: u16 = 10_000;
-/// How often a gateway looks at each cluster.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// How often a gateway probes each cluster.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A zone and its cluster.
 pub struct ClusteredZone {
-    /// Its name.
+    /// The zone's name.
     pub name: ZoneName,
-    /// Its masters as they were given, for people.
+    /// The masters as configured, for messages.
     pub masters: String,
-    /// Its cluster.
+    /// How to reach the cluster.
     pub cluster: Cluster,
 }
 
-/// A database of the catalog.
+/// A catalog database.
 #[derive(Clone)]
 pub struct Database {
-    /// Where it is.
+    /// How to reach the database.
     pub postgres: PostgresSettings,
-    /// Whether new buckets are given to it.
+    /// Whether new buckets are placed in it.
     pub takes_buckets: bool,
 }
 
-/// Everything that the engines need.
+/// The settings of all engines.
 pub struct ClusteredSettings {
-    /// The catalog's database; where there are several, the first.
+    /// The first catalog database.
     pub database: Database,
-    /// The others, in the order of their numbers.
+    /// The additional databases, in the order of their numbers.
     pub further: Vec<Database>,
-    /// The catalog's bounds.
+    /// The catalog's limits.
     pub limits: Limits,
-    /// The zones, in their order.
+    /// The zones, in index order.
     pub zones: [ClusteredZone; ZONE_COUNT],
-    /// What secrets in the catalog are sealed under.
+    /// The master key that encrypts the secrets in the catalog.
     pub keys: KeyRing,
-    /// The zones' engine.
+    /// The settings of the SeaweedFS engine.
     pub chunks: Settings,
-    /// How often each cluster is looked at.
-    pub look_every: Duration,
+    /// How often each cluster is probed.
+    pub probe_interval: Duration,
 }
 
 impl ClusteredSettings {
-    /// What these options say; `None` where the store stands in directories of this machine. Files are read; nobody is asked.
+    /// Returns `None` in embedded mode. Reads files but contacts no server.
     pub fn of(options: &ServeOptions, limits: Limits) -> Result<Option<Self>, ServeError> {
         let Some(connection) = &options.postgresql.connection else { return Ok(None) };
         let zones = options.file_zones.iter().map(zone).collect::<Result<Vec<_>, _>>()?;
         let zones = <[ClusteredZone; ZONE_COUNT]>::try_from(zones).map_err(|_| {
-            ServeError("a catalog on PostgreSQL goes with zones on SeaweedFS: name the three zones and their masters in the configuration file (docs/getting-started/three-datacentres.md)".to_owned())
+            ServeError("a catalog on PostgreSQL needs three zones with SeaweedFS masters in the configuration file".to_owned())
         })?;
         let key_file = options.master_key_file.as_deref().ok_or_else(|| {
-            ServeError(
-                "a store on several machines needs the master key that all of its gateways share: give --master-key-file"
-                    .to_owned(),
-            )
+            ServeError("all gateways of a clustered store share one master key; set --master-key-file".to_owned())
         })?;
         Ok(Some(Self {
             database: Database {
@@ -85,7 +82,7 @@ impl ClusteredSettings {
             zones,
             keys: KeyRing::new(master_key(key_file)?),
             chunks: Settings::default(),
-            look_every: LOOK_EVERY,
+            probe_interval: PROBE_INTERVAL,
         }))
     }
 }
@@ -94,7 +91,7 @@ fn secret(purpose: &str, file: &Path) -> Result<Zeroizing<String>, ServeError> {
     read_secret_line(file).map_err(|error| ServeError(format!("{purpose} {error}")))
 }
 
-/// 32 bytes, written as 64 hexadecimal digits.
+/// Reads 32 bytes written as 64 hexadecimal digits.
 fn master_key(file: &Path) -> Result<MasterKey, ServeError> {
     let text = secret("the master key", file)?;
     let mut key = Zeroizing::new([0; MASTER_KEY_LENGTH]);
@@ -116,7 +113,7 @@ fn master_key(file: &Path) -> Result<MasterKey, ServeError> {
     Ok(MasterKey::new(key))
 }
 
-/// A further database: as the first one where nothing else is said.
+/// An additional database inherits every setting that it omits from the first one.
 fn further(database: &DatabaseSettings, first: &PostgresqlOptions) -> Result<Database, ServeError> {
     let DatabaseSettings {
         connection,
@@ -154,7 +151,7 @@ fn postgres(connection: &str, options: &PostgresqlOptions) -> Result<PostgresSet
     }
     let mut settings = PostgresSettings::new(connection);
     if let Some(file) = &options.ca {
-        settings.tls = Some(authorities("the catalog database's authority", file)?);
+        settings.tls = Some(ca_certificates("the PostgreSQL CA certificate", file)?);
     }
     settings.schema.clone_from(&options.schema);
     settings.connections_max = options.connections;
@@ -166,14 +163,15 @@ fn postgres(connection: &str, options: &PostgresqlOptions) -> Result<PostgresSet
     };
     let endpoints: Vec<_> = options.patroni_etcd.iter().map(|url| url.trim().to_owned()).filter(|url| !url.is_empty()).collect();
     if !endpoints.is_empty() {
-        let tls = options.patroni_etcd_ca.as_deref().map(|file| authorities("etcd's authority", file)).transpose()?;
+        let tls = options.patroni_etcd_ca.as_deref().map(|file| ca_certificates("the etcd CA certificate", file)).transpose()?;
         let patroni = PatroniSettings {
             endpoints,
             namespace: options.patroni_namespace.clone(),
             scope: options.patroni_scope.clone(),
             tls,
         };
-        let witness = Patroni::new(patroni).map_err(|words| ServeError(format!("Patroni's etcd cannot be asked: {words}")))?;
+        let witness =
+            Patroni::new(patroni).map_err(|message| ServeError(format!("invalid settings for Patroni's etcd: {message}")))?;
         settings.witness = Some(Arc::new(witness));
     }
     Ok(settings)
@@ -182,13 +180,13 @@ fn postgres(connection: &str, options: &PostgresqlOptions) -> Result<PostgresSet
 fn zone(zone: &ZoneSettings) -> Result<ClusteredZone, ServeError> {
     let Some(settings) = &zone.cluster else {
         return Err(ServeError(format!(
-            "the zone {} has no masters: with a catalog on PostgreSQL each zone is a SeaweedFS cluster (docs/getting-started/three-datacentres.md)",
+            "zone {} has no masters: with a catalog on PostgreSQL, every zone is a SeaweedFS cluster",
             zone.name
         )));
     };
     let ClusterSettings { masters, replication, disk_type, data_center, write_key_file, read_key_file, grpc_tls, https_tls } =
         settings;
-    let of_zone = |words: String| ServeError(format!("the zone {}: {words}", zone.name));
+    let of_zone = |message: String| ServeError(format!("zone {}: {message}", zone.name));
     let addresses = masters.iter().map(|master| grpc_address(master)).collect::<Result<Vec<_>, _>>().map_err(of_zone)?;
     let mut cluster = Cluster::new(addresses);
     cluster.replication.clone_from(replication);
@@ -207,7 +205,7 @@ fn tls(files: &TlsFiles) -> Result<Option<Tls>, String> {
     let TlsFiles { ca, cert, key, name } = files;
     let Some(ca) = ca else {
         return if cert.is_some() || key.is_some() || name.is_some() {
-            Err("TLS needs the authority's certificate, too".to_owned())
+            Err("TLS settings need a CA certificate: set grpc_ca or https_ca".to_owned())
         } else {
             Ok(None)
         };
@@ -215,15 +213,15 @@ fn tls(files: &TlsFiles) -> Result<Option<Tls>, String> {
     let certificate = match (cert, key) {
         (Some(cert), Some(key)) => Some((cert.as_path(), key.as_path())),
         (None, None) => None,
-        _ => return Err("a client certificate and its key go together".to_owned()),
+        _ => return Err("set both the client certificate and its key, or neither".to_owned()),
     };
     let config = tls::client_config(Some(ca), certificate).map_err(|error| error.to_string())?;
     let server_name =
-        name.as_ref().map(|name| ServerName::try_from(name.clone()).map_err(|_| format!("{name:?} is no name of a server")));
+        name.as_ref().map(|name| ServerName::try_from(name.clone()).map_err(|_| format!("{name:?} is not a valid server name")));
     Ok(Some(Tls { config: Arc::new(config), server_name: server_name.transpose()? }))
 }
 
-fn authorities(what: &str, file: &Path) -> Result<TlsSettings, ServeError> {
+fn ca_certificates(what: &str, file: &Path) -> Result<TlsSettings, ServeError> {
     let pem = read_pem(file).map_err(|error| ServeError(format!("{what} {error}")))?;
     TlsSettings::trusting(pem.as_bytes()).map_err(|error| ServeError(format!("{what} {}: {error}", file.display())))
 }
@@ -232,9 +230,9 @@ fn is_plain(endpoint: &str) -> bool {
     endpoint.to_ascii_lowercase().starts_with("http://")
 }
 
-/// Where a master's gRPC is: `host:9333` is written as SeaweedFS's own tools take it, which has it at 19333; `host:9333.19400` says another port.
+/// Returns a master's gRPC address. As in SeaweedFS's tools, `host:9333` implies port 19333 and `host:9333.19400` names the port.
 pub fn grpc_address(master: &str) -> Result<String, String> {
-    let wrong = || format!("{master:?} is no address of a master: write it as SeaweedFS does, host:9333, or host:9333.19333");
+    let wrong = || format!("invalid master address {master:?}: expected host:9333 or host:9333.19333");
     let (host, ports) = master.rsplit_once(':').filter(|(host, _)| !host.is_empty() && !host.contains('/')).ok_or_else(wrong)?;
     let port = match ports.split_once('.') {
         Some((http, grpc)) => http.parse::<u16>().and_then(|_| grpc.parse::<u16>()).map_err(|_| wrong())?,
@@ -250,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn masters_are_named_as_seaweedfs_names_them() {
+    fn master_addresses_follow_seaweedfs_syntax() {
         assert_eq!(grpc_address("10.0.0.1:9333").unwrap(), "10.0.0.1:19333");
         assert_eq!(grpc_address("weed.geneva:9333.20000").unwrap(), "weed.geneva:20000");
         assert_eq!(grpc_address("[::1]:9333").unwrap(), "[::1]:19333");
@@ -260,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_key_is_one_or_says_how_to_make_one() {
+    fn an_invalid_master_key_is_explained_but_not_shown() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("key");
         let write = |text: &str| {
@@ -273,8 +271,8 @@ mod tests {
         assert_eq!(*master_key(&file).unwrap().expose(), [15; 32]);
         for wrong in ["0f".repeat(31), "0g".repeat(32), "é".repeat(32), "0f".repeat(33)] {
             write(&wrong);
-            let words = master_key(&file).unwrap_err().0;
-            assert!(words.contains("openssl rand -hex 32") && !words.contains(&wrong), "{words}");
+            let message = master_key(&file).unwrap_err().0;
+            assert!(message.contains("openssl rand -hex 32") && !message.contains(&wrong), "{message}");
         }
         write("\n");
         assert!(master_key(&file).unwrap_err().0.contains("is empty"));

@@ -1,4 +1,4 @@
-//! `[[further_databases]]`: catalog databases beside the first one (ADR 16).
+//! Parses the `[[additional_databases]]` tables: the catalog databases after the first (ADR 16).
 
 use std::path::{Path, PathBuf};
 
@@ -7,30 +7,21 @@ use toml::de::{DeTable, DeValue};
 use super::read::{ParseError, Value, entries, error_at, path, scalar, string, strings};
 use super::suggest::{did_you_mean, nearest};
 
-/// A further catalog database. What is not said of it is as with the first one.
+/// One table. Each field is the option of the same name for the first database, and `None` inherits its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DatabaseSettings {
-    /// Where it is, as `libpq` takes it.
     pub connection: String,
-    /// Its password.
     pub password_file: Option<PathBuf>,
-    /// The authority of its certificates, PEM.
     pub ca: Option<PathBuf>,
-    /// The schema that the catalog has to itself.
     pub schema: Option<String>,
-    /// The etcd that keeps its Patroni's lock.
     pub patroni_etcd: Option<Vec<String>>,
-    /// The authority of that one's certificates, PEM.
     pub patroni_etcd_ca: Option<PathBuf>,
-    /// Patroni's scope.
     pub patroni_scope: Option<String>,
-    /// Patroni's namespace.
     pub patroni_namespace: Option<String>,
-    /// Whether new buckets are given to it.
     pub new_buckets: bool,
 }
 
-/// The keys of a further database.
+/// The keys of an additional database.
 pub const KEYS: [&str; 9] = [
     "connection",
     "password_file",
@@ -43,7 +34,8 @@ pub const KEYS: [&str; 9] = [
     "new_buckets",
 ];
 
-/// The databases, in the order in which they stand in the file, which is that of their numbers.
+/// Returns the databases in file order, which is the order of their numbers. `list` is the name that the file uses for the
+/// tables.
 pub fn settings(list: &str, value: &Value<'_>, offset: usize, directory: &Path) -> Result<Vec<DatabaseSettings>, ParseError> {
     let advice = format!("write one [[{list}]] table with a connection for each database");
     let DeValue::Array(tables) = value.get_ref() else {

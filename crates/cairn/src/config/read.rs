@@ -1,7 +1,7 @@
 //! Parses `cairn.toml`.
 //!
-//! Its keys are the ids of the options of `cairn serve`, plus the `[[zones]]` and `[[additional_databases]]` tables. An unknown key
-//! is an error. The file holds no secrets, only paths to them. Relative paths start at the file's directory.
+//! Its keys are the ids of the options of `cairn serve`, plus the `[[zones]]` and `[[additional_databases]]` tables. An unknown
+//! key is an error. The file holds no secrets, only paths to them. Relative paths start at the file's directory.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

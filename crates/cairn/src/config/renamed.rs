@@ -1,4 +1,5 @@
-//! Released option names that have a standard replacement. The old flag, variable and key keep working but are hidden from `--help`.
+//! Released option names that have a standard replacement. The old flag, variable and key keep working but are hidden from
+//! `--help`.
 
 /// The old names of one option.
 pub struct Renamed {

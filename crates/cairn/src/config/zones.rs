@@ -1,4 +1,4 @@
-//! `[[zones]]`: which zones there are.
+//! Parses the `[[zones]]` tables.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,52 +10,49 @@ use toml::de::{DeTable, DeValue};
 use super::read::{ParseError, Value, entries, error_at, path, string, strings};
 use super::suggest::{did_you_mean, nearest};
 
-/// A zone.
+/// One `[[zones]]` table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZoneSettings {
-    /// Its name.
     pub name: ZoneName,
-    /// Its directory; below the data directory, under its name, where it is not given.
+    /// Defaults to the zone's name in the data directory.
     pub directory: Option<PathBuf>,
-    /// Its SeaweedFS cluster, where it has one instead of a directory.
+    /// Set in clustered mode, in place of a directory.
     pub cluster: Option<ClusterSettings>,
 }
 
-/// What an operator says of a zone's SeaweedFS cluster.
+/// The configuration of a zone's SeaweedFS cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterSettings {
-    /// Its masters, as SeaweedFS's own tools take them.
+    /// Addresses in the syntax of SeaweedFS's tools.
     pub masters: Vec<String>,
-    /// Replication inside the zone, as SeaweedFS writes it; its own default where it is empty.
+    /// SeaweedFS's replication code within the zone; empty for the masters' default.
     pub replication: String,
-    /// SeaweedFS's kind of disk; any where it is empty.
+    /// SeaweedFS's disk type; empty for any.
     pub disk_type: String,
-    /// SeaweedFS's data centre; any where it is empty.
+    /// SeaweedFS's data center; empty for any.
     pub data_center: String,
-    /// A file with the key that writes are signed with.
+    /// The file with the JWT signing key for writes.
     pub write_key_file: Option<PathBuf>,
-    /// A file with the key that reads are signed with.
+    /// The file with the JWT signing key for reads.
     pub read_key_file: Option<PathBuf>,
-    /// TLS to its gRPC.
+    /// TLS for gRPC.
     pub grpc_tls: TlsFiles,
-    /// TLS to its volume servers' HTTP.
+    /// TLS for the volume servers' HTTP.
     pub https_tls: TlsFiles,
 }
 
-/// TLS to one kind of service; none where there is no authority.
+/// Client TLS settings for one protocol. Without a CA, TLS is off.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TlsFiles {
-    /// The authority, PEM.
     pub ca: Option<PathBuf>,
-    /// This gateway's certificate, PEM.
+    /// This gateway's client certificate.
     pub cert: Option<PathBuf>,
-    /// Its key, PEM.
     pub key: Option<PathBuf>,
-    /// The name that certificates have, where it is not the address.
+    /// The name in the servers' certificates, if it differs from their address.
     pub name: Option<String>,
 }
 
-/// The keys of a zone. From `masters` on they are those of a SeaweedFS cluster.
+/// The keys of a zone. Those from `masters` on apply only to SeaweedFS zones.
 pub const KEYS: [&str; 16] = [
     "name",
     "directory",
@@ -74,13 +71,12 @@ pub const KEYS: [&str; 16] = [
     "https_key",
     "https_name",
 ];
-/// Those that name files.
+/// The keys whose values are paths.
 const PATHS: [&str; 9] =
     ["directory", "write_key_file", "read_key_file", "grpc_ca", "grpc_cert", "grpc_key", "https_ca", "https_cert", "https_key"];
-/// How zones are asked for.
 const ADVICE: &str = "write three [[zones]] tables, each with a name, or none";
 
-/// The zones, in the order in which they stand in the file.
+/// Returns the zones in file order.
 pub fn settings(value: &Value<'_>, offset: usize, directory: &Path) -> Result<Vec<ZoneSettings>, ParseError> {
     let DeValue::Array(tables) = value.get_ref() else {
         return error_at(offset, format!("zones must be an array of tables: {ADVICE}"));

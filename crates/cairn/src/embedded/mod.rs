@@ -1,4 +1,4 @@
-//! The embedded engines, put together: the replicated log with its state, and three zones of chunks that follow its lives.
+//! The engines of embedded mode: the catalog on its replicated log, and three chunk stores that follow the zones' incarnations.
 
 mod retired;
 mod slot;
@@ -23,33 +23,33 @@ use tokio::sync::{oneshot, watch};
 use crate::serve::ServeError;
 pub use slot::ZoneSlot;
 
-/// Everything that can be set.
+/// The settings of all engines.
 #[derive(Clone)]
 pub struct EngineSettings {
-    /// The store of rows behind each zone's log.
+    /// The key-value store that each zone's log is applied to.
     pub key_value: Arc<dyn KeyValueEngine>,
     /// The replicated log.
     pub log: replicated::Settings,
-    /// The catalog's bounds.
+    /// The catalog's limits.
     pub limits: Limits,
-    /// How long a request waits for two zones before it is told to come back.
+    /// How long a request waits for a quorum of two zones before it fails with a retryable error.
     pub wait_max: Duration,
-    /// How reads of the catalog leave a zone whose disk hangs.
+    /// How catalog reads fail over from a zone whose disk hangs.
     pub reads: ReadSettings,
-    /// The zones' segments.
+    /// The settings of the chunk stores.
     pub segments: cairn_zone::embedded::Settings,
-    /// How chunks are kept open.
+    /// How the chunk stores are supervised.
     pub supervision: Supervision,
-    /// With less on the disks of two zones, bytes, only deletions are taken.
+    /// Unless two zones have this many bytes free, only deletions are accepted.
     pub free_bytes_min: u64,
 }
 
-/// How a zone's chunks are kept open.
+/// How a zone's chunk store is supervised.
 #[derive(Debug, Clone, Copy)]
 pub struct Supervision {
-    /// How often the chunks are looked at while nothing is heard of them.
+    /// The health check interval of an idle chunk store.
     pub look_every: Duration,
-    /// The pause before chunks that could not be opened are tried again.
+    /// The delay before a failed open is retried.
     pub retry_after: Duration,
 }
 
@@ -68,20 +68,20 @@ impl Default for EngineSettings {
     }
 }
 
-/// The engines of one machine, open.
+/// The open engines of embedded mode.
 pub struct Engines {
-    /// The log under the catalog.
+    /// The catalog's replicated log.
     pub log: Arc<Replicated<CatalogMachine>>,
     /// All metadata.
     pub catalog: Arc<LogCatalog>,
-    /// The zones' chunks.
+    /// Each zone's chunk storage.
     pub slots: [Arc<ZoneSlot>; ZONE_COUNT],
     stop: watch::Sender<bool>,
     supervisors: Vec<tokio::task::JoinHandle<()>>,
 }
 
 impl Engines {
-    /// Opens the store in these places, or makes it where all are empty.
+    /// Opens the store in these directories, or creates it if all of them are empty.
     pub async fn open(
         environment: &Environment,
         places: &[ZonePlace; ZONE_COUNT],
@@ -89,21 +89,21 @@ impl Engines {
     ) -> Result<Self, ServeError> {
         let EngineSettings { key_value, log, limits, wait_max, reads, segments, supervision, free_bytes_min } = settings;
         let machine = CatalogMachine::new(limits.clone());
-        // Boxed: it is large, and every future that opens a store would carry it.
+        // The future is large. Unboxed, every future that opens a store would contain it.
         let log = Box::pin(Replicated::open(environment.clone(), places.clone(), log, key_value, machine)).await;
         let log = Arc::new(log.map_err(|error| match error {
             StartError::Refused(refusal) => ServeError(format!(
-                "{}\nPut right what is said of a zone (mount its disk, or put its directory back), then start again.",
+                "{}\nFor each zone that is missing, mount its disk or put its directory back. Then start Cairn again.",
                 refusal.to_string().trim_end()
             )),
-            StartError::Failed(reason) => ServeError(format!("the store could not be started: {reason}")),
+            StartError::Failed(reason) => ServeError(format!("cannot start the store: {reason}")),
         })?);
         let machine = LogMachine::new(log.clone(), limits, wait_max, reads, environment.executor.clone()).await;
         let catalog = match machine {
             Ok(catalog) => catalog,
             Err(error) => {
                 log.stop().await;
-                return Err(ServeError(format!("the catalog does not answer: {error}")));
+                return Err(ServeError(format!("cannot open the catalog: {error}")));
             }
         };
         let slots = ZoneIndex::ALL.map(|_| Arc::new(ZoneSlot::new("embedded", segments.chunk_bytes_max)));
@@ -150,7 +150,7 @@ impl Engines {
         Ok(Self { log, catalog, slots, stop, supervisors })
     }
 
-    /// The zones' chunks, as the replica layer takes them.
+    /// The zones, as the replication layer takes them.
     pub fn zones(&self) -> [Arc<dyn Zone>; ZONE_COUNT] {
         self.slots.each_ref().map(|slot| slot.clone() as Arc<dyn Zone>)
     }
@@ -165,14 +165,14 @@ impl Engines {
     }
 }
 
-/// Asks a disk on a thread that may block: one that hangs keeps that thread, and nobody else.
+/// Runs disk I/O on a blocking thread, so that a hung disk stalls only that thread.
 async fn blocking<T: Send + 'static>(
     environment: &Environment,
     work: impl Future<Output = io::Result<T>> + Send + 'static,
 ) -> io::Result<T> {
-    let (answer, answered) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     environment.executor.spawn_blocking(Box::pin(async move {
-        let _ = answer.send(work.await);
+        let _ = sender.send(work.await);
     }));
-    answered.await.unwrap_or_else(|_| Err(io::Error::other("the runtime is shutting down")))
+    receiver.await.unwrap_or_else(|_| Err(io::Error::other("the runtime is shutting down")))
 }

@@ -1,11 +1,11 @@
-//! What a zone held before it lost its memory, kept beside its new contents until it is whole again (L7, B2).
+//! Keeps the contents of a zone's earlier incarnations until the zone is fully replicated again (L7, B2).
 //!
-//! A zone that begins a new life has its old contents set aside (`retired-…` in its directory), and they may well be intact: an old copy
-//! that was put back, an identity that was lost. While the zone is rebuilt the other two hold the only copies that count, so the third
-//! is not thrown away before each chunk stands in this zone again: the rebuild cursor of the present incarnation has come to its end, and
-//! no blob lacks the zone. Nothing reads old contents by itself; they are for a person, should another zone be lost meanwhile.
+//! When a zone starts a new incarnation, its old contents move to `retired-…` in its directory. They may well be intact, for
+//! example after an old backup was restored or the identity file was lost. During the rebuild the other two zones hold the only
+//! valid copies, so the old contents stay until the rebuild cursor has finished and no blob lacks this zone. Cairn never reads
+//! them. They are there for an administrator, in case another zone is lost in the meantime.
 //!
-//! They take space, and must not keep the rebuild from ending: where space is short the oldest go first, with a word in the log.
+//! They must not keep the rebuild from finishing. When space runs short, the oldest are deleted first, with a warning.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,12 +26,12 @@ use tokio::sync::watch;
 use super::blocking;
 use super::slot::ZoneSlot;
 
-/// How often old contents are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// Blobs in a page of those that lack the zone.
+/// How often the retired contents are checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The page size for listing the blobs that lack this zone.
 const PAGE: u32 = 16;
 
-/// Keeps one zone's old contents, and removes them when it is time.
+/// Deletes one zone's retired contents when they are no longer needed.
 pub(super) struct RetiredContents {
     pub environment: Environment,
     pub zone: ZoneIndex,
@@ -41,49 +41,49 @@ pub(super) struct RetiredContents {
     pub status: watch::Receiver<ZoneStatus>,
     pub slot: Arc<ZoneSlot>,
     pub catalog: Arc<LogCatalog>,
-    /// With less free than this the zone cannot grow, bytes.
+    /// The free bytes that the zone needs in order to grow.
     pub free_bytes_min: u64,
 }
 
-/// Why old contents are removed.
+/// Whether retired contents are deleted, and why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Removal {
-    /// None: they are kept.
+    /// They stay.
     Kept,
-    /// The zone has all its copies again: all of them go.
-    Whole,
-    /// The zone is not whole, and cannot grow: the oldest go.
+    /// The zone is fully replicated: delete all of them.
+    Replicated,
+    /// The zone is still rebuilding and cannot grow: delete the oldest.
     SpaceShort,
 }
 
-fn decide(whole: bool, free_bytes: u64, free_bytes_min: u64) -> Removal {
-    match (whole, free_bytes < free_bytes_min) {
-        (true, _) => Removal::Whole,
+fn decide(is_replicated: bool, free_bytes: u64, free_bytes_min: u64) -> Removal {
+    match (is_replicated, free_bytes < free_bytes_min) {
+        (true, _) => Removal::Replicated,
         (false, true) => Removal::SpaceShort,
         (false, false) => Removal::Kept,
     }
 }
 
 impl RetiredContents {
-    /// Runs until told to stop.
+    /// Runs until `stop` is true.
     pub(super) async fn run(self, mut stop: watch::Receiver<bool>) {
         loop {
-            let look = async {
-                if let Err(error) = self.look().await {
-                    tracing::debug!(zone = %self.name, %error, "what the zone held before cannot be looked at now");
+            let check = async {
+                if let Err(error) = self.check().await {
+                    tracing::debug!(zone = %self.name, %error, "cannot check the zone's retired contents");
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(CHECK_INTERVAL).await;
             };
             tokio::select! {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => return,
-                () = look => {}
+                () = check => {}
             }
         }
     }
 
-    async fn look(&self) -> io::Result<()> {
-        // A directory that is not to be touched (L9) is not ours to tidy.
+    async fn check(&self) -> io::Result<()> {
+        // A directory that was refused must not be modified (L9).
         if matches!(self.status.borrow().phase, ZonePhase::Refused(_)) {
             return Ok(());
         }
@@ -93,18 +93,19 @@ impl RetiredContents {
         if kept.is_empty() {
             return Ok(());
         }
-        let whole = self.is_whole().await;
+        let is_replicated = self.is_fully_replicated().await;
         let (disk, path, store, name) = (self.environment.disk.clone(), self.path.clone(), self.store, self.name.clone());
         let free_bytes_min = self.free_bytes_min;
-        let kept =
-            blocking(&self.environment, async move { tidy(&*disk, &path, (store, &name), kept, whole, free_bytes_min).await })
-                .await?;
+        let kept = blocking(&self.environment, async move {
+            prune(&*disk, &path, (store, &name), kept, is_replicated, free_bytes_min).await
+        })
+        .await?;
         self.slot.set_kept_aside(kept);
         Ok(())
     }
 
-    /// Whether each chunk stands in the zone again, in its present life.
-    async fn is_whole(&self) -> bool {
+    /// Whether the zone's current incarnation holds every chunk.
+    async fn is_fully_replicated(&self) -> bool {
         let directory = self.status.borrow().directory.clone();
         let Some(incarnation) = directory.map(|directory| directory.identity().incarnation) else {
             return false;
@@ -112,7 +113,7 @@ impl RetiredContents {
         if self.slot.incarnation() != Some(incarnation) {
             return false;
         }
-        // First the cursor, then the index that it fills: the other way round a blob could pass between the two looks.
+        // Read the cursor before the index that it fills. In the other order, a blob could be missed between the two reads.
         match self.catalog.zones().await {
             Ok(view) => {
                 let record = view.zones.get(self.zone.get());
@@ -135,23 +136,24 @@ impl RetiredContents {
     }
 }
 
-/// Removes what is to go of `retired`, the oldest first, and says what is left.
-async fn tidy(
+/// Deletes from `retired` as needed, oldest first, and returns the rest.
+async fn prune(
     disk: &dyn Disk,
     path: &Path,
     owner: (StoreId, &ZoneName),
     retired: Vec<String>,
-    whole: bool,
+    is_replicated: bool,
     free_bytes_min: u64,
 ) -> io::Result<Vec<String>> {
     let mut left = retired.clone();
     for name in retired {
         let free_bytes = disk.free_bytes(path).await?;
-        let removal = decide(whole, free_bytes, free_bytes_min);
+        let removal = decide(is_replicated, free_bytes, free_bytes_min);
         if removal == Removal::Kept {
             break;
         }
-        // The path may lead to another directory by now. A zone that has no identity yet owns what itself says so.
+        // The path may lead to a different directory by now. If the zone has no identity file yet, the retired contents' own
+        // identity decides.
         if !is_of(disk, path, owner).await? && !is_of(disk, &path.join(&name), owner).await? {
             break;
         }
@@ -160,12 +162,12 @@ async fn tidy(
         if removal == Removal::SpaceShort {
             tracing::warn!(
                 %zone, contents = %contents.display(), free_bytes,
-                "space is short: what the zone held before it lost its memory is removed, although it lacks copies yet"
+                "low on space: deleting the zone's retired contents although the rebuild has not finished"
             );
         } else {
             tracing::info!(
                 %zone, contents = %contents.display(),
-                "the zone has all its copies again: what it held before is removed"
+                "the zone is fully replicated again: deleting its retired contents"
             );
         }
         zone_directory::remove_retired(disk, path, &name).await?;

@@ -1,4 +1,4 @@
-//! A place for a zone's chunks, which are there at times and away at others.
+//! A stable handle to a zone's chunk storage, which goes offline and is reopened over time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use cairn_zone::{Capabilities, Page, Placed, Usage, Zone, ZoneError};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 
-/// [`Zone`] over whichever life of a zone is open now.
+/// A [`Zone`] that forwards to whichever incarnation is open.
 pub struct ZoneSlot {
     state: RwLock<Result<Arc<dyn Zone>, String>>,
     engine: &'static str,
@@ -18,27 +18,27 @@ pub struct ZoneSlot {
 }
 
 impl ZoneSlot {
-    /// An empty place for a zone of this engine, with chunks of at most so many bytes.
+    /// An empty slot. `engine` and `chunk_bytes_max` are the capabilities that it reports while it is empty.
     pub(crate) fn new(engine: &'static str, chunk_bytes_max: usize) -> Self {
         Self { state: RwLock::new(Err("it is being opened".to_owned())), engine, chunk_bytes_max, kept_aside: RwLock::default() }
     }
 
-    /// Puts a zone in.
+    /// Brings the zone online.
     pub(crate) fn fill(&self, zone: Arc<dyn Zone>) {
         *self.state.write() = Ok(zone);
     }
 
-    /// Takes the zone out, and says why.
+    /// Takes the zone offline. Calls then fail with `reason`.
     pub(crate) fn clear(&self, reason: String) {
         *self.state.write() = Err(reason);
     }
 
-    /// Says what the zone held in earlier lives and is still there.
+    /// Records the zone's retired directories.
     pub(super) fn set_kept_aside(&self, names: Vec<String>) {
         *self.kept_aside.write() = names;
     }
 
-    /// Names of directories in the zone's directory that hold what it held before it lost its memory, the oldest first.
+    /// The names of the subdirectories with the contents of earlier incarnations, oldest first.
     pub fn kept_aside(&self) -> Vec<String> {
         self.kept_aside.read().clone()
     }

@@ -1,7 +1,7 @@
-//! Room for the catalog: it takes no more of what clients send before its disks are full.
+//! Stops catalog writes, except deletions, before the disks are full.
 //!
-//! A deletion is a row, too, and what is freed by it is found only when files are merged, which takes space of its own. On a disk that was filled to
-//! the last byte neither goes on, and what nobody can delete stays full. (Chunks have a reserve of their own, `keep_free_bytes`.)
+//! A deletion writes a row too, and its space is reclaimed only by a compaction, which needs space itself. On a completely full
+//! disk neither can proceed, so the disk would stay full. Chunks have a separate reserve, `keep_free_bytes`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,23 +16,23 @@ use tokio::sync::watch;
 
 use super::blocking;
 
-/// How often it is looked.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often free space is checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Whether more can be kept, by how much is free in each zone that takes part: two must have room. Where none is short of it, whatever else is wrong is
-/// told by others. Pure.
+/// Whether writes are allowed, given the free bytes of each voting zone. If any zone is short of space, two must have enough.
+/// Other code reports a missing quorum.
 fn has_room(free_bytes: &[u64], free_bytes_min: u64) -> bool {
     let short = free_bytes.iter().filter(|free| **free < free_bytes_min).count();
     short == 0 || free_bytes.len() - short >= 2
 }
 
-/// Says in `said` whether the disks have this much left, until `stop` holds true.
+/// Keeps `accepts_writes` up to date until `stop` is true.
 pub async fn watch(
     environment: Environment,
     places: [ZonePlace; ZONE_COUNT],
     zones: [watch::Receiver<ZoneStatus>; ZONE_COUNT],
     free_bytes_min: u64,
-    said: Arc<AtomicBool>,
+    accepts_writes: Arc<AtomicBool>,
     mut stop: watch::Receiver<bool>,
 ) {
     loop {
@@ -48,25 +48,25 @@ pub async fn watch(
             }
         }
         let has = has_room(&free_bytes, free_bytes_min);
-        match (said.swap(has, Ordering::Relaxed), has) {
+        match (accepts_writes.swap(has, Ordering::Relaxed), has) {
             (true, false) => {
                 tracing::error!(
                     free_bytes_min,
-                    "the zones' disks are nearly full: only deletions are taken until there is more space"
+                    "the zones' disks are nearly full: only deletions are accepted until there is more free space"
                 );
             }
-            (false, true) => tracing::info!("there is space on the zones' disks again: objects are taken"),
+            (false, true) => tracing::info!("the zones' disks have free space again: writes are accepted"),
             _ => {}
         }
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => return,
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
     }
 }
 
 #[test]
-fn two_zones_must_have_room_where_any_is_short_of_it() {
+fn two_zones_need_free_space_if_any_is_short() {
     for (free_bytes, has) in [
         (&[9, 9, 9][..], true),
         (&[9, 9, 1], true),

@@ -1,4 +1,4 @@
-//! Keeps a zone's chunks open while the zone's log says that the zone is there, and opens them anew with each of its lives.
+//! Keeps a zone's chunk store open while the zone's log reports the zone as online, and reopens it for each incarnation.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::Supervision;
 use super::slot::ZoneSlot;
 
-/// The supervisor of one zone's chunks.
+/// Supervises one zone's chunk store.
 pub struct Supervisor {
     pub environment: Environment,
     pub zone: ZoneIndex,
@@ -27,7 +27,7 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// Runs until told to stop.
+    /// Runs until `stop` is true.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut status = self.log.zones()[self.zone.get()].clone();
         loop {
@@ -42,7 +42,7 @@ impl Supervisor {
             let incarnation = directory.identity().incarnation;
             match self.open(directory.clone(), incarnation).await {
                 Ok(chunks) => {
-                    tracing::info!(zone = %self.name, %incarnation, "the zone's chunks are open");
+                    tracing::info!(zone = %self.name, %incarnation, "opened the zone's chunk store");
                     let chunks = Arc::new(chunks);
                     self.slot.fill(chunks.clone());
                     let reason = self.watch(&chunks, &directory, incarnation, &mut status, &mut stop).await;
@@ -50,7 +50,7 @@ impl Supervisor {
                     chunks.close().await;
                 }
                 Err(reason) => {
-                    tracing::warn!(zone = %self.name, %reason, "the zone's chunks are not open");
+                    tracing::warn!(zone = %self.name, %reason, "cannot open the zone's chunk store");
                     self.slot.clear(reason);
                     tokio::select! {
                         biased;
@@ -77,21 +77,22 @@ impl Supervisor {
             Opened::Ready { zone, damage } => {
                 for damage in damage {
                     tracing::warn!(zone = %self.name, segment = damage.segment, offset = damage.offset, what = damage.what,
-                        "a segment is damaged; its chunks are repaired from the other zones");
+                                                "a segment is corrupt; its chunks will be repaired from the other zones");
                 }
                 Ok(zone)
             }
             Opened::Behind { position, recorded } => {
-                let reason =
-                    format!("its chunks end at position {position}, and {recorded} was recorded: it has lost its memory");
-                // L7: a new life begins; the log's keeper empties the directory and rebuilds.
+                let reason = format!(
+                    "its chunks end at position {position}, but {recorded} was recorded: it has lost acknowledged writes"
+                );
+                // L7: start a new incarnation. The log's supervisor retires the directory's contents and rebuilds the zone.
                 self.log.retire(self.zone, incarnation).await.map_err(|error| error.to_string())?;
                 Err(reason)
             }
         }
     }
 
-    /// Returns, with the reason, when the chunks are to be closed.
+    /// Waits until the chunk store must be closed, and returns the reason.
     async fn watch(
         &self,
         chunks: &EmbeddedZone,
@@ -105,17 +106,17 @@ impl Supervisor {
             self.log.set_segment_position(self.zone, incarnation, *position.borrow_and_update());
             tokio::select! {
                 biased;
-                _ = stop.wait_for(|stop| *stop) => return "the service is stopping".to_owned(),
+                _ = stop.wait_for(|stop| *stop) => return "the gateway is stopping".to_owned(),
                 changed = status.changed() => {
                     let same = status.borrow().directory.as_ref().is_some_and(|now| Arc::ptr_eq(now, directory));
                     if changed.is_err() || !same {
-                        return "the zone is away".to_owned();
+                        return "the zone is offline".to_owned();
                     }
                 }
                 _ = position.changed() => {}
                 () = tokio::time::sleep(self.supervision.look_every) => {
                     if chunks.incarnation().is_none() {
-                        return "its files failed".to_owned();
+                        return "I/O on its segment files failed".to_owned();
                     }
                 }
             }

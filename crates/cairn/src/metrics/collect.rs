@@ -1,4 +1,4 @@
-//! The numbers, gathered at the moment when somebody asks for them.
+//! Collects the metrics for one scrape.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,25 +16,25 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-#[allow(clippy::wildcard_imports, reason = "it tells each of them")]
+#[allow(clippy::wildcard_imports, reason = "this module reports every family")]
 use super::families::*;
 use super::process::Process;
 use crate::access_log::Lines;
 use crate::tls::Certificates;
 
-/// The bucket that stands for all without numbers of their own: no bucket can have this name.
+/// The label for all buckets without their own metrics. It is not a valid bucket name.
 const OTHER_BUCKETS: &str = "_other";
-/// A histogram's times are microseconds.
+/// Histograms record microseconds.
 const MICROSECONDS: u32 = 1_000_000;
-/// How long it may take to ask what all buckets hold.
-const USAGE_PATIENCE: Duration = Duration::from_secs(3);
-/// Of how many buckets that is asked at once.
-const USAGES_AT_ONCE: usize = 16;
-/// The states of a zone, as labels.
+/// The deadline for querying the usage of all buckets.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How many buckets' usage is queried concurrently.
+const USAGE_CONCURRENCY: usize = 16;
+/// The values of the `state` label.
 const STATES: [&str; 9] =
     ["opening", "catching_up", "rebuilding", "voting", "away", "refused", "serving", "unreachable", "unproven"];
 
-/// Everything that can be said now.
+/// Returns all metrics that are available now, in Prometheus's text format.
 pub async fn collect(
     admin: &Arc<Admin>,
     service: Option<&S3Service>,
@@ -60,7 +60,7 @@ pub async fn collect(
             store(&mut text, &stores, &status.repair);
         }
     }
-    if let Some(process) = Process::look() {
+    if let Some(process) = Process::read() {
         self::process(&mut text, &process);
     }
     text.finish()
@@ -68,24 +68,24 @@ pub async fn collect(
 
 fn requests(text: &mut Exposition, service: &S3Service) {
     let metrics = service.metrics();
-    // What was never asked has no line: of a hundred operations most never are.
-    let asked = || metrics.operations().filter(|(_, counts)| counts.outcomes.each().any(|(_, count)| count > 0));
+    // Operations without any request get no series, since most of them are never used.
+    let used = || metrics.operations().filter(|(_, counts)| counts.outcomes.each().any(|(_, count)| count > 0));
     let mut samples = text.family(&S3_REQUESTS);
-    for (operation, counts) in asked() {
+    for (operation, counts) in used() {
         for (status, count) in counts.outcomes.each() {
             samples.sample(&[operation, status], count);
         }
     }
     let mut samples = text.family(&S3_TIMES);
-    for (operation, counts) in asked() {
+    for (operation, counts) in used() {
         samples.histogram(&[operation], &counts.times.snapshot(), MICROSECONDS);
     }
     let mut samples = text.family(&S3_RECEIVED);
-    for (operation, counts) in asked() {
+    for (operation, counts) in used() {
         samples.sample(&[operation], counts.received_bytes.get());
     }
     let mut samples = text.family(&S3_SENT);
-    for (operation, counts) in asked() {
+    for (operation, counts) in used() {
         samples.sample(&[operation], counts.sent_bytes.get());
     }
     text.single(&S3_RUNNING, service.running());
@@ -124,19 +124,19 @@ fn tls(text: &mut Exposition, certificates: &[Arc<Certificates>]) {
 async fn buckets(text: &mut Exposition, service: &S3Service, open: &Open) {
     let table = &service.metrics().buckets;
     let mut names = TenantNames::default();
-    // A name may have been given to another tenant meanwhile: buckets of one name in the two are told as one, as each series stands once in the text.
+    // A tenant name may have been reused. Buckets with the same labels are then summed, because a series may appear only once.
     let mut counted: BTreeMap<(String, String), Vec<&BucketCounts>> = BTreeMap::new();
-    let mut asked = BTreeMap::new();
-    let until = Instant::now() + USAGE_PATIENCE;
+    let mut used = BTreeMap::new();
+    let until = Instant::now() + USAGE_TIMEOUT;
     for (tenant, bucket, counts) in table.each() {
-        // A catalog without a primary must not keep everybody from being told so.
+        // The scrape must succeed without a catalog primary, in order to report that.
         let name = tokio::time::timeout_at(until, names.name(&open.store, tenant)).await;
         let name = name.ok().and_then(Result::ok).unwrap_or_else(|| format!("#{}", tenant.0));
         let series = (name, bucket.to_string());
-        asked.entry(series.clone()).or_insert((tenant, bucket));
+        used.entry(series.clone()).or_insert((tenant, bucket));
         counted.entry(series).or_default().push(counts);
     }
-    let held = usages(open, asked).await;
+    let held = usages(open, used).await;
     counted.entry((String::new(), OTHER_BUCKETS.to_owned())).or_default().push(table.other());
     let sum = |all: &[&BucketCounts], of: fn(&BucketCounts) -> u64| all.iter().map(|counts| of(counts)).sum::<u64>();
     let mut samples = text.family(&BUCKET_REQUESTS);
@@ -164,26 +164,26 @@ async fn buckets(text: &mut Exposition, service: &S3Service, open: &Open) {
     }
 }
 
-/// What each bucket holds that can say so in time. One database that does not answer keeps nothing else from being told.
+/// Returns the usage of each bucket that responds in time. An unavailable database does not block the others.
 async fn usages<Series: Ord + Send>(
     open: &Open,
-    asked: BTreeMap<Series, (TenantId, &BucketName)>,
+    used: BTreeMap<Series, (TenantId, &BucketName)>,
 ) -> BTreeMap<Series, UsageRecord> {
-    let until = Instant::now() + USAGE_PATIENCE;
-    let mut answers: Vec<BoxFuture<'_, Option<(Series, UsageRecord)>>> = Vec::new();
-    for (series, (tenant, bucket)) in asked {
-        let answer = async move { Some((series, tokio::time::timeout_at(until, usage(open, tenant, bucket)).await.ok()??)) };
-        answers.push(Box::pin(answer));
+    let until = Instant::now() + USAGE_TIMEOUT;
+    let mut results: Vec<BoxFuture<'_, Option<(Series, UsageRecord)>>> = Vec::new();
+    for (series, (tenant, bucket)) in used {
+        let result = async move { Some((series, tokio::time::timeout_at(until, usage(open, tenant, bucket)).await.ok()??)) };
+        results.push(Box::pin(result));
     }
-    let mut answers = futures::stream::iter(answers).buffer_unordered(USAGES_AT_ONCE);
+    let mut results = futures::stream::iter(results).buffer_unordered(USAGE_CONCURRENCY);
     let mut found = BTreeMap::new();
-    while let Some(answer) = answers.next().await {
-        found.extend(answer);
+    while let Some(result) = results.next().await {
+        found.extend(result);
     }
     found
 }
 
-/// What a bucket holds; `None` where it is gone, or that cannot be said now.
+/// Returns `None` if the bucket no longer exists or the catalog is unavailable.
 async fn usage(open: &Open, tenant: TenantId, name: &BucketName) -> Option<UsageRecord> {
     let found = open.front.bucket(tenant, name.as_str()).await.ok()??;
     open.database_of(found.id).store.usage(found.id).await.ok()
@@ -284,7 +284,7 @@ fn catalog(text: &mut Exposition, open: &Open) {
     text.single(&CATALOG_EPOCH, log.epoch());
 }
 
-/// A number of all catalog databases together.
+/// Sums a value over all catalog databases.
 fn total<Number: std::iter::Sum>(stores: &[StoreStatus], of: impl Fn(&StoreStatus) -> Number) -> Number {
     stores.iter().map(of).sum()
 }

@@ -1,8 +1,7 @@
-//! `GET /metrics` on the address of `--metrics-listen`: numbers for Prometheus.
+//! Serves `GET /metrics` for Prometheus on the address of `--metrics-listen`.
 //!
-//! The address is its own, and there is none by default. What stands there names tenants and buckets and says how much each is used, which
-//! is nobody's business who merely uses S3, and scrapers know no tokens of ours: so that it is where the operator says, and nowhere else. It
-//! holds no key, no object's name and nothing that a request chose.
+//! Metrics have their own listener, which is off by default. They reveal tenant and bucket names and usage, which S3 clients must
+//! not see, and scrapers do not authenticate. They contain no access key, no object key and no other text from a request.
 
 pub mod collect;
 pub mod families;
@@ -24,14 +23,14 @@ use tokio::time::Instant;
 use crate::access_log::Lines;
 use crate::tls::Certificates;
 
-/// The most connections at a time.
+/// The maximum number of concurrent connections.
 const CONNECTIONS_MAX: usize = 16;
-/// Whoever asks more often gets the same text again: asking costs a look at each zone and at the catalog.
-const FRESH_FOR: Duration = Duration::from_millis(500);
-/// How long gathering may take: somewhat less than Prometheus waits by default (10 s).
+/// How long a result is cached, because collecting queries every zone and the catalog.
+const CACHE_TTL: Duration = Duration::from_millis(500);
+/// The deadline for collecting, just below Prometheus's default scrape timeout of 10 s.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(9);
 
-/// What is told, and of what.
+/// The metrics endpoint and its data sources.
 pub struct Metrics {
     admin: Arc<Admin>,
     lines: Arc<Lines>,
@@ -41,12 +40,12 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Of a service that starts.
+    /// Creates the endpoint before the store is open.
     pub fn new(admin: Arc<Admin>, lines: Arc<Lines>, certificates: Vec<Arc<Certificates>>) -> Arc<Self> {
         Arc::new(Self { admin, lines, certificates, service: OnceLock::new(), last: tokio::sync::Mutex::default() })
     }
 
-    /// S3 is about to be served.
+    /// Adds the S3 service's metrics.
     pub fn serving(&self, service: S3Service) {
         let _ = self.service.set(service);
     }
@@ -54,7 +53,7 @@ impl Metrics {
     async fn text(&self) -> String {
         let mut last = self.last.lock().await;
         if let Some((gathered, text)) = &*last
-            && gathered.elapsed() < FRESH_FOR
+            && gathered.elapsed() < CACHE_TTL
         {
             return text.clone();
         }
@@ -63,24 +62,24 @@ impl Metrics {
         text
     }
 
-    async fn answer(&self, method: &Method, path: &str) -> Answer {
+    async fn respond(&self, method: &Method, path: &str) -> Answer {
         if path != "/metrics" {
-            return connections::text(StatusCode::NOT_FOUND, "There is /metrics here, and nothing else.\n");
+            return connections::text(StatusCode::NOT_FOUND, "Not found. This address serves only /metrics.\n");
         }
         if method != Method::GET && method != Method::HEAD {
-            return connections::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET and HEAD.\n");
+            return connections::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET and HEAD are allowed.\n");
         }
         match tokio::time::timeout(GATHER_TIMEOUT, self.text()).await {
             Ok(text) => {
-                let mut answer = connections::text(StatusCode::OK, text);
-                answer.headers_mut().insert(CONTENT_TYPE_HEADER, HeaderValue::from_static(CONTENT_TYPE));
-                answer
+                let mut response = connections::text(StatusCode::OK, text);
+                response.headers_mut().insert(CONTENT_TYPE_HEADER, HeaderValue::from_static(CONTENT_TYPE));
+                response
             }
-            Err(_) => connections::text(StatusCode::SERVICE_UNAVAILABLE, "The numbers could not be gathered in time.\n"),
+            Err(_) => connections::text(StatusCode::SERVICE_UNAVAILABLE, "Collecting the metrics timed out.\n"),
         }
     }
 
-    /// Serves until `stop` holds true.
+    /// Serves until `stop` is true.
     pub async fn run(self: Arc<Self>, listener: TcpListener, mut stop: watch::Receiver<bool>) {
         let slots = connections::slots(CONNECTIONS_MAX);
         while let Some((slot, (stream, _))) = connections::next(&slots, || listener.accept(), &mut stop).await {
@@ -88,7 +87,7 @@ impl Metrics {
             tokio::spawn(async move {
                 let handler = |request: http::Request<_>| {
                     let metrics = metrics.clone();
-                    async move { metrics.answer(request.method(), request.uri().path()).await }
+                    async move { metrics.respond(request.method(), request.uri().path()).await }
                 };
                 connections::serve(stream, None, stop, handler).await;
                 drop(slot);

@@ -1,42 +1,39 @@
-//! What the kernel says of this process: `proc(5)`.
+//! Process statistics from `proc(5)`.
 
 use std::fs;
 
-/// Ticks a second in `/proc`: what Linux shows to programs, whatever it counts in itself (`USER_HZ`).
+/// `USER_HZ`: the tick rate in `/proc`, regardless of the kernel's internal rate.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// This process.
+/// A snapshot of this process's resource usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Process {
-    /// Processor time, hundredths of a second.
+    /// CPU time in hundredths of a second.
     pub cpu_ticks: u64,
-    /// Resident memory, bytes.
     pub resident_bytes: u64,
-    /// Virtual memory, bytes.
     pub virtual_bytes: u64,
-    /// Threads.
     pub threads: u64,
-    /// When it started, seconds since 1970.
+    /// The start time in seconds since the Unix epoch.
     pub start_seconds: u64,
-    /// Open descriptors.
+    /// Open file descriptors.
     pub files: u64,
-    /// The most that there may be, where there is a bound.
+    /// The limit on file descriptors, if there is one.
     pub files_max: Option<u64>,
 }
 
 impl Process {
-    /// As it is now; `None` where the kernel does not say.
-    pub fn look() -> Option<Self> {
+    /// Returns `None` if `/proc` is unavailable.
+    pub fn read() -> Option<Self> {
         let stat = fs::read_to_string("/proc/self/stat").ok()?;
         let boot = fs::read_to_string("/proc/stat").ok()?;
-        // Looking opens a descriptor itself.
+        // Listing the directory uses one descriptor itself.
         let files = (fs::read_dir("/proc/self/fd").ok()?.count() as u64).saturating_sub(1);
         let files_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         Self::parse(&stat, &boot, rustix::param::page_size() as u64).map(|process| Self { files, files_max, ..process })
     }
 
     fn parse(stat: &str, boot: &str, page_bytes: u64) -> Option<Self> {
-        // The second field is the program's name in brackets, and may hold brackets and spaces itself.
+        // The second field is the program's name in parentheses, and may itself contain parentheses and spaces.
         let fields: Vec<&str> = stat.get(stat.rfind(')')? + 1..)?.split_ascii_whitespace().collect();
         // Numbered from 3, as in proc_pid_stat(5).
         let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
@@ -52,8 +49,7 @@ impl Process {
         })
     }
 
-    /// Processor time, seconds.
-    #[allow(clippy::cast_precision_loss, reason = "2^53 hundredths of a second are long")]
+    #[allow(clippy::cast_precision_loss, reason = "tick counts stay far below 2^53")]
     pub fn cpu_seconds(&self) -> f64 {
         self.cpu_ticks as f64 / TICKS_PER_SECOND as f64
     }
@@ -64,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_may_hold_anything() {
+    fn the_program_name_may_contain_any_character() {
         let stat =
             "42 (a) b ( c) S 1 42 42 0 -1 4194560 100 0 0 0 150 50 0 0 20 0 9 0 12345 1000000 250 18446744073709551615 1 1\n";
         let process = Process::parse(stat, "cpu 1\nbtime 1700000000\nprocesses 1\n", 4096).unwrap();
@@ -74,8 +70,8 @@ mod tests {
     }
 
     #[test]
-    fn this_process_can_be_looked_at() {
-        let process = Process::look().unwrap();
+    fn the_current_process_has_plausible_statistics() {
+        let process = Process::read().unwrap();
         assert!(process.resident_bytes > 100_000 && process.files >= 3 && process.threads >= 1, "{process:?}");
     }
 }

@@ -321,7 +321,7 @@ async fn the_master_key_is_had_from_two_shares_and_the_store_from_a_backup() {
         }
     });
     let Err((said, stopped)) = refused else { panic!("it started with one share") };
-    assert!(said.contains("The master key cannot be had") && said.contains("Nothing was changed"), "{said}");
+    assert!(said.contains("cannot reconstruct the master key") && said.contains("Nothing was changed"), "{said}");
     let backup = kept.path().join("backup");
     let service = stopped.restart(|data| copy(&share(&backup, "gland"), &share(data, "gland")));
     let service = service.unwrap_or_else(|(said, _)| panic!("{said}"));

@@ -8,7 +8,7 @@ use cairn_testkit::s3_client::{S3Request, path};
 
 use crate::service::{Service, eventually, status};
 
-const PAGE: &str = include_str!("../../../../docs/operations/monitoring.md");
+const PAGE: &str = include_str!("../../../../docs/reference/metrics.md");
 
 #[tokio::test]
 async fn what_is_told_is_true() {

@@ -63,7 +63,7 @@ async fn certificates_are_replaced_while_it_serves() {
     let tls = [("listener", "s3")];
     eventually("it is said", async || (service.metrics().await.1.value("cairn_tls_stale", &tls) == 1.0).then_some(())).await;
     let log = service.log();
-    assert!(log.contains("ERROR") && log.contains("the TLS certificates cannot be read anew, and stay as they were"), "{log}");
+    assert!(log.contains("ERROR") && log.contains("cannot reload the TLS certificates; keeping the previous ones"), "{log}");
     connect(&service, &old.file, &[]).await.unwrap();
 
     // Put right, by another's; without a signal.

@@ -44,7 +44,7 @@ impl Trial<'_, '_> {
         self.lab()?.kill(zone, Some(&server))?;
         let volume = remove_largest_volume(&data)?;
         self.lab()?.heal(zone)?;
-        let named = format!("volume {volume} is on no server");
+        let named = format!("volume {volume} is on no reachable server");
         life::wait_until("the volume is missed", STANDSTILL_SECONDS, || {
             let status = self.zone_status(zone, asked)?;
             ensure!(status["notices"].to_string().contains(&named), "{status}");

@@ -32,15 +32,15 @@ fn gland() -> ZoneName {
 }
 
 #[test]
-fn old_contents_stay_until_the_zone_is_whole_or_space_is_short() {
+fn retired_contents_stay_until_the_zone_is_replicated_or_space_is_short() {
     assert_eq!(decide(false, 100, 100), Removal::Kept);
     assert_eq!(decide(false, 99, 100), Removal::SpaceShort);
-    assert_eq!(decide(true, 100, 100), Removal::Whole);
-    assert_eq!(decide(true, 99, 100), Removal::Whole);
+    assert_eq!(decide(true, 100, 100), Removal::Replicated);
+    assert_eq!(decide(true, 99, 100), Removal::Replicated);
 }
 
-/// A zone's directory in its third life, with two lives' contents of 1,000 and 2,000 bytes beside it.
-async fn third_life(store: StoreId) -> (SimDisk, Environment) {
+/// A zone's directory in its third incarnation, with retired contents of 1,000 and 2,000 bytes.
+async fn third_incarnation(store: StoreId) -> (SimDisk, Environment) {
     let disk = SimDisk::new(1);
     let environment = environment(&disk, Arc::new(SimClock::new()), 1);
     let identity = Identity {
@@ -56,15 +56,15 @@ async fn third_life(store: StoreId) -> (SimDisk, Environment) {
     };
     drop(ZoneDirectory::create(environment.disk.clone(), &path(1), identity).await.unwrap());
     let contents = |name: &str, length| (PathBuf::from(name), vec![1; length]);
-    // The tenth life is later than the ninth.
+    // Incarnation 10 must sort after incarnation 9.
     let files = BTreeMap::from([contents("retired-10-0/segments/a", 2_000), contents("retired-9-0/segments/a", 1_000)]);
     disk.write_inside(&path(1), &files);
     (disk, environment)
 }
 
-async fn tidy_all(environment: &Environment, whole: bool, free_bytes_min: u64) -> Vec<String> {
+async fn prune_all(environment: &Environment, is_replicated: bool, free_bytes_min: u64) -> Vec<String> {
     let retired = zone_directory::retired(&*environment.disk, &path(1)).await.unwrap();
-    let left = tidy(&*environment.disk, &path(1), (STORE, &gland()), retired, whole, free_bytes_min).await.unwrap();
+    let left = prune(&*environment.disk, &path(1), (STORE, &gland()), retired, is_replicated, free_bytes_min).await.unwrap();
     assert_eq!(left, zone_directory::retired(&*environment.disk, &path(1)).await.unwrap());
     left
 }
@@ -72,36 +72,37 @@ async fn tidy_all(environment: &Environment, whole: bool, free_bytes_min: u64) -
 #[test]
 fn the_oldest_go_first_and_no_more_than_needed() {
     simulate(async {
-        let (disk, environment) = third_life(STORE).await;
-        assert_eq!(tidy_all(&environment, false, 500).await, ["retired-9-0", "retired-10-0"], "there is space");
+        let (disk, environment) = third_incarnation(STORE).await;
+        assert_eq!(prune_all(&environment, false, 500).await, ["retired-9-0", "retired-10-0"], "there is space");
         disk.set_capacity(&path(1), Some(100_000));
         let before = disk.free_bytes(&path(1)).await.unwrap();
-        assert_eq!(tidy_all(&environment, false, before + 800).await, ["retired-10-0"], "the older was enough");
-        assert_eq!(tidy_all(&environment, false, before + 800).await, ["retired-10-0"]);
-        assert_eq!(tidy_all(&environment, true, 0).await, Vec::<String>::new(), "the zone is whole");
-        assert_eq!(tidy_all(&environment, true, 0).await, Vec::<String>::new());
+        assert_eq!(prune_all(&environment, false, before + 800).await, ["retired-10-0"], "the older was enough");
+        assert_eq!(prune_all(&environment, false, before + 800).await, ["retired-10-0"]);
+        assert_eq!(prune_all(&environment, true, 0).await, Vec::<String>::new(), "the zone is whole");
+        assert_eq!(prune_all(&environment, true, 0).await, Vec::<String>::new());
     });
 }
 
 #[test]
 fn l9_another_stores_directory_is_not_touched() {
     simulate(async {
-        let (_, environment) = third_life(StoreId(8)).await;
-        for (whole, free_bytes_min) in [(true, 0), (false, u64::MAX)] {
-            assert_eq!(tidy_all(&environment, whole, free_bytes_min).await.len(), 2);
+        let (_, environment) = third_incarnation(StoreId(8)).await;
+        for (is_replicated, free_bytes_min) in [(true, 0), (false, u64::MAX)] {
+            assert_eq!(prune_all(&environment, is_replicated, free_bytes_min).await.len(), 2);
         }
     });
 }
 
-/// A disk so full that not even the new identity could be written: what says itself that it is ours may go.
+/// The disk is so full that the new identity could not be written. Retired contents with this store's identity may still be
+/// deleted.
 #[test]
 fn a_zone_without_an_identity_is_not_wedged() {
     simulate(async {
-        let (disk, environment) = third_life(STORE).await;
+        let (disk, environment) = third_incarnation(STORE).await;
         let identity = disk.backup(&path(1)).remove(Path::new("identity")).unwrap();
         disk.write_inside(&path(1), &BTreeMap::from([(PathBuf::from("retired-9-0/identity"), identity)]));
         environment.disk.remove_file(&path(1).join("identity")).await.unwrap();
-        assert_eq!(tidy_all(&environment, false, u64::MAX).await, ["retired-10-0"]);
+        assert_eq!(prune_all(&environment, false, u64::MAX).await, ["retired-10-0"]);
     });
 }
 
@@ -129,7 +130,7 @@ struct Running {
 }
 
 impl Running {
-    /// A store whose repair takes a minute or two.
+    /// Starts a store whose repair takes a minute or two.
     async fn start() -> Self {
         let disk = SimDisk::new(3);
         let environment = environment(&disk, Arc::new(SimClock::new()), 3);
@@ -185,12 +186,12 @@ impl Running {
         self.store.put_object(request, &mut Body(Bytes::from(vec![7; 100_000]))).await
     }
 
-    /// Waits for gland to vote in this life.
+    /// Waits until gland votes in this incarnation.
     async fn votes(&self, incarnation: u64) {
         for _ in 0..600 {
             let status = self.engines.log.zones()[1].borrow().clone();
-            let life = status.directory.map(|directory| directory.identity().incarnation.0);
-            if status.phase == ZonePhase::Voting && life == Some(incarnation) {
+            let current = status.directory.map(|directory| directory.identity().incarnation.0);
+            if status.phase == ZonePhase::Voting && current == Some(incarnation) {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -198,7 +199,7 @@ impl Running {
         panic!("gland does not vote: {:?}", self.engines.log.zones()[1].borrow().phase);
     }
 
-    /// Gland's identity is lost, and nothing else: all of its chunks are intact.
+    /// Deletes gland's identity file and leaves its chunks intact.
     async fn lose_identity(&self) {
         self.disk.remove_file(&path(1).join("identity")).await.unwrap();
     }
@@ -208,9 +209,9 @@ impl Running {
     }
 }
 
-/// A disk that is nearly full takes deletions, and objects again once there is space.
+/// A nearly full disk accepts deletions, and accepts objects again once there is space.
 #[test]
-fn a_disk_that_is_nearly_full_takes_deletions_only() {
+fn a_nearly_full_disk_accepts_only_deletions() {
     simulate(async {
         let running = Running::start().await;
         running.put("early").await;
@@ -239,7 +240,7 @@ fn a_disk_that_is_nearly_full_takes_deletions_only() {
     });
 }
 
-/// The schedule that this is for: gland begins a new life, and while geneva and lucerne are the only copies, one of them could be lost.
+/// While gland is rebuilt, geneva and lucerne hold the only valid copies, and one of them could be lost.
 #[test]
 fn b2_what_a_zone_held_stays_until_its_chunks_are_copied_back() {
     simulate(async {
@@ -249,14 +250,14 @@ fn b2_what_a_zone_held_stays_until_its_chunks_are_copied_back() {
         }
         running.lose_identity().await;
         running.votes(2).await;
-        tokio::time::sleep(LOOK_EVERY * 2).await;
+        tokio::time::sleep(CHECK_INTERVAL * 2).await;
         assert_eq!(running.on_disk().await, ["retired-1-0"], "its catalog votes, its chunks are not back");
         assert_eq!(running.engines.slots[1].kept_aside(), ["retired-1-0"]);
         assert!(!running.disk.files(&path(1).join("retired-1-0/segments")).is_empty(), "with what it held");
-        // Again, before the first loss was made good.
+        // A second loss, before the rebuild has finished.
         running.lose_identity().await;
         running.votes(3).await;
-        tokio::time::sleep(LOOK_EVERY * 2).await;
+        tokio::time::sleep(CHECK_INTERVAL * 2).await;
         assert_eq!(running.engines.slots[1].kept_aside(), ["retired-1-0", "retired-2-0"]);
         let began = tokio::time::Instant::now();
         while !running.on_disk().await.is_empty() {
@@ -265,7 +266,7 @@ fn b2_what_a_zone_held_stays_until_its_chunks_are_copied_back() {
         }
         let usage = running.engines.slots[1].usage().await.unwrap();
         assert!(usage.chunks >= 6, "{usage:?}: not before the last was copied");
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         assert_eq!(running.engines.slots[1].kept_aside(), Vec::<String>::new());
     });
 }

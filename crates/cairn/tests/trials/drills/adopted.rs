@@ -78,7 +78,7 @@ fn is_refused_while_it_serves(home: &Home) {
     let said = adopt(home, "gland --confirm");
     assert_eq!(said.status.code(), Some(1));
     let said = String::from_utf8(said.stderr).unwrap();
-    assert!(said.contains("another process serves from"), "{said}");
+    assert!(said.contains("another process is using"), "{said}");
 }
 
 /// A store that was moved as a whole.

@@ -1,0 +1,155 @@
+//! Which databases form one store (ADR 16). The first database lists the others, and each of those records its own number.
+//!
+//! Startup fails if the configuration omits a database, swaps two, or names one of another store. Otherwise buckets would be
+//! missing, or be created where other gateways do not see them.
+
+use bytes::Bytes;
+use cairn_catalog::prelude::*;
+use cairn_catalog::{ListAfter, SaveNote};
+use cairn_types::StoreId;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::with_retries;
+use crate::serve::ServeError;
+
+/// The note in the first database with the store ids of the others, in the order of their numbers.
+const LIST_NOTE: &str = "databases";
+/// The note in each additional database with the store that it belongs to.
+const MEMBER_NOTE: &str = "part";
+/// The format version that is written.
+const FORMAT: u32 = 1;
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct List {
+    format: u32,
+    stores: Vec<StoreId>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Member {
+    format: u32,
+    first: StoreId,
+    number: usize,
+}
+
+async fn load<T: DeserializeOwned>(catalog: &dyn Catalog, name: &str) -> Result<Option<(u64, T)>, ServeError> {
+    let found = with_retries("cannot read the store's list of databases", || catalog.note(name.to_owned())).await?;
+    let Some(found) = found else { return Ok(None) };
+    let note = serde_json::from_slice(&found.text)
+        .map_err(|error| ServeError(format!("cannot parse the store's list of databases: {error}. Nothing was changed.")))?;
+    Ok(Some((found.revision, note)))
+}
+
+async fn save(catalog: &dyn Catalog, name: &str, revision: u64, note: &impl Serialize) -> Result<bool, ServeError> {
+    let text = serde_json::to_vec(note).map_err(|error| ServeError(error.to_string()))?;
+    let note = SaveNote { name: name.to_owned(), revision, text: Bytes::from(text) };
+    with_retries("cannot save the store's list of databases", || catalog.save_note(note.clone())).await
+}
+
+/// Returns the store ids of the additional databases. Fails if `first` is itself an additional database.
+pub async fn listed(first: &dyn Catalog) -> Result<Vec<StoreId>, ServeError> {
+    if let Some((_, Member { first, number, .. })) = load::<Member>(first, MEMBER_NOTE).await? {
+        return Err(ServeError(format!(
+            "[postgresql] names additional database {number} of store {first}. Nothing was changed. Put that store's first \
+             database in [postgresql], and this one in [[additional_databases]]."
+        )));
+    }
+    Ok(load::<List>(first, LIST_NOTE).await?.map(|(_, list)| list.stores).unwrap_or_default())
+}
+
+/// Adds a database to the store under `number`, or verifies that it already has that number.
+///
+/// The first database's list is authoritative, so a database is marked only after it is listed.
+pub async fn join(first: (&dyn Catalog, StoreId), number: usize, own: (&dyn Catalog, StoreId)) -> Result<(), ServeError> {
+    let mismatch = |message: String| {
+        Err(ServeError(format!("{message}. Nothing was changed. List the databases in the order in which they were added.")))
+    };
+    if own.1 == first.1 {
+        return mismatch(format!("additional database {number} is the same as the first database"));
+    }
+    let part = Member { format: FORMAT, first: first.1, number };
+    let found = load::<Member>(own.0, MEMBER_NOTE).await?.map(|(_, found)| found);
+    match &found {
+        Some(found) if *found != part => {
+            let Member { first, number: other, .. } = found;
+            return mismatch(format!("additional database {number} is database {other} of store {first}"));
+        }
+        Some(_) => {}
+        None => {
+            // A database with tenants is a separate store.
+            let tenants = || own.0.list_tenants(ListAfter { after: None, limit: 1 });
+            if !with_retries("cannot query an additional database", tenants).await?.entries.is_empty() {
+                return mismatch(format!("additional database {number} holds a separate store, {}", own.1));
+            }
+        }
+    }
+    loop {
+        let (revision, mut list) = load::<List>(first.0, LIST_NOTE).await?.unwrap_or_default();
+        match list.stores.get(number - 1) {
+            Some(store) if *store == own.1 => break,
+            Some(store) => {
+                return mismatch(format!("the store's database {number} is {store}, but the configured one is {}", own.1));
+            }
+            None if list.stores.len() + 1 != number => {
+                return mismatch(format!(
+                    "the store has {} additional databases, so this one cannot be number {number}",
+                    list.stores.len()
+                ));
+            }
+            None => {
+                list.format = FORMAT;
+                list.stores.push(own.1);
+                save(first.0, LIST_NOTE, revision, &list).await?;
+            }
+        }
+    }
+    if found.is_none() {
+        // Another gateway may already have saved the same note.
+        save(own.0, MEMBER_NOTE, 0, &part).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_catalog::{CreateTenant, InMemoryCatalog, Limits};
+    use cairn_disk::Environment;
+
+    use super::*;
+
+    fn catalog() -> InMemoryCatalog {
+        InMemoryCatalog::in_memory(Limits::default(), Environment::real().clock)
+    }
+
+    #[tokio::test]
+    async fn databases_join_once_and_are_verified_afterwards() {
+        let (first, one, two) = (catalog(), catalog(), catalog());
+        let stores = [StoreId(1), StoreId(2), StoreId(3)];
+        let [of_first, of_one, of_two] = stores;
+        assert!(listed(&first).await.unwrap().is_empty());
+        let gap = join((&first, of_first), 2, (&two, of_two)).await.unwrap_err();
+        assert!(gap.0.contains("has 0 additional databases"), "{gap}");
+        let again = join((&first, of_first), 1, (&first, of_first)).await.unwrap_err();
+        assert!(again.0.contains("is the same as the first database"), "{again}");
+        // The rejected databases were not marked.
+        for _ in 0..2 {
+            join((&first, of_first), 1, (&one, of_one)).await.unwrap();
+            join((&first, of_first), 2, (&two, of_two)).await.unwrap();
+        }
+        assert_eq!(listed(&first).await.unwrap(), [of_one, of_two]);
+
+        let swapped = join((&first, of_first), 1, (&two, of_two)).await.unwrap_err();
+        assert!(swapped.0.contains("additional database 1 is database 2 of store"), "{swapped}");
+        let as_first = listed(&one).await.unwrap_err();
+        assert!(as_first.0.contains("additional database 1 of store"), "{as_first}");
+        let emptied = join((&first, of_first), 1, (&catalog(), StoreId(9))).await.unwrap_err();
+        assert!(emptied.0.contains("the store's database 1 is"), "{emptied}");
+        let other = catalog();
+        other.create_tenant(CreateTenant { name: "default".parse().unwrap(), uid: None }).await.unwrap();
+        let own = join((&first, of_first), 3, (&other, StoreId(4))).await.unwrap_err();
+        assert!(own.0.contains("holds a separate store"), "{own}");
+    }
+}
