@@ -1,18 +1,18 @@
-//! What a person reads when the service cannot start: what is wrong, what to do next, and an exit code that scripts can tell apart. Nothing
-//! is made that was not there.
+//! Startup failures of the real binary: the message gives the cause and the next step, the exit code tells usage errors from other
+//! failures, and no store is created.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// How it ended.
+/// The exit code and standard error of a failed start.
 struct Refused {
     code: Option<i32>,
     words: String,
 }
 
-/// Runs `cairn serve`, which must end by itself.
+/// Runs `cairn serve`, which must exit by itself.
 fn serve(directory: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> Refused {
     let mut command = Command::new(env!("CARGO_BIN_EXE_cairn"));
     command.arg("serve").args(arguments).current_dir(directory).envs(variables.iter().copied());
@@ -60,7 +60,7 @@ fn a_configuration_that_is_wrong_is_put_right_in_words_and_variables_go_before_i
     let wrong = serve(root.path(), &["--config", "cairn.toml"], &[]);
     assert_says(&wrong, 2, &["cairn.toml, line 4: unknown key lisen in [s3]. Did you mean listen?"]);
     assert_says(&serve(root.path(), &[], &[("CAIRN_CONFIG", "none.toml")]), 2, &["CAIRN_CONFIG: none.toml cannot be read"]);
-    // Data directories that cannot be one tell which was taken.
+    // Each source names a regular file, so the error shows which one took precedence.
     for file in ["of-the-file", "of-the-variable", "of-the-flag"] {
         std::fs::write(root.path().join(file), "mine").unwrap();
     }
@@ -96,7 +96,6 @@ fn an_address_that_is_taken_is_named() {
     assert!(!root.path().join("cairn-data/geneva").exists(), "a store was made by a start that failed");
 }
 
-/// Half a root key was once found out only when the store had been made, and the start ended in a panic.
 #[test]
 fn a_root_key_that_cannot_be_used_is_found_before_anything_is_made() {
     let root = tempfile::tempdir().unwrap();
@@ -110,7 +109,7 @@ fn a_root_key_that_cannot_be_used_is_found_before_anything_is_made() {
     assert!(!root.path().join("cairn-data/geneva").exists());
 }
 
-/// L8: two zones that are gone are not made anew.
+/// L8: two missing zones are not recreated.
 #[test]
 fn two_zones_that_are_gone_are_asked_for() {
     let root = tempfile::tempdir().unwrap();
@@ -125,7 +124,7 @@ fn two_zones_that_are_gone_are_asked_for() {
         }
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
-    // A second one is told who has the directory.
+    // A second gateway cannot use the same directory.
     assert_says(&serve(root.path(), &["--listen", "127.0.0.1:0"], &[]), 1, &["another process is using", "Stop it first"]);
     running.kill().unwrap();
     running.wait().unwrap();
@@ -137,7 +136,7 @@ fn two_zones_that_are_gone_are_asked_for() {
     assert!(!data.join("geneva").exists() && !data.join("admin.sock").exists());
 }
 
-/// K2: the API is not served over the network without TLS, without a credential, or with one that others know.
+/// K2: the API is not served over the network without TLS, without a credential, or with a guessable or world-readable one.
 #[test]
 fn administration_over_the_network_is_not_served_openly() {
     let root = tempfile::tempdir().unwrap();
@@ -183,7 +182,7 @@ fn administration_over_the_network_is_not_served_openly() {
 #[test]
 fn settings_that_could_have_no_effect_are_refused() {
     let root = tempfile::tempdir().unwrap();
-    // A start that gets past its options ends at this.
+    // A start with valid options fails at this data directory.
     std::fs::write(root.path().join("file"), "").unwrap();
     let serve = |flag, value| serve(root.path(), &["--data", "file", flag, value], &[]);
     for domain in ["s3.example:9000", "https://s3.example", "*.s3.example", ".s3.example", "a.example b.example"] {

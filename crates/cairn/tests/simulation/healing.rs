@@ -1,5 +1,5 @@
-//! After the faults everything becomes whole again by itself, within a bound: three zones vote, every blob stands in three zones, no zone
-//! holds what nothing refers to (invariant 4), every copy reads, every replica of the catalog holds the same rows, and these agree.
+//! Checks that the store heals by itself within a bounded time after the faults end: three zones vote, every blob is in three
+//! zones, no zone holds an orphan (invariant 4), every copy is readable, and all catalog replicas hold the same, consistent rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -22,12 +22,12 @@ use cairn_zone::Zone;
 use crate::settings::path;
 use crate::world::Life;
 
-/// Virtual time in which everything has to be whole. The grace, the age of sessions and two sweeps fit in it many times.
+/// The deadline for healing, in virtual time. It covers the grace period, a session's lifetime and two sweeps many times over.
 const AT_MOST: Duration = Duration::from_secs(400);
-/// Virtual time between two looks.
+/// The virtual time between two checks.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
 
-/// Waits until everything is whole; says what is not when the time is over.
+/// Waits until the store is healthy. After the deadline, returns what is still wrong.
 pub async fn heal(life: &Life, disk: &SimDisk, engine: &SimEngine) -> Result<(), String> {
     let end = tokio::time::Instant::now() + AT_MOST;
     loop {
@@ -37,16 +37,16 @@ pub async fn heal(life: &Life, disk: &SimDisk, engine: &SimEngine) -> Result<(),
             Err(Look::NotYet(reason)) => reason,
         };
         if tokio::time::Instant::now() > end {
-            return Err(format!("not whole after {} s: {reason}; {:?}", AT_MOST.as_secs(), life.store.status()));
+            return Err(format!("not healthy after {} s: {reason}; {:?}", AT_MOST.as_secs(), life.store.status()));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
 enum Look {
-    /// It may still come.
+    /// Background jobs may still fix this.
     NotYet(String),
-    /// Time does not mend this.
+    /// Waiting cannot fix this.
     Broken(String),
 }
 
@@ -100,7 +100,7 @@ async fn whole(life: &Life, engine: &SimEngine, disk: &SimDisk) -> Result<(), Lo
     leftovers(disk)
 }
 
-/// The zone holds what is named in it, by that locator, and nothing else.
+/// Checks that the zone holds exactly the referenced chunks, at their recorded locators.
 async fn same_chunks(zone: &dyn Zone, named: &mut BTreeMap<(ChunkId, Locator), u64>) -> Result<(), Look> {
     let mut from = None;
     let mut found = BTreeSet::new();
@@ -110,7 +110,7 @@ async fn same_chunks(zone: &dyn Zone, named: &mut BTreeMap<(ChunkId, Locator), u
             let place = (chunk.id, chunk.locator);
             match named.get_mut(&place) {
                 Some(length) => *length = chunk.length,
-                None => return Err(not_yet(format!("a zone holds {:?}, which nothing names", place.0))),
+                None => return Err(not_yet(format!("a zone holds the orphan {:?}", place.0))),
             }
             found.insert(place);
         }
@@ -120,20 +120,20 @@ async fn same_chunks(zone: &dyn Zone, named: &mut BTreeMap<(ChunkId, Locator), u
         }
     }
     match named.keys().find(|place| !found.contains(place)) {
-        Some(lost) => Err(not_yet(format!("a zone does not hold {:?}, which is named in it", lost.0))),
+        Some(lost) => Err(not_yet(format!("a zone lacks the referenced chunk {:?}", lost.0))),
         None => Ok(()),
     }
 }
 
-/// Every copy of a chunk reads and is the same. (What clients read of it is compared with what they wrote.)
+/// Checks that all copies of each chunk are readable and equal. The workload compares what clients read with what they wrote.
 async fn same_bytes(life: &Life, named: &[BTreeMap<(ChunkId, Locator), u64>; ZONE_COUNT]) -> Result<(), Look> {
     let mut copies: BTreeMap<ChunkId, Bytes> = BTreeMap::new();
     for (zone, named) in life.engines.zones().iter().zip(named) {
         for ((id, locator), length) in named {
             let length = usize::try_from(*length).unwrap_or(0);
             let read = zone.read(locator, *id, 0, length).await;
-            // Damage is found and mended by the scrub, in its time.
-            let bytes = read.map_err(|error| not_yet(format!("a copy of {id:?} does not read: {error}")))?;
+            // The scrub finds and repairs corruption eventually.
+            let bytes = read.map_err(|error| not_yet(format!("cannot read a copy of {id:?}: {error}")))?;
             match copies.get(id) {
                 Some(other) if *other != bytes => return Err(not_yet(format!("two copies of {id:?} differ"))),
                 _ => copies.insert(*id, bytes),
@@ -143,7 +143,7 @@ async fn same_bytes(life: &Life, named: &[BTreeMap<(ChunkId, Locator), u64>; ZON
     Ok(())
 }
 
-/// Every zone's catalog holds the same rows, and they agree among themselves.
+/// Checks that every zone's catalog is consistent and has the same rows.
 fn same_rows(life: &Life, engine: &SimEngine) -> Result<(), Look> {
     let mut first: Option<Vec<(u8, Bytes, Bytes)>> = None;
     for zone in life.engines.log.zones() {
@@ -162,7 +162,7 @@ fn same_rows(life: &Life, engine: &SimEngine) -> Result<(), Look> {
             }
         }
         match &first {
-            // One may lag behind for a moment; if they truly differ they stay so.
+            // A replica may lag briefly. A real divergence persists until the deadline.
             Some(first) if *first != rows => return Err(not_yet("two zones' catalogs differ")),
             Some(_) => {}
             None => first = Some(rows),
@@ -171,7 +171,7 @@ fn same_rows(life: &Life, engine: &SimEngine) -> Result<(), Look> {
     Ok(())
 }
 
-/// Any two zones hold the master key (K1).
+/// Checks that any two zones can reconstruct the master key (K1).
 async fn key_shares(life: &Life) -> Result<(), Look> {
     let mut shares: Vec<Vec<KeyShare>> = Vec::new();
     for zone in 0..ZONE_COUNT {
@@ -181,8 +181,8 @@ async fn key_shares(life: &Life) -> Result<(), Look> {
     }
     for away in 0..ZONE_COUNT {
         let two: Vec<KeyShare> = (0..ZONE_COUNT).filter(|zone| *zone != away).flat_map(|zone| shares[zone].clone()).collect();
-        let key =
-            recover(&two).map_err(|reason| not_yet(format!("without zone {away} the master key cannot be had: {reason}")))?;
+        let key = recover(&two)
+            .map_err(|reason| not_yet(format!("cannot reconstruct the master key without zone {away}: {reason}")))?;
         if key.key.id() != life.store.master_key_id() {
             return Err(Look::Broken("the zones hold the shares of another master key".to_owned()));
         }
@@ -190,7 +190,7 @@ async fn key_shares(life: &Life) -> Result<(), Look> {
     Ok(())
 }
 
-/// What was moved aside is gone when the zone is whole.
+/// Checks that retired contents are deleted once the zone is healthy.
 fn leftovers(disk: &SimDisk) -> Result<(), Look> {
     for zone in 0..ZONE_COUNT {
         if let Some((file, _)) = disk.files(&path(zone)).iter().find(|(file, _)| file.to_string_lossy().contains("retired-")) {

@@ -1,12 +1,12 @@
-//! What clients asked and were told, and whether a store that keeps its promises could have told them so.
+//! Records the clients' operations and checks that the history is linearizable (invariant 3).
 //!
-//! The judge knows a key as S3 describes it, and nothing of how the store works: in a bucket without versioning a register, in one with
-//! versioning a stack of versions and delete markers. Every write has a number, which its object carries in its metadata and its bytes
-//! are made of, so that whatever is read tells which write it is of.
+//! The checker models a key as S3 specifies it and knows nothing about the store: a register in an unversioned bucket, and a
+//! stack of versions and delete markers in a versioned one. Every write has a number, which is in the object's metadata and
+//! determines its bytes, so each read identifies the write that it observed.
 //!
-//! Operations of one life of the process are put in some order that fits what every client saw (linearizability, invariant 3). One whose
-//! outcome nobody was told may have happened at any moment from its call to the end of the life it was made in, or never: what the next life
-//! begins with is decided. So it suffices to know, key by key, the states that are possible at a life's end.
+//! The checker looks for an order of one process run's operations that explains every response. An operation with an unknown
+//! outcome may take effect at any time from its call to the end of that run, or never, but not in a later run. It is therefore
+//! enough to carry each key's possible states from one run to the next.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt::Write as _;
@@ -15,14 +15,14 @@ use std::ops::Range;
 use bytes::Bytes;
 use cairn_types::{ETag, VersionId};
 
-/// The number of an operation, and of what it writes.
+/// Identifies an operation and the data that it writes.
 pub type Number = u32;
 
-/// Bytes that can be told from all others: runs of what was written by numbered writes, from an offset in it on.
+/// An object's bytes, as ranges of the data of numbered writes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Content(pub Vec<Run>);
 
-/// So many bytes of what this write wrote.
+/// A range of one write's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Run {
     pub number: Number,
@@ -48,7 +48,7 @@ impl Content {
                 if all.len() >= end {
                     break;
                 }
-                // Different words for different numbers and places.
+                // Every write and offset gets a different word.
                 let mut value = (u64::from(run.number) << 32 | word).wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
                 value = (value ^ (value >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
                 value ^= value >> 29;
@@ -77,43 +77,42 @@ impl Content {
 /// A key in one of the two buckets.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// Whether the bucket keeps versions.
     pub is_versioned: bool,
     pub key: &'static str,
 }
 
-/// What a write made, or would make.
+/// The version that a write creates if it takes effect.
 #[derive(Debug, Clone)]
 pub struct Made {
     /// `None` for a delete marker.
     pub object: Option<(Content, ETag)>,
-    /// Where somebody was told.
+    /// Known once a response has revealed it.
     pub version_id: Option<VersionId>,
 }
 
-/// How a version looks in a listing: `None` for a delete marker.
+/// A version as a listing shows it: `None` for a delete marker.
 pub type Shown = Option<(ETag, u64)>;
 
-/// What an operation does, or did see, at one moment between its call and its answer.
+/// The effect or observation of an operation, at one instant between its call and its response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// Makes a version the current one, where the condition holds.
+    /// Creates the current version if the condition holds.
     Put(Condition),
-    /// Deletes as the bucket's versioning has it.
+    /// Deletes the object or adds a delete marker, depending on versioning.
     Delete,
-    /// Removes what this write made, for good.
+    /// Permanently deletes the version that this write created.
     Remove(Number),
-    /// The current version was this one, or there was none.
+    /// Observed this current version, or none.
     SawCurrent(Option<Number>),
-    /// The version that this write made was there, or not.
+    /// Observed whether this write's version exists.
     SawVersion(Number, bool),
-    /// A listing showed this of the key.
+    /// A listing showed this for the key.
     SawShown(Option<(ETag, u64)>),
-    /// A listing of versions showed these, the newest first.
+    /// A version listing showed these, newest first.
     SawAll(Vec<Shown>),
-    /// A condition on there being no object failed, so there was one.
+    /// `If-None-Match` failed, so an object existed.
     SawSome,
-    /// A condition on the entity tag failed: there was an object with another one.
+    /// `If-Match` failed, so an object with a different ETag existed.
     SawOther(ETag),
 }
 
@@ -129,22 +128,22 @@ pub enum Condition {
 struct Operation {
     number: Number,
     begin: u64,
-    /// `None`: nobody was told what became of it.
+    /// `None` if the outcome is unknown.
     end: Option<u64>,
     event: Event,
 }
 
-/// An upload in parts, by whoever has it in hand.
+/// What the clients know about a multipart upload.
 #[derive(Debug, Clone)]
 pub struct UploadNote {
     pub place: Place,
     pub name: cairn_store::api::UploadName,
-    /// What the object will be known by.
+    /// The write number of the completed object.
     pub number: Number,
-    /// What may stand under each part number, the newest last: the number of the write, its length, whether it was acknowledged.
+    /// The possible contents of each part number, newest last.
     pub parts: BTreeMap<u32, Vec<PartNote>>,
     pub state: UploadState,
-    /// A client works with it.
+    /// Whether a client is using the upload.
     pub is_taken: bool,
 }
 
@@ -158,30 +157,30 @@ pub struct PartNote {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UploadState {
     Open,
-    /// It was completed or aborted, or not.
+    /// A completion or an abort has an unknown outcome.
     Unknown,
-    /// It was aborted, and that was acknowledged.
+    /// An abort was acknowledged.
     Aborted,
 }
 
-/// Everything that clients asked and were told.
+/// All operations and their responses.
 #[derive(Default)]
 pub struct History {
     pub made: BTreeMap<Number, Made>,
     pub uploads: Vec<UploadNote>,
-    /// What cannot be, as soon as it was seen.
+    /// Violations, recorded as soon as they are found.
     pub violations: Vec<String>,
-    /// How often which operation was acknowledged.
+    /// Acknowledged operations by kind.
     pub counts: BTreeMap<&'static str, u64>,
     operations: BTreeMap<Place, Vec<Operation>>,
-    /// The states that are possible for a key where no life goes on.
+    /// Each key's possible states between two process runs.
     states: BTreeMap<Place, BTreeSet<Vec<Number>>>,
     number_next: Number,
     tick: u64,
     digest: u64,
 }
 
-/// More in one life of one key are not judged together.
+/// The most operations on one key in one run that the checker can handle.
 pub const OPERATIONS_MAX: usize = 120;
 
 impl History {
@@ -195,7 +194,7 @@ impl History {
         self.tick
     }
 
-    /// Everything that happened, in one number.
+    /// A hash of everything that happened.
     pub fn digest(&self) -> u64 {
         self.digest
     }
@@ -220,7 +219,7 @@ impl History {
         self.violations.push(words);
     }
 
-    /// Whether one more operation on this key can be judged in this life.
+    /// Whether the checker can take another operation on this key in this run.
     pub fn has_room(&self, place: &Place) -> bool {
         self.operations.get(place).is_none_or(|operations| operations.len() < OPERATIONS_MAX)
     }
@@ -235,13 +234,13 @@ impl History {
         }
     }
 
-    /// A change is asked for. Until its answer comes nobody knows whether it happens.
+    /// Records the call of a mutation. Its outcome is unknown until [`History::end`].
     pub fn begin(&mut self, place: &Place, number: Number, event: Event) {
         let begin = self.tick();
         self.push(place, Operation { number, begin, end: None, event });
     }
 
-    /// The answer came: it happened, or this was seen instead; `None` where nothing happened and nothing was learnt.
+    /// Records the response with its actual effect or observation; `None` if it had neither.
     pub fn end(&mut self, place: &Place, number: Number, event: Option<Event>) {
         let end = self.tick();
         self.trace(&format!("{place:?} {number} {end} {event:?}"));
@@ -260,13 +259,13 @@ impl History {
         }
     }
 
-    /// Something was seen.
+    /// Records an observation.
     pub fn saw(&mut self, place: &Place, begin: u64, event: Event) {
         let (number, end) = (self.number(), Some(self.tick()));
         self.push(place, Operation { number, begin, end, event });
     }
 
-    /// The numbers of acknowledged versions and markers that were made under this key, with their ids.
+    /// The acknowledged versions and delete markers of a key, with their ids.
     pub fn versions_of(&self, place: &Place) -> Vec<(Number, VersionId)> {
         let operations = self.operations.get(place).into_iter().flatten().filter(|operation| operation.end.is_some());
         let made = operations.filter(|operation| matches!(operation.event, Event::Put(_) | Event::Delete));
@@ -277,7 +276,7 @@ impl History {
         numbers.into_iter().filter_map(|number| Some((number, self.made.get(&number)?.version_id?))).collect()
     }
 
-    /// The life is over: nothing of it can happen any more. Judges it.
+    /// Ends the process run, after which none of its operations can take effect, and checks its history.
     pub fn end_life(&mut self) {
         for (place, operations) in std::mem::take(&mut self.operations) {
             let before = self.states.remove(&place).unwrap_or_else(|| BTreeSet::from([Vec::new()]));
@@ -300,7 +299,7 @@ impl History {
     }
 }
 
-/// Finds the states that a key may be in after some operations.
+/// Finds the states that a key can have after a set of concurrent operations.
 struct Judge<'a> {
     made: &'a BTreeMap<Number, Made>,
     is_versioned: bool,
@@ -320,7 +319,7 @@ impl Judge<'_> {
             if done & certain == certain {
                 ends.insert(state.clone());
             }
-            // Nothing may come before what had been answered when it was asked.
+            // An operation cannot precede one that had already returned when it was called.
             let open = self.operations.iter().enumerate().filter(|(index, _)| done & (1 << index) == 0);
             let first_end = open.clone().filter_map(|(_, operation)| operation.end).min().unwrap_or(u64::MAX);
             for (index, operation) in open {
@@ -344,7 +343,7 @@ impl Judge<'_> {
         Some((*etag, content.length() as u64))
     }
 
-    /// The state after the operation; `None` where it cannot have been so.
+    /// Returns the state after the operation, or `None` if the operation is impossible in `state`.
     fn apply(&self, state: &[Number], operation: &Operation) -> Option<Vec<Number>> {
         let current = state.first().copied().filter(|number| self.shown(*number).is_some());
         let tag = current.and_then(|number| self.shown(number)).map(|(etag, _)| etag);
@@ -414,7 +413,7 @@ mod tests {
         let operations = vec![saw(2, 5, Event::SawCurrent(None)), saw(3, 7, Event::SawCurrent(Some(1)))];
         history.operations.insert(PLACE, operations);
         history.end_life();
-        assert!(!history.violations.is_empty(), "it came in a life it was not made in");
+        assert!(!history.violations.is_empty(), "a write took effect in a later run");
     }
 
     #[test]

@@ -1,10 +1,10 @@
-//! The whole of Cairn on a simulated machine, from seeds: `cairn-store` over the embedded catalog, the replica layer and three zones, as the
-//! binary puts them together, below it a disk that loses every unsynced write with the power, tears the last ones, hangs, fails, fills up,
-//! forgets and flips bits. (The key-value store alone is a model; the real one is tested on real files.)
+//! Deterministic simulation of a whole embedded store: `cairn-store`, the catalog, the replication layer and three zones, wired
+//! as in the binary. The simulated disk loses unsynced writes on power loss, tears the last ones, hangs, fails, fills up, drops
+//! writes and flips bits. Only the key-value store is a model; the real one is tested on real files.
 //!
-//! Several lives of the process a seed, clients with a mixed load in each, and a judge that knows nothing of how the store works: every
-//! acknowledged write is there and whole, no unacknowledged one is half there (invariants 1 to 4). `CAIRN_SEED=n` runs one seed and tells all,
-//! `CAIRN_LONG=1` runs 2,000, `CAIRN_SIMULATION_SECONDS=n` as many as fit.
+//! Each seed runs the process several times under a mixed workload. A black-box checker verifies that every acknowledged write is
+//! intact and that no other write is partly visible (invariants 1 to 4). `CAIRN_SEED=n` runs one seed with a full trace,
+//! `CAIRN_LONG=1` runs 2,000 seeds, and `CAIRN_SIMULATION_SECONDS=n` runs as many as fit.
 
 mod healing;
 mod history;
@@ -20,13 +20,13 @@ use std::time::Duration;
 use cairn_disk::{Clock, SystemClock};
 use parking_lot::Mutex;
 
-/// Seeds of the long run.
+/// The number of seeds in a long run.
 const LONG: u64 = 2000;
 
-/// In so many seeds compaction has moved something.
+/// Compaction must have moved a chunk within this many seeds.
 const SEEDS_TO_MOVE: u64 = 10;
 
-/// How long the seeds of a short run may take, wall time.
+/// The wall-clock budget of a short run.
 fn seconds() -> Duration {
     let given = std::env::var("CAIRN_SIMULATION_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
     Duration::from_secs(given.unwrap_or(8))
@@ -71,13 +71,13 @@ fn acknowledged_writes_are_there_and_whole_and_no_others_are_half_there() {
     println!("{:?} in {:.1} s", counts.lock(), clock.monotonic().as_secs_f64());
     let failed = failed.lock();
     assert!(failed.is_empty(), "seeds {:?} failed", failed.keys().collect::<Vec<_>>());
-    // What these runs are to find must have happened in them.
+    // Guard against a workload that never exercises compaction.
     let count = |what| counts.lock().get(what).copied().unwrap_or(0);
     assert!(count("seed") < SEEDS_TO_MOVE || count("moved") > 0, "no chunk was ever moved by compaction");
 }
 
-/// K1, L8: whatever became of the first start, a store that has served once survives the loss of any one zone, also before its workers have
-/// done anything. (Two of the first 2,000 seeds lost the master key so.)
+/// K1, L8: however the first start ended, a store that has served once survives the loss of any one zone, even before its
+/// background jobs have run.
 #[test]
 fn a_store_that_has_served_for_a_moment_survives_the_loss_of_a_zone() {
     for operations in 1..250 {

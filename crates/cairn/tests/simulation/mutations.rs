@@ -1,7 +1,7 @@
-//! A build with one fsync left out fails: each kind of sync is made to do nothing, and some seed must notice. If none did, the simulation
-//! would prove nothing about that sync.
+//! Mutation tests of the simulation: each kind of fsync is disabled in turn, and some seed must fail. Otherwise the simulation
+//! would prove nothing about that fsync.
 //!
-//! A kind is the syncs of one sort of file, or those that would make one sort of name in a directory durable, wherever in the code they are.
+//! A kind covers the syncs of one type of file, or of one type of directory entry, wherever the code makes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use crate::settings::ZONES;
 use crate::world;
 
-/// Seeds that are tried until one notices.
+/// The most seeds that are tried before a mutation counts as undetected.
 const SEEDS: u64 = 400;
-/// The same for one of the many sorts.
+/// The same limit for the exhaustive test.
 const SEEDS_OF_A_SORT: u64 = 60;
 
 fn file_name(path: &Path) -> &str {
@@ -31,7 +31,7 @@ fn is_zone(path: &Path) -> bool {
     path.parent() == Some(Path::new("/data"))
 }
 
-/// The first seed that fails without these syncs, in words.
+/// Describes the first seed that fails without these syncs.
 fn notice(ignored: &IsIgnored, seeds: u64) -> Option<String> {
     (0..seeds).find_map(|seed| {
         let outcome = std::panic::catch_unwind(AssertUnwindSafe(|| world::run(seed, Some(ignored.clone()))));
@@ -113,12 +113,12 @@ fn without_the_sync_of_a_zones_own_name_a_seed_fails() {
     is_noticed("the sync of a zone's own name", |path, _| path == Path::new("/data") || path == Path::new("/"));
 }
 
-/// What a sync is of, without the numbers in names: the file, or the directory and the names that it would make durable. One sort is about one
-/// place in the code.
+/// Classifies a sync by its file, or by its directory and new entries, with numbers removed from the names. One class corresponds
+/// to roughly one call site.
 fn sort(path: &Path, names: &[&str]) -> String {
     let plain = |name: &str| -> String {
         let name = if ZONES.contains(&name) { "ZONE" } else { name };
-        // Generations and slots are hexadecimal behind a dash, or whole names.
+        // Generations and slots are hexadecimal, either after a dash or as the whole name.
         let stem = name.strip_suffix(".log.new").or_else(|| name.strip_suffix(".log")).filter(|stem| stem.len() == 16);
         if let Some(stem) = stem {
             return format!("N{}", &name[stem.len()..]);
@@ -136,10 +136,10 @@ fn sort(path: &Path, names: &[&str]) -> String {
     format!("{} {names:?}", path.join("/"))
 }
 
-/// Every sort of sync that a few seeds meet is left out by itself. Those that no seed misses are told, for a person to say why.
+/// Disables each class of sync that a few seeds encounter. Undetected classes are printed for review.
 #[test]
 fn each_sort_of_sync_is_left_out() {
-    // Hundreds of seeds, which take an hour where nothing is optimised.
+    // This runs hundreds of seeds, which takes an hour in an unoptimized build.
     if std::env::var_os("CAIRN_LONG").is_none() {
         return;
     }
@@ -160,5 +160,5 @@ fn each_sort_of_sync_is_left_out() {
         println!("{count:6} times in 12 seeds: {what}: {}", noticed.as_deref().unwrap_or("NOT NOTICED"));
         missed += u64::from(noticed.is_some());
     }
-    assert!(missed >= 8, "{missed} sorts of syncs are missed when they are left out");
+    assert!(missed >= 8, "only {missed} classes of syncs are detected when they are disabled");
 }

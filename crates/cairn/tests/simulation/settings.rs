@@ -1,5 +1,4 @@
-//! The store's limits and pauses as the simulation has them: everything small and soon, so that minutes pass in milliseconds and every
-//! boundary is met often.
+//! The store's settings in the simulation. Limits are small and intervals short, so that every boundary is reached often.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,7 +19,7 @@ use crate::workload::INLINE_MAX;
 
 pub const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
 
-/// Where a zone is.
+/// A zone's directory.
 pub fn path(zone: usize) -> PathBuf {
     PathBuf::from("/data").join(ZONES[zone])
 }
@@ -31,7 +30,7 @@ pub fn places() -> [ZonePlace; 3] {
 
 pub fn engines(key_value: SimEngine) -> EngineSettings {
     EngineSettings {
-        // Disks are full here when nothing more fits: what comes of that is looked at, too.
+        // No reserve, so that completely full disks are exercised too.
         free_bytes_min: 0,
         key_value: Arc::new(key_value),
         log: Settings {

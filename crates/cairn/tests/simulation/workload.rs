@@ -1,4 +1,4 @@
-//! Clients: what they ask of the store, and what they write down of its answers.
+//! The simulated clients: their requests, and how they record the responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::history::{Condition, Content, Event, History, Made, Number, PartNote, Place, UploadNote, UploadState};
 
-/// In byte order.
+/// Sorted by bytes.
 pub const KEYS: [&str; 6] = ["a", "a/", "a/b", "b", "b/c/d", "\u{e9}"];
 
-/// The longest body that the catalog keeps itself in this simulation, bytes.
+/// The largest body that is stored inline in the catalog.
 pub const INLINE_MAX: usize = 1024;
 
-/// The store as its clients see it.
+/// The clients' handle to the store.
 #[derive(Clone)]
 pub struct Front {
     pub store: Arc<Store>,
@@ -35,16 +35,16 @@ pub struct Front {
     pub plain: BucketId,
     pub versioned: BucketId,
     pub history: Arc<Mutex<History>>,
-    /// Whether the process that answers is still alive: what it says after its end nobody hears.
+    /// Tells whether the process is still alive. A response after its death never reaches the client.
     pub disk: SimDisk,
 }
 
-/// What a client learnt of a request.
+/// A request's outcome as the client sees it.
 enum Told<T> {
     Answer(T),
-    /// Not done, and nothing changed.
+    /// The request failed and changed nothing.
     Refused(StoreError),
-    /// No answer came, or one that says that nobody knows.
+    /// There was no response, or it reported an unknown outcome.
     Nothing,
 }
 
@@ -63,7 +63,7 @@ impl Front {
             Err(
                 error @ (StoreError::Damaged(_) | StoreError::Internal(_) | StoreError::NoSuchBucket | StoreError::QuotaExceeded),
             ) => {
-                self.history.lock().violation(format!("the store answers: {error}"));
+                self.history.lock().violation(format!("unexpected error: {error}"));
                 Told::Nothing
             }
             Err(error) => {
@@ -73,7 +73,7 @@ impl Front {
         }
     }
 
-    /// Which write an object is of; says so where it is not what that write wrote.
+    /// Identifies the write that created an object. Records a violation if the object differs from what was written.
     fn identify(&self, head: &ObjectHead) -> Option<(Number, Content)> {
         let mut history = self.history.lock();
         let value = head.metadata.user.iter().find(|(name, _)| name.as_ref() == b"number").map(|(_, value)| value);
@@ -87,12 +87,12 @@ impl Front {
             is_right.then_some(content)
         });
         if found.is_none() {
-            history.violation(format!("nobody wrote what was read: {head:?}"));
+            history.violation(format!("read an object that was never written: {head:?}"));
         }
         number.zip(found)
     }
 
-    /// Reads a key, or a version of it, and its bytes, all or some. Says whether there was an answer.
+    /// Reads an object or a version, whole or a range. Returns whether the store responded.
     pub async fn get(&self, place: &Place, version: Option<(Number, VersionId)>, random: &mut ChaCha8Rng, whole: bool) -> bool {
         let begin = self.history.lock().tick();
         let request =
@@ -183,7 +183,7 @@ impl Front {
         Some((head, number, content))
     }
 
-    /// Lists a bucket page by page. Says whether it was answered to its end.
+    /// Lists a bucket page by page. Returns whether the listing completed.
     pub async fn list(&self, is_versioned: bool, limit: u32) -> bool {
         let bucket = if is_versioned { self.versioned } else { self.plain };
         let mut after: Option<String> = None;
@@ -204,10 +204,10 @@ impl Front {
             }
             let begins_behind = after.as_ref().is_none_or(|after| shown.first().is_none_or(|(key, _)| key > after));
             if !begins_behind || !shown.is_sorted_by(|one, two| one.0 < two.0) || shown.len() > limit as usize {
-                history.violation(format!("a listing behind {after:?} of {limit} is not in order: {shown:?}"));
+                history.violation(format!("a listing after {after:?} with limit {limit} is out of order: {shown:?}"));
             }
             if let Some((stranger, _)) = shown.iter().find(|(key, _)| !KEYS.contains(&key.as_str())) {
-                history.violation(format!("nobody wrote the key {stranger:?}"));
+                history.violation(format!("the key {stranger:?} was never written"));
             }
             let last = shown.last().map(|(key, _)| key.clone()).filter(|_| page.is_truncated);
             for key in KEYS {
@@ -230,7 +230,7 @@ impl Front {
         }
     }
 
-    /// Lists all versions of a bucket at once. Says whether there was an answer.
+    /// Lists all versions of a bucket in one page. Returns whether the store responded.
     pub async fn list_versions(&self, is_versioned: bool) -> bool {
         let bucket = if is_versioned { self.versioned } else { self.plain };
         let begin = self.history.lock().tick();
@@ -242,11 +242,11 @@ impl Front {
         for entry in &page.entries {
             let ListEntry::Item(version) = entry else { continue };
             let Some((_, versions)) = all.iter_mut().find(|(key, _)| *key == version.key.as_str()) else {
-                history.violation(format!("nobody wrote the key {:?}", version.key));
+                history.violation(format!("the key {:?} was never written", version.key));
                 return true;
             };
             if version.is_latest != versions.is_empty() {
-                history.violation(format!("a version is latest, and is not: {version:?}"));
+                history.violation(format!("is_latest is wrong: {version:?}"));
             }
             versions.push(version.object.as_ref().map(|object| (object.etag, object.length)));
         }
@@ -259,7 +259,7 @@ impl Front {
         true
     }
 
-    /// Compares an upload's parts with what was told of them; gives the parts of an open one, with what each holds.
+    /// Checks an upload's parts against the history. Returns the parts and their contents if the upload is open.
     async fn check_parts(&self, index: usize) -> Option<Vec<(Part, Content)>> {
         let note = self.history.lock().uploads[index].clone();
         let (found, is_listed) = if note.number.is_multiple_of(2) {
@@ -298,7 +298,7 @@ impl Front {
             let may_be = note.parts.get(&part.part_number).into_iter().flatten();
             let is = may_be.clone().find(|known| part.etag == tag(known.number) && part.length == known.length as u64);
             let Some(known) = is else {
-                history.violation(format!("nobody wrote {part:?} of {note:?}"));
+                history.violation(format!("{part:?} of {note:?} was never written"));
                 return None;
             };
             all.push((part.clone(), history.made[&known.number].object.clone()?.0));
@@ -312,7 +312,7 @@ impl Front {
         Some(all)
     }
 
-    /// Looks at everything there is. Says how much of it was not answered.
+    /// Reads and lists everything. Fails with the number of requests that got no response.
     pub async fn check_all(&self, random: &mut ChaCha8Rng) -> Result<(), u64> {
         let mut unanswered = 0;
         for is_versioned in [false, true] {
@@ -337,12 +337,12 @@ impl Front {
     }
 }
 
-/// One of several that work at the same time.
+/// One of several concurrent clients.
 pub struct Client {
     pub front: Front,
     pub random: ChaCha8Rng,
     pub operations_max: u32,
-    /// In one of so many operations the client hangs up.
+    /// The client disconnects early in one of this many operations.
     pub patience: u32,
 }
 
@@ -391,7 +391,7 @@ impl Client {
         }
     }
 
-    /// Asks for a change; the client may hang up before the answer.
+    /// Sends a mutation. The client may disconnect before the response.
     async fn change<T>(&mut self, request: impl Future<Output = StoreResult<T>>) -> Told<T> {
         if self.random.random_range(0..self.patience) == 0 {
             let patience = Duration::from_micros(self.random.random_range(0..40_000));
@@ -440,14 +440,14 @@ impl Client {
         }
     }
 
-    /// Writes down that a version is about to be made.
+    /// Records the call of a write.
     fn begin(&self, place: &Place, number: Number, content: Content, etag: ETag, condition: Condition) {
         let mut history = self.front.history.lock();
         history.made.insert(number, Made { object: Some((content, etag)), version_id: None });
         history.begin(place, number, Event::Put(condition));
     }
 
-    /// Writes down what became of it.
+    /// Records the outcome of a write.
     fn end(&self, place: &Place, number: Number, condition: Condition, told: Told<cairn_store::api::Written>) {
         let mut history = self.front.history.lock();
         match told {
@@ -571,7 +571,7 @@ impl Client {
         }
     }
 
-    /// Takes up an upload that was left, or begins one, and goes on with it for a while.
+    /// Resumes an open upload or starts one, and runs a few operations on it.
     async fn upload(&mut self, place: &Place) {
         let left = {
             let mut history = self.front.history.lock();
@@ -635,7 +635,7 @@ impl Client {
         Some(history.uploads.len() - 1)
     }
 
-    /// Writes down that a part is about to be written; gives the number of the write.
+    /// Records the call of a part upload, and returns its write number and content.
     fn begin_part(&self, index: usize, part_number: u32, content: impl FnOnce(Number) -> Content) -> (Number, Content) {
         let mut history = self.front.history.lock();
         let number = history.number();
@@ -730,7 +730,7 @@ impl Client {
             condition: asked,
         };
         self.begin(&note.place, note.number, content, etag, condition);
-        // Until somebody knows better, also where the process ends before there is an answer.
+        // The state stays unknown if the process dies before it responds.
         self.front.history.lock().uploads[index].state = UploadState::Unknown;
         let store = self.front.store.clone();
         let told = self.change(store.complete_upload(request)).await;
@@ -762,7 +762,7 @@ fn key(place: &Place) -> ObjectKey {
     place.key.parse().unwrap()
 }
 
-/// The entity tag of what a write writes.
+/// The ETag of a write.
 pub fn tag(number: Number) -> ETag {
     ETag::of_bytes((u128::from(number) << 64 | 0x0ca1).to_le_bytes())
 }
@@ -772,7 +772,7 @@ fn metadata(number: Number) -> ObjectMetadata {
     ObjectMetadata { user, ..ObjectMetadata::default() }
 }
 
-/// A client's body in pieces, which may turn out not to be what was promised.
+/// A request body in pieces, which may fail its final integrity check.
 struct Body {
     bytes: Bytes,
     length: u64,

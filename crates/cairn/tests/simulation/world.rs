@@ -1,5 +1,5 @@
-//! One machine, three zones, clients, and a fate for all of them: several lives of the process, each ended by `kill -9` or by the loss of
-//! power, with disks that hang, fail, fill up, forget, and one zone whose memory is taken away or damaged.
+//! One simulated machine with three zones and their clients. The process runs several times, and each run ends with `kill -9` or
+//! a power loss. Disks hang, fail, fill up and drop writes, and one zone's data is erased or corrupted.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -27,10 +27,10 @@ use crate::workload::{Client, Front};
 
 pub const ALL: [Operation; 5] = [Operation::Lookup, Operation::Name, Operation::Read, Operation::Write, Operation::Sync];
 
-/// What became of a seed.
+/// The result of one seed.
 pub struct Outcome {
     pub result: Result<(), String>,
-    /// Everything that clients saw, and every operation of the disks, in one number.
+    /// A hash of everything that clients observed and of the number of disk operations.
     pub digest: u64,
     pub counts: BTreeMap<&'static str, u64>,
 }
@@ -49,13 +49,13 @@ pub struct World {
     history: Arc<Mutex<History>>,
     seed: u64,
     life: u64,
-    /// Wall time at the next start, seconds after the first.
+    /// The wall-clock time of the next start, relative to the first.
     wall: Duration,
-    /// The one zone that loses its memory or has it damaged, until all three are whole again.
+    /// The only zone that may be erased or corrupted until all three are healthy again.
     victim: usize,
-    /// Whether each zone is a file system of its own.
+    /// Whether each zone is a separate file system.
     is_mounted: bool,
-    /// What strikes zones that keep their memory, and when it ends.
+    /// Active faults that lose no data, with their end times.
     faults: Vec<(Fault, tokio::time::Instant)>,
 }
 
@@ -64,7 +64,7 @@ enum Fault {
     Full(usize),
 }
 
-/// One life of the process, open.
+/// One run of the process.
 pub struct Life {
     pub environment: Environment,
     pub clock: Arc<SimClock>,
@@ -73,17 +73,17 @@ pub struct Life {
     pub front: Front,
 }
 
-/// Why there is no next life.
+/// Why a run ended early.
 enum Ended {
-    /// The power went.
+    /// Power loss.
     Dead,
-    /// With what zones had left there was no start, or the clients could not be served; nothing is wrong.
+    /// Injected faults legitimately kept the store from starting or serving.
     Excused(String),
-    /// Something is wrong.
+    /// A bug.
     Wrong(String),
 }
 
-/// Runs one seed from the making of a store to its last check.
+/// Runs one seed, from creating the store to the final check.
 pub fn run(seed: u64, ignored: Option<IsIgnored>) -> Outcome {
     let mut world = World::new(seed, ignored);
     let result = world.live();
@@ -93,8 +93,8 @@ pub fn run(seed: u64, ignored: Option<IsIgnored>) -> Outcome {
     Outcome { result, digest: history.digest(), counts: history.counts.clone() }
 }
 
-/// A store whose first start is ended by the loss of power at the `operations`-th write, sync or change of names, whose second start
-/// serves for no longer than it takes to begin, and whose third has one zone emptied before it.
+/// Starts a store three times. The first start loses power at disk operation number `operations`. The second ends as soon as it
+/// serves. Before the third, one zone is erased.
 pub fn short_lives(seed: u64, operations: u64) -> Result<(), String> {
     let mut world = World::new(seed, None);
     world.disk.crash_after(operations);
@@ -153,12 +153,12 @@ impl World {
         Ok(())
     }
 
-    /// One life from start to end. A calm one has no faults, and must make everything whole again.
+    /// Runs the process once. A calm run has no faults and must heal the store.
     fn one_life(&mut self, calm: bool) -> Result<(), String> {
         self.life += 1;
         let life = self.life;
         self.history.lock().trace(&format!("life {life}, calm: {calm}"));
-        // A process of its own: when it ends, nothing of it goes on.
+        // Each run has its own runtime, so none of its tasks outlives it.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.map_err(|error| error.to_string())?;
         let (ended, wall) = runtime.block_on(async {
@@ -199,12 +199,12 @@ impl World {
     async fn troubled(&mut self, clock: &Arc<SimClock>) -> Result<(), Ended> {
         let delay_max = if self.random.random_bool(0.5) { 2000 } else { 0 };
         self.disk.set_delay_max(Duration::from_micros(delay_max));
-        // Sometimes the power goes at any operation, also while starting.
+        // Sometimes power is lost at an arbitrary disk operation, even during startup.
         if self.random.random_bool(0.6) {
             let operations = if self.random.random_bool(0.3) { 200 } else { 4000 };
             self.disk.crash_after(self.random.random_range(1..operations));
         }
-        // A zone may be away at a start.
+        // A zone may be offline at startup.
         if self.random.random_bool(0.25) {
             let zone = self.random.random_range(0..3);
             let fault = self.disk.fail(&path(zone), &ALL, ErrorKind::TimedOut, 1);
@@ -244,7 +244,7 @@ impl World {
         }
         self.history.lock().count_more("moved", life.store.status().compaction.moved);
         if self.random.random_bool(0.2) && self.disk.is_alive() {
-            // As an administrator stops it. Without two zones that takes its time, and ends all the same.
+            // A graceful shutdown. Without a quorum it is slow, but it must still finish.
             self.history.lock().trace("stopped");
             life.store.stop(Duration::from_secs(5)).await;
             life.engines.close().await;
@@ -259,13 +259,13 @@ impl World {
         self.disk.set_delay_max(Duration::ZERO);
         let life = self.start(clock).await.map_err(|error| Ended::Wrong(format!("it did not start: {error}")))?;
         if let Err(unanswered) = life.front.check_all(&mut self.random).await {
-            return Err(Ended::Wrong(format!("{unanswered} questions were not answered although nothing fails")));
+            return Err(Ended::Wrong(format!("{unanswered} requests got no response although there are no faults")));
         }
         let mut random = ChaCha8Rng::seed_from_u64(self.random.random());
         Client { front: life.front.clone(), random: random.clone(), operations_max: 10, patience: 1000 }.run().await;
         healing::heal(&life, &self.disk, &self.engine.boot(&self.disk)).await.map_err(Ended::Wrong)?;
         if life.front.check_all(&mut random).await.is_err() {
-            return Err(Ended::Wrong("questions were not answered after everything was whole".to_owned()));
+            return Err(Ended::Wrong("requests got no response after the store had healed".to_owned()));
         }
         let mut history = self.history.lock();
         history.count("healed");
@@ -316,7 +316,7 @@ impl World {
         for (fault, _) in Vec::<(Fault, tokio::time::Instant)>::from_iter(over) {
             self.lift(&fault);
         }
-        // One at a time, mostly: with two zones in trouble nothing goes on.
+        // Usually one fault at a time, because the store makes no progress with two faulty zones.
         if self.faults.len() >= if self.random.random_bool(0.05) { 2 } else { 1 } {
             return;
         }
@@ -356,13 +356,13 @@ impl World {
         self.history.lock().trace(words);
     }
 
-    /// The victim's directory is emptied by somebody else's hand, or a bit flips in one of its files.
+    /// Erases the victim's directory from outside, or flips a bit in one of its files.
     fn take_memory(&mut self) {
         let place = path(self.victim);
         if self.random.random_bool(0.4) {
             self.trace(&format!("{} is emptied", self.victim));
             if self.is_mounted {
-                // A file system's root cannot be removed.
+                // A mount point cannot be removed.
                 for name in self.names(&place) {
                     self.disk.remove_tree(&name);
                 }
@@ -376,7 +376,7 @@ impl World {
             return;
         }
         let (file, length) = files[self.random.random_range(0..files.len())].clone();
-        // The model of the rows' store is not there to be damaged: what the real one does is tested on real files.
+        // The key-value model is not corrupted. The real store's response to corruption is tested on real files.
         if length > 0 && !file.ends_with("store") {
             let bit = self.random.random_range(0..length * 8);
             self.trace(&format!("bit {bit} of {} flips", file.display()));
@@ -393,7 +393,7 @@ impl World {
     }
 }
 
-/// The account and the two buckets, made where they are not there yet.
+/// Creates the account and the two buckets if they do not exist.
 async fn set_up(store: &Arc<Store>) -> Result<(AccountId, BucketId, BucketId), StoreError> {
     let unknown = |error: cairn_store::administration::AdministrationError| StoreError::Unavailable(error.to_string());
     let root = Credentials::existing("root", "a secret of root").map_err(unknown)?;

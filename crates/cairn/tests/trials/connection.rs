@@ -1,4 +1,4 @@
-//! A connection that is kept: many requests, one after the other.
+//! A keep-alive HTTP/1.1 connection for sequential requests.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,22 +8,19 @@ use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-/// A connection to the service; opened when first used, and anew after it has failed.
+/// A connection to the gateway. It is opened on first use and reopened after a failure.
 pub struct Connection {
     client: S3Client,
     open: Option<Halves>,
 }
 
-/// Both directions of an open connection.
+/// The read and write halves of an open connection.
 pub struct Halves {
-    /// From the service.
     pub reader: BufReader<OwnedReadHalf>,
-    /// To it.
     pub writer: OwnedWriteHalf,
 }
 
 impl Halves {
-    /// Connects.
     pub async fn open(address: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
@@ -33,12 +30,12 @@ impl Halves {
 }
 
 impl Connection {
-    /// For requests that this client signs.
+    /// `client` signs the requests.
     pub fn new(client: S3Client) -> Self {
         Self { client, open: None }
     }
 
-    /// Opens the connection now, so that the next request finds it.
+    /// Connects now, so that the next request does not have to.
     pub async fn open(&mut self) -> io::Result<()> {
         if self.open.is_none() {
             self.open = Some(Halves::open(self.client.address).await?);
@@ -46,19 +43,19 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends a request and reads the answer.
+    /// Signs and sends a request, and reads the response.
     pub async fn send(&mut self, request: &S3Request) -> io::Result<Answer> {
         let bytes = self.client.signed(request);
         self.send_raw(&bytes, request.method == "HEAD").await
     }
 
-    /// Sends the bytes of a request and reads the answer.
+    /// Sends a raw request and reads the response.
     pub async fn send_raw(&mut self, bytes: &[u8], is_head: bool) -> io::Result<Answer> {
         let mut halves = match self.open.take() {
             Some(halves) => halves,
             None => Halves::open(self.client.address).await?,
         };
-        // At the same time: a service that refuses a body answers before it has read all of it.
+        // Read while sending: a gateway that rejects a body responds before it has read all of it.
         let (reader, writer) = (&mut halves.reader, &mut halves.writer);
         let (answer, sent) = {
             let mut sending = std::pin::pin!(writer.write_all(bytes));
@@ -78,7 +75,7 @@ impl Connection {
         Ok(answer)
     }
 
-    /// Sends the first `count` bytes of a request and hangs up.
+    /// Sends the first `count` bytes of a request and disconnects.
     pub async fn send_half(&mut self, request: &S3Request, count: usize) -> io::Result<()> {
         let bytes = self.client.signed(request);
         let mut halves = Halves::open(self.client.address).await?;

@@ -1,5 +1,5 @@
-//! A crowd: 2,000 connections of which half are slow or silent, and bursts of ten times what the service takes at once. Judged by what was
-//! answered, not by how fast.
+//! Overload tests: 2,000 connections of which half are slow or idle, and bursts of ten times the gateway's capacity. They check
+//! the responses, not their speed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use crate::connection::{Connection, Halves};
 use crate::seed;
 use crate::service::{AT_LAST, Home, Service, at_last, get, metric};
 
-/// Connections that keep up, and as many that do not.
+/// The number of normal connections, and also of slow ones.
 const HALF: usize = 1000;
-/// What each of those that keep up asks.
+/// Requests per normal connection.
 const REQUESTS_EACH: usize = 5;
-/// The object whose readers do not read: more than the kernel takes by itself.
+/// The size of the object for clients that never read. It exceeds the kernel's socket buffers.
 const LARGE_BYTES: usize = 16 << 20;
 
-/// Lets this process open as many files as it may: each connection is one.
+/// Raises this process's open file limit, since each connection needs a descriptor.
 fn raise_open_files() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
@@ -35,7 +35,7 @@ async fn expect(connection: &mut Connection, request: S3Request, status: u16) ->
     answer
 }
 
-/// Those that are answered besides S3 go on answering.
+/// Checks that health checks, the admin API and metrics still respond.
 async fn others_answer(service: &Service) {
     assert_eq!(get(service.told("Health is at"), "/healthz").await.text(), "alive\n");
     assert_eq!(get(service.told("Health is at"), "/readyz").await.text(), "ready\n");
@@ -43,7 +43,7 @@ async fn others_answer(service: &Service) {
     assert!(metric(service, "cairn_ready", &[]).await == 1);
 }
 
-/// A connection that is a burden, each in its own way, until the service closes it.
+/// Misbehaves in one of five ways until the gateway closes the connection.
 async fn burden(client: S3Client, number: usize, all_there: Arc<Barrier>) {
     let Halves { mut reader, mut writer } = Halves::open(client.address).await.unwrap();
     let put = client.signed(&S3Request::new("PUT", path("crowd", "never")).body(vec![7; 100_000]));
@@ -59,7 +59,7 @@ async fn burden(client: S3Client, number: usize, all_there: Arc<Barrier>) {
     writer.write_all(begin).await.unwrap();
     all_there.wait().await;
     match number % 5 {
-        // A byte now and then: of a head, and of a body.
+        // Trickle the headers or the body one byte at a time.
         kind @ (1 | 3) => {
             for byte in put[if kind == 1 { 30 } else { head }..].chunks(1) {
                 tokio::time::sleep(Duration::from_millis(900)).await;
@@ -68,7 +68,7 @@ async fn burden(client: S3Client, number: usize, all_there: Arc<Barrier>) {
                 }
             }
         }
-        // Nobody reads until the service has given up: its socket is then closed as well.
+        // Never read. Writes fail once the gateway has closed the socket.
         4 => {
             while let Ok(()) = writer.write_all(b"G").await {
                 tokio::time::sleep(Duration::from_millis(900)).await;
@@ -85,7 +85,7 @@ fn burdens(client: &S3Client, all_there: &Arc<Barrier>) -> JoinSet<()> {
     (0..HALF).map(|number| burden(client.clone(), number, all_there.clone())).collect()
 }
 
-/// Somebody who asks and is answered; how often.
+/// A normal client. Returns the number of its successful requests.
 async fn customer(client: S3Client, seed: u64, number: usize, all_there: Arc<Barrier>) -> usize {
     let mut connection = Connection::new(client);
     connection.open().await.unwrap();
@@ -108,7 +108,7 @@ async fn a_thousand_who_are_slow_or_silent_do_not_stop_a_thousand_others() {
     raise_open_files();
     let home = Home::new("crowd");
     let listen = ["--admin-listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0"];
-    // Nobody is given up meanwhile: the burden lasts.
+    // Long timeouts keep the slow connections open for the whole phase.
     let patient = ["--header-timeout-ms", "3600000", "--body-timeout-ms", "3600000", "--idle-timeout-ms", "3600000"];
     let service = Service::start_with(&home, &[&listen[..], &patient[..]].concat()).await;
     let mut one = Connection::new(service.root.clone());
@@ -128,17 +128,18 @@ async fn a_thousand_who_are_slow_or_silent_do_not_stop_a_thousand_others() {
         "crowd: {answered} requests on {HALF} connections in {:.1} s beside {HALF} slow ones",
         start.elapsed().as_secs_f64()
     );
-    assert!(burdens_now.try_join_next().is_none(), "a burden was not there to the end");
-    at_last("only the burdens are there", async || metric(&service, "cairn_s3_connections", &[]).await <= HALF as u64 + 1).await;
+    assert!(burdens_now.try_join_next().is_none(), "a slow connection was closed early");
+    at_last("only slow connections remain", async || metric(&service, "cairn_s3_connections", &[]).await <= HALF as u64 + 1)
+        .await;
     let run = async || metric(&service, "cairn_s3_requests_running", &[]).await == 3 * HALF as u64 / 5;
-    at_last("only the burdens run", run).await;
+    at_last("only slow requests are in progress", run).await;
     assert_eq!(metric(&service, "cairn_s3_requests_slowed_down_total", &[]).await, 0);
     burdens_now.abort_all();
     drop(one);
     at_last("all have gone", async || metric(&service, "cairn_s3_requests_running", &[]).await == 0).await;
     service.stop().await;
 
-    // As it is by default, only sooner: they are given up, all of them.
+    // With short timeouts, every slow connection is closed.
     let strict =
         ["--header-timeout-ms", "2000", "--body-timeout-ms", "3000", "--idle-timeout-ms", "2000", "--min-body-rate", "1000"];
     let service = Service::start_with(&home, &[&listen[..], &strict[..]].concat()).await;
@@ -147,21 +148,21 @@ async fn a_thousand_who_are_slow_or_silent_do_not_stop_a_thousand_others() {
     assert!(given_up.is_ok(), "some are still there");
     at_last("none is open", async || metric(&service, "cairn_s3_connections", &[]).await == 0).await;
     for (waited_for, kinds) in [("head", 2), ("body", 2), ("reader", 1)] {
-        // On a machine that stands still for long, a connection may be given up before its kind shows.
+        // If the machine stalls, a connection may time out in an earlier phase than intended.
         let count = metric(&service, "cairn_s3_timeouts_total", &[("waited_for", waited_for)]).await;
         assert!(count > 0 && count <= (HALF * kinds / 5 * 2) as u64, "{waited_for}: {count}");
-        println!("crowd: {count} were given up: {waited_for}");
+        println!("crowd: {count} timed out waiting for: {waited_for}");
     }
     let mut one = Connection::new(service.root.clone());
     expect(&mut one, S3Request::new("GET", path("crowd", "customer-1")), 200).await;
     service.stop().await;
 }
 
-/// What the service takes at once in the burst: it runs so many, and lets as many wait.
+/// The gateway's limit on concurrent requests, and also on queued ones.
 const RUNNING: usize = 16;
-/// What one address gets of it: the last place is for somebody else.
+/// One address's share of that. The last slot is reserved for other addresses.
 const RUNNING_OF_ONE: usize = RUNNING - 1;
-/// Ten times what it takes.
+/// Ten times the gateway's capacity.
 const BURST: usize = 10 * 2 * RUNNING;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -186,7 +187,7 @@ async fn a_burst_of_ten_times_the_capacity_is_told_to_slow_down() {
         S3Request::new("PUT", path("burst", &format!("key-{number}"))).body(seed::body(seed, number as u64, 20_000))
     };
 
-    // Every place is taken, by bodies that do not end: everything else is told to come again, and nobody else notices.
+    // Unfinished bodies occupy every slot. All other requests get SlowDown, and the other listeners are unaffected.
     let mut held = Vec::new();
     for number in 0..RUNNING_OF_ONE {
         let bytes = service.root.signed(&put(number));
@@ -211,12 +212,12 @@ async fn a_burst_of_ten_times_the_capacity_is_told_to_slow_down() {
         assert_eq!(read_answer(&mut halves.reader, false).await.unwrap().status, 200);
     }
 
-    // Nobody holds anything: as much is done as can be, the others are told, and who comes again is served in the end.
+    // With free slots, some requests succeed and the rest get SlowDown. Clients that retry all succeed eventually.
     let (mut done, mut told) = (0, 0);
     for _ in 0..5 {
         let answers = burst(&service, put).await;
         let well = answers.iter().filter(|answer| answer.status == 200).count();
-        // Whether any who wait get their turn in time is up to the disk.
+        // Whether queued requests are admitted in time depends on the disk.
         assert!(well >= RUNNING_OF_ONE, "{well} of {BURST}");
         for answer in answers.iter().filter(|answer| answer.status != 200) {
             assert_eq!((answer.status, answer.code().as_str(), answer.header("retry-after")), (503, "SlowDown", Some("1")));
@@ -250,7 +251,7 @@ async fn a_burst_of_ten_times_the_capacity_is_told_to_slow_down() {
     service.stop().await;
 }
 
-/// Sends all at once, each on a connection of its own.
+/// Sends all requests at once, each on its own connection.
 async fn burst(service: &Service, put: impl Fn(usize) -> S3Request) -> Vec<Answer> {
     let all_there = Arc::new(Barrier::new(BURST));
     let senders: JoinSet<Answer> = (0..BURST)

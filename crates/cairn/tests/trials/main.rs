@@ -1,15 +1,16 @@
-//! Trials of the real binary, as it is released: killed, robbed of a zone, raced and loaded, and judged from outside by what it has
+//! Black-box tests of the real binary. They kill it, remove zones, race it and load it, and check the results against what it
 //! acknowledged.
 //!
-//! `cargo xtask test --only crash,drills,race,memory,crowd,soak` runs them. By hand, with `CAIRN_TRIALS_BINARY` naming the binary (without it,
-//! the one that cargo has built along):
+//! `cargo xtask test --only crash,drills,race,memory,crowd,soak` runs them. To run one by hand:
 //!
-//!     cargo test --test trials -- --nocapture --test-threads 1 crash::
+//! `cargo test --test trials -- --nocapture --test-threads 1 crash::`
 //!
-//! Each prints its seed; `CAIRN_TRIALS_SEED` replays it: the same requests, bodies and moments, on a machine whose own timing differs.
-//! `CAIRN_LONG=1` runs them at full size, `CAIRN_TRIALS_DIRECTORY` is where they keep their stores, `CAIRN_TRIALS_ROUNDS` is how often `crash`
-//! kills, and `CAIRN_TRIALS_VERBOSE=1` makes it tell each round. `CAIRN_TRIALS_SECONDS` is how long `soak` loads, and `CAIRN_TRIALS_KEEP=1` leaves
-//! stores behind.
+//! - `CAIRN_TRIALS_BINARY`: the binary to test, in place of the one that cargo built.
+//! - `CAIRN_TRIALS_SEED`: replays a printed seed, with the same requests, bodies and delays. The machine's timing still differs.
+//! - `CAIRN_LONG=1`: runs at full size.
+//! - `CAIRN_TRIALS_DIRECTORY`: where the stores are created. `CAIRN_TRIALS_KEEP=1` keeps them.
+//! - `CAIRN_TRIALS_ROUNDS`: the number of kills in `crash`. `CAIRN_TRIALS_VERBOSE=1` prints each round.
+//! - `CAIRN_TRIALS_SECONDS`: the duration of the load in `soak`.
 
 mod connection;
 mod crash;

@@ -1,4 +1,4 @@
-//! Memory is bounded by what the service is, not by how many are served how much: 64 uploads of 100 MiB at once, and 64 slow readers.
+//! Checks that memory use is bounded regardless of the load: 64 concurrent uploads of 100 MiB, then 64 slow readers.
 
 use std::time::Duration;
 
@@ -11,17 +11,17 @@ use crate::connection::{Connection, Halves};
 use crate::seed;
 use crate::service::{Home, Service};
 
-/// Connections at once.
+/// Concurrent connections.
 const CONNECTIONS: u64 = 64;
-/// What each uploads, at full size: with three copies of everything, 19 GB on the disk.
+/// The object size in a long run. With three copies, the objects take 19 GB of disk.
 const OBJECT_MIB_LONG: u64 = 100;
-/// What each uploads in the gate. All together it is still more than twice what the process may hold.
+/// The object size in the default run. The total is still more than twice the memory limit.
 const OBJECT_MIB_GATE: u64 = 18;
-/// What the process may hold, KiB.
+/// The limit on resident memory.
 const RESIDENT_KIB_MAX: u64 = 512 << 10;
 const MIB: usize = 1 << 20;
 
-/// The objects, MiB by MiB: of one random MiB, marked in each place with where it stands.
+/// Generates objects from one random MiB, stamped with the object and the offset.
 #[derive(Clone)]
 struct Bodies {
     block: Vec<u8>,
@@ -42,7 +42,7 @@ impl Bodies {
     }
 }
 
-/// Some take their time.
+/// Every fourth uploader is slow.
 fn pause(object: u64) -> Option<Duration> {
     object.is_multiple_of(4).then(|| Duration::from_millis(50))
 }
@@ -79,7 +79,7 @@ async fn download(client: S3Client, bodies: Bodies, object: u64, slow: Duration)
     for index in 0..bodies.blocks {
         reader.read_exact(&mut got).await.unwrap();
         assert!(got == bodies.block(object, index), "object {object}, MiB {index}");
-        // All of them slow, at the start, when all have an answer under way; then to the end.
+        // All readers are slow at first, while every response is in progress.
         if index < 4 {
             tokio::time::sleep(slow).await;
         }

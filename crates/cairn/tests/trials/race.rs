@@ -1,7 +1,7 @@
-//! Many write under one condition at once, and one wins.
+//! Concurrent conditional writes have exactly one winner.
 //!
-//! AWS, "Prevent object overwrites with conditional writes": of concurrent `If-None-Match: *` writes to one key the first to finish
-//! succeeds, the others get 412, or 409 where the outcome of another decided while they ran.
+//! AWS, "Prevent object overwrites with conditional writes": of concurrent `If-None-Match: *` writes to one key, the first to
+//! finish succeeds. The others get 412, or 409 if a conflicting write completed while they ran.
 
 use std::sync::Arc;
 
@@ -14,20 +14,20 @@ use crate::connection::Connection;
 use crate::seed;
 use crate::service::{Home, Service};
 
-/// Clients that race.
+/// Concurrent clients.
 const RACERS: usize = 64;
-/// Races of every kind at full size.
+/// Rounds of PUT and upload races in a long run.
 const ROUNDS: u64 = 1000;
-/// Races of first writes in the default run.
+/// Rounds of PUT races in the default run.
 const PUT_ROUNDS_GATE: u64 = 100;
-/// Races of uploads, each of which costs three requests a racer, in the gate.
+/// Rounds of upload races in the default run. Each takes at least three requests per client.
 const UPLOAD_ROUNDS_GATE: u64 = 15;
-/// Races over who comes next, in the gate.
+/// Rounds of overwrite races in the default run.
 const CHAIN_ROUNDS_GATE: u64 = 5;
-/// Overwrites that each racer tries in one round of these.
+/// Overwrites that each client attempts per round.
 const CHAIN_TRIES: usize = 8;
 
-/// The racers' connections, kept from round to round.
+/// The clients' connections, reused across rounds.
 struct Field {
     connections: Vec<Connection>,
 }
@@ -41,7 +41,7 @@ impl Field {
         Self { connections }
     }
 
-    /// All send their request at once; the answers, in the racers' order.
+    /// Sends one request per client at once, and returns the responses in client order.
     async fn send(&mut self, request: impl Fn(usize) -> S3Request) -> Vec<Answer> {
         let requests = (0..RACERS).map(request).collect::<Vec<_>>();
         self.each(requests, |mut connection, request| async move {
@@ -51,7 +51,7 @@ impl Field {
         .await
     }
 
-    /// All do something with what is theirs, at once.
+    /// Runs `act` for every client at once, each with its own element of `given`.
     async fn each<G, T, F>(&mut self, given: Vec<G>, act: impl Fn(Connection, G) -> F) -> Vec<T>
     where
         F: Future<Output = (Connection, T)> + Send + 'static,
@@ -75,7 +75,7 @@ impl Field {
 }
 
 fn lengths(random: &mut seed::Random) -> usize {
-    // Mostly bodies inside the catalog's log; few in chunks of their own, for those of 63 losers are garbage that fills the disk.
+    // Most bodies are inline. Chunked ones are rare, because the 63 losers' chunks fill the disk with garbage.
     if random.random_ratio(1, 40) { random.random_range(70_000..200_000) } else { random.random_range(0..2000) }
 }
 
@@ -85,7 +85,7 @@ async fn expect(connection: &mut Connection, request: S3Request, status: u16) ->
     answer
 }
 
-/// The winner's number. All others must have lost in the way that AWS documents.
+/// Returns the winner's index, and checks that all others failed as AWS documents.
 fn winner(round: u64, answers: &[Answer]) -> usize {
     let won: Vec<usize> = (0..RACERS).filter(|racer| answers[*racer].status == 200).collect();
     assert_eq!(
@@ -160,7 +160,7 @@ async fn of_racing_first_completions_one_wins() {
         let winner = winner(round, &answers);
         let got = expect(&mut one, S3Request::new("GET", target.clone()), 200).await;
         assert!(got.body == body(winner), "round {round}: not the body of the winner, {winner}");
-        // The losers' uploads are there still, with their parts; the winner's is not.
+        // The losers' uploads still exist with their parts, and the winner's is gone.
         let listed = field.send(|racer| S3Request::new("GET", target.clone()).query("uploadId", &ids[racer])).await;
         for (racer, answer) in listed.iter().enumerate() {
             assert_eq!(answer.status, if racer == winner { 404 } else { 200 }, "round {round}, {racer}: {}", answer.text());
@@ -174,8 +174,8 @@ async fn of_racing_first_completions_one_wins() {
     service.stop().await;
 }
 
-/// Everybody overwrites what they have last seen, if it is still there. Each success names its predecessor: together they are one chain
-/// from the first state to the last, without a fork or a gap.
+/// Every client overwrites the version that it last saw, with `If-Match`. Each success identifies its predecessor, and together
+/// they must form one chain without a fork or a gap.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn racing_overwrites_form_one_chain() {
     let seed = seed::of_run("race of overwrites");
@@ -217,7 +217,7 @@ async fn racing_overwrites_form_one_chain() {
             at = after;
         }
         assert!(next.is_empty(), "round {round}: overwrites of what was never there: {next:?}");
-        assert!(length > 0, "round {round}: nobody has won");
+        assert!(length > 0, "round {round}: no overwrite succeeded");
         let head = expect(&mut one, S3Request::new("HEAD", target), 200).await;
         assert_eq!(head.header("etag"), Some(at.as_str()), "round {round}: the last overwrite is lost");
         links += length;

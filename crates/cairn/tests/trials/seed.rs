@@ -1,13 +1,13 @@
-//! Where a trial's choices and bodies come from: one number, printed, from which a run can be had again.
+//! Derives a test's choices and bodies from one printed seed, so that a run can be repeated.
 
 use cairn_disk::Environment;
 use rand::{RngCore, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// Random numbers that are the same for the same seed.
+/// A deterministic random number generator.
 pub type Random = ChaCha8Rng;
 
-/// The seed of this run: of `CAIRN_TRIALS_SEED`, or a new one; printed either way.
+/// Returns and prints the seed from `CAIRN_TRIALS_SEED`, or a new one.
 pub fn of_run(trial: &str) -> u64 {
     let given = std::env::var("CAIRN_TRIALS_SEED").ok().and_then(|text| text.parse().ok());
     let seed = given.unwrap_or_else(|| {
@@ -24,17 +24,17 @@ pub fn is_long() -> bool {
     std::env::var_os("CAIRN_LONG").is_some()
 }
 
-/// A stream of its own for every purpose of a run.
+/// Returns an independent random stream for each `purpose`.
 pub fn random(seed: u64, purpose: u64) -> Random {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     random.set_stream(purpose);
     random
 }
 
-/// The bytes that belong to a number.
+/// Returns the body with this number.
 pub fn body(seed: u64, number: u64, length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
-    // Streams of bodies are far from those of purposes, which are small numbers.
+    // The high bit keeps these streams apart from those of purposes, which are small numbers.
     random(seed, number | 1 << 62).fill_bytes(&mut bytes);
     bytes
 }

@@ -1,4 +1,4 @@
-//! The real binary on a directory of its own: started, killed, asked how its zones are.
+//! Starts, kills and queries the real binary in a directory of its own.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -14,29 +14,29 @@ use serde_json::Value;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
-/// The zones, in their order.
+/// The zones in index order.
 pub const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
-/// How long the service may take from its start to its first words.
+/// How long the gateway may take to print its banner.
 const START_MAX: Duration = Duration::from_secs(90);
-/// How long three zones may take to hold everything again.
+/// How long the store may take to become fully replicated again.
 const WHOLE_MAX: Duration = Duration::from_secs(180);
-/// How long anything may take that has to happen at some time.
+/// The deadline for anything that must happen eventually.
 pub const AT_LAST: Duration = Duration::from_secs(300);
 
-/// The binary on trial.
+/// The binary under test.
 pub fn binary() -> PathBuf {
     std::env::var_os("CAIRN_TRIALS_BINARY").map_or_else(|| env!("CARGO_BIN_EXE_cairn").into(), PathBuf::from)
 }
 
-/// A directory that outlives the services that run on it. It is removed when dropped, unless something has failed.
+/// A test's directory, which outlives gateway restarts. It is deleted on drop, unless the test failed.
 pub struct Home {
     path: PathBuf,
-    /// Makes another run of the same trial wait.
+    /// Serializes concurrent runs of the same test.
     _lock: std::fs::File,
 }
 
 impl Home {
-    /// An empty one. What an earlier trial of this name has left is removed.
+    /// Creates an empty directory, deleting what an earlier run of the test left.
     pub fn new(trial: &str) -> Self {
         let parent = std::env::var_os("CAIRN_TRIALS_DIRECTORY").map_or_else(|| env!("CARGO_TARGET_TMPDIR").into(), PathBuf::from);
         let path = parent.join(format!("trial-{trial}"));
@@ -48,13 +48,13 @@ impl Home {
         home
     }
 
-    /// Removes all that is in it.
+    /// Deletes the directory's contents.
     pub fn empty(&self) {
         let _ = std::fs::remove_dir_all(&self.path);
         std::fs::create_dir_all(&self.path).unwrap();
     }
 
-    /// Where the service keeps its data.
+    /// The gateway's data directory.
     pub fn data(&self) -> PathBuf {
         self.path.join("data")
     }
@@ -64,22 +64,22 @@ impl Home {
         self.data().join(ZONES[zone])
     }
 
-    /// A place for other things of the trial.
+    /// A path for the test's own files.
     pub fn beside(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
 
-    /// All that the services on it have logged.
+    /// The log of every gateway that ran here.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.beside("log")).unwrap_or_default()
     }
 
-    /// Runs `cairn admin` with these words.
+    /// Runs `cairn admin` with these arguments.
     pub fn run_admin(&self, line: &str) -> Output {
         cairn(&self.data()).args(["admin", "--data"]).arg(self.data()).args(line.split(' ')).output().unwrap()
     }
 
-    /// Runs `cairn admin` with these words, which must do well; what it prints.
+    /// Runs `cairn admin`, checks that it succeeds, and returns its output.
     pub fn admin(&self, line: &str) -> String {
         let Output { status, stdout, stderr } = self.run_admin(line);
         assert!(status.success(), "{line}: {}", String::from_utf8_lossy(&stderr));
@@ -90,32 +90,32 @@ impl Home {
 impl Drop for Home {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            println!("what failed is kept in {}", self.path.display());
+            println!("the failed test's files are in {}", self.path.display());
         } else if std::env::var_os("CAIRN_TRIALS_KEEP").is_some() {
-            println!("what was tried is kept in {}", self.path.display());
+            println!("the test's files are in {}", self.path.display());
         } else {
             let _ = std::fs::remove_dir_all(&self.path);
         }
     }
 }
 
-/// A service that runs. It is killed when dropped.
+/// A running gateway. It is killed on drop.
 pub struct Service {
-    /// The root key.
+    /// A client with the root key.
     pub root: S3Client,
-    /// What it said when it started.
+    /// The startup banner.
     pub said: String,
     data: PathBuf,
     child: Child,
 }
 
 impl Service {
-    /// Starts it; `Err` is what it says where it does not start.
+    /// Starts a gateway. If that fails, returns its log.
     pub async fn try_start(home: &Home) -> Result<Self, String> {
         Self::try_start_with(home, &[]).await
     }
 
-    /// Starts it with further arguments, which must go well.
+    /// Starts a gateway with extra arguments, and panics if that fails.
     pub async fn start_with(home: &Home, arguments: &[&str]) -> Self {
         Self::try_start_with(home, arguments).await.unwrap_or_else(|said| panic!("it does not start: {said}"))
     }
@@ -155,24 +155,24 @@ impl Service {
         Ok(service)
     }
 
-    /// Starts it, which must go well.
+    /// Starts a gateway, and panics if that fails.
     pub async fn start(home: &Home) -> Self {
         Self::try_start(home).await.unwrap_or_else(|said| panic!("it does not start: {said}"))
     }
 
-    /// Where its metrics are, if it was started with `--metrics-listen`.
+    /// The metrics address. Requires `--metrics-listen`.
     pub fn metrics(&self) -> SocketAddr {
         let rest = self.said.split("Metrics are at http://").nth(1).expect("it tells no metrics");
         rest.split('/').next().unwrap().parse().unwrap()
     }
 
-    /// Ends the process as `kill -9` does.
+    /// Sends SIGKILL and waits for the exit.
     pub fn kill(mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// Asks it to stop, which must go well.
+    /// Sends SIGTERM and checks for a clean exit.
     pub async fn stop(mut self) {
         rustix::process::kill_process(self.process(), rustix::process::Signal::TERM).unwrap();
         let end = tokio::time::Instant::now() + Duration::from_secs(60);
@@ -186,30 +186,29 @@ impl Service {
         }
     }
 
-    /// Its process.
     pub fn process(&self) -> rustix::process::Pid {
         rustix::process::Pid::from_child(&self.child)
     }
 
-    /// An address that it told when it started, behind these words.
+    /// The address that follows this text in the banner.
     pub fn told(&self, words: &str) -> SocketAddr {
         let rest = self.said.split(words).nth(1).and_then(|rest| rest.split("http://").nth(1)).unwrap();
         rest.split(['/', ' ', '\n']).next().unwrap().parse().unwrap()
     }
 
-    /// Whether it has ended, and how: it never should by itself.
+    /// The exit status, if the process has exited. It never should by itself.
     pub fn ended(&mut self) -> Option<std::process::ExitStatus> {
         self.child.try_wait().unwrap()
     }
 
-    /// A number of `/proc/PID/status`, KiB.
+    /// A field of `/proc/PID/status` in KiB.
     pub fn kibibytes(&self, name: &str) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap();
         line.trim().trim_end_matches(" kB").parse().unwrap()
     }
 
-    /// What `zone status` is made of.
+    /// The JSON document behind `zone status`.
     pub async fn status(&self) -> Value {
         let mut stream = BufReader::new(UnixStream::connect(self.data.join("admin.sock")).await.unwrap());
         let request = b"GET /v1/zones HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
@@ -219,8 +218,8 @@ impl Service {
         serde_json::from_slice(&answer.body).unwrap()
     }
 
-    /// Waits until `zone status` says what the documentation tells an administrator to wait for before a zone may be lost again: three
-    /// zones voting, and nothing to repair; each zone in the given life, or a later one. Gives how long it took.
+    /// Waits for the state in which the documentation allows another zone to be lost: three zones voting and nothing to repair.
+    /// Each zone must have at least the given incarnation. Returns the time taken.
     pub async fn until_whole(&self, lives: [u64; 3]) -> Duration {
         let start = tokio::time::Instant::now();
         loop {
@@ -229,13 +228,13 @@ impl Service {
             if is_whole(&status) && (0..3).all(is_alive) {
                 return start.elapsed();
             }
-            assert!(start.elapsed() < WHOLE_MAX, "not whole again within {WHOLE_MAX:?}: {status:#}");
+            assert!(start.elapsed() < WHOLE_MAX, "not fully replicated within {WHOLE_MAX:?}: {status:#}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 }
 
-/// Whether all three zones hold everything, as far as `zone status` tells.
+/// Whether `zone status` reports a fully replicated store.
 pub fn is_whole(status: &Value) -> bool {
     let zones = status["zones"].as_array().unwrap();
     let is_in = |zone: &Value| zone["phase"] == "voting" && zone["chunks"].is_object() && zone["takesWrites"] == true;
@@ -265,7 +264,7 @@ fn client(address: SocketAddr, access_key_id: &str, secret_access_key: &str) -> 
     }
 }
 
-/// The binary, with nothing from the environment of the tests.
+/// A command for the binary, without the tests' `CAIRN_*` variables.
 fn cairn(home: &Path) -> Command {
     let mut command = Command::new(binary());
     command.stdin(Stdio::null()).env("HOME", home);
@@ -275,7 +274,7 @@ fn cairn(home: &Path) -> Command {
     command
 }
 
-/// Removes a directory in which the service may just make a file, as `rm -rf` does when it is called again.
+/// Removes a directory, retrying while the gateway creates files in it.
 pub fn remove(directory: &Path) {
     while let Err(error) = std::fs::remove_dir_all(directory) {
         match error.kind() {
@@ -286,13 +285,13 @@ pub fn remove(directory: &Path) {
     }
 }
 
-/// Asks without a signature, on a connection of its own.
+/// Sends an unsigned GET on a new connection.
 pub async fn get(address: SocketAddr, target: &str) -> Answer {
     let request = format!("GET {target} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
     exchange(address, request.as_bytes(), false).await.unwrap()
 }
 
-/// What the metrics say of one thing.
+/// The value of one metric series.
 pub async fn metric(service: &Service, name: &str, labels: &[(&str, &str)]) -> u64 {
     let answer = get(service.told("Metrics are at"), "/metrics").await;
     assert_eq!(answer.status, 200);
@@ -301,7 +300,7 @@ pub async fn metric(service: &Service, name: &str, labels: &[(&str, &str)]) -> u
     value
 }
 
-/// Waits until something holds.
+/// Waits until a condition holds.
 pub async fn at_last(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let end = tokio::time::Instant::now() + AT_LAST;
     while !holds().await {

@@ -1,4 +1,4 @@
-//! A client: one request after the other, whatever comes to its mind, every answer taken down.
+//! A client that sends random requests one at a time and records every response.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -14,35 +14,33 @@ use super::world::{BUCKETS, Fate, KEYS, Piece, Place, Upload, World, key};
 use crate::connection::Connection;
 use crate::seed::Random;
 
-/// A request that takes longer hangs.
+/// A request that takes longer counts as hung.
 const REQUEST_MAX: Duration = Duration::from_secs(30);
-/// Uploads that may be open at the same time.
+/// The most multipart uploads that are open at once.
 const UPLOADS_MAX: usize = 12;
-/// The smallest part that is not the last one (AWS, "Amazon S3 multipart upload limits").
+/// The minimum size of any part but the last (AWS, "Amazon S3 multipart upload limits").
 const PART_BYTES_MIN: usize = 5 << 20;
-/// More than a chunk holds.
+/// Sizes that need more than one chunk.
 const LARGE_BYTES: std::ops::Range<usize> = 8_400_000..9_500_000;
 
-/// A client.
 pub struct Client {
     world: Arc<World>,
     connection: Connection,
     random: Random,
 }
 
-/// A request that was sent: when, and the answer where one came that says what was done.
+/// A sent request: its start, and its response if that has a definite outcome.
 struct Asked {
     begun: Moment,
     answered: Option<(Moment, Answer)>,
 }
 
 impl Client {
-    /// One with choices of its own.
     pub fn new(world: Arc<World>, client: S3Client, random: Random) -> Self {
         Self { world, connection: Connection::new(client), random }
     }
 
-    /// Asks until the service is gone.
+    /// Sends requests until the round ends.
     pub async fn run(mut self) {
         while !self.world.is_over() {
             let place = (self.random.random_range(0..BUCKETS.len()), key(self.random.random_range(0..KEYS)));
@@ -70,7 +68,7 @@ impl Client {
             Ok(Err(_)) if self.world.is_over() => None,
             Ok(Err(error)) => {
                 self.world.count("connections lost");
-                // Near the moment of the kill, most likely; not so if it comes again and again.
+                // This is most likely the moment of the kill. The count shows if it happens more often.
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 tracing_of(&error);
                 None
@@ -110,7 +108,7 @@ impl Client {
         }
     }
 
-    /// A condition, and the header that says it.
+    /// Picks a write condition and its header.
     fn condition(&mut self, place: &Place) -> (Condition, Option<(&'static str, String)>) {
         match self.random.random_range(0..10) {
             0..2 => (Condition::IfNone, Some(("if-none-match", "*".to_owned()))),
@@ -127,7 +125,7 @@ impl Client {
         Some((id, self.world.values.get(id)?.etag.clone()))
     }
 
-    /// Takes down how a write went.
+    /// Records the outcome of a write.
     fn wrote(&self, place: &Place, request: &S3Request, asked: &Asked, condition: Condition, value: ValueId) {
         let operation = |action, version| Operation { begun: asked.begun, ended: None, action, version };
         let Some((ended, answer)) = &asked.answered else {
@@ -172,7 +170,7 @@ impl Client {
         self.wrote(&place, &request, &asked, condition, value);
     }
 
-    /// A body of which only a part is sent: nothing may come of it.
+    /// Sends a truncated body, which must have no effect.
     async fn half(&mut self, place: Place) {
         let (value, body) = self.world.values.make(100_000);
         let request = S3Request::new("PUT", path(BUCKETS[place.0], &place.1)).header(NAME, value.to_string()).body(body);
@@ -260,7 +258,7 @@ impl Client {
             .header(NAME, copied.to_string());
         let asked = self.ask(&request).await;
         let action = match asked.answered.as_ref().map(|(_, answer)| answer.status) {
-            // The source was what its condition says, when the copy was made.
+            // The source matched its condition at the time of the copy.
             Some(200) => Some(Action::Listed(Some(super::model::class(id)))),
             Some(412) => Some(Action::SawOther(id)),
             Some(404) => Some(Action::Saw(None)),
@@ -275,7 +273,7 @@ impl Client {
         }
     }
 
-    /// A list of some keys, page by page: what it says of each key was so at some moment of the list.
+    /// Lists a prefix page by page. Each entry must have been true at some moment during the listing.
     async fn list(&mut self, bucket: usize) {
         let prefix = ["a/", "b/", "key-1", "key-2", "\u{1F5FB} "][self.random.random_range(0..5)];
         let page = self.random.random_range(1..9).to_string();
@@ -311,7 +309,7 @@ impl Client {
                 None => None,
                 Some((_, etag)) => match self.world.values.class_of(etag) {
                     Some(class) => Some(class),
-                    None => return self.world.wrong(format!("a list names {key} with the ETag {etag}, which nothing has")),
+                    None => return self.world.wrong(format!("a listing shows {key} with the unknown ETag {etag}")),
                 },
             };
             let operation =
@@ -320,9 +318,7 @@ impl Client {
         }
     }
 
-    // -- uploads -----------------------------------------------------------------------------------------------------------------
-
-    /// The next step of an upload, or of a new one.
+    /// Advances an open multipart upload by one step, or starts a new one.
     async fn upload(&mut self, place: Place) {
         let taken = {
             let mut uploads = self.world.uploads.lock();
@@ -364,7 +360,7 @@ impl Client {
     }
 
     async fn upload_part(&mut self, upload: &mut Upload) {
-        // The first part rarely has what lets another one follow: those are large.
+        // Parts that may precede another one must be large, so they are rare.
         let number: u32 = self.random.random_range(1..=3);
         let length = if number < 3 && self.random.random_ratio(1, 12) {
             PART_BYTES_MIN + self.random.random_range(0..1000)
@@ -410,7 +406,7 @@ impl Client {
     }
 
     async fn complete(&mut self, upload: &mut Upload) {
-        // Parts whose state is known, those before the last large enough.
+        // Use only parts with a known state, and only large ones before the last.
         let mut parts: Vec<(u32, Piece)> = Vec::new();
         for (number, part) in &upload.parts {
             let Some(piece) = part.acknowledged.filter(|_| part.unknown.is_empty()) else { continue };
@@ -446,17 +442,14 @@ impl Client {
     }
 }
 
-/// A connection that failed while the service was there is only counted; the words help whoever looks into it.
+/// Connection failures are only counted. Verbose mode prints them.
 fn tracing_of(error: &std::io::Error) {
     if std::env::var_os("CAIRN_TRIALS_VERBOSE").is_some() {
         println!("a connection failed: {error}");
     }
 }
 
-/// Whether a list of parts says what is known of them.
-///
-/// # Errors
-/// Where it does not.
+/// Checks a ListParts response against what is known about the upload.
 pub fn judge_parts(values: &Values, upload: &Upload, answer: &Answer) -> Result<(), String> {
     let numbers = answer.elements("PartNumber");
     let etags = answer.elements("ETag").into_iter().map(|etag| etag.replace("&quot;", "").replace('"', ""));
@@ -473,5 +466,5 @@ pub fn judge_parts(values: &Values, upload: &Upload, answer: &Answer) -> Result<
         }
     }
     let strange = listed.iter().find(|(number, _)| !upload.parts.keys().any(|known| known.to_string() == *number));
-    strange.map_or(Ok(()), |strange| Err(format!("a part that nobody uploaded: {strange:?} of {upload:?}")))
+    strange.map_or(Ok(()), |strange| Err(format!("the part {strange:?} of {upload:?} was never uploaded")))
 }

@@ -1,10 +1,9 @@
-//! `kill -9` at random moments under mixed load, with a zone's directory removed at a random moment in half of the rounds: every
-//! acknowledged write is there and whole, and no other is half there.
+//! `kill -9` at random moments under a mixed load. Half of the rounds also remove a zone's directory. Every acknowledged write
+//! must be intact, and no other write partly visible.
 //!
-//! One store lives through the rounds of a run. A round: clients ask for whatever there is; the process is killed; it starts again;
-//! everything is read back and judged ([`model`]). In the rounds with a removal the directory goes while clients ask, in the moment of the
-//! kill, while nothing runs, or while everything is read back; before them the run waits until `zone status` says that the store is whole,
-//! as an administrator is told to.
+//! One store lasts for many rounds. In each, clients send requests, the process is killed and restarted, and everything is read
+//! back and checked ([`model`]). A directory is removed under load, while the process is down, or during the read-back. Before
+//! such a round the test waits until `zone status` reports a healthy store, as the documentation tells administrators to.
 
 mod client;
 mod model;
@@ -29,43 +28,43 @@ use crate::connection::Connection;
 use crate::seed::{self, Random};
 use crate::service::{Home, Service, ZONES, remove};
 
-/// Clients at once.
+/// Concurrent clients.
 const CLIENTS: u64 = 24;
-/// Rounds at full size.
+/// Rounds in a long run.
 const ROUNDS_LONG: u64 = 200;
-/// How long the gate goes on beginning rounds.
+/// How long the default run starts new rounds.
 const GATE_TIME: Duration = Duration::from_secs(30);
-/// How long clients ask before the kill.
+/// How long the load runs before the kill.
 const LOAD_MS: std::ops::Range<u64> = 20..1500;
-/// A store that takes more of the disk is left, and another one made.
+/// A store that grows beyond this is replaced with a new one.
 const HOME_BYTES_MAX: u64 = 4 << 30;
 
-/// When a zone's directory goes.
+/// When a zone's directory is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum When {
-    /// While clients ask, so long after they began.
+    /// Under load, this long after it began.
     Running(Duration),
-    /// As soon as the process is dead.
+    /// Right after the kill.
     Stopped,
-    /// While everything is read back, so long after the start.
+    /// During the read-back, this long after the restart.
     Back(Duration),
 }
 
-/// What happens to a zone in a round.
+/// The removal of a zone in one round.
 #[derive(Debug, Clone, Copy)]
 struct Removal {
     zone: usize,
     when: When,
-    /// Moved away in one step, or emptied file by file.
+    /// Whether the directory is renamed away in one step, or emptied file by file.
     at_once: bool,
 }
 
-/// What happens in a round.
+/// The random choices of one round.
 #[derive(Debug)]
 struct Plan {
     kill_after: Duration,
     removal: Option<Removal>,
-    /// Whether it waits for the zones that an earlier round has taken.
+    /// Whether the round first waits for earlier removals to be repaired.
     waits: bool,
 }
 
@@ -97,13 +96,13 @@ async fn take(directory: PathBuf, at_once: bool, attic: PathBuf) {
     removing.await.unwrap();
 }
 
-/// A run: one store after the other, each for many rounds.
+/// A sequence of stores, each used for many rounds.
 struct Run {
     seed: u64,
     random: Random,
     home: Home,
     world: Arc<World>,
-    /// The life that each zone must have reached: a removal is noticed only after a moment.
+    /// The incarnation that each zone must reach. The gateway notices a removal only after a moment.
     lives: [u64; 3],
     round: u64,
     stores: u64,
@@ -125,7 +124,7 @@ impl Run {
         assert_eq!(one.send(&enable).await.unwrap().status, 200);
     }
 
-    /// What goes before a round: the service runs, and is whole where the plan needs it.
+    /// Prepares a round: the gateway runs, and the store is healthy if the plan requires it.
     async fn prepare(&mut self, service: Service, plan: &Plan) -> Service {
         if plan.waits {
             service.until_whole(self.lives).await;
@@ -144,7 +143,7 @@ impl Run {
             self.lives[removal.zone] = 2;
         }
         let counts = std::mem::take(&mut *self.world.counts.lock());
-        // Bodies of another store are others.
+        // A new store gets different bodies.
         self.stores += 1;
         self.world = Arc::new(World::new(self.seed.wrapping_add(self.stores)));
         *self.world.counts.lock() = counts;
@@ -153,7 +152,7 @@ impl Run {
         service
     }
 
-    /// One round. Gives the service that runs after it.
+    /// Runs one round and returns the restarted gateway.
     async fn round(&mut self, mut service: Service, plan: &Plan) -> Result<Service, String> {
         let world = &self.world;
         world.over.store(false, Ordering::SeqCst);
@@ -166,7 +165,7 @@ impl Run {
         let running = async {
             if let Some((removal, When::Running(after))) = plan.removal.as_ref().map(|removal| (removal, removal.when)) {
                 tokio::time::sleep(after).await;
-                // Goes on through the kill, where it takes that long.
+                // The removal may continue past the kill.
                 tokio::spawn(taking(removal)).await.unwrap();
             }
         };
@@ -211,7 +210,7 @@ impl Run {
     }
 }
 
-/// Bytes that the files below a directory take of the disk.
+/// The disk space that the files under a directory occupy.
 fn bytes_below(directory: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
@@ -259,6 +258,6 @@ async fn what_was_acknowledged_survives_kills_and_a_lost_zone() {
     for (what, count) in &*run.world.counts.lock() {
         let _ = writeln!(text, "  {count:>8} {what}");
     }
-    println!("{text}  whole in three zones {:.1} s after the last start", waited.as_secs_f64());
+    println!("{text}  fully replicated {:.1} s after the last start", waited.as_secs_f64());
     service.stop().await;
 }

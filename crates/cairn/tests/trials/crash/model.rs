@@ -1,84 +1,81 @@
-//! What the requests of a run say must be so: per key a history of what was asked and answered, judged by whether there is any order of
-//! its requests, each between its beginning and its end, that explains every answer and the state in the end.
+//! A linearizability checker for one key. It searches for an order of the requests, each between its start and its end, that
+//! explains every response and the final state.
 //!
-//! It knows nothing of Cairn: it is the specification of S3's objects, versions and conditions, and a search.
+//! It models S3's objects, versions and conditions, and knows nothing about Cairn.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-/// A moment of a run: a number that is taken before a request is sent, and after its answer has come.
+/// A logical timestamp, taken before a request is sent and after its response arrives.
 pub type Moment = u64;
-/// What an object's body, ETag and metadata follow from. The lower half is the same for all that have the same ETag.
+/// Determines an object's body, ETag and metadata. Values with the same ETag share the lower 32 bits.
 pub type ValueId = u64;
 
-/// What values of one body, and so of one ETag, have in common.
+/// The part of an id that all values with the same body and ETag share.
 pub fn class(id: ValueId) -> u32 {
     id as u32
 }
 
-/// What a version is.
+/// The content of a version.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Content {
-    /// An object.
     Value(ValueId),
     /// A delete marker.
     Marker,
 }
 
-/// A version. Where the answer to the request that made it was lost, its id is not known until it is seen in a list.
+/// A version. If the response that created it was lost, its id is unknown until a listing shows it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
-    /// As S3 gives it; none in buckets without versions.
+    /// The version id; `None` in an unversioned bucket.
     pub id: Option<String>,
-    /// What it is.
     pub content: Content,
 }
 
-/// A key's versions, the latest first. Without versioning at most one.
+/// A key's versions, newest first. At most one without versioning.
 pub type State = Vec<Version>;
 
 /// The condition of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Condition {
-    /// None.
+    /// No condition.
     Always,
     /// `If-None-Match: *`.
     IfNone,
-    /// `If-Match` with the tag of this value.
+    /// `If-Match` with the ETag of this value.
     IfIs(ValueId),
 }
 
-/// What was asked, and what the answer was where there was one.
+/// A request and its response, if there was one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// A write that succeeded, or may have.
     Put(Condition, ValueId),
-    /// A write that was refused with 412: its condition did not hold.
+    /// A write that failed its condition with 412.
     PutRefused(Condition),
-    /// A write with `If-Match` that was refused with 404: there was no object.
+    /// A write with `If-Match` that got 404 because there was no object.
     PutMissed,
     /// A DELETE without a version.
     Delete,
     /// A DELETE of a version.
     DeleteVersion(String),
-    /// A read that saw this, or saw no object.
+    /// A read that returned this value, or no object.
     Saw(Option<ValueId>),
-    /// A list that saw an object with this tag, or none.
+    /// A listing that showed an object of this [`class`], or none.
     Listed(Option<u32>),
-    /// A copy's or read's condition that did not hold: something else than this is there.
+    /// A failed condition of a copy or read: a different value exists.
     SawOther(ValueId),
 }
 
-/// A request about one key.
+/// A request on one key.
 #[derive(Debug, Clone)]
 pub struct Operation {
-    /// Before it was sent.
+    /// Taken before the request was sent.
     pub begun: Moment,
-    /// After its answer; none where it has not come: then it may have happened at any time after it was sent, or never.
+    /// Taken after the response. Without one, the request may have taken effect at any time after it was sent, or never.
     pub ended: Option<Moment>,
-    /// What it was.
     pub action: Action,
-    /// The version that the answer named.
+    /// The version id in the response.
     pub version: Option<String>,
 }
 
@@ -97,7 +94,7 @@ fn holds(condition: &Condition, state: &State) -> bool {
     }
 }
 
-/// The state after an operation, if it can have happened in this state.
+/// Returns the state after an operation, or `None` if the operation is impossible in `state`.
 fn after(state: &State, operation: &Operation, is_versioned: bool) -> Option<State> {
     let with = |content| {
         let version = Version { id: operation.version.clone(), content };
@@ -117,7 +114,7 @@ fn after(state: &State, operation: &Operation, is_versioned: bool) -> Option<Sta
     }
 }
 
-/// Whether a state that was reasoned is the one that was seen: what has no known id may have any.
+/// Whether a computed state matches the observed one. An unknown version id matches any.
 fn is_seen(state: &State, seen: &State) -> bool {
     let agree = |(reasoned, seen): (&Version, &Version)| {
         reasoned.content == seen.content && (reasoned.id.is_none() || reasoned.id == seen.id)
@@ -125,10 +122,7 @@ fn is_seen(state: &State, seen: &State) -> bool {
     state.len() == seen.len() && state.iter().zip(seen).all(agree)
 }
 
-/// Finds an order of the operations that leads from one state to the other.
-///
-/// # Errors
-/// Where there is none: the history, in words.
+/// Finds an order of the operations that leads from `first` to `last`. If there is none, the error lists the history.
 pub fn explain(first: &State, operations: &[Operation], last: &State, is_versioned: bool) -> Result<(), String> {
     let mut search = Search { operations, last, is_versioned, tried: BTreeSet::new() };
     let none = vec![0; operations.len().div_ceil(64)];
@@ -153,7 +147,7 @@ impl Search<'_> {
     fn from(&mut self, done: &[u64], state: &State) -> bool {
         let is_done = |index: usize| done[index / 64] >> (index % 64) & 1 == 1;
         let open = || (0..self.operations.len()).filter(|index| !is_done(*index));
-        // Nothing that began after something ended can come before it.
+        // An operation cannot precede one that ended before it began.
         let horizon = open().filter_map(|index| self.operations[index].ended).min();
         if horizon.is_none() && is_seen(state, self.last) {
             return true;
@@ -175,7 +169,7 @@ impl Search<'_> {
     }
 }
 
-/// The search finds what is wrong: small histories, each with one thing that cannot be.
+/// Tests the checker on small histories that each contain one violation.
 #[test]
 fn the_judge_sees_what_cannot_be() {
     let put = |begun, ended, id| Operation { begun, ended, action: Action::Put(Condition::Always, id), version: None };
@@ -185,7 +179,7 @@ fn the_judge_sees_what_cannot_be() {
 
     assert!(judge(&[put(1, Some(2), 7)], &holds(7)));
     assert!(!judge(&[put(1, Some(2), 7)], &Vec::new()), "an acknowledged write is lost");
-    assert!(!judge(&[], &holds(7)), "something is there that nobody wrote");
+    assert!(!judge(&[], &holds(7)), "an object that was never written");
     assert!(judge(&[put(1, None, 7)], &holds(7)) && judge(&[put(1, None, 7)], &Vec::new()), "an open outcome");
     assert!(!judge(&[put(1, Some(2), 7), put(3, Some(4), 8)], &holds(7)), "an older write over a newer one");
     assert!(judge(&[put(1, Some(4), 7), put(2, Some(3), 8)], &holds(7)), "two at once, in either order");

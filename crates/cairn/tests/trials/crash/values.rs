@@ -1,4 +1,4 @@
-//! What is written: bodies that follow from the seed and a number, so that they can be judged whole without being kept.
+//! The objects that clients write. Bodies derive from the seed and a number, so they can be verified without being stored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use parking_lot::Mutex;
 use super::model::{ValueId, class};
 use crate::seed;
 
-/// The metadata that names a value.
+/// The metadata header that identifies a value.
 pub const NAME: &str = "x-amz-meta-value";
 
 /// An object as it was written.
 #[derive(Debug)]
 pub struct Value {
-    /// The pieces of its body, one after the other: the number of each, and how many bytes it has.
+    /// The pieces of the body in order, each as its number and length.
     pub pieces: Vec<(u64, usize)>,
     /// Its ETag, without quotes.
     pub etag: String,
 }
 
-/// Everything that was ever written, or tried to be.
+/// Every value that a client has tried to write.
 pub struct Values {
     seed: u64,
     state: Mutex<State>,
@@ -40,7 +40,6 @@ fn hexadecimal(bytes: &[u8]) -> String {
 }
 
 impl Values {
-    /// None yet.
     pub fn new(seed: u64) -> Self {
         Self { seed, state: Mutex::new(State::default()) }
     }
@@ -51,7 +50,7 @@ impl Values {
         state.values.insert(id, Arc::new(value));
     }
 
-    /// A number that nothing has.
+    /// Returns an unused number.
     pub fn number(&self) -> u64 {
         let mut state = self.state.lock();
         state.last += 1;
@@ -63,29 +62,29 @@ impl Values {
         seed::body(self.seed, number, length)
     }
 
-    /// The MD5 of a piece, as its ETag has it.
+    /// A piece's MD5 in ETag format.
     pub fn piece_etag(&self, number: u64, length: usize) -> String {
         hexadecimal(&Md5::digest(self.piece(number, length)))
     }
 
-    /// A new object, and its body.
+    /// Creates a value and returns its body.
     pub fn make(&self, length: usize) -> (ValueId, Vec<u8>) {
         let number = self.number();
-        // All empty ones have one ETag.
+        // All empty objects have the same ETag.
         let id = if length == 0 { number << 32 } else { number };
         let body = self.piece(id, length);
         self.insert(id, Value { pieces: vec![(id, length)], etag: hexadecimal(&Md5::digest(&body)) });
         (id, body)
     }
 
-    /// An object with the body, and so the ETag, of another.
+    /// Creates a value with the body and ETag of another.
     pub fn copy(&self, of: ValueId, value: &Value) -> ValueId {
         let id = self.number() << 32 | u64::from(class(of));
         self.insert(id, Value { pieces: value.pieces.clone(), etag: value.etag.clone() });
         id
     }
 
-    /// An object of parts. (AWS, "Checking object integrity": the MD5 of the parts' MD5s, and their number.)
+    /// Registers a multipart object. Its ETag is the MD5 of the parts' MD5s, and their count (AWS, "Checking object integrity").
     pub fn assemble(&self, id: ValueId, parts: &[(u64, usize)]) {
         let mut digest = Md5::new();
         for (number, length) in parts {
@@ -95,24 +94,20 @@ impl Values {
         self.insert(id, Value { pieces: parts.to_vec(), etag });
     }
 
-    /// A value by its number.
     pub fn get(&self, id: ValueId) -> Option<Arc<Value>> {
         self.state.lock().values.get(&id).cloned()
     }
 
-    /// What values with this ETag (without quotes) have in common.
+    /// The [`class`] of the values with this unquoted ETag.
     pub fn class_of(&self, etag: &str) -> Option<u32> {
         self.state.lock().classes.get(etag).copied()
     }
 
-    /// The value that an answer to a GET or a HEAD names.
-    ///
-    /// # Errors
-    /// Where it is none that was written, or has another's ETag.
+    /// Returns the value that a GET or HEAD response identifies. Fails if it was never written or has the wrong ETag.
     pub fn named(&self, answer: &Answer) -> Result<(ValueId, Arc<Value>), String> {
         let named = answer.header(NAME).and_then(|text| text.parse().ok());
         let id: ValueId = named.ok_or_else(|| format!("an object without its metadata: {:?}", answer.headers))?;
-        let value = self.get(id).ok_or_else(|| format!("an object that nobody wrote: {id}"))?;
+        let value = self.get(id).ok_or_else(|| format!("the object {id} was never written"))?;
         let etag = answer.header("etag").map(|etag| etag.trim_matches('"'));
         if etag != Some(value.etag.as_str()) {
             return Err(format!("the object {id} has the ETag {etag:?} and not {}", value.etag));
@@ -120,10 +115,7 @@ impl Values {
         Ok((id, value))
     }
 
-    /// Judges the answer to a GET, of everything or of the bytes from one place to another (the latter not included).
-    ///
-    /// # Errors
-    /// Where a byte, a length, the ETag or the metadata is not what was written.
+    /// Verifies the bytes, length, ETag and metadata of a GET response. `range` is half-open.
     pub fn verify(&self, answer: &Answer, range: Option<(usize, usize)>) -> Result<ValueId, String> {
         let (id, value) = self.named(answer)?;
         let mut at = 0;

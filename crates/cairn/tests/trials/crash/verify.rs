@@ -1,4 +1,4 @@
-//! After a restart: everything is read, and judged against everything that was asked and answered before.
+//! After a restart, reads everything back and checks it against the round's history.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -13,12 +13,12 @@ use super::world::{BUCKETS, Fate, KEYS, Part, Place, World, key};
 use crate::connection::Connection;
 use crate::seed::Random;
 
-/// How long a request may be told to come back, after a start with two zones.
+/// How long a request is retried after a start with only two zones.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Versions of a key that are kept from round to round.
+/// The most versions of a key that are kept for the next round.
 const VERSIONS_MAX: usize = 12;
 
-/// What a list of versions says of one.
+/// One entry of a version listing.
 struct Listed {
     id: String,
     is_latest: bool,
@@ -26,7 +26,6 @@ struct Listed {
     object: Option<(String, String)>,
 }
 
-/// Reads and judges.
 pub struct Verifier<'a> {
     pub world: &'a World,
     pub connection: Connection,
@@ -36,7 +35,7 @@ pub struct Verifier<'a> {
 type Verdict<T> = Result<T, String>;
 
 impl Verifier<'_> {
-    /// Sends a request, again while the service says that it cannot now.
+    /// Sends a request, and retries server errors and connection failures.
     pub async fn ask(&mut self, request: &S3Request) -> Verdict<Answer> {
         let end = tokio::time::Instant::now() + PATIENCE;
         loop {
@@ -45,10 +44,10 @@ impl Verifier<'_> {
                 Ok(answer) => format!("{} {}", answer.status, answer.text()),
                 Err(error) => error.to_string(),
             };
-            self.world.count("asked again after the restart");
+            self.world.count("retries after the restart");
             if tokio::time::Instant::now() > end {
                 return Err(format!(
-                    "not within {PATIENCE:?} of asking: {} {} {:?}: {answer}",
+                    "still failing after {PATIENCE:?}: {} {} {:?}: {answer}",
                     request.method, request.path, request.query
                 ));
             }
@@ -64,7 +63,7 @@ impl Verifier<'_> {
         Err(format!("{} {} {:?}: {} {}", request.method, request.path, request.query, answer.status, answer.text()))
     }
 
-    /// Judges everything; the state that was found is the one in which the next round begins.
+    /// Checks everything. The observed state becomes the initial state of the next round.
     pub async fn run(&mut self) -> Verdict<()> {
         self.uploads().await?;
         let mut seen: BTreeMap<Place, State> = BTreeMap::new();
@@ -88,7 +87,7 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    /// Lists objects in pages: keys, ETags, sizes.
+    /// Lists the keys, ETags and sizes of a bucket's objects, page by page.
     async fn objects(&mut self, bucket: usize) -> Verdict<Vec<(String, (String, String))>> {
         let page = self.random.random_range(1..KEYS * 2).to_string();
         let mut listed: Vec<(String, (String, String))> = Vec::new();
@@ -140,7 +139,7 @@ impl Verifier<'_> {
                 self.ask_well(S3Request::new("GET", path(BUCKETS[0], &place.1)), 404).await?;
             }
         }
-        if states.len() == listed.len() { Ok(states) } else { Err(format!("a list with keys that nobody wrote: {listed:?}")) }
+        if states.len() == listed.len() { Ok(states) } else { Err(format!("a listing has unknown keys: {listed:?}")) }
     }
 
     async fn versioned(&mut self) -> Verdict<Vec<(String, State)>> {
@@ -159,7 +158,7 @@ impl Verifier<'_> {
             }
             marker = answer.element("NextKeyMarker").zip(answer.element("NextVersionIdMarker"));
             if marker.is_none() {
-                return Err("a list of versions that goes on nowhere".to_owned());
+                return Err("a truncated version listing has no markers".to_owned());
             }
         }
         if !versions.is_sorted_by(|one, next| one.0 <= next.0) {
@@ -193,7 +192,7 @@ impl Verifier<'_> {
         Ok(states)
     }
 
-    /// Takes old versions away, so that a long run stays small.
+    /// Deletes old versions to keep a long run small.
     async fn trim(&mut self, seen: &mut BTreeMap<Place, State>) -> Verdict<()> {
         for (place, state) in seen.iter_mut().filter(|(_, state)| state.len() > VERSIONS_MAX) {
             for version in state.split_off(VERSIONS_MAX) {
@@ -227,8 +226,8 @@ impl Verifier<'_> {
         }
     }
 
-    /// Uploads that are known are there, with their parts, or gone, as their requests were answered. An open outcome is settled by what is
-    /// found, and the history of the key with it.
+    /// Checks that each known upload exists with its parts, or is gone, as its responses imply. What is found resolves unknown
+    /// outcomes, also in the key's history.
     async fn uploads(&mut self) -> Verdict<()> {
         let mut listed = self.listed_uploads(0).await?;
         listed.extend(self.listed_uploads(1).await?);
@@ -269,10 +268,10 @@ impl Verifier<'_> {
                 kept.push(upload);
             }
         }
-        // Only requests whose answers were lost may have made others.
+        // Only requests whose responses were lost can have created other uploads.
         let unknown = self.world.uploads_unknown.swap(0, Ordering::SeqCst);
         if listed.len() as u64 > unknown {
-            return Err(format!("uploads that nobody began: {listed:?}; {unknown} may be there"));
+            return Err(format!("unknown uploads: {listed:?}; at most {unknown} are possible"));
         }
         for ((bucket, key), id) in listed {
             let request = S3Request::new("DELETE", path(BUCKETS[bucket], &key)).query("uploadId", id);
@@ -282,7 +281,7 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    /// A completion whose answer was lost has happened if the upload is gone, and has not if it is there.
+    /// A completion whose response was lost took effect exactly if the upload is gone.
     fn settle(&self, place: &Place, value: u64, happened: bool) {
         let now = self.world.now();
         let mut history = self.world.history.lock();
@@ -296,7 +295,7 @@ impl Verifier<'_> {
     }
 }
 
-/// Versions and delete markers in the order of the answer.
+/// Parses versions and delete markers in response order.
 fn parse_versions(answer: &Answer) -> Verdict<Vec<(String, Listed)>> {
     let text = answer.text();
     let mut versions = Vec::new();
@@ -307,7 +306,7 @@ fn parse_versions(answer: &Answer) -> Verdict<Vec<(String, Listed)>> {
         };
         let object = element("ETag").map(|etag| etag.replace("&quot;", "").replace('"', "")).zip(element("Size"));
         let (Some(key), Some(id), Some(latest)) = (element("Key"), element("VersionId"), element("IsLatest")) else {
-            return Err(format!("a version that is not whole: {entry}"));
+            return Err(format!("an incomplete version entry: {entry}"));
         };
         versions.push((key, Listed { id, is_latest: latest == "true", object }));
     }

@@ -1,4 +1,4 @@
-//! What the clients of a run know and have done, shared by all of them and kept over all rounds.
+//! The state that all clients share across rounds.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,15 +8,15 @@ use parking_lot::Mutex;
 use super::model::{Moment, Operation, State, ValueId};
 use super::values::Values;
 
-/// The buckets: one without versions, one with.
+/// An unversioned and a versioned bucket.
 pub const BUCKETS: [&str; 2] = ["plain", "versioned"];
-/// Keys in each.
+/// Keys per bucket.
 pub const KEYS: usize = 30;
 
-/// A key in a bucket.
+/// A bucket index and a key.
 pub type Place = (usize, String);
 
-/// The keys, some of them awkward.
+/// Returns a key. Some need URL encoding or end in a slash.
 pub fn key(number: usize) -> String {
     match number % 6 {
         0 => format!("a/{number}"),
@@ -27,73 +27,63 @@ pub fn key(number: usize) -> String {
     }
 }
 
-/// A part of an upload: its piece and how long it is.
+/// The content of a part: its piece number and length.
 pub type Piece = (u64, usize);
 
-/// What is known of a part.
+/// The possible contents of a part.
 #[derive(Debug, Default, Clone)]
 pub struct Part {
-    /// As it was last acknowledged.
+    /// The latest acknowledged upload.
     pub acknowledged: Option<Piece>,
-    /// What it may be instead: uploads of it whose answer was lost.
+    /// Later uploads whose responses were lost.
     pub unknown: Vec<Piece>,
 }
 
-/// What became of an upload.
+/// The state of a multipart upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// Nothing yet.
     Open,
-    /// It was completed, perhaps.
+    /// A completion has an unknown outcome.
     Completing,
-    /// It was completed.
     Completed,
-    /// It was aborted, perhaps.
+    /// An abort has an unknown outcome.
     Aborting,
-    /// It was aborted.
     Aborted,
 }
 
 /// A multipart upload.
 #[derive(Debug, Clone)]
 pub struct Upload {
-    /// Where to.
     pub place: Place,
-    /// Its id.
     pub id: String,
-    /// The object that it is to become.
+    /// The value of the completed object.
     pub value: ValueId,
-    /// Its parts.
     pub parts: BTreeMap<u32, Part>,
-    /// What became of it.
     pub fate: Fate,
 }
 
-/// All that the clients share.
 pub struct World {
-    /// What is written.
     pub values: Values,
     /// Requests of this round by key.
     pub history: Mutex<BTreeMap<Place, Vec<Operation>>>,
     /// The state of every key when the round began.
     pub states: Mutex<BTreeMap<Place, State>>,
-    /// What was last seen or written of a key, and versions of it: to ask for what is there.
+    /// The latest observed value and the known version ids of each key, so that requests can target existing data.
     pub known: Mutex<BTreeMap<Place, (ValueId, Vec<String>)>>,
-    /// Uploads that nobody works on now.
+    /// Uploads that no client is using.
     pub uploads: Mutex<Vec<Upload>>,
-    /// Uploads that were begun, perhaps, and whose id is not known.
+    /// The number of CreateMultipartUpload requests with an unknown outcome.
     pub uploads_unknown: AtomicU64,
-    /// Whether clients are to stop: the service is dead, or about to be.
+    /// Tells clients to stop because the gateway is dead or about to be.
     pub over: AtomicBool,
-    /// What cannot be.
+    /// Violations found so far.
     pub wrong: Mutex<Vec<String>>,
-    /// How often what happened.
+    /// Event counts for the report.
     pub counts: Mutex<BTreeMap<String, u64>>,
     clock: AtomicU64,
 }
 
 impl World {
-    /// One in which nothing has happened.
     pub fn new(seed: u64) -> Self {
         Self {
             values: Values::new(seed),
@@ -109,27 +99,26 @@ impl World {
         }
     }
 
-    /// Now. No two are the same.
+    /// Returns a unique, increasing timestamp.
     pub fn now(&self) -> Moment {
         self.clock.fetch_add(1, Ordering::SeqCst)
     }
 
-    /// Whether clients are to stop.
+    /// Whether clients must stop.
     pub fn is_over(&self) -> bool {
         self.over.load(Ordering::SeqCst)
     }
 
-    /// Takes down a request.
+    /// Adds a request to the history.
     pub fn record(&self, place: &Place, operation: Operation) {
         self.history.lock().entry(place.clone()).or_default().push(operation);
     }
 
-    /// Says that something cannot be.
+    /// Records a violation.
     pub fn wrong(&self, what: String) {
         self.wrong.lock().push(what);
     }
 
-    /// Counts something.
     pub fn count(&self, what: &str) {
         *self.counts.lock().entry(what.to_owned()).or_default() += 1;
     }

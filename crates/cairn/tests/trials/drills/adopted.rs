@@ -1,4 +1,4 @@
-//! A zone's directory that was a mount point and is none any more: left alone, until a person lets it in.
+//! A zone directory that used to be a mount point is not used until an administrator adopts it.
 
 use std::path::Path;
 use std::process::Output;
@@ -7,7 +7,7 @@ use super::LENGTHS;
 use super::scene::{Scene, contents, copy, replace, zone};
 use crate::service::{Home, Service, ZONES, remove};
 
-/// Writes into a zone's identity that these zones were mount points. (A test cannot mount.)
+/// Marks these zones as mount points in an identity file, since a test cannot mount file systems.
 fn note_mounts(directory: &Path, mounted: &[usize]) {
     let path = directory.join("identity");
     let text = std::fs::read_to_string(&path).unwrap();
@@ -28,7 +28,7 @@ fn adopt(home: &Home, line: &str) -> Output {
     home.run_admin(&format!("zone adopt-directory {line}"))
 }
 
-/// Refused in these words, and nothing is changed.
+/// Checks that the command fails with this message and changes nothing.
 fn is_refused(home: &Home, line: &str, words: &str) {
     let before = contents(&home.data());
     let Output { status, stdout, stderr } = adopt(home, line);
@@ -38,12 +38,12 @@ fn is_refused(home: &Home, line: &str, words: &str) {
     assert!(contents(&home.data()) == before, "{line}: refused, and something was changed");
 }
 
-/// Said first, and only said; then done.
+/// Checks that the command is a dry run without `--confirm`, and changes only identity files with it.
 fn is_done(home: &Home, line: &str, words: &str) {
     let before = contents(&home.data());
     let said = home.admin(&format!("zone adopt-directory {line}"));
     assert!(said.contains(words) && said.contains("Nothing was changed. To do it"), "{said}");
-    assert!(contents(&home.data()) == before, "what was only to be said was done");
+    assert!(contents(&home.data()) == before, "the dry run changed something");
     let said = home.admin(&format!("zone adopt-directory {line} --confirm"));
     assert!(said.contains(words) && said.contains("Done: it is not asked for its mount any more."), "{said}");
     let after = contents(&home.data());
@@ -81,7 +81,7 @@ fn is_refused_while_it_serves(home: &Home) {
     assert!(said.contains("another process is using"), "{said}");
 }
 
-/// A store that was moved as a whole.
+/// All three zones were moved together.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_that_left_its_mounts_is_let_in_again() {
     let (mut scene, service) = Scene::new("adopted-all").await;
@@ -96,7 +96,7 @@ async fn a_store_that_left_its_mounts_is_let_in_again() {
     scene.whole_in_three(service, zone("lucerne")).await;
 }
 
-/// What must never be let in so: an older copy, another zone's directory, another store's, one that nobody can testify for.
+/// Adoption must reject an old copy, another zone's or store's directory, and a directory that the other zones cannot vouch for.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_zones_own_and_newest_directory_is_let_in() {
     let (mut scene, service) = Scene::new("adopted-hostile").await;
@@ -131,7 +131,7 @@ async fn only_a_zones_own_and_newest_directory_is_let_in() {
     std::fs::create_dir(&place).unwrap();
     std::fs::write(place.join("photos"), "of the lake").unwrap();
     is_refused(&scene.home, "gland --confirm", "it holds \"photos\", which is not a zone's");
-    // Two old copies agree with each other; the third zone, which knows better, is not asked.
+    // Two old copies agree with each other while the up-to-date third zone is offline.
     lay(&old);
     let away = scene.home.beside("away");
     std::fs::rename(scene.home.zone(zone("geneva")), &away).unwrap();
@@ -141,13 +141,13 @@ async fn only_a_zones_own_and_newest_directory_is_let_in() {
     note_everywhere(&scene.home, &[gland]);
     is_refused(&scene.home, "gland --confirm", "geneva: its directory is empty");
     replace(&scene.home.zone(lucerne), &newest);
-    // Nor is the zone's own let in while one of the others is away: nobody can tell.
+    // Even the right directory is rejected while another zone is offline, because it cannot be verified.
     lay(&own);
     is_refused(&scene.home, "gland --confirm", "geneva: its directory is empty");
     std::fs::rename(&away, scene.home.zone(zone("geneva"))).unwrap();
     is_refused(&scene.home, "zurich", "The store has no zone zurich; its zones are geneva, gland, lucerne.");
 
-    // Nothing at all is a zone without memory, said so, and rebuilt.
+    // A missing directory is reported as data loss, and the zone is rebuilt.
     remove(&place);
     is_done(&scene.home, "gland", "is empty. The zone begins a new life there, and is rebuilt from the other two.");
     assert!(!place.exists());

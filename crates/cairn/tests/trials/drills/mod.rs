@@ -1,6 +1,6 @@
-//! What people and disks do to zones' directories, each with what is said, what is kept, and what comes next.
+//! Failure drills on zone directories. Each checks the messages, the data that survives, and the recovery.
 //!
-//! After every drill all that was acknowledged is read, byte for byte, and stands in three zones again.
+//! After every drill, all acknowledged objects are read back byte for byte and are in three zones again.
 
 mod adopted;
 mod scene;
@@ -20,7 +20,7 @@ async fn a_zone_is_emptied_while_it_serves() {
     let (mut scene, service) = Scene::new("emptied-running").await;
     let gland = zone("gland");
     remove(&scene.home.zone(gland));
-    // At once: nobody waits for a decision.
+    // Writes continue immediately, without any failover.
     scene.write(&service, "meanwhile", &LENGTHS).await;
     scene.read(&service).await;
     scene.lives[gland] = 2;
@@ -92,7 +92,8 @@ async fn two_zones_are_swapped() {
     scene.whole_in_three(service, zone("gland")).await;
 }
 
-/// What lies at a zone's place and is not its own is left alone, and the other two serve. Once it is taken away the zone begins anew.
+/// Checks that foreign data in a zone's directory is not modified while the other two zones serve. Once it is removed, the zone
+/// is rebuilt.
 async fn is_left_alone(mut scene: Scene, place: usize, words: &str) {
     let before = contents(&scene.home.zone(place));
     let service = Service::start(&scene.home).await;
@@ -132,22 +133,22 @@ async fn a_zone_of_another_store_lies_in_its_place() {
 async fn a_bit_flips_in_the_middle_of_a_log() {
     let (mut scene, service) = Scene::new("rotten-log").await;
     let geneva = zone("geneva");
-    // Killed: a log that has been applied and is not needed again must be as good.
+    // Kill the process: corruption must be handled even in a log that has already been applied.
     service.kill();
     flip_one_bit(&scene.home.zone(geneva).join("log-0"));
     let service = Service::start(&scene.home).await;
     scene.write(&service, "meanwhile", &LENGTHS).await;
     scene.until_logged("the zone's catalog is rebuilt from the others zone=geneva").await;
-    // Its chunks are not what was damaged: it keeps its life.
+    // The chunks are intact, so the incarnation stays the same.
     scene.until_status("geneva   voting  incarnation 1").await;
     scene.whole_in_three(service, geneva).await;
 }
 
-/// L11: the zone that is copied from has a damaged small object, which nobody reads meanwhile.
+/// L11: the zone that a rebuild copies from has a corrupt inline object, which no client reads in the meantime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_zone_is_lost_and_a_small_object_has_rotted_in_another() {
     let lucerne = zone("lucerne");
-    // Which of the two is read from is the service's choice.
+    // The gateway chooses the source zone, so try both.
     for rotten in ["geneva", "gland"] {
         let (mut scene, service) = Scene::new(&format!("rotten-body-{rotten}")).await;
         scene.stop_and_rot_small_object(service, zone(rotten)).await;
@@ -159,7 +160,7 @@ async fn a_zone_is_lost_and_a_small_object_has_rotted_in_another() {
     }
 }
 
-/// L11: no client asks for what is damaged. The scrubs would rest for a day, if they were not told otherwise.
+/// L11: only the scrub can find corruption that no client reads. By default it would wait a day between passes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_small_object_has_rotted_and_nobody_reads_it() {
     let (scene, service) = Scene::new("rotten-unread").await;
@@ -179,27 +180,27 @@ async fn bits_flip_in_the_middle_of_segments() {
     let geneva = zone("geneva");
     assert!(flip(&scene.home.zone(geneva).join("segments"), 16 << 10) > 100);
     let service = Service::start(&scene.home).await;
-    // No client sees anything of it.
+    // Clients never see the corruption.
     scene.read(&service).await;
     scene.write(&service, "meanwhile", &LENGTHS).await;
-    // All four chunks that were there are found, whether they are read by clients or by the scrub, and replaced.
+    // Client reads or the scrub find all four chunks, and repair replaces them.
     let status = scene.until_status(", 4 replaced.").await;
     assert!(status.contains("geneva   voting  incarnation 1"), "{status}");
     scene.whole_in_three(service, geneva).await;
 }
 
-/// L2, L3: a batch that only one zone has made durable when everything stops, and this zone is away when the others go on without it. When
-/// it comes back, its batch is cut: there are not two histories.
+/// L2, L3: a batch is durable in only one zone when the process dies, and the other two continue without that zone. When it
+/// returns, its batch is truncated, so there is only one history.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_batch_of_one_zone_only_comes_back_after_others() {
     let (mut scene, service) = Scene::new("one-zone-only").await;
     let (geneva, others) = (zone("geneva"), [zone("gland"), zone("lucerne")]);
-    // Nothing moves while the other two are taken away, so that what follows reaches geneva alone.
+    // Pause the process while the other two zones are removed, so that the next batch reaches only geneva.
     kill_process(service.process(), Signal::STOP).unwrap();
     for other in others {
         copy(&scene.home.zone(other), &scene.home.beside(&format!("copy-{other}")));
         remove(&scene.home.zone(other));
-        // Nor can they be made anew.
+        // A file in their place keeps them from being recreated.
         std::fs::write(scene.home.zone(other), "in the way").unwrap();
     }
     let synced = newest_log_bytes(&scene.home, geneva);
@@ -216,7 +217,7 @@ async fn a_batch_of_one_zone_only_comes_back_after_others() {
     assert!(!ghost.is_finished() || ghost.await.unwrap().unwrap().status >= 500, "acknowledged by one zone");
     service.kill();
 
-    // The others go on, without geneva.
+    // The other two continue without geneva.
     let away = scene.home.beside("away");
     std::fs::rename(scene.home.zone(geneva), &away).unwrap();
     std::fs::write(scene.home.zone(geneva), "not mounted").unwrap();
@@ -228,7 +229,7 @@ async fn a_batch_of_one_zone_only_comes_back_after_others() {
     scene.write(&service, "meanwhile", &LENGTHS).await;
     scene.read(&service).await;
 
-    // And back.
+    // Geneva returns.
     std::fs::remove_file(scene.home.zone(geneva)).unwrap();
     std::fs::rename(&away, scene.home.zone(geneva)).unwrap();
     scene.write(&service, "later", &LENGTHS).await;
@@ -238,7 +239,7 @@ async fn a_batch_of_one_zone_only_comes_back_after_others() {
     scene.whole_in_three(service, geneva).await;
 }
 
-/// The bytes of a zone's log.
+/// Hashes of a zone's log files.
 fn newest_log_bytes(home: &Home, zone: usize) -> Vec<Option<[u8; 16]>> {
     contents(&home.zone(zone).join("log-0")).into_values().collect()
 }

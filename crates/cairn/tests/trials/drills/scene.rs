@@ -1,4 +1,4 @@
-//! A store with objects in it, and what one does to its directories.
+//! A store with objects for the drills, and helpers that tamper with its directories.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,22 +11,22 @@ use crate::connection::Connection;
 use crate::seed;
 use crate::service::{Home, Service, ZONES, at_last, remove};
 
-/// How long a word may take to be said.
+/// How long a message may take to appear.
 const WORDS_MAX: Duration = Duration::from_secs(30);
 
-/// A store on which one drill is done.
+/// The store of one drill.
 pub struct Scene {
     pub home: Home,
     seed: u64,
-    /// What was acknowledged: keys, and the numbers and lengths of their bodies.
+    /// The acknowledged objects: each key's body number and length.
     objects: BTreeMap<String, (u64, usize)>,
-    /// The life that each zone must be in.
+    /// The expected incarnation of each zone.
     pub lives: [u64; 3],
     number: u64,
 }
 
 impl Scene {
-    /// A new store with objects of every size: in the log, in one chunk, in more than one.
+    /// Creates a store with inline, single-chunk and multi-chunk objects.
     pub async fn new(drill: &str) -> (Self, Service) {
         let home = Home::new(drill);
         let service = Service::start(&home).await;
@@ -38,7 +38,7 @@ impl Scene {
         (scene, service)
     }
 
-    /// Writes objects of these sizes, which must be acknowledged at once, whatever state the zones are in.
+    /// Writes objects of these sizes. Each must succeed on the first attempt, whatever the zones' state.
     pub async fn write(&mut self, service: &Service, name: &str, lengths: &[usize]) {
         let mut connection = Connection::new(service.root.clone());
         for length in lengths {
@@ -51,7 +51,7 @@ impl Scene {
         }
     }
 
-    /// Reads everything that was acknowledged, every byte.
+    /// Verifies every byte of every acknowledged object.
     pub async fn read(&self, service: &Service) {
         let mut connection = Connection::new(service.root.clone());
         for (key, (number, length)) in &self.objects {
@@ -64,8 +64,8 @@ impl Scene {
         assert_eq!(listed.elements("Key"), self.objects.keys().cloned().collect::<Vec<_>>());
     }
 
-    /// Everything is there, `zone status` says that the store is whole again, and it is: each zone has as many chunks as the others, and
-    /// [`Scene::stands_alone`].
+    /// Checks that all objects are readable, that `zone status` reports a healthy store with equal chunk counts, and that the
+    /// drilled zone alone can serve everything.
     pub async fn whole_in_three(&self, service: Service, drilled: usize) {
         self.read(&service).await;
         service.until_whole(self.lives).await;
@@ -75,7 +75,7 @@ impl Scene {
         self.stands_alone(service, drilled).await;
     }
 
-    /// With every chunk of the other two zones damaged, everything is read from this one.
+    /// Corrupts every chunk in the other two zones and reads everything from the drilled one.
     pub async fn stands_alone(&self, service: Service, drilled: usize) {
         service.stop().await;
         for other in (0..3).filter(|other| *other != drilled) {
@@ -86,10 +86,10 @@ impl Scene {
         service.stop().await;
     }
 
-    /// Stops the service, and flips a bit of the small object in this zone's checkpoint.
+    /// Stops the gateway and flips a bit of the inline object in this zone's checkpoint.
     ///
-    /// A zone that is not read from applies its log late, and a stop does not wait for that: after a short life the object may stand in its
-    /// log alone. The next start applies it.
+    /// A zone that serves no reads applies its log lazily, and shutdown does not wait for that. After a short run the object may
+    /// be only in the log, and the next start applies it.
     pub async fn stop_and_rot_small_object(&self, service: Service, zone: usize) {
         service.stop().await;
         let bodies = self.home.zone(zone).join("checkpoint-0/tree/blobs");
@@ -105,16 +105,16 @@ impl Scene {
         flip_one_bit(&bodies);
     }
 
-    /// Waits until the log of the service has words.
+    /// Waits until the gateway's log contains the text.
     pub async fn until_logged(&self, words: &str) {
         let end = tokio::time::Instant::now() + WORDS_MAX;
         while !self.home.log().contains(words) {
-            assert!(tokio::time::Instant::now() < end, "never said: {words}\n{}", self.home.log());
+            assert!(tokio::time::Instant::now() < end, "never logged: {words}\n{}", self.home.log());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// Waits until `cairn admin zone status` has words; what it says then.
+    /// Waits until `cairn admin zone status` contains the text, and returns its output.
     pub async fn until_status(&self, words: &str) -> String {
         let end = tokio::time::Instant::now() + WORDS_MAX;
         loop {
@@ -122,7 +122,7 @@ impl Scene {
             if text.contains(words) {
                 return text;
             }
-            assert!(tokio::time::Instant::now() < end, "never said: {words}\n{text}\n{}", self.home.log());
+            assert!(tokio::time::Instant::now() < end, "never shown: {words}\n{text}\n{}", self.home.log());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -141,13 +141,13 @@ pub fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Puts a directory in the place of another.
+/// Replaces a directory with another.
 pub fn replace(directory: &Path, by: &Path) {
     remove(directory);
     std::fs::rename(by, directory).unwrap();
 }
 
-/// What the files below a directory hold: two of these are equal only if no byte and no name has changed. Sockets are left out.
+/// Hashes every file under a directory, so that any changed byte or name shows. Sockets are skipped.
 pub fn contents(directory: &Path) -> BTreeMap<PathBuf, Option<[u8; 16]>> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
@@ -167,7 +167,8 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     contents(directory).into_iter().filter(|(_, digest)| digest.is_some()).map(|(path, _)| path).collect()
 }
 
-/// Flips a bit in the middle of each run of bytes that are not zero and as long as this, in all files below a directory. Says how many.
+/// Flips one bit per `run` bytes of every file under a directory, up to the file's last non-zero byte. Returns the number of
+/// flips.
 pub fn flip(directory: &Path, run: usize) -> usize {
     let mut flipped = 0;
     for file in files(directory) {
@@ -182,8 +183,8 @@ pub fn flip(directory: &Path, run: usize) -> usize {
     flipped
 }
 
-/// Flips one bit in the middle of what was written to the fullest file below a directory: of a byte that is not zero, for between
-/// frames there are zeros that mean nothing.
+/// Flips one bit in the middle of the fullest file under a directory. It picks a non-zero byte, because zeros may be padding
+/// between frames.
 pub fn flip_one_bit(directory: &Path) {
     let written = |file: &PathBuf| {
         let bytes = std::fs::read(file).unwrap();
@@ -196,7 +197,7 @@ pub fn flip_one_bit(directory: &Path) {
     std::fs::write(&file, bytes).unwrap();
 }
 
-/// The zone of this name's place in the list.
+/// The index of the zone with this name.
 pub fn zone(name: &str) -> usize {
     ZONES.iter().position(|zone| *zone == name).unwrap()
 }

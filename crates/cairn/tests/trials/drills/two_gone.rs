@@ -1,4 +1,4 @@
-//! Two of three zones gone: nothing is written, nothing is given up, and all goes on when they are back.
+//! With two zones offline, nothing is written and no zone is decommissioned. The store resumes when they return.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,28 +17,28 @@ use crate::connection::Connection;
 use crate::seed;
 use crate::service::{Home, Service};
 
-/// Clients that write and read at once.
+/// Concurrent clients.
 const CLIENTS: u64 = 6;
-/// Their bodies: in the log, and in chunks.
+/// Body sizes, both inline and chunked.
 const LOAD_LENGTHS: [usize; 4] = [10, 5_000, 100_000, 300_000];
-/// Between a client's requests: it is not the disk that is on trial.
+/// The delay between a client's requests, so that the disk is not the bottleneck.
 const LOAD_PAUSE: Duration = Duration::from_millis(40);
-/// Longer than a zone may be without memory before it is given up, where the other two vote.
+/// Longer than the grace period after which an empty zone is rebuilt when the other two vote.
 const LONGER_THAN_ANY_GRACE: Duration = Duration::from_secs(5);
 
-/// A write that a client has asked for.
+/// A PUT and its outcome.
 struct Put {
     key: String,
     number: u64,
     length: usize,
     sent: Instant,
     answered: Instant,
-    /// 0: the connection broke.
+    /// 0 if the connection failed.
     status: u16,
     text: String,
 }
 
-/// Clients that ask without pause, until told to stop.
+/// Clients that send requests until they are stopped.
 struct Load {
     seed: u64,
     puts: Arc<Mutex<Vec<Put>>>,
@@ -74,7 +74,7 @@ impl Load {
                         (put.status == 200).then(|| (put.key.clone(), put.number, put.length))
                     };
                     let Some((key, number, length)) = read else { continue };
-                    // Right bytes, an error, or a body that ends early: never other bytes, and never "not there".
+                    // A read may return the right bytes, an error or a truncated body, but never wrong bytes or 404.
                     if let Ok(answer) = connection.send(&S3Request::new("GET", path("load", &key))).await {
                         let is_right = answer.status == 200 && answer.body == seed::body(seed, number, length);
                         if !is_right && !(500..=503).contains(&answer.status) {
@@ -88,7 +88,7 @@ impl Load {
         Self { seed, puts, wrong, over, running }
     }
 
-    /// Waits until so many writes were acknowledged since then.
+    /// Waits until `count` writes that were sent after `since` are acknowledged.
     async fn until_acknowledged(&self, since: Instant, count: usize) {
         let end = Instant::now() + Duration::from_secs(120);
         while self.puts.lock().iter().filter(|put| put.status == 200 && put.sent >= since).count() < count {
@@ -107,7 +107,7 @@ impl Load {
     }
 }
 
-/// What was acknowledged is there; what was refused is not; what is not known is one or the other.
+/// Checks that acknowledged writes exist, rejected ones do not, and the others are either intact or absent.
 async fn judge(service: &Service, seed: u64, puts: &[Put]) {
     let mut connection = Connection::new(service.root.clone());
     for put in puts {
@@ -138,7 +138,7 @@ fn put_back(gone: &[(PathBuf, PathBuf)]) {
     }
 }
 
-/// A start on one zone says so, and changes nothing.
+/// Checks that a start with one zone fails with an explanation and changes nothing.
 async fn is_refused(scene: &Scene) {
     let before = contents(&scene.home.data());
     for _ in 0..2 {
@@ -168,7 +168,7 @@ async fn two_zones_are_gone_while_nothing_runs() {
     scene.whole_in_three(service, zone("geneva")).await;
 }
 
-/// Refused, in words that say what happened: an inline body, one in chunks, and a deletion.
+/// Checks that an inline PUT, a chunked PUT and a DELETE all fail with an explanation.
 async fn writes_are_refused(service: &Service, moment: &str) {
     let request = |method: &str, key: &str| S3Request::new(method, path("drill", key));
     let requests = [
@@ -202,7 +202,7 @@ async fn two_zones_go_while_it_serves_and_come_back() {
     assert!(status.contains("lucerne  voting  incarnation 1"), "{status}");
     let known = Instant::now();
     writes_are_refused(&service, "soon").await;
-    // What stands in the third zone is read: all that was whole before.
+    // The remaining zone still serves everything that was fully replicated.
     scene.read(&service).await;
     tokio::time::sleep(LONGER_THAN_ANY_GRACE.saturating_sub(went.elapsed())).await;
     writes_are_refused(&service, "late").await;
@@ -213,7 +213,7 @@ async fn two_zones_go_while_it_serves_and_come_back() {
     let back = Instant::now();
     put_back(&gone);
     load.until_acknowledged(back, 20).await;
-    // The same lives: nothing was lost, and nothing was given up.
+    // The incarnations are unchanged: no zone lost data or was rebuilt.
     service.until_whole(scene.lives).await;
     let status = service.status().await;
     assert!((0..3).all(|zone| status["zones"][zone]["incarnation"] == 1), "{status:#}");
@@ -225,7 +225,7 @@ async fn two_zones_go_while_it_serves_and_come_back() {
         assert!(!(while_gone && *sent > known) || *status == 503, "{key}: {status}: {text}");
     }
     judge(&service, seed, &puts).await;
-    // What was refused has left garbage in the one zone that took it, for the collector: the counts of chunks differ.
+    // Rejected writes left orphans in the remaining zone, so the chunk counts differ until they are collected.
     scene.read(&service).await;
     scene.stands_alone(service, zone("gland")).await;
 }

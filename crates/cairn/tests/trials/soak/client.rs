@@ -1,4 +1,4 @@
-//! A client: one request after the other on keys of its own, each answer held against what must come of it.
+//! A client that sends sequential requests on its own keys and checks each response against an exact model.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -13,29 +13,28 @@ use super::world::{Sort, World};
 use crate::connection::Connection;
 use crate::seed::{self, Random};
 
-/// The buckets: one without versions, one with.
+/// An unversioned and a versioned bucket.
 pub const BUCKETS: [&str; 2] = ["plain", "versioned"];
-/// A request that takes longer hangs.
+/// A request that takes longer counts as hung.
 const REQUEST_MAX: Duration = Duration::from_secs(60);
-/// Versions of a key that are kept.
+/// The most versions that a key keeps.
 const VERSIONS_MAX: usize = 4;
-/// The smallest part that is not the last one (AWS, "Amazon S3 multipart upload limits").
+/// The minimum size of any part but the last (AWS, "Amazon S3 multipart upload limits").
 const PART_BYTES_MIN: usize = 5 << 20;
-/// Uploads that a client leaves open for a while.
+/// The most multipart uploads that a client leaves open.
 const UPLOADS_MAX: usize = 2;
 
-/// Why a client gives up: what was answered that cannot be.
+/// The error describes a response that violates the model.
 type Outcome<T = ()> = Result<T, String>;
 
-/// A client.
 pub struct Client {
     number: u64,
     world: Arc<World>,
     connection: Connection,
     random: Random,
-    /// Keys that it has in each bucket.
+    /// The number of its keys in each bucket.
     keys_max: u64,
-    /// What they hold.
+    /// The expected contents of its keys.
     pub buckets: [Keys; 2],
     /// Uploads that were left open: bucket, key, id, and their parts.
     uploads: Vec<(usize, String, String, Vec<Piece>)>,
@@ -43,19 +42,18 @@ pub struct Client {
 }
 
 impl Client {
-    /// One without anything.
     pub fn new(number: u64, world: Arc<World>, client: S3Client, keys_max: u64) -> Self {
         let random = seed::random(world.seed, number);
         let connection = Connection::new(client);
         Self { number, world, connection, random, keys_max, buckets: Default::default(), uploads: Vec::new(), next: 0 }
     }
 
-    /// Asks, one request in each interval, until the time is over; then aborts what it has left open.
+    /// Sends one request per interval until the test ends, then aborts its open uploads.
     pub async fn run(mut self, interval: Duration) -> Self {
         let mut next = tokio::time::Instant::now() + interval.mul_f64(self.random.random_range(0.0..1.0));
         while !self.world.is_over() {
             tokio::time::sleep_until(next).await;
-            // Who is late does not hurry afterwards.
+            // A late client does not try to catch up.
             next = (next + interval).max(tokio::time::Instant::now());
             let outcome = self.step().await;
             if let Err(what) = outcome {
@@ -94,7 +92,7 @@ impl Client {
 
     fn key(&mut self) -> String {
         let number = self.random.random_range(0..self.keys_max);
-        // In folders, and some that have to be encoded.
+        // Some keys are nested and need URL encoding.
         match number % 5 {
             0 => format!("c{}/deep/{}/{number:04} + %", self.number, number % 7),
             _ => format!("c{}/{number:04}", self.number),
@@ -140,7 +138,7 @@ impl Client {
         }
     }
 
-    /// Asks for what must be answered with this status.
+    /// Sends a request that must return `status`.
     async fn expect(&mut self, request: &S3Request, sort: Option<Sort>, status: u16) -> Outcome<Answer> {
         let answer = self.ask(request, sort).await?;
         if answer.status == status {
@@ -150,7 +148,7 @@ impl Client {
         Err(format!("{method} {path} {query:?} {headers:?}: {} and not {status}: {:.600}", answer.status, answer.text()))
     }
 
-    /// Takes down what stands under a key now.
+    /// Updates the model after a write or a delete.
     fn wrote(&mut self, bucket: usize, key: &str, answer: &Answer, object: Option<Object>) -> Outcome {
         let id = answer.header("x-amz-version-id").map(str::to_owned);
         if id.is_some() != (bucket == 1) {
@@ -205,7 +203,7 @@ impl Client {
         self.trim(bucket, &key).await
     }
 
-    /// A body of which only a part is sent: nothing may come of it.
+    /// Sends a truncated body, which must have no effect.
     async fn half(&mut self, bucket: usize, key: &str) -> Outcome {
         let (number, length) = (self.number(), self.random.random_range(1000..600_000));
         let request = S3Request::new("PUT", path(BUCKETS[bucket], key)).body(seed::body(self.world.seed, number, length));
@@ -222,7 +220,7 @@ impl Client {
         self.trim(bucket, key).await
     }
 
-    /// Deletes what is named: keys, and versions by their ids.
+    /// Deletes keys and versions with one DeleteObjects request.
     async fn multi_delete(&mut self, bucket: usize, targets: &[(String, Option<String>)]) -> Outcome<Answer> {
         let mut document = "<Delete>".to_owned();
         for (key, id) in targets {
@@ -246,7 +244,7 @@ impl Client {
         Ok(answer)
     }
 
-    /// Several keys of the bucket without versions, or all versions of some keys of the other one.
+    /// Deletes several keys of the unversioned bucket, or all versions of several keys of the versioned one.
     async fn delete_many(&mut self, bucket: usize) -> Outcome {
         let mut targets = Vec::new();
         for _ in 0..self.random.random_range(2..12) {
@@ -288,7 +286,7 @@ impl Client {
         Ok(())
     }
 
-    /// Takes the oldest versions away, so that what is there stays bounded.
+    /// Deletes the oldest versions to keep the store's size bounded.
     async fn trim(&mut self, bucket: usize, key: &str) -> Outcome {
         let Some(versions) = self.buckets[bucket].get(key).filter(|versions| versions.len() > VERSIONS_MAX) else {
             return Ok(());
@@ -309,7 +307,7 @@ impl Client {
             request = request.query("versionId", versions[index].id.clone().unwrap_or_default());
         }
         let Some(object) = versions.get(index).and_then(|version| version.object.clone()) else {
-            // AWS, "Working with delete markers": a marker that is asked for by its id is a method that is not allowed.
+            // AWS, "Working with delete markers": a GET of a delete marker's version id returns 405.
             self.expect(&request, None, if of_version { 405 } else { 404 }).await?;
             self.world.count("reads of what is not there");
             return Ok(());
@@ -341,7 +339,7 @@ impl Client {
             .header("x-amz-copy-source-if-match", format!("\"{}\"", object.etag));
         let answer = self.expect(&request, None, 200).await?;
         let etag = answer.element("ETag").map(|etag| bare(&etag)).unwrap_or_default();
-        // What was uploaded in parts may get another ETag.
+        // A copy of a multipart object may get a different ETag.
         if etag != object.etag && !object.is_of_parts() {
             return Err(format!("{source}: copied as {etag} and not {}", object.etag));
         }
@@ -350,9 +348,7 @@ impl Client {
         self.trim(bucket, &key).await
     }
 
-    // -- lists -------------------------------------------------------------------------------------------------------------------
-
-    /// A list of all its keys or of a folder, page by page, each key with its ETag and size.
+    /// Checks a paginated listing of a prefix, including ETags and sizes.
     pub async fn list(&mut self, bucket: usize) -> Outcome {
         let prefix = match self.random.random_range(0..3) {
             0 => format!("c{}/", self.number),
@@ -392,7 +388,7 @@ impl Client {
         Ok(())
     }
 
-    /// A list of all its versions.
+    /// Checks a listing of all of this client's versions.
     pub async fn list_versions(&mut self) -> Outcome {
         let prefix = format!("c{}/", self.number);
         let page = self.random.random_range(50..300).to_string();
@@ -427,16 +423,14 @@ impl Client {
                 (Some(key.clone()), version.id.clone(), version.object.as_ref().map(|object| object.etag.clone()))
             })
             .collect();
-        // In lists of versions, keys go by bytes and versions of a key by age: as here.
+        // The model has the listing's order: keys by bytes, and each key's versions newest first.
         if listed != expected {
             return Err(format!("the list of versions of {prefix} is {listed:?} and not {expected:?}"));
         }
         Ok(())
     }
 
-    // -- uploads -----------------------------------------------------------------------------------------------------------------
-
-    /// A whole upload: its parts, one of them perhaps twice, and what becomes of it.
+    /// Uploads parts, some of them twice, and then completes the upload, aborts it or leaves it open.
     async fn upload(&mut self, bucket: usize, key: String) -> Outcome {
         if self.uploads.len() >= UPLOADS_MAX {
             let (bucket, key, id, _) = self.uploads.remove(0);
@@ -481,7 +475,7 @@ impl Client {
     }
 
     async fn complete(&mut self, bucket: usize, key: String, id: &str, parts: &[(Piece, String)]) -> Outcome {
-        // Sometimes without the last: what is not named is let go of.
+        // Sometimes omit the last part, which the store must then discard.
         let named = if parts.len() > 1 && self.random.random_ratio(1, 4) { &parts[..parts.len() - 1] } else { parts };
         let mut document = "<CompleteMultipartUpload>".to_owned();
         for (number, (_, etag)) in (1..).zip(named) {
@@ -507,9 +501,7 @@ impl Client {
         Ok(())
     }
 
-    // -- the end -----------------------------------------------------------------------------------------------------------------
-
-    /// Reads everything whole, and lists everything. Says how many objects and bytes were read.
+    /// Verifies every version and listing. Returns the numbers of objects and bytes read.
     pub async fn read_everything(&mut self, client: S3Client) -> Outcome<(u64, u64)> {
         self.connection = Connection::new(client);
         let (mut objects, mut bytes) = (0, 0);

@@ -1,26 +1,26 @@
-//! Whether something has levelled off. Pure.
+//! Decides whether a measurement has levelled off.
 //!
-//! Of the second half of a run, the last quarter is held against the quarter before, by a number that stands for each: the median; of latencies the
-//! lower quartile, since what others do on the machine only ever adds to them. What still fills (caches, garbage that waits for its grace, the
-//! live set itself) has had half of the run; what grows without end has grown by two fifths from the middle of the one quarter to the middle
-//! of the next, whatever its rate. An allowance is a ratio, for noise that goes with the size, and something on top, for what comes in steps.
+//! It compares the last quarter of a run with the third, by their medians. Latencies use the lower quartile, because other load
+//! on the machine can only add to them. Anything that merely fills up (caches, garbage in its grace period, the live data) has
+//! had half of the run to do so. Anything that grows linearly has grown by two fifths between the two quarters' midpoints,
+//! whatever its rate.
 
 use super::sample::Sample;
 
-/// How much more the last quarter may have than the one before.
+/// How far the last quarter may exceed the third.
 #[derive(Debug, Clone, Copy)]
 pub struct Allowance {
-    /// Which of a quarter's samples stands for it, percent of them being lower.
+    /// The percentile that represents a quarter.
     pub percent: usize,
-    /// Times so much.
+    /// The allowed ratio, for noise that is proportional to the value.
     pub ratio: f64,
-    /// And so much on top.
+    /// An allowed increase on top of that, for values that grow in steps.
     pub more: f64,
-    /// No sample may ever have more than this.
+    /// The limit for every single sample.
     pub most: f64,
 }
 
-/// What stands for a number of some samples; none where none has it.
+/// A percentile of one measurement; `None` if no sample has it.
 fn of_samples(samples: &[Sample], number: usize, percent: usize) -> Option<f64> {
     let values = samples.iter().filter_map(|sample| sample.numbers.get(number).copied());
     let mut values: Vec<f64> = values.filter(|value| !value.is_nan()).collect();
@@ -28,7 +28,7 @@ fn of_samples(samples: &[Sample], number: usize, percent: usize) -> Option<f64> 
     values.get(values.len() * percent / 100).copied()
 }
 
-/// The samples of one quarter of the time, of four.
+/// The samples in one quarter of the run's duration.
 fn quarter(samples: &[Sample], index: u32) -> &[Sample] {
     let end = samples.last().map_or(0.0, |sample| sample.at);
     let bound = |index: u32| samples.partition_point(|sample| sample.at < end * f64::from(index) / 4.0);
@@ -36,23 +36,20 @@ fn quarter(samples: &[Sample], index: u32) -> &[Sample] {
     &samples[bound(index)..to]
 }
 
-/// A number in the third and in the last quarter; none where one of them has none.
+/// A measurement's percentile in the third and last quarters; `None` if either has no samples.
 pub fn quarters(samples: &[Sample], number: usize, percent: usize) -> Option<(f64, f64)> {
     Some((of_samples(quarter(samples, 2), number, percent)?, of_samples(quarter(samples, 3), number, percent)?))
 }
 
-/// Judges a number, and gives what stands for the two quarters.
-///
-/// # Errors
-/// Where it has not levelled off, was never looked at, or was ever too high.
+/// Returns the two quarters' values. Fails if the measurement has not levelled off, was never taken, or ever exceeded its limit.
 pub fn judge(samples: &[Sample], number: usize, allowance: Allowance) -> Result<(f64, f64), String> {
-    let (third, last) = quarters(samples, number, allowance.percent).ok_or("it was not looked at")?;
+    let (third, last) = quarters(samples, number, allowance.percent).ok_or("it was never measured")?;
     let highest = samples.iter().filter_map(|sample| sample.numbers.get(number)).copied().fold(0.0, f64::max);
     if last > third * allowance.ratio + allowance.more {
         return Err(format!("{third:.1} in the third quarter and {last:.1} in the last"));
     }
     if highest > allowance.most {
-        return Err(format!("{highest:.1}, and {} are the most", allowance.most));
+        return Err(format!("{highest:.1} exceeds the limit of {}", allowance.most));
     }
     Ok((third, last))
 }
@@ -93,7 +90,7 @@ fn noise_that_comes_and_goes_is_not_growth() {
 #[test]
 fn what_was_too_high_once_or_never_looked_at_is_told() {
     let peak = samples(|at| if (30.0..31.0).contains(&at) { 1001.0 } else { 10.0 });
-    assert_eq!(judge(&peak, 0, NOISE), Err("1001.0, and 1000 are the most".to_owned()));
+    assert_eq!(judge(&peak, 0, NOISE), Err("1001.0 exceeds the limit of 1000".to_owned()));
     assert!(judge(&samples(|_| f64::NAN), 0, NOISE).is_err());
     assert!(judge(&[], 0, NOISE).is_err());
 }

@@ -1,11 +1,11 @@
-//! Mixed load for a long time on a store of bounded size: what the service takes levels off, and afterwards everything is there, whole, and
-//! nothing else is.
+//! A soak test: under a long mixed load on a store of bounded size, resource use must level off. Afterwards the store must hold
+//! exactly the live data.
 //!
-//! Clients write, overwrite, copy, read and delete keys of their own, in every way that S3 has, and hold each answer against what must come of it.
-//! Meanwhile the service is looked at from outside ([`sample`]). Then the load ends, the garbage of it goes, and everything is read back; the
-//! chunks in each zone are those of what is there, to the byte; the store's own audit of itself is clean.
+//! Clients write, overwrite, copy, read and delete their own keys with every S3 method, and check each response. Meanwhile the
+//! test samples the gateway from outside ([`sample`]). After the load it waits for garbage collection and reads everything back.
+//! Each zone's stored bytes must match the live data exactly, and the store's audit must be clean.
 //!
-//! In the gate this takes half a minute, which shows that the trial works: sizes are bounded, but nothing has had the time to level off.
+//! The default run is too short for anything to level off. It checks only the absolute limits and the final state.
 
 mod client;
 mod level;
@@ -31,19 +31,19 @@ use crate::connection::Connection;
 use crate::seed;
 use crate::service::{Home, Service, ZONES};
 
-/// How a run is sized.
+/// The size of a run.
 struct Plan {
-    /// How long the clients ask.
+    /// The duration of the load.
     load: Duration,
-    /// Between two looks.
+    /// The sampling interval.
     look_every: Duration,
-    /// Clients at once.
+    /// Concurrent clients.
     clients: u64,
-    /// Keys that each has in each bucket.
+    /// Keys per client and bucket.
     keys: u64,
-    /// Requests a second, all together.
+    /// The total rate of all clients.
     requests_per_second: f64,
-    /// How long what was deleted stays for readers, seconds.
+    /// The garbage collection grace period in seconds.
     grace_s: u64,
     /// Whether everything must have levelled off.
     levels: bool,
@@ -75,10 +75,10 @@ impl Plan {
     }
 }
 
-/// How much more than the quarter before the last one may have. Machines are noisy, and files grow and shrink by whole segments.
+/// The allowed growth of each measurement. Machines are noisy, and files grow and shrink by whole segments.
 fn allowance(name: &str) -> Allowance {
     let (percent, ratio, more, most) = match name {
-        // What 64 uploads at once fit into, by the trial of memory.
+        // The same limit as in the memory test.
         "resident MiB" => (50, 1.05, 16.0, 512.0),
         "descriptors" => (50, 1.05, 8.0, 1000.0),
         "threads" => (50, 1.1, 8.0, 600.0),
@@ -93,10 +93,10 @@ fn allowance(name: &str) -> Allowance {
     Allowance { percent, ratio, more, most }
 }
 
-/// Judges everything that was watched: one line for each number, and one for each that has not levelled off.
+/// Returns one line per measurement, or else one per measurement that has not levelled off.
 fn judge(samples: &[Sample]) -> Result<Vec<String>, Vec<String>> {
     let names = names();
-    // A machine that others use more than before may be slower by as much.
+    // If the machine itself got slower, latencies may grow by the same factor.
     let slower = |name: &str| {
         let probe = names.iter().position(|own| own == name).and_then(|number| level::quarters(samples, number, 25));
         probe.map_or(1.0, |(third, last)| (last / third).max(1.0))
@@ -116,7 +116,7 @@ fn judge(samples: &[Sample]) -> Result<Vec<String>, Vec<String>> {
     if growing.is_empty() { Ok(level) } else { Err(growing) }
 }
 
-/// Writes 4 KiB beside the store and syncs them, over and over.
+/// Measures the machine's own latency by repeatedly writing and syncing 4 KiB beside the store.
 async fn probe(home: &Home, world: Arc<World>) {
     let file = Arc::new(std::fs::File::create(home.beside("probe")).unwrap());
     while !world.is_over() {
@@ -142,7 +142,7 @@ async fn make_buckets(client: &S3Client) {
     assert_eq!(one.send(&enable).await.unwrap().status, 200);
 }
 
-/// Prints samples as a table that other programs can read, and keeps it beside the store.
+/// Saves the samples as a tab-separated file beside the store.
 fn show(home: &Home, samples: &[Sample]) {
     let mut text = format!("seconds\t{}\n", names().join("\t"));
     for sample in samples {
@@ -152,7 +152,7 @@ fn show(home: &Home, samples: &[Sample]) {
     std::fs::write(home.beside("samples.tsv"), text).unwrap();
 }
 
-/// The load: gives the clients with what they hold, and what was seen meanwhile.
+/// Runs the load. Returns the clients with their models, and the samples.
 async fn load(plan: &Plan, home: &Home, service: &Service, world: &Arc<World>) -> (Vec<Client>, Vec<Sample>) {
     #[allow(clippy::cast_precision_loss, reason = "few")]
     let interval = Duration::from_secs_f64(plan.clients as f64 / plan.requests_per_second);
@@ -179,11 +179,11 @@ async fn load(plan: &Plan, home: &Home, service: &Service, world: &Arc<World>) -
     (clients, samples)
 }
 
-/// Between two looks at what the zones store.
+/// The polling interval for the zones' stored bytes.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
-/// Waits until each zone stores exactly so many bytes: what is there, each piece once, and nothing of what was deleted, overwritten,
-/// aborted, cut off or moved. It is looked so often that this takes `at_most` at least: time in which the machine stands still does not count.
+/// Waits until each zone stores exactly `bytes`: every live piece once, and nothing that was deleted, overwritten, aborted,
+/// truncated or moved. The deadline is a number of polls, so time in which the machine stalls does not count.
 async fn until_nothing_else_is_stored(service: &Service, bytes: u64, at_most: Duration) -> Duration {
     let begun = tokio::time::Instant::now();
     let mut stored = [sample::NONE; ZONES.len()];
@@ -200,8 +200,7 @@ async fn until_nothing_else_is_stored(service: &Service, bytes: u64, at_most: Du
     panic!("{stored:?} bytes are stored in the zones {:?} after the load, and {bytes} are in use", begun.elapsed());
 }
 
-/// Everything that the clients hold is there and whole, and nothing else is: by what is read and listed, by what each zone stores, and by the
-/// store's own audit.
+/// Checks that the store holds exactly the clients' data, using reads, listings, the zones' stored bytes and the store's audit.
 async fn look_at_everything(plan: &Plan, home: &Home, service: &Service, clients: &mut [Client]) {
     let (mut objects, mut bytes) = (0, 0);
     for client in clients.iter_mut() {
@@ -214,7 +213,8 @@ async fn look_at_everything(plan: &Plan, home: &Home, service: &Service, clients
     let waited = until_nothing_else_is_stored(service, live, Duration::from_secs(plan.grace_s + 180)).await;
     println!("soak: each zone stores {} MiB of chunks, those of what is there, {:.0} s after", live >> 20, waited.as_secs_f64());
 
-    // Blocks on the disk: of live chunks a third more at most, and what is begun, just written and kept ready (docs/adr/0005-segments.md).
+    // Disk usage may exceed the live chunks by a third, plus open, recently written and preallocated segments
+    // (docs/adr/0005-segments.md).
     for (index, name) in ZONES.into_iter().enumerate() {
         let [segments, log, checkpoint] = sample::zone_bytes(&home.zone(index));
         println!(
@@ -223,7 +223,7 @@ async fn look_at_everything(plan: &Plan, home: &Home, service: &Service, clients
             log >> 20,
             checkpoint >> 20
         );
-        // A record is its chunk's stored bytes and 128, rounded up to blocks of 4 KiB.
+        // A record takes its chunk's stored bytes plus 128, rounded up to 4 KiB.
         let most = (live + live / 16) * 4 / 3 + (200 << 20);
         assert!(segments <= most, "{name}: {segments} bytes on the disk, and {most} are the most for {live} in use");
     }
@@ -245,7 +245,7 @@ async fn what_it_takes_levels_off_and_everything_is_there_afterwards() {
     let world = Arc::new(World::new(seed::of_run("soak")));
     let home = Home::new("soak");
     let grace = plan.grace_s.to_string();
-    // What is kept of reads fills in minutes, so that what grows on is seen.
+    // A small cache fills within minutes, so that any further growth shows.
     let options = ["--metrics-listen", "127.0.0.1:0", "--garbage-grace-s", &grace, "--catalog-cache-mib", "32"];
     let service = Service::start_with(&home, &options).await;
     make_buckets(&service.root).await;
@@ -264,7 +264,7 @@ async fn what_it_takes_levels_off_and_everything_is_there_afterwards() {
 
     look_at_everything(&plan, &home, &service, &mut clients).await;
     let service = if plan.levels {
-        // A start sweeps everything, and finds no more to remove.
+        // A restart sweeps everything and must find nothing more to delete.
         service.stop().await;
         let service = Service::start_with(&home, &options).await;
         look_at_everything(&plan, &home, &service, &mut clients).await;
@@ -276,7 +276,7 @@ async fn what_it_takes_levels_off_and_everything_is_there_afterwards() {
     match judge(&samples) {
         Ok(level) => level.iter().for_each(|line| println!("soak: {line}")),
         Err(growing) if plan.levels => panic!("not level:\n{}", growing.join("\n")),
-        Err(_) => println!("soak: {} looks; what levels off only a long run can tell", samples.len()),
+        Err(_) => println!("soak: {} samples; only a long run can show whether usage levels off", samples.len()),
     }
     service.stop().await;
 }

@@ -1,4 +1,4 @@
-//! What one client's keys hold, exactly: nobody else writes them, and the client has one request under way at a time.
+//! The exact contents of one client's keys. No other client writes them, and the client has one request in flight at a time.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,15 @@ use md5::{Digest, Md5};
 
 use crate::seed;
 
-/// Bodies up to this long are kept in the catalog's log, and take no chunk.
+/// Bodies up to this size are stored inline in the catalog and use no chunk.
 pub const INLINE_BYTES_MAX: usize = 16 << 10;
-/// Data bytes of a frame, and the bytes of its checksum behind it (docs/adr/0006-replica-layer.md).
+/// The data bytes of a frame, and the bytes of its checksum (docs/adr/0006-replica-layer.md).
 const FRAME: (usize, usize) = (64 << 10, 4);
 
-/// Bytes that follow from the seed and a number; how many.
+/// The number and length of a body that derives from the seed.
 pub type Piece = (u64, usize);
 
-/// The MD5 of bytes, as an ETag has it.
+/// An MD5 in ETag format.
 pub fn md5_of(bytes: &[u8]) -> String {
     hexadecimal(&Md5::digest(bytes))
 }
@@ -24,7 +24,7 @@ fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
 }
 
-/// An ETag as XML or a header has it, without quotes.
+/// Removes the quotes from an ETag in XML or in a header.
 pub fn bare(etag: &str) -> String {
     etag.replace("&quot;", "").replace('"', "")
 }
@@ -32,19 +32,19 @@ pub fn bare(etag: &str) -> String {
 /// An object as it was written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Object {
-    /// Its body, piece by piece.
+    /// The pieces of the body in order.
     pub pieces: Vec<Piece>,
     /// Its ETag, without quotes.
     pub etag: String,
 }
 
 impl Object {
-    /// One of a single piece.
+    /// An object from a single PUT.
     pub fn whole(piece: Piece, body: &[u8]) -> Self {
         Self { pieces: vec![piece], etag: md5_of(body) }
     }
 
-    /// One of parts. (AWS, "Checking object integrity": the MD5 of the parts' MD5s, and their number.)
+    /// A multipart object. Its ETag is the MD5 of the parts' MD5s, and their count (AWS, "Checking object integrity").
     pub fn of_parts(parts: &[(Piece, String)]) -> Self {
         let digits = |etag: &str| -> Vec<u8> {
             (0..etag.len() / 2).filter_map(|at| u8::from_str_radix(etag.get(at * 2..at * 2 + 2)?, 16).ok()).collect()
@@ -54,7 +54,6 @@ impl Object {
         Self { pieces: parts.iter().map(|(piece, _)| *piece).collect(), etag }
     }
 
-    /// How long it is.
     pub fn length(&self) -> usize {
         self.pieces.iter().map(|(_, length)| length).sum()
     }
@@ -64,10 +63,7 @@ impl Object {
         self.etag.contains('-')
     }
 
-    /// Judges the answer to a GET of all of it, or of the bytes from one place to another (the latter not included).
-    ///
-    /// # Errors
-    /// Where the ETag, a length or a byte is not what was written.
+    /// Verifies the ETag, length and bytes of a GET response. `range` is half-open.
     pub fn verify(&self, seed: u64, answer: &Answer, range: Option<(usize, usize)>) -> Result<(), String> {
         let etag = answer.header("etag").map(bare);
         if etag.as_deref() != Some(&self.etag) {
@@ -93,32 +89,32 @@ impl Object {
     }
 }
 
-/// What stands under a key, at one place in its history.
+/// One version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
-    /// Its id, in the bucket that keeps versions.
+    /// The version id; `None` in the unversioned bucket.
     pub id: Option<String>,
-    /// What it is; none is a delete marker.
+    /// `None` for a delete marker.
     pub object: Option<Object>,
 }
 
-/// A bucket's keys of one client, each with its versions, the newest first. A key without any is not there.
+/// One client's keys in a bucket, each with its versions, newest first. A key without versions is omitted.
 pub type Keys = BTreeMap<String, Vec<Version>>;
 
-/// The object that a GET of the key finds.
+/// The object that a GET of the key returns.
 pub fn current<'a>(keys: &'a Keys, key: &str) -> Option<&'a Object> {
     keys.get(key)?.first()?.object.as_ref()
 }
 
-/// Stored bytes of the chunks that these pieces take in a zone, each piece once: copies refer to the bytes of what they were made from.
+/// The stored bytes that these pieces take in one zone. Each piece counts once, because a copy shares its source's chunks.
 pub fn stored_bytes(pieces: impl IntoIterator<Item = Piece>) -> u64 {
     let distinct: BTreeMap<u64, usize> = pieces.into_iter().collect();
     let stored = |length: usize| length + length.div_ceil(FRAME.0) * FRAME.1;
-    // A piece of several chunks is cut at whole frames.
+    // Chunks are split at frame boundaries, so a multi-chunk piece has no extra frames.
     distinct.values().filter(|length| **length > INLINE_BYTES_MAX).map(|length| stored(*length) as u64).sum()
 }
 
-/// All pieces that versions of these keys are made of.
+/// The pieces of all versions of these keys.
 pub fn pieces(keys: &Keys) -> impl Iterator<Item = Piece> + '_ {
     keys.values().flatten().filter_map(|version| version.object.as_ref()).flat_map(|object| object.pieces.iter().copied())
 }

@@ -1,4 +1,4 @@
-//! What a running service takes, looked at from outside: its directories, `/proc`, its metrics, and how long the clients waited.
+//! Samples a gateway's resource use from outside: its directories, `/proc`, its metrics and the clients' latencies.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
@@ -10,10 +10,10 @@ use cairn_testkit::s3_client::exchange;
 use super::world::{SORTS, World};
 use crate::service::{Home, Service, ZONES};
 
-/// The value of a sample that there is none of.
+/// A missing measurement.
 pub const NONE: f64 = f64::NAN;
 
-/// What is watched, in the order of a sample's numbers: a name, and a unit.
+/// The names and units of the measurements, in sample order.
 pub fn names() -> Vec<String> {
     let mut names = vec!["resident MiB".to_owned(), "descriptors".to_owned(), "threads".to_owned()];
     for zone in ZONES {
@@ -26,16 +26,16 @@ pub fn names() -> Vec<String> {
     names
 }
 
-/// A look at the service.
+/// All measurements at one time.
 #[derive(Debug, Clone)]
 pub struct Sample {
-    /// When, seconds since the load began.
+    /// Seconds since the load began.
     pub at: f64,
-    /// Numbers, as [`names`] has them.
+    /// In the order of [`names`].
     pub numbers: Vec<f64>,
 }
 
-/// Bytes that the files below a directory take of the disk: blocks, not lengths.
+/// The disk space that the files under a directory occupy, by allocated blocks.
 pub fn bytes_below(directory: &Path) -> u64 {
     let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
     let of = |entry: std::fs::DirEntry| match entry.metadata() {
@@ -46,7 +46,7 @@ pub fn bytes_below(directory: &Path) -> u64 {
     entries.flatten().map(of).sum()
 }
 
-/// What the parts of a zone's directory take: segments, logs, checkpoints.
+/// The disk space of a zone's segments, logs and checkpoints.
 pub fn zone_bytes(zone: &Path) -> [u64; 3] {
     ["segments", "log-", "checkpoint-"].map(|begin| {
         let Ok(entries) = std::fs::read_dir(zone) else { return 0 };
@@ -55,7 +55,7 @@ pub fn zone_bytes(zone: &Path) -> [u64; 3] {
     })
 }
 
-/// What the service says of itself.
+/// Scrapes the gateway's metrics.
 pub async fn metrics(address: SocketAddr) -> Exposed {
     let request = b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
     let answer = exchange(address, request, false).await.unwrap();
@@ -63,7 +63,7 @@ pub async fn metrics(address: SocketAddr) -> Exposed {
     exposition::parse(&answer.text()).unwrap()
 }
 
-/// Stored bytes of a zone's chunks, by its own account.
+/// The stored bytes that a zone reports.
 pub fn stored(exposed: &Exposed, zone: &str) -> f64 {
     exposed.find("cairn_zone_stored_bytes", &[("zone", zone)]).first().map_or(NONE, |sample| sample.value)
 }
@@ -80,7 +80,6 @@ fn percentile(sorted: &[u64], percent: usize) -> f64 {
 }
 
 impl Sample {
-    /// Looks now.
     pub async fn take(at: f64, home: &Home, service: &Service, world: &World) -> Self {
         let exposed = metrics(service.metrics()).await;
         let mut numbers = vec![

@@ -1,4 +1,4 @@
-//! What clients and observers share.
+//! The state that clients and the sampler share.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -6,44 +6,42 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// Sorts of requests whose latencies are watched.
+/// The kinds of requests whose latency is measured.
 pub const SORTS: [&str; 5] = ["PUT inline", "PUT chunk", "GET", "LIST", "probe"];
 
-/// A sort of request: an index of [`SORTS`].
+/// An index into [`SORTS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sort {
-    /// A body that the catalog's log takes.
+    /// A body that is stored inline.
     PutInline,
     /// A body of one chunk, up to 256 KiB.
     PutChunk,
-    /// At most 64 KiB of an object.
+    /// A read of at most 64 KiB.
     Get,
-    /// A page of a list.
+    /// One page of a listing.
     List,
-    /// 4 KiB written and synced beside the store: how slow the machine is, whoever makes it so.
+    /// A synced 4 KiB write beside the store, which measures the machine itself.
     Probe,
 }
 
-/// Shared by all.
 pub struct World {
-    /// From which all bodies follow.
+    /// The seed of all bodies.
     pub seed: u64,
-    /// Clients stop when this is set: it is time, or something is wrong.
+    /// Tells clients to stop, because the time is up or a violation was found.
     pub over: AtomicBool,
-    /// What cannot be.
+    /// Violations found so far.
     pub wrong: Mutex<Vec<String>>,
-    /// How often what was done.
+    /// Event counts for the report.
     pub counts: Mutex<BTreeMap<&'static str, u64>>,
-    /// Bytes of bodies that were written.
+    /// The total size of the bodies written.
     pub written_bytes: AtomicU64,
-    /// Stored bytes of what each client's keys hold.
+    /// The stored bytes of each client's live data.
     pub live_bytes: Mutex<BTreeMap<u64, u64>>,
-    /// Latencies since they were last taken, microseconds.
+    /// Latencies in microseconds since the previous sample.
     times: Mutex<[Vec<u64>; SORTS.len()]>,
 }
 
 impl World {
-    /// One in which nothing has happened.
     pub fn new(seed: u64) -> Self {
         Self {
             seed,
@@ -56,28 +54,27 @@ impl World {
         }
     }
 
-    /// Whether clients are to stop.
+    /// Whether clients must stop.
     pub fn is_over(&self) -> bool {
         self.over.load(Ordering::SeqCst)
     }
 
-    /// Says that something cannot be. The run ends: what is known of a key is only known while every answer was right.
+    /// Records a violation and ends the run, because the model is unreliable after one wrong response.
     pub fn wrong(&self, what: String) {
         self.wrong.lock().push(what);
         self.over.store(true, Ordering::SeqCst);
     }
 
-    /// Counts something.
     pub fn count(&self, what: &'static str) {
         *self.counts.lock().entry(what).or_default() += 1;
     }
 
-    /// Takes down how long a request took.
+    /// Records a request's latency.
     pub fn took(&self, sort: Sort, time: Duration) {
         self.times.lock()[sort as usize].push(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
     }
 
-    /// The latencies since the last call, in order.
+    /// Returns the sorted latencies since the previous call.
     pub fn take_times(&self) -> [Vec<u64>; SORTS.len()] {
         let mut times = std::mem::take(&mut *self.times.lock());
         for times in &mut times {
