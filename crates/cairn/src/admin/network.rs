@@ -44,7 +44,7 @@ pub fn settings(options: &ServeOptions) -> Result<Option<(Settings, Arc<Certific
 }
 
 fn tokens(options: &ServeOptions) -> Result<Option<TokenSource>, String> {
-    let option = "--admin-api-token-file";
+    let option = options.sources.name("admin_api.token_file");
     match (&options.admin_api.token_file, cairn_config::variable(TOKEN_VARIABLE)) {
         (Some(_), Some(_)) => Err(format!("set either {option} or {TOKEN_VARIABLE}, not both")),
         (Some(file), None) => {
