@@ -1,12 +1,12 @@
-//! Looking at everything once, for whoever wants to know and not to hope: each copy of each chunk read and verified in each zone (B1), and each copy
-//! that a zone lists asked for by name (S3).
+//! A one-time check of everything: reads and verifies each copy of each chunk in each zone (B1), and checks that each copy that a
+//! zone lists is referenced (S3).
 //!
-//! It runs while clients write and delete, so what looks wrong may only have changed since its record was read: a blob that is gone, a chunk that
-//! was moved, a late copy that is not named yet. Whatever looks wrong is therefore kept as a suspicion, and looked at again when changes that were
-//! under way have ended. What is wrong then too is told.
+//! Clients write and delete during the audit, so an anomaly may only be a concurrent change: a deleted blob, a moved chunk, or a
+//! straggler that is not registered yet. The audit therefore records anomalies and rechecks them after in-flight changes have
+//! finished. It reports only those that remain.
 //!
-//! It deletes nothing and writes nothing. A damaged copy is told to repair, as any reader tells it. Memory is bounded; suspicions beyond the bound
-//! are counted as they first looked.
+//! The audit writes and deletes nothing. Like any reader, it reports corrupt copies to the repair worker. Memory is bounded:
+//! beyond the limit, chunks are counted by the result of their first check, and unreferenced copies are not counted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,26 +24,28 @@ use crate::copy::{self, CopyError};
 use crate::pace::Pace;
 use crate::replicator::{DamageReport, Replicator};
 
-/// How an audit goes about it.
+/// Limits and timing of an audit.
 #[derive(Debug, Clone)]
 pub struct AuditConfig {
-    /// Stored bytes a second that are read, all zones together.
+    /// The read rate limit in stored bytes, for all zones together.
     pub bytes_per_second: u64,
-    /// Objects, and chunks, that are looked at at a time: another datacentre answers late, and holds nobody up. Each chunk is held in memory.
+    /// The number of objects and chunks that are checked concurrently, which hides the latency of remote zones. Each chunk is
+    /// held in memory.
     pub at_once: usize,
-    /// Blobs in a page.
+    /// Blobs per catalog page.
     pub page: usize,
-    /// Copies in a page of what a zone lists.
+    /// Copies per page of a zone's listing.
     pub listed_page: usize,
-    /// The pause between pages of what a zone lists, and of what a bucket does.
+    /// The delay between pages of a zone's or a bucket's listing.
     pub listed_pause: Duration,
-    /// How long after the last look suspicions are looked at again: longer than what is under way takes to be named, and than what was moved stays.
+    /// The delay before anomalies are rechecked. It must exceed both the time to register an in-flight copy and the time that
+    /// compaction keeps an old copy.
     pub settle: Duration,
-    /// Suspicions that are remembered, of each sort.
+    /// The maximum number of recorded anomalies of each kind.
     pub suspicions_max: usize,
-    /// How often a question that the catalog or a zone does not answer is put again before the audit is given up.
+    /// The maximum number of attempts for a request to the catalog or a zone.
     pub attempts: u32,
-    /// The pause before that.
+    /// The delay between attempts.
     pub retry_pause: Duration,
 }
 
@@ -63,64 +65,64 @@ impl Default for AuditConfig {
     }
 }
 
-/// What was found in one zone.
+/// The results for one zone.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ZoneFindings {
-    /// Copies that verified.
+    /// Copies that passed verification.
     pub good: u64,
-    /// Stored bytes of them.
+    /// Their stored bytes.
     pub good_bytes: u64,
-    /// Chunks that have no copy here.
+    /// Chunks without a copy in this zone.
     pub absent: u64,
-    /// Copies that are not there although a record names them, or that do not verify.
+    /// Referenced copies that are missing or fail verification.
     pub damaged: u64,
-    /// Copies that were damaged at the first look, and had been replaced by the second.
+    /// Copies that were corrupt at the first check and had been replaced by the recheck.
     pub replaced: u64,
-    /// Copies that could not be read because the zone did not answer.
+    /// Copies that could not be read because the zone did not respond.
     pub unread: u64,
-    /// Copies that the zone lists; `None` where it did not list all.
+    /// Copies that the zone lists, or `None` if the listing is incomplete.
     pub listed: Option<u64>,
-    /// Stored bytes of them.
+    /// Their stored bytes.
     pub listed_bytes: u64,
-    /// Of these, copies that no record names, written under a session that is still open: named soon, or garbage that waits for the session's end.
+    /// Unreferenced copies of open sessions. They will be registered soon, or collected after the session closes.
     pub waiting: u64,
-    /// Stored bytes of them.
+    /// Their stored bytes.
     pub waiting_bytes: u64,
-    /// Of these, copies that no record names and none ever will: garbage that should have been collected.
+    /// Unreferenced copies of closed sessions: garbage that should have been collected.
     pub left_over: u64,
-    /// Stored bytes of them.
+    /// Their stored bytes.
     pub left_over_bytes: u64,
 }
 
-/// What an audit has found.
+/// The results of an audit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AuditFindings {
-    /// Blobs that something refers to.
+    /// Referenced blobs.
     pub blobs: u64,
     /// Their chunks.
     pub chunks: u64,
-    /// Chunks of which no zone that answers has a good copy.
+    /// Chunks without a good copy in any reachable zone.
     pub without_copy: u64,
-    /// The zones.
+    /// The results for each zone.
     pub zones: PerZone<ZoneFindings>,
-    /// What is wrong, the first of it.
+    /// The first problems that were found.
     pub wrong: Vec<Wrong>,
 }
 
-/// Something that is wrong.
+/// A problem that the audit found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wrong {
-    /// In which zone, if in one.
+    /// The affected zone, if the problem is limited to one.
     pub zone: Option<ZoneIndex>,
-    /// What, for people.
+    /// A description for the administrator.
     pub words: String,
 }
 
-/// The most of [`AuditFindings::wrong`].
+/// The maximum length of [`AuditFindings::wrong`].
 const WRONG_MAX: usize = 100;
 
 impl AuditFindings {
-    /// Whether each chunk is there and whole in all three zones.
+    /// Whether every chunk has a good copy in all three zones.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.without_copy == 0 && self.zones.iter().all(|zone| zone.absent + zone.damaged + zone.unread == 0)
@@ -133,7 +135,7 @@ impl AuditFindings {
     }
 }
 
-/// What a look at a copy came to.
+/// The result of checking one copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Look {
     Good,
@@ -142,46 +144,45 @@ enum Look {
     Unread,
 }
 
-/// A copy that nothing named when it was listed.
+/// A copy that was unreferenced when it was listed.
 struct Unnamed {
     zone: ZoneIndex,
     found: Found,
     replica: Replica,
 }
 
-/// Looks at every copy. One walk, to its end.
+/// One pass over every copy.
 pub struct Audit {
     replicator: Arc<Replicator>,
     config: AuditConfig,
     pace: Mutex<Pace>,
     findings: Mutex<AuditFindings>,
-    /// Chunks that did not look whole everywhere, and how they looked.
+    /// Chunks that failed the first check in some zone, with its results.
     suspected: Mutex<BTreeMap<ChunkId, PerZone<Look>>>,
-    /// Copies that nothing named.
     unnamed: Mutex<Vec<Unnamed>>,
 }
 
 impl Audit {
-    /// One that has not begun.
+    /// Creates an audit that has not started.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: AuditConfig) -> Self {
         let pace = Mutex::new(Pace::new(config.bytes_per_second, config.bytes_per_second));
         Self { replicator, config, pace, findings: Mutex::default(), suspected: Mutex::default(), unnamed: Mutex::default() }
     }
 
-    /// What was found so far.
+    /// The results so far.
     #[must_use]
     pub fn findings(&self) -> AuditFindings {
         self.findings.lock().clone()
     }
 
-    /// Whether a second look is needed.
+    /// Whether any anomaly awaits the recheck.
     #[must_use]
     pub fn suspects(&self) -> bool {
         !self.suspected.lock().is_empty() || !self.unnamed.lock().is_empty()
     }
 
-    /// Puts a question to the catalog until it answers, within bounds.
+    /// Sends a request to the catalog, with a limited number of retries.
     async fn insist<T, F: Future<Output = PortResult<T>>>(&self, question: impl Fn() -> F) -> PortResult<T> {
         let mut attempts = 1;
         loop {
@@ -194,9 +195,10 @@ impl Audit {
         }
     }
 
-    // -- what the records name -----------------------------------------------------------------------------------------------------
+    // -- referenced copies
+    // ---------------------------------------------------------------------------------------------------------
 
-    /// Reads each copy of each chunk that a record names.
+    /// Reads and verifies every referenced copy.
     pub async fn read_copies(&self) -> PortResult<()> {
         let mut after = None;
         loop {
@@ -231,7 +233,7 @@ impl Audit {
         self.count(id, first, &looks);
     }
 
-    /// Looks at a chunk in each zone; with each look the stored bytes.
+    /// Checks a chunk in each zone. Returns the result and the stored bytes for each.
     async fn look(&self, blob: &Blob, ordinal: u32) -> PerZone<(Look, u64)> {
         let mut looks = [(Look::Absent, 0); ZONE_COUNT];
         let Some(chunk) = blob.chunk(ordinal) else { return looks };
@@ -252,7 +254,7 @@ impl Audit {
                     if self.replicator.report_damage_unless_moved(report).await {
                         (Look::Damaged, 0)
                     } else {
-                        // Moved, repaired, or gone: the second look says.
+                        // It was moved, repaired or deleted. The recheck decides.
                         (Look::Absent, 0)
                     }
                 }
@@ -261,7 +263,7 @@ impl Audit {
         looks
     }
 
-    /// Counts what a chunk came to in the end; and how it looked first.
+    /// Adds a chunk's final results to the findings. `first` holds the results of its first check.
     fn count(&self, id: ChunkId, first: PerZone<Look>, looks: &PerZone<(Look, u64)>) {
         let mut findings = self.findings.lock();
         for (zone, (first, (look, bytes))) in ZoneIndex::ALL.into_iter().zip(first.into_iter().zip(looks)) {
@@ -275,28 +277,29 @@ impl Audit {
                 }
                 Look::Absent => {
                     of_zone.absent += 1;
-                    "has no copy here"
+                    "has no copy in this zone"
                 }
                 Look::Damaged => {
                     of_zone.damaged += 1;
-                    "is damaged here"
+                    "is corrupt in this zone"
                 }
                 Look::Unread => {
                     of_zone.unread += 1;
-                    "could not be read: the zone does not answer"
+                    "could not be read: the zone does not respond"
                 }
             };
             findings.say(Some(zone), format!("chunk {} {words}", named(id)));
         }
         if looks.iter().all(|(look, _)| *look != Look::Good) {
             findings.without_copy += 1;
-            findings.say(None, format!("chunk {} has NO GOOD COPY in any zone that answers", named(id)));
+            findings.say(None, format!("chunk {} has NO GOOD COPY in any reachable zone", named(id)));
         }
     }
 
-    // -- what the zones list -------------------------------------------------------------------------------------------------------
+    // -- listed copies
+    // -------------------------------------------------------------------------------------------------------------
 
-    /// Asks for the name of each copy that each zone lists.
+    /// Lists each zone and checks that its copies are referenced.
     pub async fn list_zones(&self) -> PortResult<()> {
         for zone in ZoneIndex::ALL {
             if let Some((listed, bytes)) = self.list_zone(zone).await?
@@ -308,7 +311,7 @@ impl Audit {
         Ok(())
     }
 
-    /// How many copies, of how many bytes; `None` where the zone did not list all.
+    /// Returns the number of copies and their bytes, or `None` if the listing is incomplete.
     async fn list_zone(&self, zone: ZoneIndex) -> PortResult<Option<(u64, u64)>> {
         let zones = &self.replicator.zones;
         let Some(incarnation) = zones.incarnation(zone) else { return Ok(None) };
@@ -324,7 +327,7 @@ impl Audit {
                 }
                 Ok(_) => return Ok(None),
                 Err(error) => {
-                    self.findings.lock().say(Some(zone), format!("its copies cannot be listed: {error}"));
+                    self.findings.lock().say(Some(zone), format!("cannot list the zone's copies: {error}"));
                     return Ok(None);
                 }
             };
@@ -348,7 +351,7 @@ impl Audit {
         }
     }
 
-    /// Those of these copies that no record names now.
+    /// Returns those of the copies that are unreferenced now.
     async fn without_name(&self, zone: ZoneIndex, copies: Vec<Unnamed>) -> PortResult<Vec<Unnamed>> {
         if copies.is_empty() {
             return Ok(copies);
@@ -359,9 +362,10 @@ impl Audit {
         Ok(copies.into_iter().filter(|_| named.next() == Some(false)).collect())
     }
 
-    // -- the second look -----------------------------------------------------------------------------------------------------------
+    // -- the recheck
+    // ---------------------------------------------------------------------------------------------------------------
 
-    /// Looks again at all that looked wrong, after what was under way has had the time to end.
+    /// Waits for in-flight changes to finish, then rechecks every anomaly.
     pub async fn look_again<F: Future<Output = PortResult<SessionView>>>(&self, sessions: impl Fn() -> F) -> PortResult<()> {
         if !self.suspects() {
             return Ok(());
@@ -376,11 +380,12 @@ impl Audit {
                     let looks = self.look(&blob, id.ordinal).await;
                     self.count(id, first, &looks);
                 }
-                // It was deleted meanwhile, and counts for nothing.
+                // The blob was deleted in the meantime.
                 None => self.findings.lock().chunks -= 1,
             }
         }
-        // The view first: what is closed in it and not named after it will never be named (S2).
+        // Take the view first. A copy whose session is closed in it, and that is unreferenced afterwards, stays unreferenced
+        // (S2).
         let view = self.insist(&sessions).await?;
         let unnamed = std::mem::take(&mut *self.unnamed.lock());
         let mut by_zone: PerZone<Vec<Unnamed>> = Default::default();
@@ -405,7 +410,7 @@ impl Audit {
         let length = usize::try_from(found.length).unwrap_or(usize::MAX).min(1);
         let read = self.replicator.zones.read(*zone, replica, found.id, 0, length).await;
         if matches!(read, Err(ZoneError::NotFound | ZoneError::Mismatch(_))) {
-            // It was deleted meanwhile.
+            // The copy was deleted in the meantime.
             return;
         }
         let mut findings = self.findings.lock();
@@ -424,7 +429,7 @@ impl Audit {
     }
 }
 
-/// A chunk's name, for people.
+/// Formats a chunk ID for messages.
 fn named(id: ChunkId) -> String {
     let ChunkId { blob: BlobId { session, counter }, ordinal } = id;
     format!("{}.{counter}.{ordinal}", session.0)

@@ -1,21 +1,21 @@
-//! The memory that bodies on their way into zones may take, all uploads together: a hard bound.
+//! A hard limit on the memory that all uploads together use for bodies on their way to the zones.
 //!
-//! Bytes are acquired before they are buffered, and given back when every zone has answered or been abandoned. An upload that
-//! cannot have more sends what it holds, and so does one that waits for its client while others wait for memory
+//! An upload acquires bytes before it buffers them, and releases them when every zone has responded or was abandoned. An upload
+//! sends its partial chunk if it cannot acquire more, or if it is waiting for its client while others wait for memory
 //! ([`MemoryBudget::pressed`]).
 //!
-//! # Why no wait is for ever
+//! # Why there is no deadlock
 //!
-//! *No upload waits for memory with an unsent chunk in its hands.* It waits ([`MemoryBudget::acquire`]) only before it begins a chunk, when all
-//! that it holds is with zones, and those answer or are given up at a deadline. What a chunk must have before it may be sent (its even share
-//! of a body whose length is known, so that the body fits into the chunks it may have) is acquired whole in that one wait; beyond it, an
-//! upload takes more only if that is free at once, and else sends. So a holder of memory waits for zones or for its client, never for
-//! another holder, and there is no cycle. Waiters are served in their order, so that a large request is not starved by small ones; one that
-//! asks for more than there is gets all there is, once all others have given theirs back.
+//! *No upload waits for memory while it holds an unsent chunk.* It calls [`MemoryBudget::acquire`] only before it starts a chunk.
+//! All its memory is then with the zones, which respond or time out. That one call acquires the chunk's minimum size: its even
+//! share of a body of known length, which keeps the body within the chunk limit. Beyond the minimum, the upload takes only memory
+//! that is free immediately, and otherwise sends. A holder therefore waits for zones or for its client, never for another holder.
+//! Waiters are served in FIFO order, so small requests cannot starve a large one. A request for more than the whole budget gets
+//! the whole budget once all others have released theirs.
 //!
-//! What an upload cannot give back while its client is silent is less than one such share: at most 128 KiB with the greatest body of one request
-//! (5 GiB) and the most chunks of one (40 Ki), and next to nothing for smaller bodies. It comes back when the client goes on, or when the
-//! front gives the silent client up.
+//! An upload whose client is idle keeps less than one minimum share. That is at most 128 KiB, for the largest body (5 GiB) and
+//! the chunk limit (40 Ki), and almost nothing for small bodies. The memory is released when the client resumes or the S3 layer
+//! times it out.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -31,7 +31,7 @@ pub struct MemoryBudget {
     uploads: AtomicUsize,
 }
 
-/// A part of the budget, given back when dropped.
+/// A part of the budget, released on drop.
 #[derive(Debug)]
 pub struct MemoryPermit {
     held: OwnedSemaphorePermit,
@@ -44,18 +44,18 @@ impl MemoryPermit {
         self.held.num_permits()
     }
 
-    /// Takes another part in.
+    /// Adds another permit to this one.
     pub fn merge(&mut self, other: Self) {
         self.held.merge(other.held);
     }
 
-    /// Gives back what exceeds `bytes`.
+    /// Releases everything above `bytes`.
     pub fn shrink_to(&mut self, bytes: usize) {
         drop(self.held.split(self.bytes().saturating_sub(bytes)));
     }
 }
 
-/// Counts an upload for as long as it lives.
+/// Counts an upload as active until it is dropped.
 #[derive(Debug)]
 pub struct UploadGuard {
     budget: Arc<MemoryBudget>,
@@ -76,7 +76,7 @@ impl Drop for Waiting<'_> {
 }
 
 impl MemoryBudget {
-    /// A budget of this many bytes.
+    /// Creates a budget of `size` bytes.
     #[must_use]
     pub fn new(size: usize) -> Arc<Self> {
         let size = size.min(u32::MAX as usize);
@@ -88,7 +88,7 @@ impl MemoryBudget {
         })
     }
 
-    /// Bytes in all.
+    /// The total size in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.size
@@ -100,20 +100,20 @@ impl MemoryBudget {
         self.free.available_permits()
     }
 
-    /// Uploads that are under way.
+    /// The number of active uploads.
     #[must_use]
     pub fn uploads(&self) -> usize {
         self.uploads.load(Ordering::Relaxed)
     }
 
-    /// Counts one more upload.
+    /// Counts one more upload as active.
     #[must_use]
     pub fn begin_upload(self: &Arc<Self>) -> UploadGuard {
         self.uploads.fetch_add(1, Ordering::Relaxed);
         UploadGuard { budget: Arc::clone(self) }
     }
 
-    /// Bytes, if they are free and nobody waits for any.
+    /// Acquires bytes if they are free and no upload is waiting.
     #[must_use]
     pub fn try_acquire(&self, bytes: usize) -> Option<MemoryPermit> {
         let count = u32::try_from(bytes.min(self.size)).ok()?;
@@ -123,7 +123,7 @@ impl MemoryBudget {
         Arc::clone(&self.free).try_acquire_many_owned(count).ok().map(|held| MemoryPermit { held })
     }
 
-    /// Waits for bytes, first come first served; never for more than there are in all.
+    /// Waits for bytes in FIFO order. The request is capped at the size of the budget.
     pub async fn acquire(&self, bytes: usize) -> MemoryPermit {
         let count = u32::try_from(bytes.min(self.size)).unwrap_or(u32::MAX);
         self.waiting.send_modify(|waiting| *waiting += 1);
@@ -139,7 +139,7 @@ impl MemoryBudget {
         MemoryPermit { held }
     }
 
-    /// Returns once somebody waits for memory.
+    /// Completes when an upload is waiting for memory.
     pub async fn pressed(&self) {
         let mut waiting = self.waiting.subscribe();
         if waiting.wait_for(|waiting| *waiting > 0).await.is_err() {
@@ -163,14 +163,14 @@ mod tests {
             tokio::spawn(async move { budget.acquire(50).await.bytes() })
         };
         budget.pressed().await;
-        assert!(budget.try_acquire(1).is_none(), "nobody overtakes");
+        assert!(budget.try_acquire(1).is_none(), "a waiter must not be overtaken");
         held.shrink_to(50);
         assert_eq!(waiter.await.unwrap(), 50);
         assert!(tokio::time::timeout(Duration::from_secs(1), budget.pressed()).await.is_err());
         held.merge(budget.try_acquire(50).unwrap());
         assert_eq!((held.bytes(), budget.free()), (100, 0));
         drop(held);
-        assert_eq!(budget.acquire(1_000).await.bytes(), 100, "more than there is never waits for ever");
+        assert_eq!(budget.acquire(1_000).await.bytes(), 100, "an oversized request is capped");
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,17 +1,18 @@
-//! What the replica layer asks of the catalog, and nothing else: it knows blobs, sessions and incarnations, no table and no object.
+//! The replica layer's interface to the catalog. It covers blobs, sessions and incarnations, and knows nothing of tables or
+//! objects.
 //!
-//! Whoever implements [`BlobCatalog`] promises, beyond what each method says:
+//! Besides the contract of each method, an implementation of [`BlobCatalog`] guarantees:
 //!
-//! - **Linearizable**: an answer reflects every commit that was acknowledged before the question. Where the catalog is several
-//!   databases, an answer speaks for all of them, or is an error ("nothing is collected unless every database answers", S2).
-//! - **An error says nothing**: the change may have happened. [`PortError`] is therefore never taken for a refusal, and nothing is
-//!   deleted because of it.
-//! - **A change is asked for once**: an implementation does not repeat a change of unknown outcome. `Refused` after a first attempt that
-//!   was made after all would delete a copy that a record names; `Added` after one that was cleared since would name nothing.
-//! - **A closed session commits nothing** (S2): neither a blob, nor a locator.
-//! - **A commit of a blob counts only places of current incarnations** (B3), judged in the commit itself: it drops places of other
-//!   incarnations from the record, and refuses the blob when fewer than its quorum are left for any chunk. The batch that retires an
-//!   incarnation opens a rebuild cursor for the zone that covers every blob committed before it (B2).
+//! - **Linearizability.** A response reflects every commit that was acknowledged before the request. If the catalog consists of
+//!   several databases, a response covers all of them or is an error (S2).
+//! - **An error means an unknown outcome.** The change may have been applied. Callers never treat a [`PortError`] as a rejection
+//!   and delete nothing because of it.
+//! - **No retries.** An implementation does not repeat a change of unknown outcome. `Refused` after a first attempt that did
+//!   succeed would delete a referenced copy. `Added` after a first attempt that was since cleared would reference a deleted copy.
+//! - **A closed session commits nothing** (S2): no blob and no locator.
+//! - **A blob's commit counts only copies of current incarnations** (B3). The commit itself drops other copies from the record,
+//!   and rejects the blob if any chunk is left below its quorum. The batch that retires an incarnation creates a rebuild cursor
+//!   that covers every blob committed before it (B2).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,233 +25,242 @@ use futures::future::BoxFuture;
 
 pub use cairn_types::records::{BlobContent, ChunkRecord, Layout, Replica, ZoneSet};
 
-/// The current incarnation of each zone, as the catalog records it; 0 where the zone has never been formed.
+/// Each zone's current incarnation according to the catalog, or 0 if the zone was never initialized.
 pub type Incarnations = [Incarnation; ZONE_COUNT];
 
-/// Something per zone.
+/// One value for each zone.
 pub type PerZone<T> = [T; ZONE_COUNT];
 
-/// The catalog did not answer, or its answer was lost: the change may or may not have happened.
+/// The catalog did not respond, or the response was lost. The change may or may not have been applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the catalog does not answer: {0}")]
+#[error("the catalog is unavailable: {0}")]
 pub struct PortError(pub String);
 
-/// What the catalog answers.
+/// The result of a catalog request.
 pub type PortResult<T> = Result<T, PortError>;
 
 /// A blob as the replica layer sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blob {
-    /// Its name.
+    /// The blob's ID.
     pub id: BlobId,
-    /// Its chunks and where they are.
+    /// Its chunks and their locators.
     pub content: BlobContent,
-    /// Whether its last reference is gone (B5).
+    /// Whether it has no references left and is pending deletion (B5).
     pub condemned: bool,
 }
 
 impl Blob {
-    /// The name of the chunk of this ordinal.
+    /// The ID of the chunk with this ordinal.
     #[must_use]
     pub fn chunk_id(&self, ordinal: u32) -> ChunkId {
         ChunkId { blob: self.id, ordinal }
     }
 
-    /// What the frames of a chunk look like.
+    /// The frame layout of a chunk.
     pub fn shape(&self, chunk: &ChunkRecord) -> Result<ChunkShape, FrameError> {
         ChunkShape::new(FrameKind::from_number(self.content.frame_kind)?, u64::from(chunk.data_length))
     }
 
-    /// Ordinals and records of chunks.
+    /// The chunks with their ordinals.
     pub fn numbered_chunks(&self) -> impl Iterator<Item = (u32, &ChunkRecord)> {
         (0_u32..).zip(&self.content.chunks)
     }
 
-    /// The chunk of this ordinal.
+    /// The chunk with this ordinal.
     #[must_use]
     pub fn chunk(&self, ordinal: u32) -> Option<&ChunkRecord> {
         self.content.chunks.get(usize::try_from(ordinal).ok()?)
     }
 }
 
-/// Which sessions may still commit, at one moment.
+/// A snapshot of the sessions that can still commit.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SessionView {
-    /// Sessions that are open, in rising order.
+    /// The open sessions, in ascending order.
     pub open: Vec<SessionId>,
-    /// The highest session ever opened; 0 of a catalog that may lack something that it had acknowledged (P5).
+    /// The highest session ever opened, or 0 if the catalog may have lost acknowledged commits (P5).
     pub newest: SessionId,
-    /// How often the catalog has forgotten something that it had acknowledged (P5): a view speaks of its own generation only.
+    /// The catalog's generation (P5). The view is valid only for this generation.
     pub generation: u64,
 }
 
 impl SessionView {
-    /// Whether the session can commit nothing any more. A session above [`SessionView::newest`] was opened after this view was taken.
+    /// Whether the session can no longer commit. A session above [`SessionView::newest`] was opened after the snapshot.
     #[must_use]
     pub fn is_closed(&self, session: SessionId) -> bool {
         session <= self.newest && self.open.binary_search(&session).is_err()
     }
 }
 
-/// Copies that were made of chunks of one blob in one zone, to be named on its record (B4).
+/// A request to register new copies of one blob's chunks in one zone (B4).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddLocators {
     /// The blob.
     pub blob: BlobId,
     /// The zone.
     pub zone: ZoneIndex,
-    /// Ordinals of chunks, and where they are. All of one incarnation.
+    /// Chunk ordinals with their new copies, all of one incarnation.
     pub places: Vec<(u32, Replica)>,
 }
 
-/// What became of [`AddLocators`]: all of its places or none.
+/// The outcome of [`AddLocators`], which registers all of its copies or none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AddOutcome {
-    /// The record names these very places (now, or already before).
+    /// The record references exactly these copies, now or from before.
     Added,
-    /// The record does not name them and never will by this request: the copier deletes its copies.
+    /// The record does not reference them, and this request will never change that. The writer deletes its copies.
     Refused,
 }
 
-/// Places found damaged, to be taken off a blob's record.
+/// A request to remove corrupt copies from a blob's record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClearLocators {
     /// The blob.
     pub blob: BlobId,
     /// The zone.
     pub zone: ZoneIndex,
-    /// Ordinals of chunks, and the places that are not to be trusted.
+    /// Chunk ordinals with their corrupt copies.
     pub places: Vec<(u32, Replica)>,
 }
 
-/// A copy that was made from another one in the same zone, to be named in its stead (B4).
+/// A request to replace a copy with a new one in the same zone (B4).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MoveLocator {
     /// The chunk.
     pub chunk: ChunkId,
     /// The zone.
     pub zone: ZoneIndex,
-    /// The place that the record names.
+    /// The copy that the record references now.
     pub from: Replica,
-    /// The place that it is to name.
+    /// The copy that replaces it.
     pub to: Replica,
 }
 
-/// A page of blobs, and where the next one goes on.
+/// A page of blobs.
 #[derive(Debug, Clone, Default)]
 pub struct BlobPage {
-    /// In the list's own order.
+    /// The blobs, in the order of the listing.
     pub blobs: Vec<Arc<Blob>>,
-    /// Where the next page starts, in words that only the catalog reads; `None` when this was the last.
+    /// An opaque cursor for the next page, or `None` after the last page.
     pub next: Option<Bytes>,
 }
 
-/// A page of condemned blobs.
+/// A page of blobs that are pending deletion.
 #[derive(Debug, Clone, Default)]
 pub struct DuePage {
     /// The blobs.
     pub page: BlobPage,
-    /// How long ago the earliest of their graces ended, by catalog time (T1).
+    /// The time since the earliest of their grace periods ended, in catalog time (T1).
     pub overdue: Duration,
 }
 
-/// The catalog, as far as the replica layer knows it. Pages hold at most `count_max` blobs; `from` is an earlier page's `next`.
+/// The catalog operations that the replica layer uses. A page holds at most `count_max` blobs, and `from` is the `next` of the
+/// previous page.
 pub trait BlobCatalog: Send + Sync + 'static {
     /// The current incarnations.
     fn incarnations(&self) -> BoxFuture<'_, PortResult<Incarnations>>;
 
-    /// How often the catalog has forgotten something that it had acknowledged: it was restored, or a server was promoted that lacked it (P5). Whatever was judged by an earlier generation
-    /// is to be judged again.
+    /// The number of times that the catalog has lost acknowledged commits, through a restore or the promotion of a lagging server
+    /// (P5). Decisions based on an earlier generation must be made again.
     fn generation(&self) -> BoxFuture<'_, PortResult<u64>>;
 
-    // -- background work ----------------------------------------------------------------------------------------------------------
+    // -- background jobs
+    // ----------------------------------------------------------------------------------------------------------
 
-    /// Whether several gateways stand on this catalog, and share background work by leases.
+    /// Whether several gateways use this catalog and divide background jobs by leases.
     fn is_shared(&self) -> bool {
         false
     }
 
-    /// Takes the lease of some background work under a session, or finds that it has it: `false` where another gateway's session has it and is heard of. A closed
-    /// session takes nothing.
+    /// Acquires or confirms a job's lease for a session. Returns `false` if another live session holds it, or if this session is
+    /// closed.
     fn take_work(&self, lease: String, session: SessionId) -> BoxFuture<'_, PortResult<bool>> {
         let _ = (lease, session);
         Box::pin(std::future::ready(Ok(true)))
     }
 
-    /// Gives a lease back; one that this session has not is passed over.
+    /// Releases a lease. Does nothing if this session does not hold it.
     fn leave_work(&self, lease: String, session: SessionId) -> BoxFuture<'_, PortResult<()>> {
         let _ = (lease, session);
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// Where the scrub goes on, whoever has brought it there; `None` where it begins anew.
+    /// The scrub position that any gateway last saved, or `None` if the next scan starts from the beginning.
     fn scrub_bookmark(&self) -> BoxFuture<'_, PortResult<Option<ScrubBookmark>>>;
-    /// Moves that; `false` where it is not at `from` any more, and stays where another has put it.
+    /// Compare-and-swap on the scrub position. Returns `false` if it is no longer `from`.
     fn move_scrub_bookmark(&self, from: Option<ScrubBookmark>, to: Option<ScrubBookmark>) -> BoxFuture<'_, PortResult<bool>>;
 
     // -- sessions -----------------------------------------------------------------------------------------------------------------
 
-    /// Opens a session with an id above all before it, in every database, durably on return (S1).
+    /// Durably opens a session in every database, with an ID above all earlier ones (S1).
     fn open_session(&self) -> BoxFuture<'_, PortResult<SessionId>>;
-    /// The highest session that is known.
+    /// The highest known session.
     fn newest_session(&self) -> BoxFuture<'_, PortResult<SessionId>>;
-    /// Keeps a session open; `false` when it is closed already.
+    /// Keeps a session open. Returns `false` if it is already closed.
     fn heartbeat(&self, session: SessionId) -> BoxFuture<'_, PortResult<bool>>;
-    /// Closes a session whose gateway has no more use for it.
+    /// Closes a session that its gateway no longer needs.
     fn close_session(&self, session: SessionId) -> BoxFuture<'_, PortResult<()>>;
-    /// Closes, in every database, the sessions whose heartbeats have failed to come for longer than a session may be silent, and then
-    /// says which are open. The view is of a moment after the question, and after the closings are durable (S2).
+    /// Closes the sessions whose heartbeats have timed out, in every database, and returns the open ones. The snapshot is taken
+    /// after the request arrived and after the closures are durable (S2).
     fn close_dead_sessions(&self) -> BoxFuture<'_, PortResult<SessionView>>;
 
     // -- blobs --------------------------------------------------------------------------------------------------------------------
 
-    /// A blob, condemned or not.
+    /// Reads a blob, including one that is pending deletion.
     fn blob(&self, id: BlobId) -> BoxFuture<'_, PortResult<Option<Arc<Blob>>>>;
-    /// Some blobs, condemned or not, one answer each in order. Fails whole where one cannot be read.
+    /// Reads blobs, including those pending deletion, in the order of `ids`. Fails if any of them is unreadable.
     fn blobs_by_id(&self, ids: Vec<BlobId>) -> BoxFuture<'_, PortResult<Vec<Option<Arc<Blob>>>>>;
-    /// All uncondemned blobs, in the order of their names.
+    /// Lists the blobs that are not pending deletion, in ID order.
     fn blobs(&self, after: Option<BlobId>, count_max: usize) -> BoxFuture<'_, PortResult<BlobPage>>;
-    /// Uncondemned blobs of which a chunk lacks one of `zones` (design §5, invariant 5). Blobs that lack a zone only because its incarnation
-    /// was retired appear once the rebuild cursor has passed them.
+    /// Lists the blobs that are not pending deletion and have a chunk without a copy in one of `zones` (invariant 5). A blob
+    /// whose copy belongs to a retired incarnation appears once the rebuild cursor has passed it.
     fn incomplete(&self, zones: ZoneSet, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<BlobPage>>;
-    /// Names copies on records (B4), one answer each in order. Added only if, in one commit: the session is open, the blob exists and is not
-    /// condemned, the places are of the zone's current incarnation, and for each chunk the record names no place of that incarnation in
-    /// that zone, or this very place already. A place of a retired incarnation is replaced. A closed session refuses all.
-    fn add_locators(&self, session: SessionId, additions: Vec<AddLocators>) -> BoxFuture<'_, PortResult<Vec<AddOutcome>>>;
-    /// Takes damaged places off records, which makes the blobs incomplete; a place that the record no longer names is passed over. Says for
-    /// each request whether anything changed. Never leaves a chunk without any place: such a request changes nothing.
-    fn clear_locators(&self, clearances: Vec<ClearLocators>) -> BoxFuture<'_, PortResult<Vec<bool>>>;
-    /// Names new places in the stead of old ones, one answer each in order. `true`: the record names the new one, now or already before. `false`: it
-    /// does not and never will by this request. True only if, in one commit: the session is open, the blob exists and is not condemned, both
-    /// places are of the zone's current incarnation, and the record names the old one. A closed session moves nothing.
+    /// Registers copies (B4) and returns one outcome per request, in order.
     ///
-    /// A catalog that was restored and not looked at since answers an error (P5): what is moved is deleted where it was, and nobody knows yet which of
-    /// the places that are named there are.
+    /// A request succeeds only if all of these hold in one commit: the session is open; the blob exists and is not pending
+    /// deletion; the copies are of the zone's current incarnation; and for each chunk, the record has either no copy of that
+    /// incarnation in that zone or this same copy. A copy of a retired incarnation is replaced.
+    fn add_locators(&self, session: SessionId, additions: Vec<AddLocators>) -> BoxFuture<'_, PortResult<Vec<AddOutcome>>>;
+    /// Removes corrupt copies from their records, which makes the blobs incomplete. Copies that are no longer referenced are
+    /// ignored. Returns whether each request changed anything. A request that would leave a chunk without any copy changes
+    /// nothing.
+    fn clear_locators(&self, clearances: Vec<ClearLocators>) -> BoxFuture<'_, PortResult<Vec<bool>>>;
+    /// Replaces old copies with new ones and returns one result per request, in order. `true` means that the record references
+    /// the new copy, now or from before. `false` means that it does not, and that this request will never change that.
+    ///
+    /// A request succeeds only if all of these hold in one commit: the session is open; the blob exists and is not pending
+    /// deletion; both copies are of the zone's current incarnation; and the record references the old one.
+    ///
+    /// A restored catalog returns an error until an administrator has reviewed it (P5), because a move deletes the old copy and
+    /// it is not yet known which of the referenced copies exist.
     fn move_locators(&self, session: SessionId, moves: Vec<MoveLocator>) -> BoxFuture<'_, PortResult<Vec<bool>>>;
-    /// For each place in `zone`, whether any blob, condemned or not, names this chunk by this very place: locator and incarnation. A catalog that may lack something, and
-    /// that nobody has looked at since, says so of all: what is not named may have been (P5).
+    /// Returns, for each copy in `zone`, whether a blob references it by this exact locator and incarnation. Blobs that are
+    /// pending deletion count. A catalog that may have lost commits returns `true` for all copies until it is reviewed (P5).
     fn named(&self, zone: ZoneIndex, places: Vec<(ChunkId, Replica)>) -> BoxFuture<'_, PortResult<Vec<bool>>>;
 
-    // -- condemned blobs ----------------------------------------------------------------------------------------------------------
+    // -- blobs pending deletion
+    // ---------------------------------------------------------------------------------------------------
 
-    /// Condemned blobs whose grace has passed (by catalog time, T1) and whose deletion this zone has not confirmed.
+    /// Lists the blobs whose grace period has ended in catalog time (T1) and whose deletion this zone has not confirmed.
     fn condemned_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>>;
-    /// Records that this zone keeps nothing of these blobs any more that their records name; with the third zone's confirmation
-    /// the record goes (B5). Blobs that are unknown or not condemned are passed over.
+    /// Records that this zone has deleted its copies of these blobs. The third zone's confirmation removes the record (B5). Blobs
+    /// that are unknown or not pending deletion are ignored.
     fn confirm_deleted(&self, zone: ZoneIndex, blobs: Vec<BlobId>) -> BoxFuture<'_, PortResult<()>>;
 
     // -- rebuilding ---------------------------------------------------------------------------------------------------------------
 
-    /// For zones that have lost their memory, looks at the next `count_max` blobs after their rebuild cursors and puts those that lack the
-    /// zone into the index of incomplete blobs, moving the cursors in the same commit (B2). Says whether there is more to do.
+    /// For zones that lost their data, scans the next `count_max` blobs after the rebuild cursor. One commit adds those without a
+    /// copy in the zone to the index of incomplete blobs and advances the cursor (B2). Returns whether more blobs remain.
     fn advance_rebuilds(&self, count_max: usize) -> BoxFuture<'_, PortResult<bool>>;
 }
 
-/// How far a walk of the scrub has come, and where it ends.
+/// The position and the end of a scrub scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScrubBookmark {
-    /// The last blob that was looked at.
+    /// The last blob that was checked.
     pub after: BlobId,
-    /// The newest session when the walk began. Blobs of later ones are left to the next: they may come faster than they are read.
+    /// The newest session when the scan started. Blobs of later sessions are left to the next scan, because clients may write
+    /// faster than the scrub reads.
     pub last_session: SessionId,
 }

@@ -1,10 +1,10 @@
-//! Frames that are read again and again, in memory as they were verified (B1).
+//! An in-memory cache of verified frames (B1) that are read repeatedly.
 //!
-//! A chunk never changes under its name, so nothing in here is ever stale. Whether a version is there, and who may read it, is asked of the catalog before its
-//! chunks are (R3, S4): this only spares its zones the bytes.
+//! A chunk is immutable, so no entry is ever stale. The catalog still decides whether a version exists and who may read it before
+//! any chunk is read (R3, S4). The cache only saves reads from the zones.
 //!
-//! What is read once is not kept, and not copied: a frame is taken in when it is asked for a second time. Each has memory of its own, so that the bound holds whatever else
-//! was read with it.
+//! A frame is admitted on its second miss, so data that is read once is never copied. Each entry has its own allocation. It
+//! therefore keeps no larger buffer alive, and the memory limit holds.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
@@ -17,16 +17,16 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 
 const FRAME: u64 = FRAME_DATA_LENGTH as u64;
-/// How many missed frames are remembered, of which each takes four bytes: 4 GiB of what was read last.
+/// The number of misses that are remembered, at four bytes each. This covers the last 4 GiB of reads.
 const MISSED: usize = 1 << 16;
-/// Whatever machine it runs on, so that a simulation can be run again.
+/// Independent of the number of cores, so that simulations are reproducible.
 const SHARDS: usize = 8;
-/// What an entry takes beside its bytes, at most.
+/// An upper bound on the overhead of an entry.
 const ENTRY_BYTES: u64 = 128;
 
-/// A frame: its chunk, and which one it is there.
+/// A chunk and the index of a frame in it.
 type Name = (ChunkId, u32);
-/// Names are the store's own, and not chosen by clients: the hash needs no secret.
+/// Clients do not choose the keys, so the hash needs no random seed.
 type Hashes = BuildHasherDefault<DefaultHasher>;
 
 #[derive(Clone)]
@@ -38,15 +38,15 @@ impl Weighter<Name, Bytes> for Length {
     }
 }
 
-/// Verified frames, the most wanted ones, within a bound.
+/// A size-limited cache of verified frames.
 pub(crate) struct ChunkCache {
     frames: Cache<Name, Bytes, Length, Hashes>,
-    /// Marks of frames that were asked for and not there.
+    /// Fingerprints of recently missed frames.
     missed: Box<[AtomicU32]>,
 }
 
 impl ChunkCache {
-    /// With this much memory, bytes; `None` where that is less than a frame.
+    /// Creates a cache of `memory` bytes. Returns `None` if that is less than one frame.
     pub fn new(memory: usize) -> Option<Self> {
         let frames = memory / FRAME_DATA_LENGTH;
         if frames == 0 {
@@ -60,7 +60,7 @@ impl ChunkCache {
         })
     }
 
-    /// As much of the beginning of this range as is here, in order.
+    /// Returns the longest cached prefix of the range.
     pub fn leading(&self, id: ChunkId, data: &Range<u64>) -> Vec<Bytes> {
         let mut found = Vec::new();
         let mut at = data.start;
@@ -77,7 +77,7 @@ impl ChunkCache {
         found
     }
 
-    /// Takes in those whole frames of a range that were missed before. `chunk_length` is the data length of the whole chunk.
+    /// Caches the complete frames of a range that were missed before. `chunk_length` is the data length of the whole chunk.
     pub fn offer(&self, id: ChunkId, chunk_length: u64, data: &Range<u64>, slices: &[Bytes]) {
         let mut start = data.start.next_multiple_of(FRAME);
         while start < data.end {
@@ -94,16 +94,16 @@ impl ChunkCache {
         }
     }
 
-    /// Whether this frame was missed lately, which it is now.
+    /// Records a miss, and returns whether the frame was also missed recently.
     fn was_missed(&self, name: Name) -> bool {
         let hash = Hashes::default().hash_one(name);
-        // 0 is nobody's mark.
+        // 0 marks an empty slot.
         let (slot, mark) = (hash as usize % MISSED, (hash >> 32) as u32 | 1);
         self.missed.get(slot).is_some_and(|slot| slot.swap(mark, Ordering::Relaxed) == mark)
     }
 }
 
-/// A range of what these slices are together, in memory of its own.
+/// Copies a range of the concatenated slices into a new allocation.
 fn copied(slices: &[Bytes], range: Range<usize>) -> Bytes {
     let mut copy = BytesMut::with_capacity(range.len());
     let mut at = 0;
@@ -129,7 +129,7 @@ mod tests {
         (0..length).map(|at| (at % 251) as u8).collect()
     }
 
-    /// As they come from a zone: cut anywhere.
+    /// Splits the data at arbitrary offsets, as a zone does.
     fn cut(data: &Bytes, range: &Range<u64>) -> Vec<Bytes> {
         let wanted = data.slice(range.start as usize..range.end as usize);
         wanted.chunks(50_000).map(|piece| wanted.slice_ref(piece)).collect()
@@ -143,8 +143,8 @@ mod tests {
         let whole = 0..length;
         assert!(cache.leading(chunk(1), &whole).is_empty());
         cache.offer(chunk(1), length, &whole, &cut(&data, &whole));
-        assert!(cache.leading(chunk(1), &whole).is_empty(), "what is read once is not kept");
-        // From the middle of the first frame into that of the last: two whole ones.
+        assert!(cache.leading(chunk(1), &whole).is_empty(), "data that is read once is not cached");
+        // This range starts inside the first frame and ends inside the last, so it contains two complete frames.
         let middle = 10..length - 1;
         cache.offer(chunk(1), length, &middle, &cut(&data, &middle));
         assert!(cache.leading(chunk(1), &whole).is_empty(), "the first frame is not there");

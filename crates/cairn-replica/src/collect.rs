@@ -1,16 +1,16 @@
-//! What the collector looks for, and when (S2, S3). Pure.
+//! Decides what the garbage collector sweeps, and when (S2, S3). No I/O.
 //!
-//! Every stored copy carries the session of whoever wrote it (S1), and only a commit under that very session can ever name it: a first write's
-//! under the blob's session, a straggler's under the same, a repair's under the repairer's (B4). A closed session commits nothing, and stays
-//! closed. So a copy whose session was seen closed, and that no blob names *after* that, is garbage for good; a copy of an open session
-//! is none of the collector's business, whatever its chunk's id says.
+//! Every stored copy carries the session that wrote it (S1), and only a commit under that session can reference it. For a first
+//! write or a straggler that is the blob's session, and for a repair it is the repairing gateway's (B4). A closed session never
+//! commits again. A copy is therefore permanently garbage if its session was seen closed and no blob references it *after* that.
+//! Copies of open sessions are ignored, whatever their chunk ID.
 //!
-//! That also says where garbage is *not*: a session that was swept for once, after it was closed and after its last write must have
-//! landed, leaves nothing behind. So a sweep lists only what was written since the earliest session that has not been swept for: the
-//! last hours, however much is stored. What lands later than any deadline, and copies whose deletion failed after their record let go of
-//! them, are left to whole sweeps, which are rare.
+//! It follows that one sweep removes all garbage of a session, if it starts after the session closed and its last write must have
+//! arrived. A sweep therefore lists only what was written since the earliest unswept session: typically a few hours of writes,
+//! whatever the size of the store. Rare full sweeps find writes that arrived after every deadline, and copies whose deletion
+//! failed after their record released them.
 //!
-//! Schedules that this survives are in docs/adr/0006-replica-layer.md.
+//! docs/design/replication.md lists the failure scenarios.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use cairn_types::SessionId;
 
 use crate::catalog_port::SessionView;
 
-/// Views of the sessions as they grow old.
+/// A history of session snapshots.
 #[derive(Debug, Default)]
 pub struct Views {
     young: VecDeque<(Duration, Arc<SessionView>)>,
@@ -28,7 +28,7 @@ pub struct Views {
 }
 
 impl Views {
-    /// Takes up a view taken at `now`, after dead sessions were closed. Views come in the order in which they were taken.
+    /// Adds a view that was taken at `now`, after dead sessions were closed. Views must be added in chronological order.
     pub fn seen(&mut self, view: SessionView, now: Duration) {
         let last = self.young.back().map_or(&self.ripe, |(_, last)| last);
         if **last != view {
@@ -36,8 +36,8 @@ impl Views {
         }
     }
 
-    /// The latest view that is at least `late_after` old: what is closed in it has been closed for that long, and its writes have landed
-    /// or been given up.
+    /// The latest view that is at least `late_after` old. The writes of the sessions that it shows as closed have arrived or
+    /// timed out.
     pub fn ripe(&mut self, now: Duration, late_after: Duration) -> Arc<SessionView> {
         while self.young.front().is_some_and(|(taken, _)| now.saturating_sub(*taken) >= late_after) {
             if let Some((_, view)) = self.young.pop_front() {
@@ -48,29 +48,28 @@ impl Views {
     }
 }
 
-/// Which sessions a zone has been swept for, and when it was last swept as a whole.
+/// The sessions that a zone has been swept for, and the start of its last full sweep.
 #[derive(Debug, Default)]
 pub struct Swept {
     settled: Arc<SessionView>,
     whole: Option<Duration>,
 }
 
-/// What one sweep looks at.
+/// The scope of one sweep.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scope {
-    /// Copies of this session and later ones are listed.
+    /// The sweep lists copies of this session and later ones.
     pub since: SessionId,
-    /// Copies of the sessions that are closed in this view are garbage if they are unnamed.
+    /// An unreferenced copy is garbage if its session is closed in this view.
     view: Arc<SessionView>,
-    /// Sessions closed in this view were swept for before.
+    /// Sessions that are closed in this view have already been swept.
     settled: Arc<SessionView>,
-    /// When the sweep began.
     began: Duration,
 }
 
 impl Swept {
-    /// What to sweep for now, if anything: for sessions that are closed in the ripe view and have not been swept for, or for everything
-    /// when the last whole sweep began `whole_after` ago.
+    /// The sweep that is due, if any. It is a full sweep if the last one began `whole_after` ago. Otherwise it covers the unswept
+    /// sessions that are closed in `ripe`.
     #[must_use]
     pub fn scope(&self, ripe: &Arc<SessionView>, now: Duration, whole_after: Duration) -> Option<Scope> {
         let earliest = self.earliest_unsettled(ripe)?;
@@ -83,9 +82,9 @@ impl Swept {
         Some(Scope { since, view: Arc::clone(ripe), settled, began: now })
     }
 
-    /// The earliest session that is closed in the ripe view and not in the settled one. The outer `None` is a view of nothing: no session
-    /// was ever opened, or no view is ripe yet.
-    #[allow(clippy::option_option, reason = "two kinds of nothing to do, told apart by the one caller")]
+    /// The earliest session that is closed in `ripe` and not yet swept. The outer `None` means that the view is empty: no session
+    /// was ever opened, or no view is old enough.
+    #[allow(clippy::option_option, reason = "the only caller distinguishes an empty view from no unswept session")]
     fn earliest_unsettled(&self, ripe: &SessionView) -> Option<Option<SessionId>> {
         if ripe.newest == SessionId(0) {
             return None;
@@ -98,7 +97,7 @@ impl Swept {
         Some(reopened.or_else(|| ripe.is_closed(new).then_some(new)))
     }
 
-    /// A sweep of this scope has come to its end, and deleted all that it wanted to.
+    /// Records that a sweep has finished and deleted all the garbage that it found.
     pub fn finished(&mut self, scope: &Scope) {
         self.settled = Arc::clone(&scope.view);
         if scope.is_whole() {
@@ -108,13 +107,13 @@ impl Swept {
 }
 
 impl Scope {
-    /// Whether a copy that was written under this session is garbage if it is unnamed.
+    /// Whether an unreferenced copy of this session is garbage.
     #[must_use]
     pub fn covers(&self, session: SessionId) -> bool {
         self.view.is_closed(session) && (self.is_whole() || !self.settled.is_closed(session))
     }
 
-    /// Whether everything is listed.
+    /// Whether the sweep lists every copy.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.since == SessionId(0)
@@ -136,7 +135,7 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    /// A zone that was swept as a whole for what is closed here.
+    /// The state of a zone after a full sweep with this view.
     fn swept(open: &[u64], newest: u64) -> Swept {
         let mut swept = Swept::default();
         let scope = swept.scope(&Arc::new(view(open, newest)), at(0), WEEK).unwrap();
@@ -161,11 +160,11 @@ mod tests {
         let mut views = Views::default();
         views.seen(view(&[3], 3), at(0));
         views.seen(view(&[4], 4), at(30));
-        assert_eq!(*views.ripe(at(59), LATE), view(&[], 0), "nothing is known for long enough");
+        assert_eq!(*views.ripe(at(59), LATE), view(&[], 0), "no view is old enough");
         assert_eq!(*views.ripe(at(60), LATE), view(&[3], 3));
         assert_eq!(*views.ripe(at(89), LATE), view(&[3], 3), "3 was closed 59 seconds ago at most");
         assert_eq!(*views.ripe(at(90), LATE), view(&[4], 4));
-        // The same view again is not a younger one: what it shows closed was closed before.
+        // An identical view does not reset the age, because its closed sessions were already closed.
         views.seen(view(&[4], 4), at(100));
         assert_eq!(*views.ripe(at(100), LATE), view(&[4], 4));
         assert!(views.young.is_empty());

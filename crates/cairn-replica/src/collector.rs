@@ -1,18 +1,19 @@
-//! The collector of orphans (S2, S3): sweeps over what the zones list, judged by [`crate::collect`].
+//! The garbage collector for orphaned copies (S2, S3). It runs the sweeps that [`sweep_plan`] schedules.
 //!
-//! The order of the steps is what keeps data, and each step needs the one before it to have answered:
+//! The order of these steps protects data, and each step needs the response of the previous one:
 //!
-//! 1. dead sessions are closed, in every database, and a view of the open ones is taken. The collector sets to work with it once the longest
-//!    deadline of a write has passed;
-//! 2. a zone lists a page, in an incarnation that is the catalog's current one before and after;
-//! 3. the catalog is asked which of the page's copies *whose writer's session is closed in that view* are named by that very place;
-//! 4. those that are not are deleted (B7: by locator and chunk id).
+//! 1. Close dead sessions in every database and take a view of the open ones. Use the view only after the longest write deadline
+//!    has passed.
+//! 2. List a page of a zone whose incarnation is the catalog's current one, both before and after the listing.
+//! 3. Ask the catalog which copies are referenced by their exact locator, among those *whose session is closed in that view*.
+//! 4. Delete the others, by locator and chunk ID (B7).
 //!
-//! A catalog that has forgotten what it acknowledged (P5) has another *generation*. Views and sweeps of an earlier one are dropped, and nothing is deleted on an answer that may be of a later
-//! one than the view: the generation is asked for behind the names.
+//! A catalog that has lost acknowledged commits (P5) has a new *generation*. Views and sweeps of earlier generations are dropped.
+//! The collector reads the generation after the references, so it never deletes based on a response that is newer than its view.
 //!
-//! A zone that is away, or a catalog that does not answer, ends the page: nothing is collected. A sweep goes on from the last page that a zone
-//! has listed, in the same life of it. One that did not come to its end, or could not delete something, counts for nothing and is made again.
+//! If a zone or the catalog is unavailable, the page ends and nothing is collected. The sweep later resumes from the last listed
+//! page, provided that the zone's incarnation is unchanged. A sweep that did not finish, or that failed to delete a copy, is
+//! repeated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,20 +31,20 @@ use crate::replicator::{LeftOut, Replicator};
 use crate::tasks::{Pauses, run_rounds};
 use crate::works::Work;
 
-/// How the collector sweeps.
+/// Limits and timing of the garbage collector.
 #[derive(Debug, Clone)]
 pub struct CollectorConfig {
-    /// Copies in a page.
+    /// Copies per page.
     pub page: usize,
-    /// The pause between pages of one sweep.
+    /// The delay between pages of one sweep.
     pub page_pause: Duration,
-    /// The pause between looks at the sessions: dead ones are closed, and zones are swept for those that were closed.
+    /// The interval between session checks. Each check closes dead sessions and starts the sweeps that are due.
     pub look_pause: Duration,
-    /// How long after a session was seen closed its copies are swept for. Longer than the longest write deadline, so that what lands late
-    /// is met by the sweep (S2).
+    /// The delay between seeing a session closed and sweeping for it. It exceeds the longest write deadline, so that the sweep
+    /// finds late writes (S2).
     pub late_after: Duration,
-    /// The time from one sweep of everything to the next, for each zone: for what landed later still, and for copies whose deletion failed
-    /// after their record let go of them. The first sweep after a start is of everything, too.
+    /// The interval between full sweeps of each zone. They find even later writes, and copies whose deletion failed after their
+    /// record released them. The first sweep after startup is also a full one.
     pub whole_after: Duration,
 }
 
@@ -59,34 +60,34 @@ impl Default for CollectorConfig {
     }
 }
 
-/// How collecting is going.
+/// The garbage collector's counters since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CollectorProgress {
-    /// Sweeps of each zone that came to their end.
+    /// Finished sweeps of each zone.
     pub sweeps: [u64; ZONE_COUNT],
-    /// Of these, sweeps of everything.
+    /// The full sweeps among them.
     pub whole_sweeps: [u64; ZONE_COUNT],
     /// Copies that were listed.
     pub listed: u64,
-    /// Copies that the catalog was asked about.
+    /// Copies that were looked up in the catalog.
     pub asked: u64,
     /// Orphans that were deleted.
     pub deleted: u64,
-    /// Deletes that failed; they are tried again.
+    /// Failed deletes, which are retried.
     pub failed: u64,
 }
 
-/// A sweep of one zone under way.
+/// A running sweep of one zone.
 struct Sweep {
     scope: Scope,
-    /// The generation of the catalog in whose view it began.
+    /// The catalog generation of the sweep's view.
     generation: u64,
-    /// The life of the zone that is swept; another one starts over.
+    /// The sweep restarts if the zone's incarnation changes.
     incarnation: Option<Incarnation>,
     from: Option<Bytes>,
-    /// Something that should have been deleted was not.
+    /// A delete has failed.
     failed: bool,
-    /// The zone did not answer: the sweep goes on from where it was, after the next look.
+    /// The zone did not respond. The sweep resumes after the next session check.
     paused: bool,
 }
 
@@ -99,12 +100,12 @@ struct ZoneState {
 #[derive(Default)]
 struct State {
     views: Views,
-    /// Of the catalog that these views are of.
+    /// The catalog generation of these views.
     generation: u64,
     zones: PerZone<ZoneState>,
 }
 
-/// Collects.
+/// Deletes orphaned copies.
 pub struct Collector {
     replicator: Arc<Replicator>,
     config: CollectorConfig,
@@ -112,52 +113,49 @@ pub struct Collector {
     progress: Mutex<CollectorProgress>,
 }
 
-/// What became of a page.
+/// The outcome of sweeping one page.
 enum Paged {
-    /// There are more.
     More,
-    /// It was the last one.
     Last,
-    /// The zone is away, or does not answer in time: later, from the same place.
+    /// The zone is offline or timed out. The sweep resumes later from the same cursor.
     Later,
-    /// The zone does not list any more from there: the sweep is given up.
+    /// The cursor or the view is no longer valid, so the sweep is abandoned.
     GivenUp,
 }
 
-/// What has become of a page's garbage.
+/// The outcome of deleting a page's garbage.
 enum Judged {
-    /// There was none, or it is gone.
+    /// There was no garbage, or all of it was deleted.
     AllGone,
-    /// Some of it could not be deleted.
     SomeStay,
-    /// The catalog has forgotten something since the view was taken (P5): nobody knows whether it is garbage.
+    /// The catalog has lost commits since the view was taken (P5), so the copies may not be garbage.
     OfAnotherGeneration,
 }
 
 impl Collector {
-    /// A collector over this gateway's replica layer. Several gateways may collect at once.
+    /// Creates a collector. Several gateways can safely collect at the same time.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: CollectorConfig) -> Self {
         Self { replicator, config, state: tokio::sync::Mutex::default(), progress: Mutex::new(CollectorProgress::default()) }
     }
 
-    /// How it is going.
+    /// The current counters.
     #[must_use]
     pub fn progress(&self) -> CollectorProgress {
         *self.progress.lock()
     }
 
-    /// Ticks until told to stop.
+    /// Runs until shutdown.
     pub async fn run(&self, shutdown: watch::Receiver<bool>) {
         let pauses = Pauses { busy: self.config.page_pause, idle: self.config.look_pause };
-        run_rounds(shutdown, pauses, "nothing is collected until the whole catalog answers", || self.tick()).await;
+        run_rounds(shutdown, pauses, "garbage collection is paused until the catalog is available", || self.tick()).await;
     }
 
-    /// One page of each zone that is being swept; where none is, a look at the sessions. Says whether there is more to do at once. A zone
-    /// that is away is passed over until the next look.
+    /// Sweeps one page of each zone that has a running sweep. If there is none, it checks the sessions first. An offline zone is
+    /// skipped until the next session check. Returns whether more work is ready.
     pub async fn tick(&self) -> PortResult<bool> {
         let mut state = self.state.lock().await;
-        // Whoever gets the work later goes on from his own views: what was closed in them is closed for good, in their generation.
+        // A gateway that gets the lease later can use its own views, because sessions stay closed within a generation.
         if !self.replicator.does(Work::Collect).await? {
             return Ok(false);
         }
@@ -184,11 +182,11 @@ impl Collector {
         Ok(zones.iter().any(is_going_on))
     }
 
-    /// Closes dead sessions (S2: before anything is looked for), and begins the sweeps that are due.
+    /// Closes dead sessions before any listing (S2), and starts the sweeps that are due.
     async fn look(&self, views: &mut Views, generation: &mut u64, zones: &mut PerZone<ZoneState>) -> PortResult<()> {
         let view = self.replicator.catalog.close_dead_sessions().await?;
         if view.generation != *generation {
-            // What was closed, and what was swept for, is another catalog's.
+            // The views and the sweep history belong to the previous generation.
             *generation = view.generation;
             *views = Views::default();
             *zones = PerZone::default();
@@ -198,7 +196,7 @@ impl Collector {
         let ripe = views.ripe(now, self.config.late_after);
         for ZoneState { swept, sweep } in zones {
             if let Some(sweep) = sweep {
-                // What was closed in its view is closed for good.
+                // The sweep's view is still valid, because sessions stay closed.
                 sweep.paused = false;
                 continue;
             }
@@ -238,7 +236,7 @@ impl Collector {
             Ok(page) if zones.incarnation(zone) == Some(incarnation) => page,
             Ok(_) => return Ok(Paged::More),
             Err(error) => {
-                tracing::debug!(%zone, %error, "a zone cannot be swept now");
+                tracing::debug!(%zone, %error, "cannot list the zone for garbage collection");
                 return Ok(if matches!(error, ZoneError::Away(_) | ZoneError::PlaceAway(_)) {
                     Paged::Later
                 } else {
@@ -256,17 +254,17 @@ impl Collector {
         Ok(if sweep.from.is_some() { Paged::More } else { Paged::Last })
     }
 
-    /// Deletes what is garbage of a page; says whether all of it went.
+    /// Deletes the garbage among the listed copies.
     async fn judge(&self, sweep: &Sweep, zone: ZoneIndex, incarnation: Incarnation, listed: Vec<Found>) -> PortResult<Judged> {
         let mut candidates: Vec<Found> = listed.into_iter().filter(|found| self.covers(&sweep.scope, found)).collect();
         if candidates.is_empty() {
             return Ok(Judged::AllGone);
         }
         if self.replicator.refresh_incarnations().await?.get(zone.get()) != Some(&incarnation) {
-            // The catalog does not know this life of the zone (yet). It could not name anything in it either, but what is odd is left alone.
+            // The catalog does not know this incarnation yet. It cannot reference these copies, but leave them alone to be safe.
             return Ok(Judged::SomeStay);
         }
-        // The sessions of all of these were closed before this question: whatever the answer does not name will never be named.
+        // All these sessions were closed before this query, so a copy that is unreferenced now stays unreferenced.
         let places = candidates.iter().map(|found| (found.id, Replica { incarnation, locator: found.locator.clone() })).collect();
         let mut named = self.replicator.catalog.named(zone, places).await?.into_iter();
         self.progress.lock().asked += candidates.len() as u64;
@@ -278,7 +276,7 @@ impl Collector {
         if candidates.is_empty() {
             return Ok(Judged::AllGone);
         }
-        // Behind the names: generations only rise, so they were of this one, too.
+        // Generations only increase. If this one matches after the query, it also matched during the query.
         if self.replicator.catalog.generation().await? != sweep.generation {
             return Ok(Judged::OfAnotherGeneration);
         }
@@ -306,11 +304,11 @@ impl Collector {
         for ((locator, id), answer) in targets.iter().zip(answers) {
             match answer {
                 Ok(()) => {
-                    tracing::debug!(chunk = ?id, %zone, ?locator, "an orphan was collected");
+                    tracing::debug!(chunk = ?id, %zone, ?locator, "deleted an orphaned copy");
                     progress.deleted += 1;
                 }
                 Err(error) => {
-                    tracing::debug!(chunk = ?id, %zone, ?locator, %error, "an orphan could not be deleted");
+                    tracing::debug!(chunk = ?id, %zone, ?locator, %error, "cannot delete an orphaned copy");
                     progress.failed += 1;
                     all = false;
                 }

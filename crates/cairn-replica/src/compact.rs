@@ -1,20 +1,20 @@
-//! Giving space back that live chunks stand in the way of: they are written again in the same zone, named there, and only then deleted where
-//! they were (B4).
+//! Reclaims the space of sparse segments by moving their live chunks within the zone (B4).
 //!
-//! A zone says which chunks stand in the way ([`cairn_zone::Zone::sparse`]); what names them is known here. Of each chunk, in this order:
+//! The zone lists the chunks to move ([`cairn_zone::Zone::sparse`]). For each chunk, compaction does the following, in order:
 //!
-//! 1. the record must name the copy that the zone lists, and not be condemned: anything else is another worker's;
-//! 2. the copy is read and verified (B1);
-//! 3. it is written again under this gateway's open session, which the collector leaves alone for as long (S1, S2);
-//! 4. one commit names the new place in the old one's stead, if the record names the old one still (B4). The loser's copy is deleted;
-//! 5. after a while, for readers who hold the record as it was, the new copy is read back, and only where it is good, and the catalog still names something else than the old one, in
-//!    the same generation (P5), that is deleted (B7).
+//! 1. Checks that the record references the listed copy and is not pending deletion. Other jobs handle all other copies.
+//! 2. Reads and verifies the copy (B1).
+//! 3. Writes it again under this gateway's open session, which protects it from the garbage collector (S1, S2).
+//! 4. Replaces the old locator with the new one in one commit, if the record still references the old one (B4). If not, it
+//!    deletes the new copy.
+//! 5. Waits for readers that hold the old record, then verifies the new copy. It deletes the old copy (B7) only if the new one is
+//!    good and the catalog, in the same generation (P5), still does not reference the old one.
 //!
-//! Each zone is gone through by itself, so that one that hangs, or has much to do, holds no other up.
+//! Zones are compacted independently, so a hung or busy zone does not delay the others.
 //!
-//! A crash between any two of these leaves one copy that the record names, and at most one that it does not, which the collector finds by its
-//! session or, where it is the old one, by the sweep of everything that follows a start. What is read, written and waited for is bounded, and
-//! paced, so that clients have the zones.
+//! A crash at any point leaves one referenced copy and at most one unreferenced copy. The garbage collector finds a new copy by
+//! its session, and an old copy in the full sweep after startup. Reads, writes and queues are bounded and rate-limited, which
+//! leaves capacity for clients.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -37,26 +37,25 @@ use crate::session::WriterSession;
 use crate::tasks::{Pauses, Stop, run_rounds};
 use crate::works::Work;
 
-/// How much compaction may take.
+/// Limits and timing of compaction.
 #[derive(Debug, Clone)]
 pub struct CompactionConfig {
-    /// Stored bytes a second that are moved, all zones together.
+    /// The rate limit in stored bytes, for all zones together.
     pub bytes_per_second: u64,
-    /// Chunks a second that are moved in each zone that has space to spare, at first: the rate doubles every seven minutes of a walk over what the
-    /// zone lists (ADR 22). A small chunk costs a sync and a deletion as a large one does.
+    /// The initial rate limit in chunks, for each zone that has spare space. It doubles every seven minutes of a scan (ADR 22). A
+    /// small chunk costs a sync and a delete just like a large one.
     pub moves_per_second: u64,
-    /// Chunks in a page of what a zone lists.
+    /// Chunks per page of a zone's listing.
     pub page: usize,
-    /// Chunks in one commit.
+    /// The maximum number of chunks per commit.
     pub moves_max: usize,
-    /// Stored bytes in one commit, beyond the first chunk.
+    /// The stored bytes at which a batch of moves is committed.
     pub moved_bytes_max: u64,
-    /// How long the old copy stays after the new one was named: long enough for most reads that began before. Those that take longer look their
-    /// record up again.
+    /// How long the old copy is kept after the commit. Most earlier reads finish in this time, and longer ones reload the record.
     pub linger: Duration,
-    /// Old copies of one zone that may wait for their deletion; beyond, nothing is moved there.
+    /// A zone's compaction pauses while this many old copies await deletion.
     pub waiting_max: usize,
-    /// The pause of a zone in which there is nothing to do.
+    /// The polling interval for a zone with nothing to compact.
     pub idle_pause: Duration,
 }
 
@@ -75,91 +74,91 @@ impl Default for CompactionConfig {
     }
 }
 
-/// How compaction is going. Counts are since the start.
+/// Compaction counters since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CompactionProgress {
     /// Chunks that were moved.
     pub moved: u64,
-    /// Stored bytes of them.
+    /// Their stored bytes.
     pub bytes_moved: u64,
-    /// Copies that were made for nothing: the record had changed meanwhile.
+    /// New copies that were discarded because the record had changed.
     pub refused: u64,
-    /// Moves that could not be made now; they are tried again.
+    /// Failed moves, which are retried.
     pub failed: u64,
-    /// Old copies that wait for their deletion.
+    /// Old copies that await deletion.
     pub waiting: u64,
     /// Old copies that were deleted.
     pub deleted: u64,
 }
 
-/// A copy that no record names any more.
+/// A replaced copy that awaits deletion.
 struct Old {
     due: Duration,
     id: ChunkId,
     from: Replica,
-    /// The one that was named in its stead, to be read back first; `None` where that is not to be waited for.
+    /// The replacement, which must be verified first. `None` once it has been verified.
     to: Option<(Replica, ChunkShape)>,
-    /// The generation of the catalog that named it.
+    /// The catalog generation that committed the move.
     generation: u64,
-    /// How often the zone has refused to delete it.
+    /// The number of times that the zone has rejected the delete.
     refused: u32,
 }
 
-/// A copy that was made, with what is needed to read it back.
+/// A new copy, with the layout that is needed to verify it.
 struct Moved {
     move_: MoveLocator,
     shape: ChunkShape,
 }
 
-/// How one zone is doing.
+/// The state of one zone's compaction.
 struct State {
-    /// Where the walk over what it lists goes on; `None` at its beginning.
+    /// The cursor of the scan, or `None` at its start.
     from: Option<Bytes>,
-    /// When the walk began.
+    /// When the scan began.
     began: Duration,
-    /// Of the chunks that the walk moves.
+    /// Limits the number of moves per second.
     pace: RisingPace,
-    /// In the order in which they are due.
+    /// Ordered by due time.
     waiting: VecDeque<Old>,
-    /// Moves that the catalog was asked for and gave no answer to. Until it is known which place is named, nothing else is moved.
+    /// Moves with an unknown outcome. Nothing else is moved until they are resolved.
     unsettled: Option<Unsettled>,
 }
 
-/// Moves whose outcome is not known.
+/// Moves whose commit has an unknown outcome.
 struct Unsettled {
     session: SessionId,
     moves: Vec<Moved>,
-    /// How often it was asked for.
+    /// The number of commit attempts.
     asked: u32,
 }
 
-/// So often moves are asked for whose outcome is not known. Then their copies are left to the collector, so that what the catalog never answers to
-/// does not stand in the way of everything else.
+/// The maximum number of attempts for a commit with an unknown outcome. The copies are then left to the garbage collector, so
+/// that one commit cannot block compaction forever.
 const ASKED_MAX: u32 = 32;
 
-/// Old copies that are deleted at once.
+/// The maximum number of old copies per delete.
 const DELETES_MAX: usize = 128;
 
-/// So often a zone is asked to delete a copy that it says it cannot; then it is left to the collector.
+/// After this many rejected deletes, an old copy is left to the garbage collector.
 const REFUSED_MAX: u32 = 8;
 
-/// What looking at a listed chunk costs, in bytes of the pace.
+/// The cost of skipping a listed chunk, in bytes of the rate limit.
 const LOOK_BYTES: u64 = 4096;
 
-/// Compacts.
+/// The compaction job.
 pub struct CompactionWorker {
     replicator: Arc<Replicator>,
     config: CompactionConfig,
     states: PerZone<tokio::sync::Mutex<State>>,
     pace: Mutex<Pace>,
     progress: Mutex<CompactionProgress>,
-    /// Old copies that wait, by zone.
+    /// The number of old copies that await deletion in each zone.
     waiting: Mutex<PerZone<u64>>,
     stop: Stop,
 }
 
 impl CompactionWorker {
-    /// A worker over this gateway's replica layer. Several gateways may compact at once: of two that move a chunk one wins.
+    /// Creates a worker. Several gateways can safely compact at the same time: if two move a chunk, only one commit succeeds.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: CompactionConfig) -> Self {
         let pace = Pace::new(config.bytes_per_second, config.moved_bytes_max.min(config.bytes_per_second));
@@ -178,33 +177,34 @@ impl CompactionWorker {
         }
     }
 
-    /// How it is going.
+    /// The current counters.
     #[must_use]
     pub fn progress(&self) -> CompactionProgress {
         CompactionProgress { waiting: self.waiting.lock().iter().sum(), ..*self.progress.lock() }
     }
 
-    /// Ticks, in each zone by itself, until told to stop.
+    /// Runs until shutdown, independently for each zone.
     pub async fn run(&self, shutdown: watch::Receiver<bool>) {
         self.stop.heed(shutdown.clone());
         let pauses = Pauses { busy: Duration::ZERO, idle: self.config.idle_pause };
-        let rounds = ZoneIndex::ALL
-            .map(|zone| run_rounds(shutdown.clone(), pauses, "compaction waits for the catalog", move || self.tick(zone)));
+        let rounds = ZoneIndex::ALL.map(|zone| {
+            run_rounds(shutdown.clone(), pauses, "compaction is paused until the catalog is available", move || self.tick(zone))
+        });
         join_all(rounds).await;
     }
 
-    /// Waits until so many bytes more may be read and written, or the process is about to end.
+    /// Waits until the rate limit allows these bytes, or until shutdown.
     async fn keep_pace(&self, bytes: u64) {
         let pause = self.pace.lock().take(self.replicator.zones.now(), bytes);
         self.stop.sleep(pause).await;
     }
 
-    /// Deletes some of the zone's old copies that are due, and moves a page of what it lists. Says whether another round at once would find more.
+    /// Deletes some of the zone's old copies that are due, and moves one page of chunks. Returns whether more work is ready.
     pub async fn tick(&self, zone: ZoneIndex) -> PortResult<bool> {
         let Some(state) = self.states.get(zone.get()) else { return Ok(false) };
         let mut state = state.lock().await;
         let more = self.delete_due(&mut state, zone).await;
-        // What was begun is brought to its end, whoever has the work now.
+        // Resolve an unknown outcome even if the lease has moved to another gateway.
         let is_ours = state.unsettled.is_some() || self.replicator.does(Work::Compact(zone)).await?;
         let moved = if is_ours { self.move_page(&mut state, zone).await } else { Ok(false) };
         self.count_waiting(&state, zone);
@@ -231,7 +231,7 @@ impl CompactionWorker {
         if from.is_none() {
             state.began = zones.now();
         }
-        // A zone that is not well has enough to do, and a copy in a life that the catalog does not know could not be named.
+        // A copy in an incarnation that the catalog does not know could not be registered. An unhealthy zone needs no extra load.
         let Some(incarnation) = zones.incarnation(zone).filter(|life| incarnations.get(zone.get()) == Some(life)) else {
             return Ok(false);
         };
@@ -242,7 +242,7 @@ impl CompactionWorker {
             Ok(page) if zones.incarnation(zone) == Some(incarnation) => page,
             Ok(_) => return Ok(false),
             Err(error) => {
-                tracing::debug!(%zone, %error, "a zone does not say what stands in the way of space");
+                tracing::debug!(%zone, %error, "cannot list the zone's chunks for compaction");
                 return Ok(false);
             }
         };
@@ -252,14 +252,14 @@ impl CompactionWorker {
                 unreadable.map_or(Ok(state.from.is_some()), Err)
             }
             Err(error) => {
-                // A page that was left half way is begun again.
+                // Restart the unfinished page.
                 state.from = from;
                 Err(error)
             }
         }
     }
 
-    /// Moves what is listed. Says which record could not be read, if one could not; an error is one after which nothing else would go better.
+    /// Moves the listed chunks. Returns the error of an unreadable record in `Ok`. `Err` means that the catalog is unavailable.
     async fn move_all(
         &self,
         state: &mut State,
@@ -302,21 +302,21 @@ impl CompactionWorker {
         Ok(unreadable)
     }
 
-    /// The records of blobs, and why one cannot be read, if one cannot. An error where the catalog answers nothing.
+    /// Reads blob records, and also returns the error of one that is unreadable. Fails if the catalog is unavailable.
     async fn records(&self, ids: BTreeSet<BlobId>) -> PortResult<(BTreeMap<BlobId, Arc<Blob>>, Option<PortError>)> {
         let catalog = &self.replicator.catalog;
         let ids: Vec<BlobId> = ids.into_iter().collect();
         if let Ok(found) = catalog.blobs_by_id(ids.clone()).await {
             return Ok((found.into_iter().flatten().map(|blob| (blob.id, blob)).collect(), None));
         }
-        // One record that cannot be read must not stand in the way of all that are listed beside and behind it, at every walk.
+        // One unreadable record must not block the chunks after it in every scan.
         self.replicator.refresh_incarnations().await?;
         let (mut records, mut unreadable) = (BTreeMap::new(), None);
         for id in ids {
             match catalog.blob(id).await {
                 Ok(found) => records.extend(found.map(|blob| (id, blob))),
                 Err(error) => {
-                    tracing::debug!(%error, blob = ?id, "the record of a blob with chunks to be moved cannot be read");
+                    tracing::debug!(%error, blob = ?id, "cannot read a blob record for compaction");
                     self.progress.lock().failed += 1;
                     unreadable = Some(error);
                 }
@@ -325,7 +325,7 @@ impl CompactionWorker {
         Ok((records, unreadable))
     }
 
-    /// Copies a chunk within its zone, if its record names this copy. The session is the one that the copy will be named under.
+    /// Copies a chunk within its zone if the record references this copy. The new copy must be registered under `session`.
     async fn copy(&self, session: &WriterSession, zone: ZoneIndex, id: ChunkId, from: Replica, blob: &Blob) -> Option<Moved> {
         let chunk = blob.chunk(id.ordinal).filter(|_| !blob.condemned)?;
         let named = chunk.replicas.get(zone.get()).and_then(Option::as_ref);
@@ -336,14 +336,14 @@ impl CompactionWorker {
             Ok(pieces) => pieces,
             Err(CopyError::Damaged(_)) => {
                 let report = DamageReport { id, zone, incarnation: from.incarnation, locator: from.locator };
-                // A chunk that is damaged everywhere would else be reported, and looked at again, at every walk.
+                // Otherwise every scan would report and recheck a chunk that is corrupt in all zones.
                 if !self.replicator.damage.lock().knows(&report) {
                     self.replicator.report_damage_unless_moved(report).await;
                 }
                 return None;
             }
             Err(error) => {
-                tracing::debug!(%zone, %error, "a chunk cannot be read to be moved");
+                tracing::debug!(%zone, %error, "cannot read a chunk for compaction");
                 self.progress.lock().failed += 1;
                 return None;
             }
@@ -354,24 +354,25 @@ impl CompactionWorker {
                 Some(Moved { move_: MoveLocator { chunk: id, zone, from, to }, shape })
             }
             Err(error) => {
-                tracing::debug!(%zone, %error, "a chunk cannot be written to be moved");
+                tracing::debug!(%zone, %error, "cannot write a chunk for compaction");
                 self.progress.lock().failed += 1;
                 None
             }
         }
     }
 
-    /// Asks again for moves whose outcome is not known: those that were made are found made, and the rest are made now.
+    /// Retries a commit with an unknown outcome. This is safe because moves are idempotent.
     async fn settle(&self, state: &mut State, session: &WriterSession) -> PortResult<()> {
         let Some(mut unsettled) = state.unsettled.take() else { return Ok(()) };
         if unsettled.session != session.id() {
-            // The collector takes what is not named of a session that is over, perhaps now: it must not be named any more.
+            // The garbage collector may be deleting the old session's unreferenced copies, so they must not be registered now.
             self.progress.lock().failed += unsettled.moves.len() as u64;
             return Ok(());
         }
         match self.ask(unsettled.session, &unsettled.moves).await {
             Ok((generation, answers)) => {
-                // What is refused now may have been made before, or may yet be: neither copy is deleted, the sweep finds the one that is not named.
+                // A rejected move may still have been applied by an earlier attempt. Delete neither copy. A sweep finds the
+                // orphan.
                 self.named(state, unsettled.moves, generation, answers, |_| {});
                 Ok(())
             }
@@ -380,7 +381,7 @@ impl CompactionWorker {
                 if unsettled.asked < ASKED_MAX {
                     state.unsettled = Some(unsettled);
                 } else {
-                    tracing::warn!(%error, "moves of chunks are given up, and which place is named is not known");
+                    tracing::warn!(%error, "abandoned a compaction commit with an unknown outcome; garbage collection will remove the unused copies");
                     self.progress.lock().failed += unsettled.moves.len() as u64;
                 }
                 Err(error)
@@ -388,15 +389,16 @@ impl CompactionWorker {
         }
     }
 
-    /// The answers, and a generation of the catalog that they are of, or of one before it: whatever was forgotten since shows.
+    /// Commits the moves. Returns their results and the generation read before the commit, so that any later loss is detected.
     async fn ask(&self, session: SessionId, moves: &[Moved]) -> PortResult<(u64, Vec<bool>)> {
         let moves = moves.iter().map(|moved| moved.move_.clone()).collect();
         let generation = self.replicator.catalog.generation().await?;
         Ok((generation, self.replicator.catalog.move_locators(session, moves).await?))
     }
 
-    /// Names the new copies in the stead of the old ones. What lost goes; where the outcome is not known, neither does, and it is asked for again
-    /// before anything else is moved: else copies that nothing names would pile up as fast as they can be made.
+    /// Replaces the old locators with the new ones and deletes rejected copies. After an unknown outcome it deletes nothing, and
+    /// the commit is retried before any other move. Otherwise unreferenced copies would accumulate as fast as they can be
+    /// written.
     async fn name(&self, state: &mut State, session: &WriterSession, moves: Vec<Moved>) -> PortResult<()> {
         if moves.is_empty() {
             return Ok(());
@@ -413,14 +415,14 @@ impl CompactionWorker {
                 Ok(())
             }
             Err(error) => {
-                tracing::debug!(%error, count = moves.len(), "chunks were moved, and which place is named is not known");
+                tracing::debug!(%error, count = moves.len(), "the outcome of a compaction commit is unknown");
                 state.unsettled = Some(Unsettled { session: session.id(), moves, asked: 1 });
                 Err(error)
             }
         }
     }
 
-    /// Takes up what the catalog has answered.
+    /// Applies the results of a commit. Calls `lost` for each rejected move.
     fn named(&self, state: &mut State, moves: Vec<Moved>, generation: u64, answers: Vec<bool>, lost: impl Fn(MoveLocator)) {
         let due = self.replicator.zones.now() + self.config.linger;
         let mut progress = self.progress.lock();
@@ -437,26 +439,26 @@ impl CompactionWorker {
         }
     }
 
-    /// Deletes some old copies whose time has come. Nothing names them, and nothing ever will again, for they were named, and no copy is named twice: unless the catalog has forgotten that
-    /// they were moved (P5), so it is asked. Says whether more are due.
+    /// Deletes some old copies that are due, and returns whether more are due. No copy is registered twice, so an old copy stays
+    /// unreferenced unless the catalog has lost the move (P5). The catalog is queried to rule that out.
     async fn delete_due(&self, state: &mut State, zone: ZoneIndex) -> bool {
         let zones = &self.replicator.zones;
         let Some(life) = zones.incarnation(zone) else { return false };
         let now = zones.now();
         let count = state.waiting.iter().take(DELETES_MAX).take_while(|old| old.due <= now).count();
-        // What was in another life of the zone went with it.
+        // Copies of an earlier incarnation were lost with it.
         let some: Vec<Old> = state.waiting.drain(..count).filter(|old| old.from.incarnation == life).collect();
         let (mut ready, mut later) = (Vec::new(), Vec::new());
         let let_go = match self.let_go(zone, &some).await {
             Ok(let_go) => let_go,
             Err(error) => {
-                tracing::debug!(%error, %zone, "whether chunks that were moved are named anew is not known");
+                tracing::debug!(%error, %zone, "cannot check whether moved chunks are still referenced");
                 let due = zones.now() + self.config.linger;
                 state.waiting.extend(some.into_iter().map(|old| Old { due, ..old }));
                 return false;
             }
         };
-        // What is not let go of is named again, or nobody knows: the collector's sweep finds it, if it is garbage.
+        // The other copies are referenced again, or their state is unknown. A sweep finds them if they are garbage.
         for (mut old, _) in some.into_iter().zip(let_go).filter(|(_, is_let_go)| *is_let_go) {
             if self.is_replaced(zone, &mut old).await { ready.push(old) } else { later.push(old) }
         }
@@ -468,7 +470,7 @@ impl CompactionWorker {
                 deleted += 1;
                 continue;
             }
-            // The zone is away, or fails: later. One that cannot say what is there may never be able to.
+            // Retry an offline or full zone indefinitely. A zone that cannot determine what it holds may never recover.
             old.refused += u32::from(!matches!(answer, Err(ZoneError::Away(_) | ZoneError::PlaceAway(_) | ZoneError::Full(_))));
             if old.refused < REFUSED_MAX {
                 later.push(old);
@@ -481,13 +483,13 @@ impl CompactionWorker {
         more
     }
 
-    /// Which of these old copies the catalog has let go of, as far as it has forgotten nothing since it did.
+    /// Returns, for each old copy, whether its record no longer references it and the generation is unchanged.
     async fn let_go(&self, zone: ZoneIndex, some: &[Old]) -> PortResult<Vec<bool>> {
         if some.is_empty() {
             return Ok(Vec::new());
         }
         let (records, _) = self.records(some.iter().map(|old| old.id.blob).collect()).await?;
-        // Behind the records: generations only rise, so they were of this one, too.
+        // Generations only increase. If this one matches after the read, it also matched during the read.
         let generation = self.replicator.catalog.generation().await?;
         let is_let_go = |old: &Old| {
             let chunk = records.get(&old.id.blob).and_then(|blob| blob.chunk(old.id.ordinal));
@@ -498,12 +500,12 @@ impl CompactionWorker {
         Ok(some.iter().map(is_let_go).collect())
     }
 
-    /// Whether the copy that was named in the stead of this one is good, or nothing names that one any more: read whole and verified just now (B1).
-    /// Until then the old one, which was, stays.
+    /// Whether the replacement has just been read and verified in full (B1), or is no longer referenced. Until then the old copy
+    /// is kept.
     async fn is_replaced(&self, zone: ZoneIndex, old: &mut Old) -> bool {
         let Some((to, shape)) = &old.to else { return true };
         self.keep_pace(shape.stored_length()).await;
-        // What is not deleted now is after the next start, by the collector; and one that hangs would take a deadline for each.
+        // At shutdown, leave the copy to the garbage collector. In a hung zone, each read would take a full deadline.
         if self.stop.is_set() || self.replicator.zones.admit_read(zone) == Admission::Skip {
             return false;
         }
@@ -523,7 +525,7 @@ impl CompactionWorker {
             }
             Err(_) => return false,
         }
-        // Not again, should only the deletion fail.
+        // Do not verify it again if only the delete fails.
         old.to = None;
         true
     }

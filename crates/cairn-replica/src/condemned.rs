@@ -1,9 +1,10 @@
-//! Removing condemned blobs from the zones (B5).
+//! Deletes the chunks of blobs that are pending deletion (B5).
 //!
-//! For each zone by itself: what the record names there is deleted, durably, and then confirmed. A zone that is away keeps its part of the
-//! queue until it is back, however long that is, and holds no other zone up. Places of retired incarnations went with the zone's memory.
+//! Each zone is handled independently: its copies are durably deleted, and the deletion is then confirmed in the catalog. An
+//! offline zone keeps its part of the queue for as long as it is offline, and does not delay the others. Copies of retired
+//! incarnations were lost with the zone's data and need no delete.
 //!
-//! Deleting is paced, so that clients have the disks, as long as a zone has space to spare (ADR 22).
+//! While a zone has spare space, deletes are rate-limited to leave disk bandwidth for clients (ADR 22).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,16 +23,16 @@ use crate::replicator::Replicator;
 use crate::tasks::{Pauses, Stop, run_rounds};
 use crate::works::Work;
 
-/// How condemned blobs are removed.
+/// Limits and timing of the deletion job.
 #[derive(Debug, Clone)]
 pub struct CondemnedConfig {
-    /// Blobs in a page.
+    /// Blobs per page.
     pub page: usize,
-    /// Chunks in one delete.
+    /// The maximum number of chunks per delete.
     pub deletes_max: usize,
-    /// Chunks a second that are deleted in each zone, at first: the rate doubles with every seven minutes that they have been due.
+    /// The initial rate limit in chunks, for each zone. It doubles for every seven minutes that the chunks are overdue.
     pub deletes_per_second: u64,
-    /// The pause when there is nothing to do.
+    /// The polling interval when nothing is due.
     pub idle_pause: Duration,
 }
 
@@ -41,40 +42,40 @@ impl Default for CondemnedConfig {
     }
 }
 
-/// How removing is going, for each zone.
+/// The deletion job's counters, for each zone.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CondemnedProgress {
     /// Blobs whose deletion was confirmed.
     pub confirmed: [u64; ZONE_COUNT],
     /// Chunks that were deleted.
     pub chunks_deleted: [u64; ZONE_COUNT],
-    /// Blobs that were due at the last look and could not be confirmed; `None` where the zone was away.
+    /// Due blobs of the last page whose deletion could not be confirmed, or `None` if the zone was offline.
     pub unconfirmed: [Option<u64>; ZONE_COUNT],
-    /// For how long the oldest blob of the last page had been due; nothing where the zone is away, or another gateway's to see to.
+    /// How long the oldest blob of the last page was overdue. Zero if the zone is offline or another gateway holds the lease.
     pub overdue: [Duration; ZONE_COUNT],
 }
 
-/// What a second allows is spread over so many deletes: a client's read may wait behind a whole one.
+/// Each second's allowance is split into this many deletes, because a client's read may have to wait for a whole delete.
 const BATCHES_PER_SECOND: u64 = 8;
 
-/// The way through one zone's part of the queue.
+/// The position in one zone's part of the queue.
 struct Walk {
-    /// Where the next page begins.
+    /// The cursor of the next page.
     from: Option<Bytes>,
     pace: RisingPace,
 }
 
-/// What a page was listed by.
+/// The state at the time when a page was listed.
 #[derive(Clone, Copy)]
 struct Listed {
-    /// The generation of the catalog, or one before it.
+    /// The catalog generation, read before the listing.
     generation: u64,
-    /// When, by the zones' clock.
+    /// By [`Zones::now`](crate::Zones::now).
     at: Duration,
     overdue: Duration,
 }
 
-/// Removes condemned blobs.
+/// The job that deletes the chunks of blobs pending deletion.
 pub struct CondemnedWorker {
     replicator: Arc<Replicator>,
     config: CondemnedConfig,
@@ -83,7 +84,7 @@ pub struct CondemnedWorker {
     stop: Stop,
 }
 
-/// What must be deleted in a zone of this life before its confirmation. Pure.
+/// The copies that a zone of this incarnation must delete before it confirms the blob's deletion.
 #[must_use]
 pub fn places_in(blob: &Blob, zone: ZoneIndex, incarnation: Incarnation) -> Vec<(Locator, ChunkId)> {
     blob.numbered_chunks()
@@ -94,42 +95,42 @@ pub fn places_in(blob: &Blob, zone: ZoneIndex, incarnation: Incarnation) -> Vec<
         .collect()
 }
 
-/// Whether an answer to a delete says that the chunk is not there any more. Pure.
+/// Whether the result of a delete shows that the chunk no longer exists.
 #[must_use]
 pub fn is_gone(answer: &Result<(), ZoneError>) -> bool {
-    // A mismatch (B7): the locator names another chunk by now, so ours is gone.
+    // After a mismatch (B7) the locator belongs to another chunk, so this chunk is gone.
     matches!(answer, Ok(()) | Err(ZoneError::NotFound | ZoneError::Mismatch(_)))
 }
 
 impl CondemnedWorker {
-    /// A worker over this gateway's replica layer. Several gateways may remove at once.
+    /// Creates a worker. Several gateways can safely delete at the same time.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: CondemnedConfig) -> Self {
         let walks = ZoneIndex::ALL.map(|_| Walk { from: None, pace: RisingPace::new(config.deletes_per_second) }.into());
         Self { replicator, config, walks, progress: Mutex::new(CondemnedProgress::default()), stop: Stop::default() }
     }
 
-    /// How it is going.
+    /// The current counters.
     #[must_use]
     pub fn progress(&self) -> CondemnedProgress {
         *self.progress.lock()
     }
 
-    /// Goes round in each zone until told to stop; one that hangs holds no other up.
+    /// Runs until shutdown, independently for each zone.
     pub async fn run(&self, shutdown: watch::Receiver<bool>) {
         self.stop.heed(shutdown.clone());
         let pauses = Pauses { busy: Duration::ZERO, idle: self.config.idle_pause };
-        let waits = "removing condemned blobs waits for the catalog";
+        let waits = "deletion of unreferenced blobs is paused until the catalog is available";
         join_all(ZoneIndex::ALL.map(|zone| run_rounds(shutdown.clone(), pauses, waits, move || self.tick_zone(zone)))).await;
     }
 
-    /// One page for each zone, all at once; says whether another round at once would find more.
+    /// Processes one page for each zone, concurrently. Returns whether more work is ready.
     pub async fn tick(&self) -> PortResult<bool> {
         let ticks = join_all(ZoneIndex::ALL.map(|zone| self.tick_zone(zone))).await;
         ticks.into_iter().try_fold(false, |more, tick| Ok(more | tick?))
     }
 
-    /// One page for a zone; says whether another round at once would find more there.
+    /// Processes one page for a zone. Returns whether more work is ready.
     async fn tick_zone(&self, zone: ZoneIndex) -> PortResult<bool> {
         let Some(walk) = self.walks.get(zone.get()) else { return Ok(false) };
         let mut walk = walk.lock().await;
@@ -138,7 +139,7 @@ impl CondemnedWorker {
             return Ok(false);
         }
         let incarnations = self.replicator.refresh_incarnations().await?;
-        // A zone counts only in the life that the catalog knows: in another one it cannot be told what is there.
+        // A zone can confirm deletions only in the incarnation that the catalog knows.
         let current = incarnations.get(zone.get()).copied();
         let present = self.replicator.zones.incarnation(zone).filter(|own| Some(*own) == current);
         let (confirmed, unconfirmed) = if let Some(incarnation) = present {
@@ -181,8 +182,8 @@ impl CondemnedWorker {
         Ok((count, Some(unconfirmed)))
     }
 
-    /// Deletes what a zone holds of these blobs, as many chunks at once as the pace allows, whosever they are: a delete is a sync. Says of
-    /// each blob whether nothing of it is there any more.
+    /// Deletes a zone's copies of these blobs. Each delete costs a sync, so batches span blobs and are as large as the rate limit
+    /// allows. Returns, for each blob, whether all its copies are gone.
     async fn delete(
         &self,
         zone: ZoneIndex,
@@ -202,7 +203,7 @@ impl CondemnedWorker {
         }
         let mut answers = Vec::with_capacity(places.len());
         let mut rest = places.as_slice();
-        // A page may take minutes; what was deleted of it is confirmed also where it is given up.
+        // A page can take minutes. If it is abandoned, the blobs deleted so far are still confirmed.
         while let Some(count) = self.next_batch(zone, pace, listed, rest.len()).await {
             let (batch, later) = rest.split_at(count);
             let answered = self.replicator.zones.delete(zone, batch).await;
@@ -220,8 +221,8 @@ impl CondemnedWorker {
         gone
     }
 
-    /// Waits until some of the chunks that are left of a page may be deleted, and says how many. `None` where none are left, the process is about to
-    /// end, or the catalog may have forgotten since that they are condemned (P5).
+    /// Waits for the rate limit and returns the size of the next batch. Returns `None` if no chunks are left, at shutdown, or if
+    /// the catalog may have lost the commits that marked them for deletion (P5).
     async fn next_batch(&self, zone: ZoneIndex, pace: &mut RisingPace, listed: Listed, left: usize) -> Option<usize> {
         if left == 0 {
             return None;

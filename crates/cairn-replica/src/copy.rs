@@ -1,4 +1,4 @@
-//! Reading a whole chunk from one zone, verified, in its stored form (B1): what repair copies and scrub judges by.
+//! Reads and verifies a whole chunk from one zone, in its stored form (B1). Background jobs use this to copy and check chunks.
 
 use bytes::Bytes;
 use cairn_types::frame::{ChunkShape, FRAME_DATA_LENGTH};
@@ -8,25 +8,25 @@ use cairn_zone::ZoneError;
 use crate::catalog_port::{Blob, ChunkRecord, Replica};
 use crate::zones::Zones;
 
-/// Data bytes that are read and verified at once.
+/// The data bytes per read and verification step.
 const STEP: u64 = 16 * FRAME_DATA_LENGTH as u64;
 
 /// Why a copy could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CopyError {
-    /// The zone does not answer now: this says nothing about the copy.
-    #[error("the zone does not answer: {0}")]
+    /// The zone does not respond, so the state of the copy is unknown.
+    #[error("the zone does not respond: {0}")]
     Away(String),
-    /// The copy is not there, or not what it should be.
-    #[error("the copy is damaged: {0}")]
+    /// The copy is missing or fails verification.
+    #[error("the copy is corrupt: {0}")]
     Damaged(String),
-    /// The record describes a chunk that this version cannot read.
-    #[error("the record cannot be read: {0}")]
+    /// The record describes a chunk format that this version of Cairn cannot read.
+    #[error("cannot read the blob record: {0}")]
     Record(String),
 }
 
-/// Whether a failed read speaks against the copy, and not only against its zone. A read within the record's shape that the zone refuses is of a
-/// copy that is shorter than it should be.
+/// Whether a read error shows a bad copy and not just an unavailable zone. If the zone rejects a range that the record allows,
+/// the copy is truncated.
 pub(crate) fn speaks_against_copy(error: &ZoneError) -> bool {
     match error {
         ZoneError::NotFound | ZoneError::Mismatch(_) | ZoneError::Damaged(_) | ZoneError::Refused(_) => true,
@@ -34,7 +34,7 @@ pub(crate) fn speaks_against_copy(error: &ZoneError) -> bool {
     }
 }
 
-/// Reads one copy of a chunk whole. Every frame is verified; what is returned is the stored form, tags included.
+/// Reads one whole copy of a chunk and verifies every frame. Returns the stored form, including the checksums.
 pub(crate) async fn read_stored(
     zones: &Zones,
     zone: ZoneIndex,
@@ -47,7 +47,7 @@ pub(crate) async fn read_stored(
     read_shaped(zones, zone, replica, blob.chunk_id(ordinal), shape).await
 }
 
-/// [`read_stored`] for whoever has no record, only what the chunk looks like.
+/// Like [`read_stored`], for a caller that has the chunk's layout but no record.
 pub(crate) async fn read_shaped(
     zones: &Zones,
     zone: ZoneIndex,

@@ -1,29 +1,28 @@
-//! Copies that were reported as damaged and wait for the repair worker: each once, however often it is reported, and at most so many. Pure.
+//! A bounded, deduplicated queue of corrupt copies that await the repair worker. No I/O.
 //!
-//! A report stays until it has been seen to, so that what waits is known.
+//! A report stays in the queue until it has been handled, so the length of the queue is the real backlog.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::replicator::DamageReport;
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct DamageQueue {
     most: usize,
     order: VecDeque<DamageReport>,
     waiting: BTreeSet<DamageReport>,
-    /// Those that were counted. A locator leads to one copy for ever (B7), so that a copy is found once.
+    /// Reports that were already counted. A locator is never reused (B7), so each copy counts once.
     counted: BTreeSet<DamageReport>,
 }
 
 impl DamageQueue {
-    /// One that remembers so many reports, waiting and counted each.
+    /// Creates a queue that holds up to `most` waiting reports and remembers as many counted ones.
     pub(crate) fn new(most: usize) -> Self {
         Self { most: most.max(1), order: VecDeque::new(), waiting: BTreeSet::new(), counted: BTreeSet::new() }
     }
 
-    /// Takes a report; says whether the copy is to be counted. Beyond what is remembered, copies are left to the scrub, which finds them again,
-    /// and counted each time.
+    /// Adds a report and returns whether to count it. A full queue leaves the copy to the scrub, which finds it again. Copies
+    /// beyond the limit are counted at every report.
     pub(crate) fn report(&mut self, report: DamageReport) -> bool {
         if self.order.len() < self.most && self.waiting.insert(report.clone()) {
             self.order.push_back(report.clone());
@@ -31,20 +30,20 @@ impl DamageQueue {
         if self.counted.len() < self.most { self.counted.insert(report) } else { !self.counted.contains(&report) }
     }
 
-    /// Whether this copy was reported before, as far as is remembered.
+    /// Whether this copy is remembered as reported.
     pub(crate) fn knows(&self, report: &DamageReport) -> bool {
         self.counted.contains(report)
     }
 
-    /// Those that have waited longest; they wait until they are [`DamageQueue::done`].
+    /// The oldest reports. They stay queued until [`DamageQueue::done`].
     pub(crate) fn first(&self, most: usize) -> Vec<DamageReport> {
         self.order.iter().take(most).cloned().collect()
     }
 
-    /// A report has been seen to.
+    /// Removes a report that has been handled.
     pub(crate) fn done(&mut self, report: &DamageReport) {
         if self.waiting.remove(report) {
-            // Reports are seen to in their order.
+            // Reports are usually handled in order.
             if self.order.front() == Some(report) {
                 self.order.pop_front();
             } else {
@@ -53,7 +52,6 @@ impl DamageQueue {
         }
     }
 
-    /// How many wait.
     pub(crate) fn len(&self) -> usize {
         self.order.len()
     }
@@ -76,13 +74,13 @@ mod tests {
         let mut queue = DamageQueue::new(3);
         assert_eq!([1, 2, 1, 1, 2].map(|ordinal| queue.report(report(ordinal))), [true, true, false, false, false]);
         assert_eq!((queue.len(), queue.first(1)), (2, vec![report(1)]));
-        assert_eq!(queue.first(9), [report(1), report(2)], "looking takes nothing");
+        assert_eq!(queue.first(9), [report(1), report(2)], "peeking removes nothing");
         queue.done(&report(1));
         assert_eq!(queue.first(9), [report(2)]);
-        assert!(!queue.report(report(1)), "it was counted, and is to be looked at again");
+        assert!(!queue.report(report(1)), "it is queued again but not counted again");
         assert_eq!(queue.first(9), [report(2), report(1)]);
         assert!(queue.report(report(3)));
-        assert!(queue.report(report(4)), "beyond what is remembered");
+        assert!(queue.report(report(4)), "beyond the limit");
         assert_eq!(queue.len(), 3);
     }
 }

@@ -1,23 +1,24 @@
-//! Whether a zone is worth asking. Pure: a gate is told what happened and when, and says whether to send.
+//! A circuit breaker for one zone. No I/O: the caller reports events and the time, and asks whether to send.
 //!
-//! A gate shuts after a few failures in a row, or when the oldest unanswered operation is older than any healthy zone would take (a
-//! hung zone answers nothing, so waiting for failures would wait for deadlines). Shut, it lets one operation through now and then; the
-//! first success opens it. Nothing that a client waits for depends on a shut gate, except as a last resort.
+//! The breaker trips after several consecutive failures, or when the oldest pending operation is older than a healthy zone would
+//! allow. The second condition is needed because a hung zone produces no failure before the deadline. A tripped breaker
+//! occasionally admits one probe, and the first success closes it. Client requests wait for a zone with a tripped breaker only as
+//! a last resort.
 //!
-//! Times are since some fixed moment.
+//! Times are measured from an arbitrary fixed instant.
 
 use std::time::Duration;
 
-/// When a gate shuts and how it tries again.
+/// When a circuit breaker trips and how often it probes.
 #[derive(Debug, Clone)]
 pub struct GateConfig {
-    /// Failures in a row that shut it.
+    /// The number of consecutive failures that trips it.
     pub failures_max: u32,
-    /// The age of the oldest unanswered operation that shuts it.
+    /// The age of the oldest pending operation that trips it.
     pub stall_after: Duration,
-    /// The first pause before a probe; doubled with each failed one.
+    /// The initial backoff before a probe. It doubles after each failed probe.
     pub probe_after_min: Duration,
-    /// The longest pause before a probe.
+    /// The maximum backoff before a probe.
     pub probe_after_max: Duration,
 }
 
@@ -35,11 +36,11 @@ impl Default for GateConfig {
 /// Whether to send an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admission {
-    /// The zone is well as far as is known.
+    /// The zone is healthy as far as is known.
     Send,
-    /// The zone is not well; this operation finds out. Nobody should wait for it.
+    /// The zone is unhealthy, and this operation tests it. The caller should not wait for the result.
     Probe,
-    /// Leave it alone.
+    /// Do not send the operation.
     Skip,
 }
 
@@ -50,7 +51,7 @@ enum State {
     Probing { since: Duration, pause: Duration },
 }
 
-/// One zone's gate for one sort of operation.
+/// The circuit breaker for one kind of operation in one zone.
 #[derive(Debug, Clone)]
 pub struct Gate {
     config: GateConfig,
@@ -59,19 +60,19 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// An open gate.
+    /// Creates a closed breaker, which admits all operations.
     #[must_use]
     pub fn new(config: GateConfig) -> Self {
         Self { config, failures: 0, state: State::Open }
     }
 
-    /// Whether operations pass as in good times.
+    /// Whether the breaker is closed, so that all operations pass.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.state == State::Open
     }
 
-    /// Whether [`Gate::admit`] would let an operation through; changes nothing.
+    /// Whether [`Gate::admit`] would let an operation through. Changes no state.
     #[must_use]
     pub fn would_admit(&self, now: Duration) -> bool {
         match self.state {
@@ -81,7 +82,7 @@ impl Gate {
         }
     }
 
-    /// Asks for one operation. `oldest_unanswered` is when the oldest operation was sent that has no answer yet.
+    /// Requests admission for one operation. `oldest_unanswered` is the start time of the oldest pending operation.
     pub fn admit(&mut self, now: Duration, oldest_unanswered: Option<Duration>) -> Admission {
         let stalled = oldest_unanswered.is_some_and(|sent| now.saturating_sub(sent) > self.config.stall_after);
         match self.state {
@@ -102,13 +103,13 @@ impl Gate {
         }
     }
 
-    /// An operation was answered well. An answer, however late, shows that the zone works.
+    /// Records a success. Even a late response shows that the zone works.
     pub fn succeeded(&mut self) {
         self.failures = 0;
         self.state = State::Open;
     }
 
-    /// An operation failed in a way that speaks against the zone.
+    /// Records a failure that is attributable to the zone.
     pub fn failed(&mut self, now: Duration) {
         self.failures = self.failures.saturating_add(1);
         match self.state {
@@ -118,12 +119,12 @@ impl Gate {
         }
     }
 
-    /// An operation was given up without an answer after this long.
+    /// Records an operation that was cancelled after waiting this long.
     pub fn abandoned(&mut self, now: Duration, waited: Duration) {
         if waited >= self.config.stall_after {
             self.failed(now);
         } else if let State::Probing { pause, .. } = self.state {
-            // The probe told nothing: the next operation is one.
+            // The probe was inconclusive, so the next operation is a probe again.
             self.state = State::Shut { probe_at: now, pause };
         }
     }

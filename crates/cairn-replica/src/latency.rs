@@ -1,15 +1,15 @@
-//! Recent latencies as percentiles. Pure: a value that is told what happened.
+//! Tracks percentiles of recent latencies. No I/O.
 
 use std::time::Duration;
 
-/// Buckets: four to every doubling, from 50 µs to over 3 s.
+/// Four buckets per doubling, from 50 µs to over 3 s.
 const BUCKET_COUNT: usize = 66;
 const BUCKETS_PER_DOUBLING: f64 = 4.0;
 const LOWEST_MICROSECONDS: f64 = 50.0;
-/// When this many samples are held, all counts are halved: old samples fade, and a percentile follows within a few hundred operations.
+/// At this number of samples all counts are halved, so a percentile follows a change within a few hundred operations.
 const SAMPLES_MAX: u32 = 512;
 
-/// Lets what is typical rise from nothing.
+/// Lets the typical latency rise from zero.
 const TYPICAL_STEP: Duration = Duration::from_micros(500);
 
 /// A histogram of recent latencies with an error of at most 19 %.
@@ -27,10 +27,10 @@ impl Default for Latency {
 }
 
 impl Latency {
-    /// Takes a sample.
+    /// Adds a sample.
     pub fn record(&mut self, latency: Duration) {
         self.typical = Some(match self.typical {
-            // A sample counts for no more than twice what is typical, so that it takes several to say that this has changed.
+            // Cap the sample at about twice the typical latency, so that one outlier has little effect.
             Some(typical) => (typical + latency.min(typical * 2 + TYPICAL_STEP)) / 2,
             None => latency.min(Duration::from_secs(60)),
         });
@@ -50,20 +50,19 @@ impl Latency {
         }
     }
 
-    /// What the last few samples are like: follows a lasting change within a handful of them, and one outlier hardly moves it. `None` without
-    /// samples.
+    /// A moving average that follows a lasting change within a few samples and resists outliers. `None` without samples.
     #[must_use]
     pub fn typical(&self) -> Option<Duration> {
         self.typical
     }
 
-    /// How many recent samples are held.
+    /// The number of recent samples.
     #[must_use]
     pub fn samples(&self) -> u32 {
         self.total
     }
 
-    /// The latency that `percent` of recent samples did not exceed, rounded up to the bucket; `None` without samples.
+    /// The percentile of recent samples, rounded up to a bucket boundary. `None` without samples.
     #[must_use]
     pub fn percentile(&self, percent: u32) -> Option<Duration> {
         if self.total == 0 {

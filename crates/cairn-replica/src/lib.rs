@@ -1,17 +1,25 @@
-//! Quorum write, hedged read, repair, scrub and garbage over any three zones (rules B and S).
+//! Quorum writes, hedged reads, repair, scrub and garbage collection over any three zones (rules B and S).
 //!
-//! What this crate guarantees, over zones that hang, fail, lose their memory and flip bits, and gateways that stop at any step:
+//! Zones may hang, fail, lose their data or flip bits, and gateways may stop at any step. The crate still guarantees:
 //!
-//! - a chunk handed to a commit is durable in two zones of the incarnations that the catalog records as current (B3);
-//! - a reader gets verified bytes or an error, never damage, never a mix (B1, S4);
-//! - a copy is named by its blob's commit, or by an addition under the session it was written in, or it is garbage (B4);
-//! - nothing that a blob names is ever deleted before its condemnation is due (B5), and garbage goes in bounded time (S2);
-//! - memory is bounded, and a zone that is slow, hung or away slows nobody.
+//! - A chunk that is handed to a commit is durable in two zones, in the incarnations that the catalog records as current (B3).
+//! - A reader gets verified bytes or an error, never corrupt data or a mix of versions (B1, S4).
+//! - A copy is registered either by its blob's commit or by a later commit under the session that wrote it. Otherwise it is
+//!   garbage (B4).
+//! - A referenced copy is never deleted before its blob's grace period ends (B5), and garbage is collected in bounded time (S2).
+//! - Memory is bounded, and a slow, hung or offline zone does not slow clients down.
 //!
-//! Decisions are pure and stand in modules of their own (`placement`, `progress`, `read_plan`, `sizing`, `gate`, `latency`, `pace`, `collect`):
-//! state and events in, actions out. The drivers (`write`, `read`, `stragglers`, `repair`, `scrub`, `audit`, `compact`, `suspects`, `collector`, `condemned`,
-//! `session`) do the I/O and decide nothing. The catalog is known by [`catalog_port::BlobCatalog`] only. docs/adr/0006-replica-layer.md gives the
-//! schedules of crashes and delays that the design was held against.
+//! | Module | Job |
+//! |---|---|
+//! | [`data_path`] | The writes and reads that clients wait for. |
+//! | [`jobs`] | Background jobs: repair, scrub, audit, compaction, garbage collection and session renewal. |
+//! | [`zones`] | All zone I/O, with deadlines, circuit breakers and latency statistics. |
+//! | [`replicator`] | The state that these modules share in one gateway. |
+//! | [`catalog_port`] | The only interface to the catalog. |
+//! | `simulation` | Deterministic tests under injected faults. |
+//!
+//! Decisions are separate from I/O. Modules marked "No I/O" take state and events and return actions, which a driver then
+//! performs. docs/design/replication.md lists the failure scenarios that the design covers.
 
 pub mod audit;
 pub mod budget;

@@ -1,19 +1,19 @@
-//! Token buckets. Pure: told the time, they say how long to wait.
+//! Token-bucket rate limiters. No I/O: the caller passes the time and gets the delay.
 
 use std::time::Duration;
 
-/// Lets a rate through on average, and a burst at once.
+/// Enforces an average rate and allows a burst.
 #[derive(Debug, Clone)]
 pub struct Pace {
     rate_per_second: u64,
     burst: u64,
-    /// Tokens may be owed: a large operation is let through and paid for afterwards.
+    /// May be negative, which admits an operation that is larger than the burst.
     tokens: i128,
     updated: Duration,
 }
 
 impl Pace {
-    /// `rate_per_second` tokens a second, at least 1, and up to `burst` saved.
+    /// Creates a limiter that gains `rate_per_second` tokens per second (at least 1) and stores up to `burst`.
     #[must_use]
     pub fn new(rate_per_second: u64, burst: u64) -> Self {
         Self { rate_per_second: rate_per_second.max(1), burst, tokens: i128::from(burst), updated: Duration::ZERO }
@@ -27,7 +27,7 @@ impl Pace {
         }
     }
 
-    /// Takes tokens and says how long to wait before doing what they are for.
+    /// Takes tokens and returns how long to wait before using them.
     pub fn take(&mut self, now: Duration, tokens: u64) -> Duration {
         self.refill(now);
         self.tokens -= i128::from(tokens);
@@ -39,7 +39,7 @@ impl Pace {
         Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX))
     }
 
-    /// Takes tokens if they are there now.
+    /// Takes tokens only if they are available now.
     pub fn try_take(&mut self, now: Duration, tokens: u64) -> bool {
         self.refill(now);
         if self.tokens < i128::from(tokens) {
@@ -50,11 +50,11 @@ impl Pace {
     }
 }
 
-/// A pace for a queue that clients fill: gentle while the queue is fresh, and faster the longer it has waited, so that no load outruns it (ADR 22).
+/// A rate limiter for a queue that clients fill. The rate rises with the age of the backlog, so no load can outrun it (ADR 22).
 #[derive(Debug, Clone)]
 pub(crate) struct RisingPace {
     at_first_per_second: u64,
-    /// Its tokens are nanoseconds, of which an item costs fewer as the rate rises.
+    /// Its tokens are nanoseconds. An item costs fewer of them as the rate rises.
     time: Pace,
 }
 
@@ -62,20 +62,20 @@ impl RisingPace {
     const DOUBLING_SECONDS: u64 = 7 * 60;
     const SECOND_NANOSECONDS: u64 = 1_000_000_000;
 
-    /// Begins with so many items a second, at least 1, and saves up to a second's worth.
+    /// Starts at this many items per second (at least 1), with a burst of one second.
     pub(crate) fn new(at_first_per_second: u64) -> Self {
         let time = Pace::new(Self::SECOND_NANOSECONDS, Self::SECOND_NANOSECONDS);
         Self { at_first_per_second: at_first_per_second.max(1), time }
     }
 
-    /// The rate for what has waited so long: it doubles every seven minutes, and rises evenly in between.
+    /// The rate for a backlog of this age. It doubles every seven minutes and rises linearly in between.
     pub(crate) fn per_second(&self, waited: Duration) -> u64 {
         let doublings = u32::try_from(waited.as_secs() / Self::DOUBLING_SECONDS).unwrap_or(u32::MAX);
         let doubled = self.at_first_per_second.saturating_mul(2_u64.saturating_pow(doublings));
         doubled.saturating_add(doubled.saturating_mul(waited.as_secs() % Self::DOUBLING_SECONDS) / Self::DOUBLING_SECONDS)
     }
 
-    /// Says how long to wait before so many items are done, which have waited so long already.
+    /// Returns how long to wait before processing `items` that have been queued for `waited`.
     pub(crate) fn take(&mut self, now: Duration, waited: Duration, items: u64) -> Duration {
         self.time.take(now, items.saturating_mul(Self::SECOND_NANOSECONDS) / self.per_second(waited))
     }

@@ -1,9 +1,9 @@
-//! How one chunk gets into three zones. Pure: state and answers in, sends and a verdict out.
+//! Decides how one chunk is written to three zones. No I/O: it takes responses and returns the zones to send to and a verdict.
 //!
-//! All zones that are well are asked at once. The chunk is safe with a quorum of durable answers of current incarnations (B3), however
-//! the other zone does. While it is not safe, every zone counts: a zone whose gate is shut is asked as soon as the others cannot make the
-//! quorum alone or take long, and a failed zone is asked again after a pause. Once it is safe nothing is sent any more: an answer still to
-//! come is a straggler (B4), a missing copy is repair's.
+//! The chunk goes to all healthy zones at once. It is safe when a quorum of current incarnations has acknowledged it (B3),
+//! whatever the remaining zone does. Until then every zone is used. A zone with a tripped circuit breaker gets the chunk as soon
+//! as the others cannot form the quorum or are slow, and a failed write is retried with backoff. Once the chunk is safe, nothing
+//! more is sent. A later acknowledgement is a straggler (B4), and a missing copy is left to repair.
 
 use std::time::Duration;
 
@@ -13,18 +13,18 @@ use cairn_zone::{Placed, ZoneError};
 
 use crate::gate::Admission;
 
-/// Pauses and limits of a chunk's placement.
+/// Timeouts and backoff for writing one chunk.
 #[derive(Debug, Clone)]
 pub struct PlacementConfig {
-    /// How long the zones that are well may take before the others are asked too.
+    /// How long the healthy zones may take before the chunk is also sent to the unhealthy ones.
     pub patience: Duration,
-    /// The first pause before a failed zone is asked again; doubled each time.
+    /// The initial backoff before a failed write is retried. It doubles each time.
     pub retry_after_min: Duration,
-    /// The longest pause before a failed zone is asked again.
+    /// The maximum backoff.
     pub retry_after_max: Duration,
-    /// When to give up a chunk that is not safe.
+    /// The write fails if the chunk is not safe after this time.
     pub deadline: Duration,
-    /// The same where a zone is full, and of the other two one has only failed: it takes longer than this to come back, and longer to make room.
+    /// A shorter deadline for when one zone is full and another keeps failing. Neither is likely to recover within seconds.
     pub deadline_without_space: Duration,
 }
 
@@ -40,16 +40,16 @@ impl Default for PlacementConfig {
     }
 }
 
-/// What the driver learnt from one zone.
+/// One zone's response to a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// Durable, and of the incarnation that the catalog records as the zone's current one.
+    /// Durable, in the incarnation that the catalog records as current.
     Placed(Placed),
-    /// Failed, or durable in an incarnation that does not count (B3); may be tried again.
+    /// Failed, or durable in an incarnation that does not count (B3). It can be retried.
     Failed,
-    /// No space in this zone.
+    /// The zone has no free space.
     Full,
-    /// The zone will never take this chunk.
+    /// The zone will never accept this chunk.
     Refused,
 }
 
@@ -65,7 +65,7 @@ impl From<&ZoneError> for Answer {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Slot {
-    /// Not asked: its gate was shut.
+    /// Not sent, because the zone's circuit breaker had tripped.
     Spared,
     Asked {
         attempt: u32,
@@ -82,28 +82,28 @@ enum Slot {
 /// Whether the chunk is safe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Not yet.
+    /// Undecided.
     Open,
-    /// A quorum has it.
+    /// A quorum has stored it.
     Safe,
-    /// There will be no quorum: too few zones have space, or take such a chunk.
+    /// A quorum is impossible, because too many zones are full or reject the chunk.
     NoSpace,
-    /// There was no quorum in time.
+    /// No quorum was reached before the deadline.
     TimedOut,
 }
 
-/// What to do next.
+/// The next actions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
     /// Zones to send the chunk to now.
     pub send: Vec<ZoneIndex>,
     /// Whether the chunk is safe.
     pub verdict: Verdict,
-    /// When to ask again without an answer having come.
+    /// When to call [`Placement::step`] again if no response arrives.
     pub wake_at: Option<Duration>,
 }
 
-/// One chunk on its way.
+/// The state of one chunk's write.
 #[derive(Debug, Clone)]
 pub struct Placement {
     config: PlacementConfig,
@@ -113,7 +113,7 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// Begins: `admissions` says which zones are well. The first [`Placement::step`] says whom to ask.
+    /// Starts a write. `admissions` says which zones are healthy. The first [`Placement::step`] returns the zones to send to.
     #[must_use]
     pub fn new(config: PlacementConfig, quorum: u8, now: Duration, admissions: [Admission; ZONE_COUNT]) -> Self {
         let slots = admissions.map(|admission| match admission {
@@ -123,7 +123,7 @@ impl Placement {
         Self { config, quorum: usize::from(quorum).clamp(1, ZONE_COUNT), started: now, slots }
     }
 
-    /// Takes a zone's answer.
+    /// Records a zone's response.
     pub fn answered(&mut self, zone: ZoneIndex, answer: Answer, now: Duration) {
         let Some(slot) = self.slots.get_mut(zone.get()) else { return };
         let Slot::Asked { attempt } = *slot else { return };
@@ -138,7 +138,7 @@ impl Placement {
         };
     }
 
-    /// Decides. Zones that it says to send to are asked from then on.
+    /// Returns the next actions. The zones in [`Step::send`] are marked as pending.
     pub fn step(&mut self, now: Duration) -> Step {
         let first = self.slots.iter().all(|slot| matches!(slot, Slot::Spared | Slot::Waiting { attempt: 0, .. }));
         let placed = self.count(|slot| matches!(slot, Slot::Placed(_)));
@@ -185,7 +185,7 @@ impl Placement {
         Step { send, verdict: Verdict::Open, wake_at: Some(wake_at) }
     }
 
-    /// Zones that have been asked and have not answered.
+    /// The zones with a pending write.
     pub fn unanswered(&self) -> impl Iterator<Item = ZoneIndex> + '_ {
         ZoneIndex::ALL.into_iter().zip(&self.slots).filter(|(_, slot)| matches!(slot, Slot::Asked { .. })).map(|(zone, _)| zone)
     }

@@ -1,7 +1,8 @@
-//! Finding out whether a zone that writes pass by takes them again, where nobody writes.
+//! Probes a zone with a tripped circuit breaker when no client writes.
 //!
-//! A shut gate opens by a write that succeeds, and the first to come is one ([`crate::gate`]). A gateway with two shut gates is not ready, so a balancer sends it nothing, and
-//! none would ever come: so it writes something by itself, and deletes it again: a few bytes, or as many as the zone had no space for. Were it to end in between, they are garbage of its session like any other (S2).
+//! Only a successful write closes the breaker. A gateway with two tripped breakers is not ready, so its load balancer sends it no
+//! requests and no write would ever arrive. The gateway therefore writes a probe chunk and deletes it again. The probe is a few
+//! bytes, or as large as the write that the zone had no space for. After a crash it is ordinary garbage of its session (S2).
 
 use bytes::Bytes;
 use cairn_types::{ChunkId, ZoneIndex};
@@ -9,11 +10,11 @@ use cairn_types::{ChunkId, ZoneIndex};
 use crate::gate::Admission;
 use crate::replicator::Replicator;
 
-/// The least that is written: no frame, and never read.
+/// The minimum size of a probe. It is not a valid frame and is never read.
 const PROBE_BYTES_MIN: usize = 32;
 
 impl Replicator {
-    /// Writes to a zone whose gate is shut and would let a write through now.
+    /// Writes a probe to the zone if its circuit breaker has tripped and a probe is due.
     pub async fn probe(&self, zone: ZoneIndex) {
         let Some(session) = self.session().filter(|session| session.is_open()) else { return };
         let bytes = self.zones.refused_bytes(zone).max(PROBE_BYTES_MIN);

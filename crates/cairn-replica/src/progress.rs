@@ -1,8 +1,9 @@
-//! One blob on its way from its first chunk to its fate. Pure: answers in, and what to do with each copy out.
+//! Tracks one blob from its first chunk to the outcome of its commit. No I/O: it takes responses and decides what happens to each
+//! copy.
 //!
-//! A copy is named by exactly one of: the commit of its blob (it was there when the blob was sealed), or an addition under the same
-//! session afterwards (B4). Every other copy is deleted, or left for the collector where deleting it might delete what a commit of unknown
-//! outcome names.
+//! A copy is registered either by its blob's commit, if it arrived before the blob was sealed, or by a later commit under the
+//! same session (B4). Every other copy is deleted. If a commit of unknown outcome may reference it, it is left to the garbage
+//! collector.
 
 use cairn_types::ZoneIndex;
 use cairn_types::frame::{ChunkShape, FrameKind};
@@ -12,40 +13,38 @@ use std::time::Duration;
 use crate::catalog_port::{BlobContent, ChunkRecord, Layout, PerZone, Replica};
 use crate::placement::Verdict;
 
-/// Where a blob is on its way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     /// Chunks are being written.
     Writing,
-    /// Its content was handed out for the commit: what comes now is late.
+    /// The content was handed out for the commit. Copies that arrive now are stragglers.
     Sealed,
-    /// The commit happened.
     Committed,
-    /// The commit did not happen, and never will.
+    /// The commit did not happen and never will.
     Discarded,
-    /// Nobody knows whether the commit happened.
+    /// The outcome of the commit is unknown.
     Unknown,
 }
 
-/// How a commit went.
+/// The outcome of a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// It happened.
+    /// It succeeded.
     Committed,
-    /// It did not happen, and never will.
+    /// It did not happen and never will.
     Discarded,
-    /// Nobody knows.
+    /// It may or may not have happened.
     Unknown,
 }
 
 /// What to do with a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Disposal {
-    /// It is on the record that will be committed, or will be decided about with the blob's fate.
+    /// Keep it for now. It is in the record to be committed, or depends on the commit's outcome.
     Keep,
-    /// Name it on the blob's record (B4).
+    /// Register it in the blob's record (B4).
     Fold,
-    /// Delete it: nothing names it and nothing will.
+    /// Delete it. It will never be referenced.
     Delete,
 }
 
@@ -56,7 +55,7 @@ pub struct LateCopy {
     pub ordinal: u32,
     /// The zone.
     pub zone: ZoneIndex,
-    /// Where.
+    /// The copy's incarnation and locator.
     pub replica: Replica,
 }
 
@@ -64,12 +63,12 @@ pub struct LateCopy {
 struct ChunkProgress {
     shape: ChunkShape,
     replicas: PerZone<Option<Replica>>,
-    /// When each zone was asked that has not answered.
+    /// The start time of each zone's pending write.
     unanswered: PerZone<Option<Duration>>,
     verdict: Verdict,
 }
 
-/// One blob on its way.
+/// The state of one blob's write.
 #[derive(Debug, Clone)]
 pub struct BlobProgress {
     layout: Layout,
@@ -80,13 +79,13 @@ pub struct BlobProgress {
 }
 
 impl BlobProgress {
-    /// A blob without chunks.
+    /// Creates a blob without chunks.
     #[must_use]
     pub fn new(layout: Layout, kind: FrameKind) -> Self {
         Self { layout, kind, stage: Stage::Writing, chunks: Vec::new(), late: Vec::new() }
     }
 
-    /// Begins a chunk and says its ordinal.
+    /// Adds a chunk and returns its ordinal.
     pub fn begin_chunk(&mut self, shape: ChunkShape) -> u32 {
         let ordinal = self.chunks.len() as u32;
         self.chunks.push(ChunkProgress {
@@ -98,33 +97,33 @@ impl BlobProgress {
         ordinal
     }
 
-    /// How many chunks were begun.
+    /// The number of chunks so far.
     #[must_use]
     pub fn chunk_count(&self) -> usize {
         self.chunks.len()
     }
 
-    /// Whether nobody waits for this blob's chunks to become safe any more.
+    /// Whether the upload has stopped waiting for this blob's chunks.
     #[must_use]
     pub fn is_forsaken(&self) -> bool {
         matches!(self.stage, Stage::Discarded | Stage::Unknown)
     }
 
-    /// A zone was asked.
+    /// Records that the chunk was sent to a zone.
     pub fn asked(&mut self, ordinal: u32, zone: ZoneIndex, now: Duration) {
         if let Some(slot) = self.chunk_mut(ordinal).and_then(|chunk| chunk.unanswered.get_mut(zone.get())) {
             *slot = Some(now);
         }
     }
 
-    /// A zone answered without having placed the chunk, or was given up.
+    /// Records that a zone's write failed or was abandoned.
     pub fn gone(&mut self, ordinal: u32, zone: ZoneIndex) {
         if let Some(slot) = self.chunk_mut(ordinal).and_then(|chunk| chunk.unanswered.get_mut(zone.get())) {
             *slot = None;
         }
     }
 
-    /// A zone has the chunk, in its current incarnation.
+    /// Records that a zone has stored the chunk in its current incarnation.
     pub fn placed(&mut self, ordinal: u32, zone: ZoneIndex, replica: Replica) -> Disposal {
         self.gone(ordinal, zone);
         match self.stage {
@@ -135,7 +134,7 @@ impl BlobProgress {
                         *slot = Some(replica);
                         Disposal::Keep
                     }
-                    // A second copy in one zone (a write that was asked again): the first one is named.
+                    // A retried write made a second copy in the zone. The record keeps the first.
                     _ => Disposal::Delete,
                 }
             }
@@ -144,19 +143,19 @@ impl BlobProgress {
                 Disposal::Keep
             }
             Stage::Committed => Disposal::Fold,
-            // Also with an unknown outcome: the commit, if it happened, does not name a late copy.
+            // This is safe after an unknown outcome too, because the commit cannot reference a straggler.
             Stage::Discarded | Stage::Unknown => Disposal::Delete,
         }
     }
 
-    /// The verdict over a chunk's placement.
+    /// Records the verdict of a chunk's write.
     pub fn judged(&mut self, ordinal: u32, verdict: Verdict) {
         if let Some(chunk) = self.chunk_mut(ordinal) {
             chunk.verdict = verdict;
         }
     }
 
-    /// Safe when all chunks are, failed when any is.
+    /// Safe if all chunks are safe, and failed if any has failed.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         let mut overall = Verdict::Safe;
@@ -170,7 +169,7 @@ impl BlobProgress {
         overall
     }
 
-    /// Zones that are still at a chunk, with its stored length and when they were asked.
+    /// The pending writes, each with its zone, stored length and start time.
     pub fn unanswered(&self) -> impl Iterator<Item = (ZoneIndex, usize, Duration)> + '_ {
         self.chunks.iter().flat_map(|chunk| {
             ZoneIndex::ALL
@@ -180,7 +179,7 @@ impl BlobProgress {
         })
     }
 
-    /// The content to commit. Copies that come from now on are late.
+    /// Returns the content to commit. Copies that arrive after this are stragglers.
     pub fn seal(&mut self) -> BlobContent {
         self.stage = Stage::Sealed;
         BlobContent {
@@ -195,7 +194,7 @@ impl BlobProgress {
         }
     }
 
-    /// Decides, and says what to do with which copies. The first decision stands.
+    /// Records the commit's outcome and returns the copies to register or delete. Only the first call has an effect.
     pub fn resolve(&mut self, fate: Fate) -> (Disposal, Vec<LateCopy>) {
         if !matches!(self.stage, Stage::Writing | Stage::Sealed) {
             return (Disposal::Keep, Vec::new());
@@ -247,8 +246,8 @@ mod tests {
         blob
     }
 
-    /// Every order of three answers, the seal and the fate: each copy is either on the sealed record, or folded, or deleted, once; and nothing
-    /// on a record that may have been committed is deleted.
+    /// For every order of three responses, the seal and the outcome, each copy is committed, registered late or deleted, exactly
+    /// once. No copy in a record that may have been committed is deleted.
     #[test]
     fn b4_every_copy_has_exactly_one_end() {
         let events: Vec<usize> = (0..5).collect();
@@ -296,7 +295,7 @@ mod tests {
                 }
                 let mut ends: Vec<ZoneIndex> = match fate {
                     Fate::Committed => [named, folded.clone()].concat(),
-                    // A blob that was never sealed has no commit of unknown outcome, but may be forsaken so: the collector's.
+                    // An unsealed blob has no commit. If it is still abandoned this way, the garbage collector cleans up.
                     Fate::Unknown if place(3) > place(4) => continue,
                     Fate::Unknown => [named.clone(), deleted.clone()].concat(),
                     Fate::Discarded => deleted.clone(),

@@ -1,11 +1,11 @@
-//! Reading: from the nearest zone that is well, hedged to the next, every frame verified before its bytes leave (B1).
+//! Reads from the nearest healthy zone, with a hedged read to the next. Every frame is verified before it is returned (B1).
 //!
-//! A copy that does not verify, or is gone, is reported and passed over: the client gets another zone's bytes and never sees it. A
-//! read that has gone on for more than half the garbage grace asks before each piece whether its version is still there (S4).
+//! A corrupt or missing copy is reported and skipped, and the client gets the bytes from another zone. A read that has run for
+//! more than half the garbage grace period checks before each piece that its version still exists (S4).
 //!
-//! What is read again and again comes from memory ([`crate::chunk_cache`]), of which the zones and their gates see nothing.
+//! Frequently read frames come from the [`chunk_cache`](super::chunk_cache), which bypasses the zones and their circuit breakers.
 //!
-//! Memory: a reader holds the piece that it hands out and one read ahead, and the size of pieces goes down as readers come
+//! A reader holds the current piece and one piece of read-ahead. Pieces get smaller as the number of readers grows
 //! ([`sizing::read_data_length`]).
 
 use std::collections::VecDeque;
@@ -32,43 +32,43 @@ use crate::read_plan::{self, Candidate, ReadAttempt, ReadStep};
 use crate::replicator::{Counters, DamageReport, Replicator};
 use crate::sizing;
 
-/// Why a read ended early. The bytes that came before are good.
+/// Why a read ended early. The bytes returned before the error are valid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The range passes the blob's end.
-    #[error("the range passes the blob's end")]
+    /// The range extends past the end of the blob.
+    #[error("the range extends past the end of the blob")]
     Range,
-    /// No zone that has these bytes answers.
-    #[error("no zone that has these bytes answers")]
+    /// No zone that holds the data responds.
+    #[error("no zone that holds the data is available")]
     Unavailable,
-    /// The version was deleted while it was read (S4).
-    #[error("the version was deleted while it was read")]
+    /// The version was deleted during the read (S4).
+    #[error("the version was deleted during the read")]
     Gone,
-    /// No zone has an undamaged copy.
-    #[error("no undamaged copy of chunk {0} was found")]
+    /// Every copy of the chunk is corrupt or missing.
+    #[error("every copy of chunk {0} is corrupt or missing")]
     Lost(u32),
-    /// The record describes a chunk that this version cannot read.
-    #[error("the blob's record cannot be read: {0}")]
+    /// The record describes a chunk format that this version of Cairn cannot read.
+    #[error("cannot read the blob record: {0}")]
     Record(String),
 }
 
-/// Asks whether the version that is read still exists.
+/// Checks whether the version being read still exists.
 pub type Recheck = Arc<dyn Fn() -> BoxFuture<'static, PortResult<bool>> + Send + Sync>;
 
 /// What to read.
 #[derive(Clone)]
 pub struct ReadRequest {
-    /// The blob, as the catalog described it.
+    /// The blob's record from the catalog.
     pub blob: Arc<Blob>,
-    /// Which of its data bytes.
+    /// The range of data bytes.
     pub range: Range<u64>,
-    /// When the request that this read belongs to began: an object of many blobs is one read.
+    /// When the client's request began. All blobs of an object share this time.
     pub began: Instant,
-    /// Asks whether the version is still there (S4); `None` only for reads that are never long.
+    /// The check for S4. `None` is only for reads that are always short.
     pub recheck: Option<Recheck>,
 }
 
-/// A piece that is being fetched; aborted when dropped.
+/// The read-ahead task, aborted on drop.
 struct Ahead(JoinHandle<Result<Fetched, ReadError>>);
 
 impl Drop for Ahead {
@@ -77,20 +77,20 @@ impl Drop for Ahead {
     }
 }
 
-/// What was fetched, and the blob's record where it was read again.
+/// Fetched data, and the blob's new record if it was reloaded.
 struct Fetched {
     slices: Vec<Bytes>,
     changed: Option<Arc<Blob>>,
 }
 
-/// A part of one chunk.
+/// A range of one chunk.
 #[derive(Debug, Clone)]
 struct Piece {
     ordinal: u32,
     data: Range<u64>,
 }
 
-/// Counts a reader for as long as it lives.
+/// Counts a reader as active until it is dropped.
 struct ReaderGuard(Arc<Replicator>);
 
 impl Drop for ReaderGuard {
@@ -103,7 +103,7 @@ impl Drop for ReaderGuard {
 pub struct BlobReader {
     guard: ReaderGuard,
     request: ReadRequest,
-    /// Where the next piece to fetch starts: chunk, and data byte within it.
+    /// The start of the next piece: the chunk's ordinal and the data offset in it.
     next: (u32, u64),
     unfetched: u64,
     fetched: u64,
@@ -113,11 +113,12 @@ pub struct BlobReader {
     fresh: Fresh,
 }
 
-/// The blob's record as it is by now, left here by whoever was sent to look because a copy was not where the record said.
+/// A newer record of the blob. A background task stores it here after a copy was not found at its old locator.
 type Fresh = Arc<Mutex<Option<Arc<Blob>>>>;
 
 impl Replicator {
-    /// Reads a range of a blob. Nothing is read before the first byte is asked for. Errors: [`ReadError::Range`].
+    /// Creates a reader for a range of a blob. No I/O happens before the first [`BlobReader::next`]. Fails with
+    /// [`ReadError::Range`].
     pub fn read(self: &Arc<Self>, request: ReadRequest) -> Result<BlobReader, ReadError> {
         let Range { start, end } = request.range.clone();
         if start > end || end > request.blob.content.length() {
@@ -149,7 +150,7 @@ impl Replicator {
 }
 
 impl BlobReader {
-    /// The next verified bytes; `None` at the end, and after an error.
+    /// The next verified bytes. Returns `None` at the end and after an error.
     pub async fn next(&mut self) -> Option<Result<Bytes, ReadError>> {
         loop {
             if let Some(bytes) = self.ready.pop_front() {
@@ -171,7 +172,7 @@ impl BlobReader {
             match fetched {
                 Ok(fetched) => {
                     self.ready.extend(fetched.slices);
-                    // Copies were moved: the next pieces are where they are now.
+                    // If copies were moved, read the next pieces from their new locators.
                     self.request.blob = fetched.changed.unwrap_or_else(|| Arc::clone(&self.request.blob));
                 }
                 Err(error) => {
@@ -204,7 +205,7 @@ impl BlobReader {
         let readers = replicator.readers.load(Ordering::Relaxed);
         let most = sizing::read_data_length(replicator.config.read_memory, readers, self.fetched);
         let furthest = (start + self.unfetched).min(chunk_length.max(start));
-        // Pieces end where frames do: no frame is read for two of them.
+        // End pieces at frame boundaries, so that no frame is read twice.
         let most = start + most;
         let end = if most < furthest { most - most % FRAME_DATA_LENGTH as u64 } else { furthest };
         let length = end - start;
@@ -215,7 +216,7 @@ impl BlobReader {
     }
 }
 
-/// Fetches one piece from whichever zone has it.
+/// Fetches one piece from the cache or from any zone that has it.
 async fn fetch(
     replicator: Arc<Replicator>,
     request: ReadRequest,
@@ -236,7 +237,7 @@ async fn fetch(
     Ok(Fetched { slices, changed: fetched.changed })
 }
 
-/// What of a piece is in memory, from its beginning on, and the rest of the piece.
+/// Splits a piece into its cached prefix and the rest.
 fn from_cache(replicator: &Replicator, blob: &Blob, mut piece: Piece) -> (Vec<Bytes>, Piece) {
     let Some(cache) = &replicator.chunk_cache else { return (Vec::new(), piece) };
     let slices = cache.leading(blob.chunk_id(piece.ordinal), &piece.data);
@@ -255,13 +256,14 @@ async fn fetch_from_zones(
     let mut blob = Arc::clone(&request.blob);
     let mut has_moved = false;
     let mut pause = replicator.config.read_pause;
-    // Lost only where every round has found every copy damaged: a bit that flips on its way, while other zones are away, is not that.
+    // A chunk is lost only if every round finds every copy corrupt. A bit flip in transit while other zones are offline is not a
+    // loss.
     let mut outcome = None;
     for round in 0..replicator.config.read_rounds_max.max(1) {
         if round > 0 && !std::mem::take(&mut has_moved) {
             tokio::time::sleep(pause).await;
             pause *= 2;
-            // Copies may have moved since the record was read: repaired, rebuilt.
+            // A repair or rebuild may have moved the copies since the record was read.
             match replicator.catalog.blob(blob.id).await {
                 Ok(Some(fresh)) => blob = fresh,
                 Ok(None) => return Err(ReadError::Gone),
@@ -273,8 +275,8 @@ async fn fetch_from_zones(
         let mut fetched = fetch_round(replicator, &blob, piece, &mut gone).await;
         let reports: Vec<DamageReport> = gone.into_iter().filter_map(|zone| report_of(&blob, piece.ordinal, zone)).collect();
         if !reports.is_empty() && fetched.is_err() {
-            // Where nothing is left of what the record says, it may have been moved: no time is lost. And nothing is lost, or damaged, unless the
-            // record names those places after they were found empty.
+            // The copies may have been moved, so reload the record now and retry without backoff. A copy counts as corrupt or
+            // lost only if the record still references it after it was found missing.
             match replicator.catalog.blob(blob.id).await {
                 Ok(Some(fresh)) => {
                     has_moved = fresh.chunk(piece.ordinal) != blob.chunk(piece.ordinal);
@@ -290,7 +292,7 @@ async fn fetch_from_zones(
             replicator.tasks.spawn(async move {
                 let Ok(fresh) = judge.catalog.blob(old.id).await else { return };
                 judge.report_if_named(fresh.as_deref(), reports);
-                // The next pieces need not look in vain where this one did.
+                // Saves the next pieces from reading the stale locator.
                 *fresh_record.lock() = fresh.filter(|fresh| fresh.content != old.content);
             });
         }
@@ -307,13 +309,13 @@ async fn fetch_from_zones(
     Err(outcome.unwrap_or(ReadError::Unavailable))
 }
 
-/// What an error is worth when the record may name other places than those that were asked.
+/// Downgrades `Lost` to a retryable error, for when the record may reference other copies than those that were read.
 fn not_lost(error: ReadError) -> ReadError {
     if matches!(error, ReadError::Lost(_)) { ReadError::Unavailable } else { error }
 }
 
-/// S4: a read older than half the garbage grace aborts when its version is gone. Half, so that the other half is left for the piece that
-/// is then read. When the catalog does not answer, that is not known, and the read ends too.
+/// Aborts a read that is older than half the garbage grace period if its version is gone (S4). The other half is left for reading
+/// the next piece. The read also fails if the catalog is unavailable.
 async fn recheck(replicator: &Replicator, request: &ReadRequest) -> Result<(), ReadError> {
     if request.began.elapsed() < replicator.config.garbage_grace / 2 {
         return Ok(());
@@ -328,7 +330,7 @@ async fn recheck(replicator: &Replicator, request: &ReadRequest) -> Result<(), R
 
 type PendingReads<'a> = FuturesUnordered<BoxFuture<'a, (ZoneIndex, Result<Vec<Bytes>, ZoneError>)>>;
 
-/// Asks each zone at most once. Those that do not give what the record says is there are `gone`.
+/// Reads from each zone at most once. Zones that do not have the referenced copy are added to `gone`.
 async fn fetch_round(
     replicator: &Arc<Replicator>,
     blob: &Blob,
@@ -385,7 +387,7 @@ async fn fetch_round(
                 let Ok(Some((zone, result))) = tokio::time::timeout(wait, reads.next()).await else {
                     continue;
                 };
-                // A zone that cannot read a part of what it holds cannot tell "gone" from "unreadable".
+                // A zone with unreadable files cannot distinguish a missing copy from an unreadable one.
                 let is_gone = matches!(result, Err(ZoneError::NotFound | ZoneError::Mismatch(_) | ZoneError::Damaged(_)));
                 let damage = match result {
                     Ok(stored) => match shape.verify_pieces(id, &span, &stored) {
@@ -416,8 +418,8 @@ async fn fetch_round(
     }
 }
 
-/// Zones that have a copy, best first. Copies in retired incarnations (B2) are not read: they count as absent. A zone whose gate is shut and
-/// wants to be probed is read beside, and nobody waits for it.
+/// The zones that have a copy, best first. Copies of retired incarnations count as absent (B2). A zone that is due for a probe
+/// gets a background read, which the client does not wait for.
 fn rank(replicator: &Arc<Replicator>, chunk: &ChunkRecord, id: ChunkId, span: &Span) -> Vec<ZoneIndex> {
     let known = replicator.incarnations();
     let mut candidates = Vec::new();
@@ -443,19 +445,19 @@ fn rank(replicator: &Arc<Replicator>, chunk: &ChunkRecord, id: ChunkId, span: &S
 fn probe(replicator: &Arc<Replicator>, zone: ZoneIndex, replica: Replica, id: ChunkId, span: Span) {
     let zones = Arc::clone(&replicator.zones);
     replicator.tasks.spawn(async move {
-        // Its answer is for the zone's gate.
+        // The result matters only to the circuit breaker.
         let _ = zones.read(zone, &replica, id, span.stored.start, span.stored_length()).await;
     });
 }
 
-/// A report about the copy that the record names in this zone.
+/// A corruption report for the copy that the record references in this zone.
 fn report_of(blob: &Blob, ordinal: u32, zone: ZoneIndex) -> Option<DamageReport> {
     let replica = blob.chunk(ordinal)?.replicas.get(zone.get())?.as_ref()?;
     let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
     Some(DamageReport { id: blob.chunk_id(ordinal), zone, incarnation, locator })
 }
 
-/// What a reader without B1 would hand out.
+/// The bytes that a reader without B1 would return.
 #[cfg(test)]
 fn unverified(shape: ChunkShape, span: &Span, stored: &[u8]) -> Vec<Bytes> {
     let frame = cairn_types::frame::FRAME_DATA_LENGTH + shape.kind().tag_length();

@@ -1,4 +1,4 @@
-//! Whom to read from, and when to ask a second zone as well. Pure.
+//! Decides which zone to read from and when to send a hedged read. No I/O.
 
 use std::time::Duration;
 
@@ -7,27 +7,27 @@ use cairn_types::ids::ZONE_COUNT;
 
 use crate::latency::Latency;
 
-/// What is known of one zone when a read begins.
+/// The state of one zone at the start of a read.
 #[derive(Debug, Clone)]
 pub struct Candidate {
     /// The zone.
     pub zone: ZoneIndex,
-    /// Whether its gate is open.
+    /// Whether its circuit breaker admits reads normally.
     pub open: bool,
-    /// What reads of this size have taken lately; `None` when nothing is known.
+    /// Its recent latency for reads of this size, if known.
     pub typical: Option<Duration>,
 }
 
-/// A zone this many times slower than the quickest is not read first, whatever is preferred.
+/// A zone that is this many times slower than the fastest is not read first, even if it is preferred.
 const SLOWER_TIMES: u32 = 4;
 /// Differences below this are noise.
 const NOISE: Duration = Duration::from_millis(2);
 
-/// One read in so many goes by preference alone: it finds out whether a slow zone has become quick again.
+/// One in this many reads ignores latency, which detects that a slow zone has recovered.
 const EXPLORE_EVERY: u64 = 32;
 
-/// Orders candidates: zones that are well before those that are not, those of ordinary speed before slow ones, and among those the
-/// configured preference (nearest first). `number` counts reads.
+/// Orders candidates by health, then by whether they are slow, then by the configured preference (nearest first). `number` is a
+/// running count of reads.
 #[must_use]
 pub fn rank(preference: &[ZoneIndex; ZONE_COUNT], candidates: &[Candidate], number: u64) -> Vec<ZoneIndex> {
     let explores = number.is_multiple_of(EXPLORE_EVERY);
@@ -47,18 +47,18 @@ pub fn rank(preference: &[ZoneIndex; ZONE_COUNT], candidates: &[Candidate], numb
     ranked.into_iter().map(|(_, _, _, zone)| zone).collect()
 }
 
-/// How hedging is bounded.
+/// Limits of hedged reads.
 #[derive(Debug, Clone)]
 pub struct HedgeConfig {
-    /// The percentile of recent reads after which the next zone is asked too.
+    /// The latency percentile after which a hedged read is sent.
     pub percent: u32,
-    /// Never sooner.
+    /// The minimum delay before a hedged read.
     pub after_min: Duration,
-    /// Never later: also the delay while too little is known.
+    /// The maximum delay, which also applies while there are too few samples.
     pub after_max: Duration,
-    /// Second requests per 100 reads, on average; failures are not counted, they always move on.
+    /// The average number of hedged reads per 100 reads. Retries after a failure are not limited.
     pub per_hundred: u64,
-    /// After this long without an answer the next zone is asked whatever the budget says.
+    /// After this time without a response, the next zone is read regardless of the budget.
     pub give_up_after: Duration,
 }
 
@@ -74,11 +74,11 @@ impl Default for HedgeConfig {
     }
 }
 
-/// Samples below which a percentile says nothing.
+/// The minimum number of samples for a meaningful percentile.
 const SAMPLES_MIN: u32 = 16;
 
-/// How long to wait for a zone before the next one is asked too: as long as it would take to have an answer from either of them nearly
-/// always. A zone that has become slow is thus measured by the next one, and not by itself.
+/// The delay before a hedged read: the lower of the two zones' high percentiles. A zone that has become slow is therefore
+/// measured against the next zone and not against itself.
 #[must_use]
 pub fn hedge_after(config: &HedgeConfig, asked: &Latency, next: &Latency) -> Duration {
     [asked, next]
@@ -89,62 +89,63 @@ pub fn hedge_after(config: &HedgeConfig, asked: &Latency, next: &Latency) -> Dur
         .map_or(config.after_max, |high| high.clamp(config.after_min, config.after_max))
 }
 
-/// One read of one span, from its first request to its last.
+/// The state of reading one span from up to three zones.
 #[derive(Debug, Clone)]
 pub struct ReadAttempt {
-    /// Zones in order; those before `next` have been asked.
+    /// The zones in order. Those before `next` have been sent a read.
     zones: Vec<ZoneIndex>,
     next: usize,
     outstanding: usize,
     last_asked: Duration,
 }
 
-/// What to do next in a read.
+/// The next action of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadStep {
-    /// Ask this zone.
+    /// Read from this zone.
     Ask(ZoneIndex),
-    /// Ask this zone if the hedging budget allows, else wait on.
+    /// Read from this zone if the hedging budget allows it, and otherwise keep waiting.
     Hedge(ZoneIndex),
-    /// Wait for an answer, at most until then (for ever when `None`).
+    /// Wait for a response until this time, or indefinitely for `None`.
     Wait(Option<Duration>),
     /// No zone is left.
     Exhausted,
 }
 
 impl ReadAttempt {
-    /// A read that will ask these zones in order.
+    /// Creates a read that tries these zones in order.
     #[must_use]
     pub fn new(zones: Vec<ZoneIndex>) -> Self {
         Self { zones, next: 0, outstanding: 0, last_asked: Duration::ZERO }
     }
 
-    /// The zone was asked.
+    /// Records that the read was sent to the next zone.
     pub fn asked(&mut self, now: Duration) {
         self.next += 1;
         self.outstanding += 1;
         self.last_asked = now;
     }
 
-    /// The zone that would be asked next.
+    /// The next zone to try.
     #[must_use]
     pub fn upcoming(&self) -> Option<ZoneIndex> {
         self.zones.get(self.next).copied()
     }
 
-    /// Zones that were asked before this one.
+    /// The zones that were tried before this one.
     #[must_use]
     pub fn asked_before(&self, zone: ZoneIndex) -> &[ZoneIndex] {
         let place = self.zones.iter().position(|other| *other == zone).unwrap_or(0);
         self.zones.get(..place).unwrap_or_default()
     }
 
-    /// A zone that was asked failed, or its bytes did not verify.
+    /// Records that a read failed or its data did not verify.
     pub fn failed(&mut self) {
         self.outstanding = self.outstanding.saturating_sub(1);
     }
 
-    /// Decides. `hedge_after` is how long the zone asked last may take; `hedge_denied` that the budget has refused already.
+    /// Returns the next action. `hedge_after` is the time allowed for the latest read. `hedge_denied` means that the budget has
+    /// already denied a hedge.
     #[must_use]
     pub fn step(&self, now: Duration, hedge_after: Duration, give_up_after: Duration, hedge_denied: bool) -> ReadStep {
         let Some(next) = self.zones.get(self.next).copied() else {
@@ -157,7 +158,7 @@ impl ReadAttempt {
         if now >= give_up_at {
             return ReadStep::Ask(next);
         }
-        // At most one request beside the first, except past the point of giving up.
+        // Allow only one hedged read at a time before the timeout.
         let hedge_at = self.last_asked + hedge_after;
         if self.outstanding > 1 || hedge_denied {
             return ReadStep::Wait(Some(give_up_at));
@@ -188,7 +189,7 @@ mod tests {
         assert_eq!(rank([true; 3], [None; 3]), preference);
         assert_eq!(rank([true; 3], [Some(1), Some(1), Some(5)]), preference, "small differences are noise");
         assert_eq!(rank([true; 3], [Some(2), Some(2), Some(50)]), [ZoneIndex(0), ZoneIndex(1), ZoneIndex(2)], "slow one last");
-        assert_eq!(rank([true, true, false], [None; 3]), [ZoneIndex(0), ZoneIndex(1), ZoneIndex(2)], "one that is away last");
+        assert_eq!(rank([true, true, false], [None; 3]), [ZoneIndex(0), ZoneIndex(1), ZoneIndex(2)], "offline one last");
         assert_eq!(rank([false; 3], [None; 3]), preference, "none is left out");
         let slow = candidates([true; 3], [Some(2), Some(2), Some(50)]);
         let first = (0..64).filter(|number| super::rank(&preference, &slow, *number)[0] == ZoneIndex(2)).count();

@@ -1,11 +1,11 @@
-//! Bringing blobs back to three zones, and replacing damaged copies.
+//! Restores blobs to three copies and replaces corrupt copies.
 //!
-//! The index of incomplete blobs is the one list of work: commits without a full mask are on it from the start, damage is put on it before
-//! it is repaired, and blobs of a zone that lost its memory come on it as the rebuild cursor passes (B2). Every byte that is copied has been
-//! verified (B1); every copy is named under this gateway's session, or deleted again (B4).
+//! The index of incomplete blobs is the only work list. A blob enters it when it is committed with a missing copy, when a corrupt
+//! copy is removed from its record, or when the rebuild cursor of a zone that lost its data passes it (B2). Every copied byte is
+//! verified (B1). Every new copy is registered under this gateway's session or deleted again (B4).
 //!
-//! A place is taken off a record only after another copy of the same chunk has been read whole and verified in that moment: a zone that
-//! wrongly says "no such chunk" to everything costs work, and no data.
+//! A copy is removed from its record only just after another copy of the chunk has been read and verified in full. A zone that
+//! wrongly reports every chunk as missing therefore causes extra work but no data loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,24 +27,24 @@ use crate::session::WriterSession;
 use crate::tasks::{Pauses, run_rounds};
 use crate::works::Work;
 
-/// How much repair may take.
+/// Limits and timing of repair.
 #[derive(Debug, Clone)]
 pub struct RepairConfig {
-    /// Stored bytes a second, read from one zone and written to others.
+    /// The rate limit in stored bytes that are read for copying.
     pub bytes_per_second: u64,
-    /// Blobs that are repaired at a time. Each holds one chunk in memory.
+    /// The number of blobs that are repaired concurrently. Each holds one chunk in memory.
     pub blobs_at_once: usize,
-    /// Blobs in a page.
+    /// Blobs per page.
     pub page: usize,
-    /// Reports of damage that one tick sees to.
+    /// The number of corruption reports that one tick handles.
     pub damage_at_once: usize,
-    /// How long until chunks without a good copy are looked at again: a zone that was away may have one.
+    /// The interval between rechecks of chunks without a good copy. A zone that was offline may have one.
     pub lost_pause: Duration,
-    /// How long a blob may be incomplete before it is repaired, so that stragglers need not race it.
+    /// How long a blob may be incomplete before it is repaired, so that repair does not race with stragglers.
     pub settle: Duration,
-    /// The pause when there is nothing to do.
+    /// The polling interval when there is nothing to repair.
     pub idle_pause: Duration,
-    /// Chunks whose places are named in one addition.
+    /// The maximum number of copies that one commit registers.
     pub additions_max: usize,
 }
 
@@ -63,75 +63,75 @@ impl Default for RepairConfig {
     }
 }
 
-/// How repair is going.
+/// Repair counters since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RepairProgress {
-    /// Incomplete blobs that were seen in the current or last walk over the index.
+    /// Incomplete blobs in the last scan of the index.
     pub incomplete_seen: u64,
-    /// Copies that were made and named.
+    /// Copies that were written and registered.
     pub copies_made: u64,
-    /// Stored bytes of them.
+    /// Their stored bytes.
     pub bytes_copied: u64,
-    /// Copies that another was quicker with, or whose blob was gone: deleted again.
+    /// Copies that were deleted again because another gateway was faster or the blob was gone.
     pub copies_refused: u64,
-    /// Copies that could not be made now; they are tried again.
+    /// Failed copies, which are retried.
     pub copies_failed: u64,
-    /// Copies that were reported as damaged and have not been seen to.
+    /// Corruption reports that have not been handled yet.
     pub damage_waiting: u64,
-    /// Damaged copies that were taken off their records.
+    /// Corrupt copies that were removed from their records.
     pub damage_cleared: u64,
-    /// Reports of damage that a second look did not confirm.
+    /// Corruption reports that a second read did not confirm.
     pub damage_unconfirmed: u64,
-    /// Chunks of which no good copy was found at the last look, each once. Anything but 0 needs a person.
+    /// Distinct chunks that had no good copy at the last check. Any value above 0 needs an administrator.
     pub chunks_without_copy: u64,
-    /// Whether a zone that lost its memory is being walked for (B2).
+    /// Whether a zone that lost its data is being rebuilt (B2).
     pub rebuilding: bool,
 }
 
 struct State {
     from: Option<Bytes>,
-    /// When incomplete blobs were first seen, for those that may still settle.
+    /// When each recent incomplete blob was first seen.
     first_seen: BTreeMap<BlobId, Duration>,
     seen_in_walk: u64,
-    /// When chunks without a good copy were last looked at, and up to which report.
+    /// The time of the last recheck of chunks without a good copy, and its cursor.
     lost_seen: (Duration, Option<DamageReport>),
 }
 
-/// What came of a look at a copy that was reported as damaged.
+/// The result of checking a copy that was reported as corrupt.
 enum Seen {
-    /// It is well, or nobody's any more, or another was made in its place.
+    /// The copy is good, is no longer referenced, or has been replaced.
     Settled,
-    /// Its zone does not answer.
+    /// Its zone does not respond.
     Unknown,
-    /// It is damaged, and no other copy can be read.
+    /// It is corrupt, and no other copy is readable.
     Lost,
 }
 
-/// Copies that are remembered for being looked at again, of chunks that have no good one.
+/// The maximum number of corrupt copies that are remembered for rechecking.
 const LOST_MAX: usize = 16_384;
 
-/// Blobs that are remembered for settling; beyond, they are taken for settled.
+/// The maximum number of blobs whose first sighting is remembered. Further blobs are repaired without delay.
 const FIRST_SEEN_MAX: usize = 16_384;
 
-/// Repairs.
+/// The repair job.
 pub struct RepairWorker {
     replicator: Arc<Replicator>,
     config: RepairConfig,
     state: tokio::sync::Mutex<State>,
     pace: Mutex<Pace>,
     progress: Mutex<RepairProgress>,
-    /// Damaged copies of chunks of which no other can be read.
+    /// Corrupt copies of chunks that have no other readable copy.
     lost: Mutex<BTreeSet<DamageReport>>,
 }
 
-/// Zones that a chunk should be copied to, of those that can take copies now. Pure.
+/// The available zones that lack a copy of the chunk.
 #[must_use]
 pub fn zones_to_fill(chunk: &ChunkRecord, incarnations: &Incarnations, available: ZoneSet) -> Vec<ZoneIndex> {
     chunk.missing(incarnations).iter().filter(|zone| available.contains(*zone)).collect()
 }
 
 impl RepairWorker {
-    /// A worker over this gateway's replica layer. One per gateway: it sees to the reports of damage.
+    /// Creates a worker. Each gateway needs one, because it handles that gateway's corruption reports.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: RepairConfig) -> Self {
         let pace = Pace::new(config.bytes_per_second, config.bytes_per_second);
@@ -150,7 +150,7 @@ impl RepairWorker {
         }
     }
 
-    /// How it is going.
+    /// The current counters.
     #[must_use]
     pub fn progress(&self) -> RepairProgress {
         let lost: BTreeSet<ChunkId> = self.lost.lock().iter().map(|report| report.id).collect();
@@ -158,14 +158,14 @@ impl RepairWorker {
         RepairProgress { damage_waiting, chunks_without_copy: lost.len() as u64, ..*self.progress.lock() }
     }
 
-    /// Ticks until told to stop.
+    /// Runs until shutdown.
     pub async fn run(&self, shutdown: watch::Receiver<bool>) {
         let pauses = Pauses { busy: Duration::ZERO, idle: self.config.idle_pause };
-        run_rounds(shutdown, pauses, "repair waits for the catalog", || self.tick()).await;
+        run_rounds(shutdown, pauses, "repair is paused until the catalog is available", || self.tick()).await;
     }
 
-    /// One round: some reports of damage, a step of rebuilding, a page of incomplete blobs. Says whether another round at once would
-    /// find more to do.
+    /// Handles some corruption reports, advances rebuilds by one step, and repairs one page of incomplete blobs. Returns whether
+    /// more work is ready.
     pub async fn tick(&self) -> PortResult<bool> {
         let mut state = self.state.lock().await;
         let incarnations = self.replicator.refresh_incarnations().await?;
@@ -198,7 +198,7 @@ impl RepairWorker {
         let more_pages = page.next.is_some();
         if !more_pages {
             self.progress.lock().incomplete_seen = std::mem::take(&mut state.seen_in_walk);
-            // What settled long ago has been repaired, or is taken for settled at once when it comes again.
+            // Forget old sightings. Those blobs have usually been repaired, and any others wait once more.
             let forget_before = now.saturating_sub(self.config.settle * 16);
             state.first_seen.retain(|_, seen| *seen >= forget_before);
         }
@@ -206,7 +206,7 @@ impl RepairWorker {
         Ok(more_damage || rebuilding || more_pages || made > 0)
     }
 
-    /// Zones that can take copies: there, in the incarnation that the catalog knows, and well.
+    /// The zones that can accept copies: online, healthy, and in the incarnation that the catalog knows.
     fn available(&self, incarnations: &Incarnations) -> ZoneSet {
         let zones = &self.replicator.zones;
         ZoneIndex::ALL
@@ -227,7 +227,7 @@ impl RepairWorker {
         self.config.settle.is_zero()
     }
 
-    /// Copies what the blob lacks, chunk by chunk, and says how many copies were named.
+    /// Writes the blob's missing copies, one chunk at a time. Returns the number that were registered.
     async fn repair_blob(
         &self,
         blob: &Blob,
@@ -263,7 +263,7 @@ impl RepairWorker {
         named
     }
 
-    /// A verified copy of a chunk from whichever zone has one (B1), damaged ones reported.
+    /// Reads a verified copy of a chunk from any zone that has one (B1), and reports corrupt copies.
     async fn good_copy(
         &self,
         blob: &Blob,
@@ -286,18 +286,18 @@ impl RepairWorker {
                 Err(CopyError::Damaged(_)) => {
                     let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
                     let report = DamageReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
-                    // Copies of a chunk that is damaged everywhere would else have each other looked at again without end.
+                    // Otherwise the copies of a chunk that is corrupt in all zones would trigger each other's checks forever.
                     if except.is_empty() || !self.replicator.damage.lock().knows(&report) {
                         self.replicator.report_damage_unless_moved(report).await;
                     }
                 }
-                Err(error) => tracing::debug!(?zone, %error, "a copy cannot be read for repair"),
+                Err(error) => tracing::debug!(?zone, %error, "cannot read a copy for repair"),
             }
         }
         None
     }
 
-    /// Writes a copy under the session that it will be named under: the collector leaves it alone for as long as that is open.
+    /// Writes a copy under the session that will register it. The garbage collector ignores the copy while that session is open.
     async fn write_copy(
         &self,
         session: &WriterSession,
@@ -309,14 +309,14 @@ impl RepairWorker {
         match self.replicator.zones.write(zone, session.id(), id, pieces.to_vec()).await {
             Ok(placed) => Some((Replica { incarnation: placed.incarnation, locator: placed.locator }, bytes)),
             Err(error) => {
-                tracing::debug!(%zone, %error, "a copy could not be made");
+                tracing::debug!(%zone, %error, "cannot write a repaired copy");
                 self.progress.lock().copies_failed += 1;
                 None
             }
         }
     }
 
-    /// Names copies under the session that was open before they were written (B4). Says how many were named.
+    /// Registers copies under the session that wrote them (B4). Returns the number that were registered.
     async fn name_copies(
         &self,
         session: &Arc<WriterSession>,
@@ -326,7 +326,7 @@ impl RepairWorker {
     ) -> u64 {
         let bytes: u64 = copies.iter().map(|(_, _, bytes)| bytes).sum();
         let count = copies.len() as u64;
-        // One addition for each copy: those that were made by others meanwhile do not hold the rest up.
+        // Use one request per copy, so that a copy that another gateway has already made does not block the rest.
         let additions: Vec<AddLocators> = copies
             .into_iter()
             .map(|(ordinal, replica, _)| AddLocators { blob, zone, places: vec![(ordinal, replica)] })
@@ -334,8 +334,8 @@ impl RepairWorker {
         let outcomes = match self.replicator.catalog.add_locators(session.id(), additions.clone()).await {
             Ok(outcomes) => outcomes,
             Err(error) => {
-                // Whether they are named is not known: they are not deleted.
-                tracing::debug!(%error, "copies were made, and whether they are named is not known");
+                // The copies may be referenced, so they must not be deleted.
+                tracing::debug!(%error, "the outcome of registering repaired copies is unknown");
                 self.progress.lock().copies_failed += count;
                 return 0;
             }
@@ -358,20 +358,20 @@ impl RepairWorker {
         added
     }
 
-    /// Sees to some reports of damage; says whether more wait.
+    /// Handles some corruption reports. Returns whether more are queued.
     async fn see_to_damage(&self, session: &Arc<WriterSession>) -> PortResult<bool> {
         let queue = &self.replicator.damage;
         let reports = queue.lock().first(self.config.damage_at_once);
         for report in reports {
             let seen = self.see_to_one(&report, session).await;
-            // Also after an error: one row that cannot be read must not keep the others waiting. Scrub or the next read finds the copy again.
+            // Dequeue it even after an error, so that an unreadable row blocks nothing. The scrub or a read finds the copy again.
             queue.lock().done(&report);
             self.note(report, &seen?);
         }
         Ok(queue.lock().len() > 0)
     }
 
-    /// Looks again, now and then, at copies of chunks that had no good one: their blob may be gone, or another zone back.
+    /// Periodically rechecks chunks that had no good copy. The blob may have been deleted, or another zone may be back.
     async fn look_at_lost(&self, state: &mut State, session: &Arc<WriterSession>) -> PortResult<()> {
         let now = self.replicator.zones.now();
         let (seen_at, from) = &state.lost_seen;
@@ -386,7 +386,7 @@ impl RepairWorker {
         let has_more = reports.len() == self.config.damage_at_once;
         state.lost_seen = (now, reports.last().filter(|_| has_more).cloned());
         for report in reports {
-            // One row that cannot be read must not keep the others waiting.
+            // An unreadable row must not block the others.
             if let Ok(seen) = self.see_to_one(&report, session).await {
                 self.note(report, &seen);
             }
@@ -401,7 +401,7 @@ impl RepairWorker {
             Seen::Unknown => {}
             Seen::Lost if lost.contains(&report) || lost.len() >= LOST_MAX => {}
             Seen::Lost => {
-                tracing::error!(chunk = ?report.id, zone = %report.zone, "no good copy of a damaged chunk can be read now");
+                tracing::error!(chunk = ?report.id, zone = %report.zone, "a chunk is corrupt and no zone has a readable good copy");
                 lost.insert(report);
             }
         }
@@ -420,13 +420,14 @@ impl RepairWorker {
             return Ok(Seen::Settled);
         }
         if chunk.replica(report.zone, &incarnations) != Some(&replica) {
-            // That copy is given up, with its zone's disk perhaps. Where it was the last that there was, what it held is still lost.
+            // The copy is no longer referenced, perhaps because its disk was replaced. If it was the last one, the chunk is still
+            // lost.
             let was_lost = self.lost.lock().contains(report);
             let is_lost =
                 was_lost && self.good_copy(&blob, report.id.ordinal, chunk, &incarnations, ZoneSet::EMPTY).await.is_none();
             return Ok(if is_lost { Seen::Lost } else { Seen::Settled });
         }
-        // A second look: a bit may have flipped on its way here.
+        // Read it again, because a bit may have flipped in transit.
         let zones = &self.replicator.zones;
         match copy::read_stored(zones, report.zone, &replica, &blob, report.id.ordinal, chunk).await {
             Ok(_) => {
@@ -434,7 +435,7 @@ impl RepairWorker {
                 return Ok(Seen::Settled);
             }
             Err(CopyError::Damaged(_)) => {}
-            // Not known now: scrub or the next read finds it again.
+            // The state is unknown. The scrub or a read finds the copy again.
             Err(CopyError::Away(_) | CopyError::Record(_)) => return Ok(Seen::Unknown),
         }
         let itself: ZoneSet = [report.zone].into_iter().collect();
@@ -442,7 +443,7 @@ impl RepairWorker {
             return Ok(Seen::Lost);
         };
         let clearance = ClearLocators { blob: blob.id, zone: report.zone, places: vec![(report.id.ordinal, replica.clone())] };
-        // From here on the damage is written down (invariant 5), whatever happens to this gateway.
+        // After this commit the missing copy is recorded (invariant 5), even if this gateway crashes.
         let cleared = self.replicator.catalog.clear_locators(vec![clearance]).await?;
         if cleared != [true] {
             return Ok(Seen::Settled);

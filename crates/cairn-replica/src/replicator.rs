@@ -1,4 +1,4 @@
-//! What writers, readers and workers of one gateway share.
+//! The state that the writers, readers and background jobs of one gateway share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
@@ -21,35 +21,36 @@ use crate::tasks::TaskGroup;
 use crate::works::Works;
 use crate::zones::Zones;
 
-/// Limits and pauses. Every limit is explicit; the defaults are for a gateway of one machine.
+/// Limits and timing of the data path. The defaults suit a gateway in embedded mode.
 #[derive(Debug, Clone)]
 pub struct ReplicatorConfig {
-    /// Memory of all bodies on their way in, bytes.
+    /// The memory for all uploads together, in bytes.
     pub write_memory: usize,
-    /// Memory of all bodies on their way out, bytes; what pieces of reads are sized by.
+    /// The memory for all downloads together, in bytes. It determines the size of read pieces.
     pub read_memory: usize,
-    /// Memory for what is read again and again, bytes; 0 for none. It pays where zones are other machines.
+    /// The size of the chunk cache in bytes, or 0 to disable it. The cache helps when zones are on other machines.
     pub chunk_cache_memory: usize,
-    /// Chunks in a blob; a longer body becomes several blobs.
+    /// The maximum number of chunks per blob. A longer body becomes several blobs.
     pub blob_chunks_max: usize,
-    /// Chunks of one body, which the catalog would refuse with more; a body whose length was declared keeps within it.
+    /// The catalog's limit on the chunks of one body. A body of declared length stays within it.
     pub content_chunks_max: usize,
-    /// How chunks are placed.
+    /// Timeouts and backoff for chunk writes.
     pub placement: PlacementConfig,
-    /// How reads are hedged.
+    /// Limits of hedged reads.
     pub hedge: HedgeConfig,
-    /// Zones in the order in which reads prefer them, nearest first.
+    /// The zones in order of read preference, nearest first.
     pub preference: [ZoneIndex; ZONE_COUNT],
-    /// How often a read starts over when no zone answers.
+    /// The maximum number of read attempts when no zone responds.
     pub read_rounds_max: u32,
-    /// The pause before a read starts over; doubled each time.
+    /// The initial backoff between read attempts. It doubles each time.
     pub read_pause: Duration,
-    /// How long after its condemnation a blob's chunks stay (B5): reads older than half of it recheck their version (S4).
+    /// How long the chunks of a blob that is pending deletion are kept (B5). Reads older than half of it recheck their version
+    /// (S4).
     pub garbage_grace: Duration,
-    /// How long late copies are gathered before they are folded in (B4).
+    /// How long stragglers are batched before they are registered (B4).
     pub fold_delay: Duration,
-    /// Late copies that may wait to be folded in, copies that may wait to be deleted, reports of damage that may wait, each. What exceeds
-    /// it is left to repair, collector and scrub.
+    /// The capacity of each queue: stragglers, deletes and corruption reports. Overflow is left to repair, garbage collection and
+    /// scrub.
     pub queue_max: usize,
 }
 
@@ -73,57 +74,57 @@ impl Default for ReplicatorConfig {
     }
 }
 
-/// A copy that did not verify, or that its zone no longer has.
+/// A copy that failed verification or is missing from its zone.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DamageReport {
     /// The chunk.
     pub id: ChunkId,
     /// The zone.
     pub zone: ZoneIndex,
-    /// The life of the zone that the record names.
+    /// The incarnation in the blob's record.
     pub incarnation: Incarnation,
-    /// The place that the record names.
+    /// The locator in the blob's record.
     pub locator: Locator,
 }
 
 impl DamageReport {
-    /// The place that the record names.
+    /// The copy as the blob's record references it.
     #[must_use]
     pub fn replica(&self) -> Replica {
         Replica { incarnation: self.incarnation, locator: self.locator.clone() }
     }
 }
 
-/// Whether this record names the copy.
+/// Whether the record references the reported copy.
 fn names(blob: Option<&Blob>, report: &DamageReport) -> bool {
-    // What is condemned may be deleted already where its record still names it.
+    // A blob that is pending deletion may reference copies that have already been deleted.
     let chunk = blob.filter(|blob| !blob.condemned).and_then(|blob| blob.chunk(report.id.ordinal));
     let named = chunk.and_then(|chunk| chunk.replicas.get(report.zone.get())?.as_ref());
     named.is_some_and(|named| named.incarnation == report.incarnation && named.locator == report.locator)
 }
 
-/// What happened, as rising counts.
+/// Counters of the data path since startup.
 #[derive(Debug, Default)]
 pub struct Counters {
-    /// Chunks that became safe.
+    /// Chunks that reached a quorum.
     pub chunks_written: AtomicU64,
-    /// Chunks for which no quorum was found.
+    /// Chunks that did not reach a quorum.
     pub chunks_failed: AtomicU64,
-    /// Late copies named on their blobs.
+    /// Stragglers that were registered.
     pub stragglers_folded: AtomicU64,
-    /// Late copies that were refused, and deleted.
+    /// Stragglers that were rejected and deleted.
     pub stragglers_refused: AtomicU64,
-    /// Writes given up because their zone was too slow.
+    /// Writes that were abandoned because their zone was too slow.
     pub writes_abandoned: AtomicU64,
-    /// Copies deleted because nothing names them.
+    /// Unreferenced copies that their writer deleted.
     pub copies_discarded: AtomicU64,
-    /// Reads that asked a second zone for lack of an answer.
+    /// Hedged reads.
     pub reads_hedged: AtomicU64,
-    /// Data bytes that readers took from memory.
+    /// Data bytes that were read from the chunk cache.
     pub bytes_from_cache: AtomicU64,
-    /// Data bytes that readers took from zones.
+    /// Data bytes that were read from zones.
     pub bytes_from_zones: AtomicU64,
-    /// Copies found damaged, each once.
+    /// Distinct corrupt copies that were found.
     pub damage_found: AtomicU64,
 }
 
@@ -133,29 +134,29 @@ impl Counters {
     }
 }
 
-/// A rule that is left out, so that a test can show what it is for. Never set outside of tests.
+/// A rule that a test disables to show that it is needed. Never set in production.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[cfg_attr(not(test), allow(dead_code, reason = "only tests leave a rule out"))]
+#[cfg_attr(not(test), allow(dead_code, reason = "only tests disable a rule"))]
 pub(crate) enum LeftOut {
-    /// B1: frames are not verified before their bytes leave.
+    /// B1: frames are returned without verification.
     Verifying,
-    /// B3: answers of any incarnation count.
+    /// B3: acknowledgements from any incarnation count.
     Incarnations,
     /// S2: chunks of open sessions are collected.
     OpenSessions,
-    /// S1 with B4: a copy is judged by the session in its chunk's id, not by that of whoever wrote the copy.
+    /// S1, B4: a copy is evaluated by the session in its chunk ID and not by the session that wrote it.
     WritersSession,
-    /// S2: it is asked first what is named, and sessions are closed and looked at after that.
+    /// S2: references are checked before sessions are closed and listed.
     ClosingFirst,
-    /// S2: orphans are deleted without asking whether they are named.
+    /// S2: copies are deleted without a check for references.
     Naming,
-    /// B4: a chunk that is moved is deleted where it was before the new place is named.
+    /// B4: a moved chunk's old copy is deleted before the new one is registered.
     NamingFirst,
-    /// L7: a suspect place is acquitted without a look at what should be in it.
+    /// L7: a quarantined volume is released without reading its copies.
     Looking,
-    /// L7: a suspect place is acquitted although something in it could not be read.
+    /// L7: a quarantined volume is released although some copies were unreadable.
     Unread,
-    /// L7 with S2: a suspect place is acquitted while sessions are open that may yet name what it has forgotten.
+    /// L7, S2: a quarantined volume is released while open sessions can still register copies that it lost.
     OpenWriters,
 }
 
@@ -169,7 +170,7 @@ pub struct Replicator {
     pub(crate) budget: Arc<MemoryBudget>,
     pub(crate) chunk_cache: Option<ChunkCache>,
     pub(crate) readers: AtomicUsize,
-    /// Counts reads of pieces.
+    /// A running count of piece reads.
     pub(crate) reads: AtomicU64,
     pub(crate) tasks: TaskGroup,
     pub(crate) counters: Counters,
@@ -182,13 +183,13 @@ pub struct Replicator {
     pub(crate) works: Works,
 }
 
-/// What a hedge costs, in the unit in which a read earns `per_hundred`.
+/// The cost of a hedged read, in the unit of which each read earns `per_hundred`.
 const HEDGE_COST: i64 = 100;
-/// Hedges that may be saved up.
+/// The maximum burst of hedged reads.
 const HEDGES_SAVED: i64 = 16;
 
 impl Replicator {
-    /// Starts the replica layer. To be called within a tokio runtime; no session is open yet (see [`crate::session::SessionKeeper`]).
+    /// Starts the replica layer. Must be called in a Tokio runtime. No session is open until [`crate::SessionKeeper`] opens one.
     #[must_use]
     pub fn start(zones: Arc<Zones>, catalog: Arc<dyn BlobCatalog>, config: ReplicatorConfig) -> Arc<Self> {
         let (folds, folds_taken) = mpsc::channel(config.queue_max.max(1));
@@ -223,8 +224,8 @@ impl Replicator {
         replicator
     }
 
-    /// Whether a test has left this rule out.
-    #[cfg_attr(not(test), allow(clippy::unused_self, reason = "only tests leave a rule out"))]
+    /// Whether a test has disabled this rule.
+    #[cfg_attr(not(test), allow(clippy::unused_self, reason = "only tests disable a rule"))]
     pub(crate) fn leaves_out(&self, rule: LeftOut) -> bool {
         #[cfg(test)]
         return *self.left_out.lock() == Some(rule);
@@ -241,26 +242,26 @@ impl Replicator {
         &self.zones
     }
 
-    /// The memory of bodies on their way in.
+    /// The memory budget for uploads.
     #[must_use]
     pub fn budget(&self) -> &Arc<MemoryBudget> {
         &self.budget
     }
 
-    /// What happened so far.
+    /// The counters since startup.
     #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// Ends all background work at once, as a crash would. What is under way becomes garbage for the collector.
+    /// Aborts all background tasks, as a crash would. In-flight writes become garbage.
     pub fn abort(&self) {
         self.tasks.abort();
     }
 
-    /// Waits until no write and no late copy is under way, at most this long: to be called on shutdown, before the session is closed.
+    /// Waits up to `at_most` for in-flight writes and stragglers. Call it at shutdown, before the session is closed.
     pub async fn drain(&self, at_most: Duration) {
-        /// The workers that always run: one folds, one a zone deletes.
+        /// The permanent tasks: one registers stragglers, and one per zone deletes copies.
         const RESIDENT: usize = 1 + ZONE_COUNT;
         let end = tokio::time::Instant::now() + at_most;
         while tokio::time::Instant::now() < end {
@@ -273,35 +274,35 @@ impl Replicator {
         }
     }
 
-    /// The session that new writes belong to; `None` while there is none: writes are refused.
+    /// The session for new writes. Writes are rejected while there is none.
     #[must_use]
     pub fn session(&self) -> Option<Arc<WriterSession>> {
         self.session.lock().clone()
     }
 
-    /// Replaces the session that new writes belong to. Writes under way keep theirs.
+    /// Replaces the session for new writes. In-flight writes keep theirs.
     pub fn set_session(&self, session: Option<Arc<WriterSession>>) {
         *self.session.lock() = session;
     }
 
-    /// The current incarnations as last heard from the catalog.
+    /// The incarnations that the catalog last reported.
     #[must_use]
     pub fn incarnations(&self) -> Incarnations {
         *self.incarnations.lock()
     }
 
-    /// Asks the catalog for the current incarnations.
+    /// Reloads the current incarnations from the catalog.
     pub async fn refresh_incarnations(&self) -> PortResult<Incarnations> {
         let fresh = self.catalog.incarnations().await?;
         let mut known = self.incarnations.lock();
-        // Answers may overtake each other; incarnations only rise.
+        // Responses can arrive out of order, and incarnations only increase.
         for (known, fresh) in known.iter_mut().zip(fresh) {
             *known = (*known).max(fresh);
         }
         Ok(*known)
     }
 
-    /// Whether an answer of this incarnation counts (B3), to the best of present knowledge: the commit judges again.
+    /// Whether an acknowledgement from this incarnation counts (B3), as far as this gateway knows. The commit checks again.
     pub(crate) async fn counts(&self, zone: ZoneIndex, incarnation: Incarnation) -> bool {
         let is_current =
             |known: Incarnations| known.get(zone.get()) == Some(&incarnation) || self.leaves_out(LeftOut::Incarnations);
@@ -311,36 +312,36 @@ impl Replicator {
         self.refresh_incarnations().await.is_ok_and(is_current)
     }
 
-    /// Has a late copy named on its blob, some time soon.
+    /// Queues a straggler for registration.
     pub(crate) fn fold_soon(&self, fold: Fold) {
-        // When the queue is full the blob stays in the index of incomplete blobs and the copy is garbage: repair and collector.
+        // If the queue is full, repair completes the blob and the garbage collector removes this copy.
         let _ = self.folds.try_send(fold);
     }
 
-    /// Has a copy deleted that nothing names and nothing will, some time soon.
+    /// Queues the deletion of a copy that will never be referenced.
     pub(crate) fn delete_soon(&self, zone: ZoneIndex, replica: Replica, id: ChunkId) {
         if let Some(queue) = self.deletes.get(zone.get()) {
-            // When the queue is full the collector finds it.
+            // If the queue is full, the garbage collector removes the copy.
             let _ = queue.try_send((replica, id));
         }
     }
 
-    /// Reports a damaged copy to the repair worker.
+    /// Reports a corrupt copy to the repair worker.
     pub fn report_damage(&self, report: DamageReport) {
-        tracing::warn!(chunk = ?report.id, zone = %report.zone, locator = ?report.locator, "a copy is damaged");
+        tracing::warn!(chunk = ?report.id, zone = %report.zone, locator = ?report.locator, "found a corrupt or missing copy; queued for repair");
         if self.damage.lock().report(report) {
             Counters::add(&self.counters.damage_found, 1);
         }
     }
 
-    /// Reports a copy that its zone did not give, unless its record names another by now: it was moved or repaired since the record was read, and
-    /// nothing is damaged. While the catalog does not say, nothing is reported: whoever looks next finds it again. Says whether it was reported.
+    /// Reports an unreadable copy unless it has since been moved or repaired. If the catalog is unavailable, nothing is reported
+    /// and a later read finds the copy again. Returns whether it was reported.
     pub(crate) async fn report_damage_unless_moved(&self, report: DamageReport) -> bool {
         let fresh = self.catalog.blob(report.id.blob).await;
         fresh.is_ok_and(|fresh| self.report_if_named(fresh.as_deref(), vec![report]))
     }
 
-    /// Reports those of these copies that their record, read after they were looked for, still names. Says whether any was.
+    /// Reports those copies that `fresh`, a record read after the failure, still references. Returns whether any was reported.
     pub(crate) fn report_if_named(&self, fresh: Option<&Blob>, reports: Vec<DamageReport>) -> bool {
         let named: Vec<DamageReport> = reports.into_iter().filter(|report| names(fresh, report)).collect();
         let any = !named.is_empty();
@@ -350,21 +351,20 @@ impl Replicator {
         any
     }
 
-    /// A read earns credit for hedges.
+    /// Adds one read's credit to the hedging budget.
     pub(crate) fn earn_hedge(&self) {
         let most = HEDGE_COST * HEDGES_SAVED;
         let earned = i64::try_from(self.config.hedge.per_hundred).unwrap_or(HEDGE_COST).min(HEDGE_COST);
         let _ = self.hedge_credit.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |credit| Some((credit + earned).min(most)));
     }
 
-    /// Whether the budget allows a hedge.
+    /// Takes one hedged read from the budget, if it allows one.
     pub(crate) fn spend_hedge(&self) -> bool {
         self.hedge_credit
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |credit| (credit >= HEDGE_COST).then_some(credit - HEDGE_COST))
             .is_ok()
     }
 
-    /// A name for a blob of this session.
     pub(crate) fn next_blob(session: &WriterSession) -> BlobId {
         session.next_blob()
     }

@@ -1,11 +1,12 @@
-//! Re-reading everything, so that silent damage is found while other copies are still good (B1).
+//! Periodically reads all data, to find silent corruption while the other copies are still good (B1).
 //!
-//! A walk over all blobs; of each the stored frames of each chunk in each zone are read and verified, at a pace that leaves the zones to the
-//! clients. What is found goes to the repair worker. Copies whose zone did not answer are looked at soon after it does again, and not only by
-//! the next walk.
+//! The scrub scans all blobs and verifies each chunk's stored frames in each zone, at a rate that leaves capacity for clients. It
+//! reports corrupt copies to the repair worker. Copies in an unavailable zone are checked soon after the zone returns, without
+//! waiting for the next scan.
 //!
-//! A walk may take weeks, so how far it has come is noted in the catalog: it goes on from there after a restart, and in another gateway. What was
-//! skipped until then is left to the next walk: a zone that is away must not keep the two others from being read.
+//! A scan can take weeks, so its position is saved in the catalog and it resumes after a restart or on another gateway. The list
+//! of skipped copies is not saved, and those copies then wait for the next scan. An offline zone must not hold up the scan of the
+//! other two.
 
 mod skipped;
 #[cfg(test)]
@@ -26,14 +27,14 @@ use crate::tasks::Stop;
 use crate::works::Work;
 use skipped::{Skipped, Stretch};
 
-/// How much scrubbing may take.
+/// Limits and timing of the scrub.
 #[derive(Debug, Clone)]
 pub struct ScrubConfig {
-    /// Stored bytes a second, all zones together.
+    /// The rate limit in stored bytes, for all zones together.
     pub bytes_per_second: u64,
-    /// Blobs in a page.
+    /// Blobs per page.
     pub page: usize,
-    /// The pause after a whole walk, and when the catalog does not answer.
+    /// The delay between scans. It also caps the delay after a catalog error.
     pub pause: Duration,
 }
 
@@ -43,58 +44,58 @@ impl Default for ScrubConfig {
     }
 }
 
-/// How scrubbing is going. Counts are since the start.
+/// Scrub counters since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ScrubProgress {
-    /// Whole walks so far.
+    /// Finished scans.
     pub walks: u64,
-    /// The last blob that was looked at.
+    /// The last blob that was checked.
     pub after: Option<BlobId>,
-    /// Blobs.
+    /// Blobs that were checked.
     pub blobs: u64,
-    /// Copies that verified.
+    /// Copies that passed verification.
     pub copies_good: u64,
-    /// Copies that were reported.
+    /// Copies that were reported as corrupt.
     pub copies_damaged: u64,
-    /// Copies whose zone did not answer; they are looked at once it does again.
+    /// Copies that could not be read. They are checked when their zone returns.
     pub copies_skipped: u64,
     /// Stored bytes that were read.
     pub bytes: u64,
 }
 
-/// How long the first walk waits for zones that are still being opened.
+/// How long the first scan waits for zones that are still opening.
 const OPENING_MAX: Duration = Duration::from_secs(60);
-/// How often it looks whether they are.
+/// The polling interval during that wait.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// How often it looks, between walks, whether a zone is back whose copies were skipped.
+/// The interval, between scans, of checks for the return of a zone whose copies were skipped.
 const LOOK_FOR_SKIPPED_EVERY: Duration = Duration::from_secs(10);
-/// How often it is noted how far a walk has come.
+/// The interval at which the position is saved.
 const NOTE_EVERY: Duration = Duration::from_secs(60);
 
-/// A walk that is under way.
+/// A running scan.
 #[derive(Clone, Copy)]
 struct Walk {
     /// See [`ScrubBookmark::last_session`].
     last_session: SessionId,
-    /// What the catalog has of it.
+    /// The position that is saved in the catalog.
     noted: Option<ScrubBookmark>,
     noted_at: Duration,
 }
 
-/// Scrubs.
+/// The scrub job.
 pub struct ScrubWorker {
     replicator: Arc<Replicator>,
     config: ScrubConfig,
     pace: Mutex<Pace>,
     skipped: Mutex<Skipped>,
-    /// `None` between walks, and while another gateway walks.
+    /// `None` between scans and while another gateway holds the lease.
     walk: Mutex<Option<Walk>>,
     stop: Stop,
     progress: Mutex<ScrubProgress>,
 }
 
 impl ScrubWorker {
-    /// A worker that goes on where an earlier one got to.
+    /// Creates a worker, which resumes from the saved position.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: ScrubConfig) -> Self {
         let pace = Pace::new(config.bytes_per_second, config.bytes_per_second);
@@ -109,16 +110,16 @@ impl ScrubWorker {
         }
     }
 
-    /// How it is going.
+    /// The current counters.
     #[must_use]
     pub fn progress(&self) -> ScrubProgress {
         *self.progress.lock()
     }
 
-    /// Ticks until told to stop.
+    /// Runs until shutdown.
     pub async fn run(&self, mut shutdown: watch::Receiver<bool>) {
         self.stop.heed(shutdown.clone());
-        // A start opens its zones after this worker: a walk before that would find nobody, and the next one comes after a day.
+        // Startup opens the zones after this worker. An earlier scan would skip everything, and the next one is a day later.
         let zones = &self.replicator.zones;
         let opening = async {
             while !ZoneIndex::ALL.into_iter().all(|zone| zones.incarnation(zone).is_some()) {
@@ -142,7 +143,7 @@ impl ScrubWorker {
                         }
                         Duration::ZERO
                     }),
-                    // Another gateway walks. Should it be gone, this one goes on.
+                    // Another gateway holds the lease. This one takes over if that gateway fails.
                     Ok(false) => {
                         *self.walk.lock() = None;
                         Ok(LOOK_FOR_SKIPPED_EVERY)
@@ -152,7 +153,7 @@ impl ScrubWorker {
                 Err(error) => Err(error),
             };
             let pause = result.unwrap_or_else(|error| {
-                tracing::warn!(%error, "scrubbing waits for the catalog");
+                tracing::warn!(%error, "the scrub is paused until the catalog is available");
                 self.config.pause.min(Duration::from_secs(60))
             });
             tokio::select! {
@@ -163,10 +164,10 @@ impl ScrubWorker {
         }
     }
 
-    /// Scrubs one page of what was skipped in a zone that answers again; says whether there was any.
+    /// Scrubs one page of skipped copies in a zone that is back. Returns whether there were any.
     async fn tick_skipped(&self) -> PortResult<bool> {
         let zones = &self.replicator.zones;
-        // Whether a zone that is there answers is found out by asking: what shut its gate may have been these very reads.
+        // Ignore the circuit breaker, because the scrub's own reads may have tripped it.
         let there: ZoneSet = ZoneIndex::ALL.into_iter().filter(|zone| zones.incarnation(*zone).is_some()).collect();
         let Some((zone, stretch)) = self.skipped.lock().due(there, zones.now()) else {
             return Ok(false);
@@ -191,7 +192,7 @@ impl ScrubWorker {
         Ok(true)
     }
 
-    /// Scrubs one page; says whether the walk goes on.
+    /// Scrubs one page. Returns whether the scan continues.
     pub async fn tick(&self) -> PortResult<bool> {
         self.replicator.refresh_incarnations().await?;
         let last_session = self.walk().await?.last_session;
@@ -221,7 +222,7 @@ impl ScrubWorker {
         Ok(false)
     }
 
-    /// The walk has this blob behind it. Says whether it is still this worker's.
+    /// Advances the scan past this blob. Returns whether this worker still owns the scan.
     async fn passed(&self, blob: BlobId) -> bool {
         {
             let mut progress = self.progress.lock();
@@ -234,7 +235,7 @@ impl ScrubWorker {
         let walk = match self.replicator.catalog.move_scrub_bookmark(walk.noted, noted).await {
             Ok(is_moved) => is_moved.then_some(Walk { noted, noted_at: now, ..walk }),
             Err(error) => {
-                tracing::warn!(%error, "the scrub cannot note how far it has come, and goes on");
+                tracing::warn!(%error, "cannot save the scrub position; continuing");
                 Some(Walk { noted_at: now, ..walk })
             }
         };
@@ -242,7 +243,7 @@ impl ScrubWorker {
         walk.is_some()
     }
 
-    /// The walk that this worker is on; else the one that the catalog knows of, or a new one.
+    /// The worker's current scan. Without one, it resumes the saved scan or starts a new one.
     async fn walk(&self) -> PortResult<Walk> {
         if let Some(walk) = *self.walk.lock() {
             return Ok(walk);
@@ -256,7 +257,7 @@ impl ScrubWorker {
         Ok(*self.walk.lock().insert(Walk { last_session, noted, noted_at: self.replicator.zones.now() }))
     }
 
-    /// Scrubs a blob's copies in these zones; `before` is the blob before it.
+    /// Scrubs a blob's copies in these zones. `before` is the preceding blob.
     async fn scrub_blob(&self, blob: &Blob, before: Option<BlobId>, among: ZoneSet) {
         let incarnations = self.replicator.incarnations();
         for (ordinal, chunk) in blob.numbered_chunks() {
@@ -279,14 +280,14 @@ impl ScrubWorker {
                     Err(CopyError::Damaged(_)) => {
                         let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
                         let report = DamageReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
-                        // The page may be minutes old. (The repair worker looks again, too.)
+                        // The page may be minutes old. The repair worker also checks again.
                         if self.replicator.report_damage_unless_moved(report).await {
                             self.progress.lock().copies_damaged += 1;
                         }
                     }
                     Err(error) => {
                         self.progress.lock().copies_skipped += 1;
-                        // A record that cannot be read is not a zone's.
+                        // An unreadable record is not the zone's fault, so a retry would not help.
                         if matches!(error, CopyError::Away(_)) {
                             self.skipped.lock().skip(zone, before, blob.id);
                         }

@@ -1,8 +1,8 @@
-//! A gateway's writer session (S1): opened before anything is written, kept by heartbeats, and replaced from time to time.
+//! Supervises a gateway's writer session (S1): opens it before any write, sends heartbeats, and rotates it periodically.
 //!
-//! Replacing matters to the collector: it never touches what belongs to an open session, and an orphan waits for every session that was open
-//! when it was first seen ([`crate::collect`]). A gateway that kept one session for months would keep its own garbage for as long. It matters to suspect places as well,
-//! which wait for all sessions that may have written to them ([`crate::suspects`]): soon after one is met the session is replaced out of turn.
+//! Rotation is needed because the garbage collector ignores the copies of open sessions. A gateway that kept one session for
+//! months would keep its garbage for as long. A quarantined volume also waits for all sessions that may have written to it
+//! ([`super::quarantine`]), so the session is rotated early when a volume is quarantined.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::catalog_port::{BlobCatalog, PortError, PortResult};
 use crate::replicator::Replicator;
 
-/// An open session. Whoever writes under it holds it; when nobody does any more, a replaced session is closed.
+/// An open session. Each in-flight write holds a reference, and a replaced session is closed when the last one is dropped.
 #[derive(Debug)]
 pub struct WriterSession {
     id: SessionId,
@@ -26,25 +26,25 @@ pub struct WriterSession {
 }
 
 impl WriterSession {
-    /// A session that the catalog has just opened.
+    /// Wraps a session that the catalog has just opened.
     #[must_use]
     pub fn new(id: SessionId) -> Arc<Self> {
         Arc::new(Self { id, next: AtomicU64::new(1), open: AtomicBool::new(true) })
     }
 
-    /// Its name.
+    /// The session's ID.
     #[must_use]
     pub fn id(&self) -> SessionId {
         self.id
     }
 
-    /// Whether it is not known to be closed. The commit judges (S2).
+    /// Whether the session is open as far as this gateway knows. The commit checks again (S2).
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.open.load(Ordering::Relaxed)
     }
 
-    /// A name for a blob, never given twice.
+    /// Allocates a unique blob ID.
     #[must_use]
     pub fn next_blob(&self) -> BlobId {
         BlobId { session: self.id, counter: self.next.fetch_add(1, Ordering::Relaxed) }
@@ -55,19 +55,19 @@ impl WriterSession {
     }
 }
 
-/// How sessions are kept.
+/// Timing of heartbeats and session rotation.
 #[derive(Debug, Clone)]
 pub struct SessionConfig {
-    /// Between heartbeats. Several must fit in the silence after which the catalog takes a session for dead.
+    /// The interval between heartbeats. Several must fit into the catalog's session timeout.
     pub heartbeat_interval: Duration,
-    /// Without a successful heartbeat for this long, no new write begins. Less than the silence after which the catalog closes a session.
+    /// New writes are rejected after this long without a successful heartbeat. It is shorter than the catalog's session timeout.
     pub silence_max: Duration,
-    /// The age at which a session is replaced.
+    /// The age at which a session is rotated.
     pub replace_after: Duration,
-    /// How long after a place was first met as suspect the session is replaced, if it is older than that. Longer than it takes until all gateways know of the place and one
-    /// of them has noted the newest session: one that was opened before that is waited for.
+    /// The delay between seeing a quarantined volume and rotating an older session. It must allow all gateways to learn of the
+    /// quarantine and one of them to record the newest session, because the release waits for every session up to that one.
     pub replace_after_suspects: Duration,
-    /// How long a replaced session stays for the writes that hold it, before it is closed under them.
+    /// How long a replaced session stays open for in-flight writes before it is closed anyway.
     pub linger_max: Duration,
 }
 
@@ -93,11 +93,11 @@ struct Kept {
 struct State {
     current: Option<Kept>,
     replaced: Vec<Kept>,
-    /// Places that are suspect now, and when each was met.
+    /// The quarantined volumes, and when each was first seen.
     suspects: BTreeMap<(ZoneIndex, u32), Instant>,
 }
 
-/// Opens, keeps and replaces the session of one gateway.
+/// Opens, renews and rotates the session of one gateway.
 pub struct SessionKeeper {
     replicator: Arc<Replicator>,
     catalog: Arc<dyn BlobCatalog>,
@@ -106,25 +106,25 @@ pub struct SessionKeeper {
 }
 
 impl SessionKeeper {
-    /// A keeper without a session.
+    /// Creates a supervisor without a session.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: SessionConfig) -> Self {
         let catalog = Arc::clone(&replicator.catalog);
         Self { replicator, catalog, config, state: Mutex::new(State::default()) }
     }
 
-    /// The sessions that this gateway keeps open: the present one, and replaced ones that something still holds.
+    /// The sessions that this gateway keeps open: the current one, and replaced ones that are still in use.
     #[must_use]
     pub fn kept(&self) -> Vec<SessionId> {
         let state = self.state.lock();
         state.current.iter().chain(&state.replaced).map(|kept| kept.session.id()).collect()
     }
 
-    /// Ticks until told to stop, then closes what it holds.
+    /// Runs until shutdown, then closes its sessions.
     pub async fn run(&self, mut shutdown: watch::Receiver<bool>) {
         while !*shutdown.borrow() {
             if let Err(error) = self.tick().await {
-                tracing::warn!(%error, "the writer session could not be renewed");
+                tracing::warn!(%error, "cannot renew the writer session");
             }
             tokio::select! {
                 biased;
@@ -135,7 +135,7 @@ impl SessionKeeper {
         self.close_all().await;
     }
 
-    /// One round of heartbeats; opens or replaces the session where that is due.
+    /// Sends one round of heartbeats, and opens or rotates the session if that is due.
     pub async fn tick(&self) -> PortResult<()> {
         let _ = self.replicator.refresh_incarnations().await;
         let kept: Vec<Arc<WriterSession>> = {
@@ -144,11 +144,11 @@ impl SessionKeeper {
         };
         let mut failed = Ok(());
         for session in kept {
-            // The answer proves that the session was open when the question was asked, not when the answer came.
+            // The response proves only that the session was open when the request was sent.
             let asked = Instant::now();
-            // A catalog that hangs must not keep a session on offer that it may have closed.
+            // Without a timeout, a hung catalog would leave a session in use that it may have closed.
             let answer = tokio::time::timeout(self.config.silence_max / 2, self.catalog.heartbeat(session.id()));
-            match answer.await.unwrap_or_else(|_| Err(PortError("no answer to a heartbeat".into()))) {
+            match answer.await.unwrap_or_else(|_| Err(PortError("the heartbeat timed out".into()))) {
                 Ok(true) => self.heard(&session, asked),
                 Ok(false) => self.lost(&session),
                 Err(error) => failed = Err(error),
@@ -160,7 +160,7 @@ impl SessionKeeper {
         failed
     }
 
-    /// Closes all sessions, for an orderly end: the collector need not wait for their silence.
+    /// Closes all sessions at shutdown, so that the garbage collector does not have to wait for them to expire.
     pub async fn close_all(&self) {
         self.replicator.set_session(None);
         let state = std::mem::take(&mut *self.state.lock());
@@ -185,12 +185,12 @@ impl SessionKeeper {
         let mut state = self.state.lock();
         state.replaced.retain(|kept| !Arc::ptr_eq(&kept.session, session));
         if state.current.as_ref().is_some_and(|kept| Arc::ptr_eq(&kept.session, session)) {
-            tracing::warn!(session = session.id().0, "the catalog has closed this gateway's session; a new one is opened");
+            tracing::warn!(session = session.id().0, "the catalog closed this gateway's writer session; opening a new one");
             state.current = None;
         }
     }
 
-    /// Gives the current session to new writes, unless it has been silent for too long.
+    /// Makes the current session available to new writes, unless its last heartbeat is too old.
     fn offer(&self) {
         let state = self.state.lock();
         let current = state.current.as_ref().filter(|kept| kept.heard.elapsed() < self.config.silence_max);
@@ -215,7 +215,7 @@ impl SessionKeeper {
             return Ok(());
         }
         let asked = Instant::now();
-        // Should the answer get lost, the session that it opened dies of silence.
+        // If the response is lost, the new session expires.
         let session = WriterSession::new(self.catalog.open_session().await?);
         {
             let mut state = self.state.lock();
@@ -230,7 +230,7 @@ impl SessionKeeper {
         let idle: Vec<Arc<WriterSession>> = {
             let mut state = self.state.lock();
             let linger_max = self.config.linger_max + self.config.replace_after;
-            // Nobody can take hold of a replaced session any more, so a count of one is final.
+            // No write can acquire a replaced session, so a reference count of one is final.
             let (idle, held) = std::mem::take(&mut state.replaced)
                 .into_iter()
                 .partition(|kept| Arc::strong_count(&kept.session) == 1 || kept.opened.elapsed() > linger_max);
@@ -240,7 +240,7 @@ impl SessionKeeper {
         };
         for session in idle {
             session.mark_closed();
-            // An error leaves it to die of silence: it gets no heartbeat any more.
+            // After an error the session expires, because it gets no more heartbeats.
             self.catalog.close_session(session.id()).await?;
         }
         Ok(())

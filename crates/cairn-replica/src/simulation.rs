@@ -1,15 +1,16 @@
-//! The replica layer under faults, in simulated time, from a seed.
+//! Runs the replica layer under injected faults, in simulated time and from a seed.
 //!
-//! Three zones ([`zone`]) that hang, fail, lose answers, land writes late, lose their memory and rot; a catalog ([`catalog`]) in memory that
-//! keeps its contract and loses answers; gateways ([`gateway`]) that crash and pause at any step; clients ([`world`]) that put, get, copy,
-//! delete and go away; and a checker ([`checker`]) that knows what was acknowledged and looks into the zones directly. It judges:
+//! Three zones ([`zone`]) hang, fail, lose responses, apply writes late, lose their data and corrupt copies. An in-memory catalog
+//! ([`catalog`]) keeps its contract but loses responses. Gateways ([`gateway`]) crash and pause at any step. Clients ([`world`])
+//! put, get, copy, delete and disconnect. The [`checker`] knows what was acknowledged, inspects the zones directly, and verifies:
 //!
-//! - invariant 1: what was acknowledged stands in two zones when it is acknowledged, and reads back to the last byte;
-//! - invariant 4: no place that a committed blob names is empty or damaged, except where a fault put it out; and when all has been quiet
-//!   for a while, zones hold what blobs name and nothing else;
-//! - invariant 5: what lacks a zone stands in the index, and when all has been quiet nothing lacks one.
+//! - Invariant 1: an acknowledged write is in two zones at that moment, and reads back unchanged.
+//! - Invariant 4: no referenced copy is missing or corrupt, except through an injected fault. After a quiet period, the zones
+//!   hold only referenced copies.
+//! - Invariant 5: every blob with a missing copy is in the index. After a quiet period, no copy is missing.
 //!
-//! A seed is replayed by `CAIRN_SEED=n cargo test -p cairn-replica simulation::seeds`; `CAIRN_SEEDS=n` runs more of them.
+//! `CAIRN_SEED=n cargo test -p cairn-replica simulation::seeds` replays a seed. `CAIRN_SEEDS=n` sets the number of seeds, and
+//! `CAIRN_LONG=1` raises it.
 
 mod audit;
 mod catalog;
@@ -65,7 +66,7 @@ fn a_seed_repeats_exactly() {
     assert_eq!(runs[0], runs[1]);
 }
 
-/// Some seed finds the rule missing; `first` is one that did when this was written.
+/// Asserts that some seed detects the disabled rule. `first` is a seed that is known to detect it, which keeps the search short.
 fn is_found_missing(first: u64, setup: &Setup) {
     for seed in (first..first + 100).chain(0..first) {
         let outcome = run(seed, setup.clone());
@@ -74,10 +75,11 @@ fn is_found_missing(first: u64, setup: &Setup) {
             return;
         }
     }
-    panic!("no seed finds out that {setup:?} is left out");
+    panic!("no seed detects the rule that {setup:?} disables");
 }
 
-/// Places of zones forget something now and then, beside all other faults. The checker knows what, and sees a record that names any of it in a place that was acquitted.
+/// Volumes occasionally lose copies, in addition to all other faults. The checker detects a record that references a lost copy in
+/// a released volume.
 #[test]
 fn places_that_forget_are_whole_again_before_they_are_written_to() {
     let mut forgotten = 0;
@@ -86,7 +88,7 @@ fn places_that_forget_are_whole_again_before_they_are_written_to() {
         assert!(outcome.problems.is_empty(), "seed {seed}: {:#?}", outcome.problems);
         forgotten += outcome.forgotten;
     }
-    assert!(forgotten > 100, "{forgotten} copies were forgotten: nothing was tested");
+    assert!(forgotten > 100, "only {forgotten} copies were lost: nothing was tested");
 }
 
 #[test]

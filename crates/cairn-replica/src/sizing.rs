@@ -1,4 +1,4 @@
-//! How large chunks and reads are, and how long a commit waits for its third zone. Pure.
+//! Computes the sizes of chunks and reads, and how long a commit waits for the third zone. No I/O.
 
 use std::time::Duration;
 
@@ -6,12 +6,11 @@ use cairn_types::frame::{CHUNK_STORED_LENGTH_MAX, FRAME_DATA_LENGTH, FrameKind};
 
 use crate::latency::Latency;
 
-/// The smallest chunk that an upload aims at while others compete for memory, stored bytes.
+/// The smallest target size of a chunk when uploads compete for memory, in stored bytes.
 pub const CHUNK_STORED_LENGTH_MIN: usize = 256 * 1024;
 
-/// Data bytes of the next chunk of an upload. Each upload holds at most two chunks that are not safe yet, so that
-/// `budget / (2 × uploads)` a chunk keeps all of them within the budget; a body whose rest is known is cut evenly, so that its last
-/// chunk is not a crumb.
+/// The data bytes of an upload's next chunk. Each upload holds at most two chunks that are not yet safe, so a size of `budget /
+/// (2 × uploads)` keeps all uploads within the budget. A body of known length is split evenly, so its last chunk is not tiny.
 #[must_use]
 pub fn chunk_data_length(kind: FrameKind, budget: usize, uploads: usize, remaining: Option<u64>, stored_max: usize) -> usize {
     let most = CHUNK_STORED_LENGTH_MAX.min(stored_max).max(1);
@@ -28,17 +27,17 @@ pub fn chunk_data_length(kind: FrameKind, budget: usize, uploads: usize, remaini
     even.next_multiple_of(FRAME_DATA_LENGTH).min(target)
 }
 
-/// Data bytes below which the next chunk of a body must not be sent before its end: with fewer, the rest need not fit into the chunks that are
-/// left. As each chunk has at least its even share of the rest, the share never rises, and the last chunk that is left takes all of
-/// what is left. 0 where the length is not known.
+/// The minimum data bytes of the next chunk, or 0 if the body's length is unknown. A smaller chunk could leave more data than the
+/// remaining chunks can hold. Each chunk takes at least its even share of the rest, so the share never grows and the last allowed
+/// chunk takes all that remains.
 #[must_use]
 pub fn least_data_length(remaining: Option<u64>, chunks_left: usize) -> usize {
     let share = remaining.unwrap_or(0).div_ceil(chunks_left.max(1) as u64);
     usize::try_from(share).unwrap_or(usize::MAX)
 }
 
-/// Data bytes of the next piece of a read: small at first, so that the first byte leaves soon, then as large as the readers'
-/// memory allows. A reader holds up to three pieces: one handed out, one read ahead, one hedged.
+/// The data bytes of a read's next piece. The first piece is small, for a short time to first byte. Later pieces are as large as
+/// the read budget allows. A reader holds up to three pieces: the current one, the read-ahead and a hedged read.
 #[must_use]
 pub fn read_data_length(budget: usize, readers: usize, done: u64) -> u64 {
     const FIRST: usize = 4 * FRAME_DATA_LENGTH;
@@ -49,14 +48,14 @@ pub fn read_data_length(budget: usize, readers: usize, done: u64) -> u64 {
     (frames * FRAME_DATA_LENGTH) as u64
 }
 
-/// The longest that a commit waits for its third zone.
+/// The maximum time that a commit waits for the third zone.
 pub const GRACE_MAX: Duration = Duration::from_millis(25);
 /// The shortest wait that is worth a timer.
 const GRACE_MIN: Duration = Duration::from_millis(1);
 
-/// How long a commit whose chunks are all safe waits for a zone that has not answered yet, so that it carries a full mask and no
-/// straggler need be folded in. `elapsed` is how long that zone has been at it. It never doubles a write's own time by much, and a zone
-/// that will not make it by then by its recent record is not waited for.
+/// How long a commit whose chunks are all safe waits for a pending zone, to avoid registering a straggler later. `elapsed` is the
+/// age of that zone's write. The wait at most roughly doubles the duration of the write. It is zero if the zone's recent latency
+/// shows that it will not respond in time.
 #[must_use]
 pub fn third_zone_grace(elapsed: Duration, open: bool, recent: &Latency) -> Duration {
     let most = elapsed.clamp(GRACE_MIN * 2, GRACE_MAX);
@@ -116,7 +115,7 @@ mod tests {
             while rest > 0 {
                 let least = least_data_length(Some(rest), chunks_max - chunks);
                 assert!(least > 0 && least <= first, "{least} bytes, and {first} at first");
-                // A larger one now and then.
+                // Some chunks are larger than the minimum.
                 let taken = if chunks % 5 == 0 { least as u64 * 2 } else { least as u64 };
                 rest -= taken.min(rest);
                 chunks += 1;

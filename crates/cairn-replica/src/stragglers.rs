@@ -1,5 +1,5 @@
-//! What comes after the answer to a client: copies that arrived late are named on their blobs, in batches (B4), and copies that nothing
-//! will ever name are deleted.
+//! Cleans up after the client has its response: registers late copies in batches (B4), and deletes copies that will never be
+//! referenced.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -12,18 +12,18 @@ use crate::progress::LateCopy;
 use crate::replicator::{Counters, Replicator};
 use crate::session::WriterSession;
 
-/// A late copy of a committed blob. It holds its session, so that the session is not closed before it is named.
+/// A late copy of a committed blob. It holds its session open until the copy is registered.
 pub(crate) struct Fold {
     pub session: Arc<WriterSession>,
     pub blob: BlobId,
     pub copy: LateCopy,
 }
 
-/// Late copies in one commit.
+/// The maximum number of stragglers per commit.
 const FOLDS_MAX: usize = 256;
-/// Copies in one delete.
+/// The maximum number of copies per delete.
 const DELETES_MAX: usize = 128;
-/// Names late copies until the replicator is gone.
+/// Registers stragglers until the replicator is dropped.
 pub(crate) async fn fold_late_copies(replicator: Weak<Replicator>, mut queue: mpsc::Receiver<Fold>) {
     let mut batch = Vec::new();
     while queue.recv_many(&mut batch, FOLDS_MAX).await > 0 {
@@ -40,7 +40,7 @@ pub(crate) async fn fold_late_copies(replicator: Weak<Replicator>, mut queue: mp
 }
 
 async fn fold_batch(replicator: &Arc<Replicator>, batch: Vec<Fold>) {
-    // The sessions are held until their copies are named.
+    // Keep the sessions open until their copies are registered.
     let sessions: BTreeMap<SessionId, Arc<WriterSession>> =
         batch.iter().map(|fold| (fold.session.id(), Arc::clone(&fold.session))).collect();
     let mut grouped: BTreeMap<SessionId, BTreeMap<(BlobId, ZoneIndex), AddLocators>> = BTreeMap::new();
@@ -51,7 +51,7 @@ async fn fold_batch(replicator: &Arc<Replicator>, batch: Vec<Fold>) {
         addition.places.push((copy.ordinal, copy.replica));
     }
     for (session, additions) in grouped {
-        // An addition is all or nothing, so that copies of different lives of the zone must not be in one.
+        // A request is all or nothing, so it must not mix copies of different incarnations.
         let additions = additions.into_values().flat_map(by_incarnation).collect();
         add(replicator, session, additions).await;
     }
@@ -67,16 +67,19 @@ fn by_incarnation(addition: AddLocators) -> impl Iterator<Item = AddLocators> {
     lives.into_values().map(move |places| AddLocators { blob, zone, places })
 }
 
-/// Asks once. An addition of unknown outcome is neither repeated nor taken back: it may have been made, and then cleared again as damaged and
-/// deleted (a second one would name nothing), or its session may have been closed since (a refusal of the second says nothing about the first).
+/// Makes one attempt. A request of unknown outcome is neither retried nor undone. The copy may have been registered and then
+/// deleted as corrupt, so a retry would register a missing copy. Or the session may have closed, so a rejected retry would say
+/// nothing about the first attempt.
 async fn add(replicator: &Arc<Replicator>, session: SessionId, additions: Vec<AddLocators>) {
     match replicator.catalog.add_locators(session, additions.clone()).await {
         Ok(outcomes) => settle(replicator, additions, outcomes),
-        Err(error) => tracing::debug!(%error, copies = additions.len(), "late copies are left to repair and collector"),
+        Err(error) => {
+            tracing::debug!(%error, copies = additions.len(), "cannot register stragglers; leaving them to repair and garbage collection")
+        }
     }
 }
 
-/// B4: the loser deletes its copies.
+/// Counts the outcomes and deletes rejected copies (B4).
 fn settle(replicator: &Arc<Replicator>, additions: Vec<AddLocators>, outcomes: Vec<AddOutcome>) {
     for (addition, outcome) in additions.into_iter().zip(outcomes) {
         match outcome {
@@ -91,12 +94,12 @@ fn settle(replicator: &Arc<Replicator>, additions: Vec<AddLocators>, outcomes: V
     }
 }
 
-/// Deletes copies in one zone until the replicator is gone. Best effort: what fails is the collector's.
+/// Deletes copies in one zone until the replicator is dropped. Failed deletes are left to the garbage collector.
 pub(crate) async fn delete_copies(replicator: Weak<Replicator>, zone: ZoneIndex, mut queue: mpsc::Receiver<(Replica, ChunkId)>) {
     let mut batch = Vec::new();
     while queue.recv_many(&mut batch, DELETES_MAX).await > 0 {
         let Some(replicator) = replicator.upgrade() else { return };
-        // What was in another life of the zone went with it, and its locators may name copies of the same chunks by now.
+        // Copies of an earlier incarnation were lost with it, and their locators may now refer to new copies of the same chunks.
         let life = replicator.zones.incarnation(zone);
         let present: Vec<(Locator, ChunkId)> = std::mem::take(&mut batch)
             .into_iter()

@@ -1,37 +1,39 @@
-//! Looking through places that have forgotten something of what was durable in them (L7), so that nothing is missing there and they are written to again.
+//! Verifies quarantined volumes, which have lost acknowledged writes (L7), and releases them once nothing is missing.
 //!
-//! A zone says which of its places are suspect ([`cairn_zone::Zone::suspects`]); what should be in them is known here. A walk over all blobs reads each copy that a record
-//! names there, whole and verified (B1). What is gone or damaged is reported and goes the way of all damage ([`crate::repair`]): looked at twice, and taken off its record only
-//! beside a good copy (B4). Only a whole walk that read every such copy, and found each good or not named there any more, acquits a place.
+//! The zone reports which volumes are quarantined ([`cairn_zone::Zone::suspects`]), and the catalog knows what they should hold.
+//! A scan over all blobs reads and verifies each referenced copy in those volumes (B1). Missing and corrupt copies go to
+//! [`super::repair`], which reads them again and removes them from the record only if a good copy exists (B4). A volume is
+//! released only after a full scan has found each of its copies good or no longer referenced.
 //!
-//! # What is named late
+//! # Copies that are registered late
 //!
-//! A suspect place takes no writes, but what it has forgotten may be named behind the walk's back:
+//! A quarantined volume accepts no writes, but a copy that it has lost can still be registered after the scan has passed:
 //!
-//! 1. a copy is confirmed in the place, under session 7;
-//! 2. the place is put back to before that, and is suspect;
-//! 3. the walk passes the blob, which is not there yet (its upload goes on), or has no copy there yet (a straggler waits to be folded in, a repair or a move has its
-//!    copies in hand: these are of blobs of any age);
-//! 4. session 7 names the copy. The place is acquitted, and its record names a copy that is gone.
+//! 1. The volume acknowledges a copy under session 7.
+//! 2. The volume is rolled back to an earlier state and is quarantined.
+//! 3. The scan passes the blob. The blob does not exist yet because its upload is running, or it has no copy in the volume yet
+//!    because a straggler, a repair or a move is pending. Repairs and moves affect blobs of any age.
+//! 4. Session 7 registers the copy. The volume is released, and the record references a missing copy.
 //!
-//! Whatever names a copy does so under the session that it was written in (S1, B4), and a closed session names nothing any more (S2). So the newest session is noted once the
-//! place is known to be suspect: all that it has forgotten was written under that one or an earlier one. **Only a walk that began after all of these were closed acquits.**
-//! An earlier one is made all the same, at once, so that what can be repaired is not left with two copies for so long; then nothing is read until the sessions are
-//! over. Each gateway replaces its session soon after it meets a suspect place ([`crate::session`]), so that this takes minutes, and hours only where an upload does.
+//! A copy is always registered under the session that wrote it (S1, B4), and a closed session registers nothing (S2). The worker
+//! therefore records the newest session when it first sees the quarantine. Every lost copy was written under that session or an
+//! earlier one. **Only a scan that began after all these sessions were closed releases the volume.** A first scan still runs
+//! immediately, so that repair can start. The worker then waits for the sessions to close. Each gateway rotates its session soon
+//! after it sees a quarantine ([`super::session`]), so this takes minutes unless an upload runs for hours.
 //!
-//! # What else may happen in the middle
+//! # Events during a scan
 //!
-//! | event | what follows |
+//! | Event | Effect |
 //! |---|---|
-//! | the catalog does not answer | the walk goes on from the same blob |
-//! | the zone, or the copy's server, does not answer | the same, for a while; then the place counts as unread, and another walk comes after a pause |
-//! | the zone is away and knows of no suspects for a moment | a page counts only if the zone is there behind it, in the same life and with the same suspects |
-//! | the catalog is set back (P5), and names again what it let go of | all that was learnt was of another generation, and begins again |
-//! | nobody has looked at a catalog that may lack something (P5) | it tells no newest session: places are looked through, and none is acquitted |
-//! | the lease goes to another gateway | it begins again, for a place may have been acquitted and have forgotten something anew since |
-//! | a chunk has no good copy anywhere | its record goes on naming the place, which stays suspect until a person has looked |
+//! | The catalog is unavailable. | The scan resumes at the same blob. |
+//! | The zone or the copy's server is unavailable. | The same, until a timeout. The volume then counts as unread and is rescanned later. |
+//! | The zone is offline and reports no quarantine. | A page counts only if the incarnation and the quarantine are unchanged after it. |
+//! | The catalog is rolled back (P5). | It may reference released copies again, so all state is discarded and the scan restarts. |
+//! | The catalog may have lost commits and is unreviewed (P5). | It reports no newest session. Volumes are scanned but not released. |
+//! | The lease moves to another gateway. | The scan restarts, because the volume may have been released and quarantined again. |
+//! | A chunk has no good copy in any zone. | The volume stays referenced and quarantined until an administrator intervenes. |
 //!
-//! While no place is suspect, nobody is asked for anything: neither the catalog, nor for a lease.
+//! While no volume is quarantined, the worker sends no requests, not even for a lease.
 
 mod cases;
 #[cfg(test)]
@@ -54,24 +56,24 @@ use crate::tasks::{Pauses, Stop, run_rounds};
 use crate::works::Work;
 use cases::{Cases, Rules, Seen};
 
-/// How much looking through suspect places may take.
+/// Limits and timing of the scans of quarantined volumes.
 #[derive(Debug, Clone)]
 pub struct SuspectsConfig {
-    /// Stored bytes a second, all zones together.
+    /// The rate limit in stored bytes, for all zones together.
     pub bytes_per_second: u64,
-    /// Blobs in a page.
+    /// Blobs per page.
     pub page: usize,
-    /// Places of a zone that one walk looks through: fewer are written to again sooner, more cost fewer walks over all blobs.
+    /// The maximum number of volumes per scan. With fewer, each is released sooner. With more, fewer scans are needed.
     pub places_max: usize,
-    /// Reports of damage that may wait for repair; beyond, nothing more is looked for.
+    /// The scan pauses while this many corruption reports await repair.
     pub damage_max: usize,
-    /// How long a copy may be asked for in vain before its place is left for another walk.
+    /// How long an unavailable copy is retried before its volume is left to another scan.
     pub patience: Duration,
-    /// The pause before a place is looked through again that was not found good, or could not be acquitted; doubled each time.
+    /// The initial backoff before a volume is rescanned after a failed check or release. It doubles each time.
     pub pause_min: Duration,
-    /// The longest of these pauses.
+    /// The maximum backoff.
     pub pause_max: Duration,
-    /// The pause when there is nothing to do, and before something that did not answer is asked again.
+    /// The polling interval when idle, and the delay before a failed request is retried.
     pub idle_pause: Duration,
 }
 
@@ -90,31 +92,31 @@ impl Default for SuspectsConfig {
     }
 }
 
-/// How looking through suspect places is going. Counts are since the start.
+/// Counters of the quarantine scans since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SuspectsProgress {
-    /// Places that are suspect now, in all zones.
+    /// Volumes that are quarantined now, in all zones.
     pub places: u64,
-    /// Whole walks so far.
+    /// Finished scans.
     pub walks: u64,
-    /// Blobs that were looked at.
+    /// Blobs that were checked.
     pub blobs: u64,
-    /// Copies that verified.
+    /// Copies that passed verification.
     pub copies_good: u64,
-    /// Copies that were reported.
+    /// Copies that were reported as corrupt or missing.
     pub copies_damaged: u64,
-    /// Copies that could not be read; another walk looks at them.
+    /// Copies that could not be read and are left to another scan.
     pub copies_unread: u64,
     /// Stored bytes that were read.
     pub bytes: u64,
-    /// Places that were acquitted.
+    /// Volumes that were released.
     pub acquitted: u64,
 }
 
-/// What looking at a blob costs, in bytes of the pace.
+/// The cost of scanning a blob record, in bytes of the rate limit.
 const LOOK_BYTES: u64 = 1024;
 
-/// Looks through suspect places.
+/// The job that verifies and releases quarantined volumes.
 pub struct SuspectsWorker {
     replicator: Arc<Replicator>,
     config: SuspectsConfig,
@@ -125,7 +127,7 @@ pub struct SuspectsWorker {
 }
 
 impl SuspectsWorker {
-    /// A worker over this gateway's replica layer. What it finds damaged is seen to by the repair worker of the same gateway.
+    /// Creates a worker. It reports corrupt copies to the repair worker of the same gateway.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: SuspectsConfig) -> Self {
         let pace = Pace::new(config.bytes_per_second, config.bytes_per_second);
@@ -139,7 +141,7 @@ impl SuspectsWorker {
         }
     }
 
-    /// How it is going.
+    /// The current counters.
     #[must_use]
     pub fn progress(&self) -> SuspectsProgress {
         let zones = &self.replicator.zones;
@@ -147,11 +149,11 @@ impl SuspectsWorker {
         SuspectsProgress { places, ..*self.progress.lock() }
     }
 
-    /// Ticks, in each zone by itself, until told to stop.
+    /// Runs until shutdown, independently for each zone.
     pub async fn run(&self, shutdown: watch::Receiver<bool>) {
         self.stop.heed(shutdown.clone());
         let pauses = Pauses { busy: Duration::ZERO, idle: self.config.idle_pause };
-        let waits = "looking through what has forgotten something waits for the catalog";
+        let waits = "the check of quarantined volumes is paused until the catalog is available";
         join_all(ZoneIndex::ALL.map(|zone| run_rounds(shutdown.clone(), pauses, waits, move || self.tick(zone)))).await;
     }
 
@@ -165,7 +167,8 @@ impl SuspectsWorker {
         self.stop.sleep(pause).await;
     }
 
-    /// Looks through one page of blobs for what should be in the zone's suspect places, and acquits those that a whole walk has cleared. Says whether the walk goes on.
+    /// Scans one page of blobs for the zone's quarantined volumes, and releases those that a full scan has cleared. Returns
+    /// whether the scan continues.
     pub async fn tick(&self, zone: ZoneIndex) -> PortResult<bool> {
         let Some(cases) = self.cases.get(zone.get()) else { return Ok(false) };
         let mut cases = cases.lock().await;
@@ -176,7 +179,7 @@ impl SuspectsWorker {
             return Ok(false);
         }
         let incarnations = self.replicator.refresh_incarnations().await?;
-        // In a life that the catalog does not know, no record names anything yet.
+        // No record references an incarnation that the catalog does not know yet.
         let Some(life) = zones.incarnation(zone).filter(|life| incarnations.get(zone.get()) == Some(life)) else {
             return Ok(false);
         };
@@ -191,7 +194,7 @@ impl SuspectsWorker {
         Ok(cases.is_walking() && self.walk(&mut cases, zone, life).await?)
     }
 
-    /// One page of a walk; says whether there are more.
+    /// Scans one page. Returns whether more pages remain.
     async fn walk(&self, cases: &mut Cases, zone: ZoneIndex, life: Incarnation) -> PortResult<bool> {
         if self.replicator.damage.lock().len() >= self.config.damage_max {
             return Ok(false);
@@ -212,7 +215,7 @@ impl SuspectsWorker {
         if !is_last && cases.reads_any() {
             return Ok(true);
         }
-        // Behind the last page: generations only rise, so all pages were of this one, too.
+        // Generations only increase. If this one matches after the last page, it matched for all pages.
         let generation = self.replicator.catalog.generation().await?;
         self.progress.lock().walks += u64::from(is_last);
         for place in cases.end(generation, self.replicator.zones.now(), &self.rules()) {
@@ -221,7 +224,8 @@ impl SuspectsWorker {
         Ok(false)
     }
 
-    /// Of each blob, the chunks that its record names in a place that is walked for, and in which. `None` where the zone may have been away, and so have known of no suspects.
+    /// For each blob, the ordinals and volumes of its copies in the scanned volumes. Returns `None` if the zone may have been
+    /// offline, because it then reports no quarantine.
     fn named_there(
         &self,
         cases: &Cases,
@@ -242,7 +246,7 @@ impl SuspectsWorker {
         (zones.incarnation(zone) == Some(life) && cases.are_among(&zones.suspects(zone))).then_some(named)
     }
 
-    /// Reads one copy; `false` where it is to be asked for again, later.
+    /// Verifies one copy. Returns `false` if it must be retried later.
     async fn look_at(&self, cases: &mut Cases, zone: ZoneIndex, place: u32, blob: &Blob, ordinal: u32) -> PortResult<bool> {
         let zones = &self.replicator.zones;
         let Some(chunk) = blob.chunk(ordinal) else { return Ok(true) };
@@ -264,7 +268,7 @@ impl SuspectsWorker {
             Err(CopyError::Damaged(_)) => {
                 let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
                 let report = DamageReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
-                // The page may be minutes old. While the catalog does not say, the copy is as good as not looked at.
+                // The page may be minutes old. If the catalog is unavailable, the copy counts as unchecked.
                 let fresh = self.replicator.catalog.blob(blob.id).await?;
                 if self.replicator.report_if_named(fresh.as_deref(), vec![report]) {
                     self.progress.lock().copies_damaged += 1;
@@ -274,7 +278,7 @@ impl SuspectsWorker {
             Err(_) if self.replicator.leaves_out(LeftOut::Unread) => {}
             Err(CopyError::Away(_)) if cases.unanswered(place, zones.now(), &self.rules()) => return Ok(false),
             Err(error) => {
-                tracing::debug!(%zone, place, %error, "a copy in a suspect place cannot be read");
+                tracing::debug!(%zone, place, %error, "cannot read a copy in a quarantined volume");
                 self.progress.lock().copies_unread += 1;
                 cases.found(place, Seen::Unread);
             }
@@ -285,13 +289,13 @@ impl SuspectsWorker {
     async fn acquit(&self, cases: &mut Cases, zone: ZoneIndex, place: u32) {
         match self.replicator.zones.acquit(zone, place).await {
             Ok(()) => {
-                tracing::info!(%zone, place, "all that should be in a suspect place is there: it is written to again");
+                tracing::info!(%zone, place, "verified a quarantined volume; it accepts writes again");
                 self.progress.lock().acquitted += 1;
                 cases.acquitted(place);
             }
             Err(error) => {
-                // It may have been heard, and the place may have forgotten something anew by the time that it is asked again: only another walk knows.
-                tracing::warn!(%zone, place, %error, "a suspect place was looked through, and cannot be acquitted now");
+                // The release may have succeeded, and the volume may lose data again before a retry. Only a new scan is safe.
+                tracing::warn!(%zone, place, %error, "cannot release a verified volume from quarantine; it will be scanned again");
                 cases.put_off(place, self.replicator.zones.now(), &self.rules());
             }
         }

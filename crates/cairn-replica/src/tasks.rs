@@ -1,4 +1,4 @@
-//! Background tasks that end with their owner, and workers that go round until they are told to stop.
+//! Helpers for background work: a loop that runs until shutdown, and tasks that end with their owner.
 
 use std::future::Future;
 use std::time::Duration;
@@ -9,17 +9,16 @@ use tokio::task::JoinSet;
 
 use crate::catalog_port::PortResult;
 
-/// How long a worker rests between its rounds.
+/// The delays between a worker's rounds.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pauses {
-    /// While it finds something to do.
+    /// After a round that found more work.
     pub(crate) busy: Duration,
-    /// When it found nothing, or the catalog did not answer.
+    /// After a round that found no more work or failed.
     pub(crate) idle: Duration,
 }
 
-/// Runs a worker's rounds until told to stop. A round says whether another one at once would find more; `waits` says in the log what does
-/// not happen while the catalog does not answer.
+/// Runs rounds until shutdown. A round returns whether more work is ready. `waits` is logged when a round fails.
 pub(crate) async fn run_rounds<Round>(
     mut shutdown: watch::Receiver<bool>,
     pauses: Pauses,
@@ -45,12 +44,12 @@ pub(crate) async fn run_rounds<Round>(
     }
 }
 
-/// Whether the process is about to end, for a worker whose rounds take long: what is under way comes to its end, and nothing else is begun.
+/// The shutdown signal for a worker with long rounds. The worker finishes its current operation and starts no other.
 #[derive(Debug, Default)]
 pub(crate) struct Stop(Mutex<Option<watch::Receiver<bool>>>);
 
 impl Stop {
-    /// From now on this says it.
+    /// Connects the shutdown channel.
     pub(crate) fn heed(&self, shutdown: watch::Receiver<bool>) {
         *self.0.lock() = Some(shutdown);
     }
@@ -59,7 +58,7 @@ impl Stop {
         self.0.lock().as_ref().is_some_and(|stop| *stop.borrow() || stop.has_changed().is_err())
     }
 
-    /// Sleeps for so long, or until it is time to stop.
+    /// Sleeps for this duration, or until shutdown.
     pub(crate) async fn sleep(&self, pause: Duration) {
         let stop = self.0.lock().clone();
         let stopped = async {
@@ -76,23 +75,23 @@ impl Stop {
     }
 }
 
-/// Tasks that are aborted together. After [`TaskGroup::abort`] nothing starts any more, so that what is dropped then cannot start
-/// more work: a simulated crash is exactly that.
+/// Tasks that are aborted together. After [`TaskGroup::abort`] no task starts, so destructors cannot start more work. The
+/// simulation uses this to model a crash.
 #[derive(Debug, Default)]
 pub struct TaskGroup {
     tasks: Mutex<Option<JoinSet<()>>>,
 }
 
 impl TaskGroup {
-    /// An empty group.
+    /// Creates an empty group.
     #[must_use]
     pub fn new() -> Self {
         Self { tasks: Mutex::new(Some(JoinSet::new())) }
     }
 
-    /// Starts a task; dropped unstarted once the group was aborted.
+    /// Spawns a task. After an abort, the future is dropped instead.
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
-        // The future is dropped outside of the lock: what it holds may call back here.
+        // Drop the future outside the lock, because its destructor may call this function.
         let mut unstarted = Some(future);
         if let Some(tasks) = self.tasks.lock().as_mut() {
             while tasks.try_join_next().is_some() {}
@@ -102,7 +101,7 @@ impl TaskGroup {
         }
     }
 
-    /// How many tasks run.
+    /// The number of running tasks.
     #[must_use]
     pub fn len(&self) -> usize {
         self.tasks.lock().as_mut().map_or(0, |tasks| {
@@ -111,13 +110,13 @@ impl TaskGroup {
         })
     }
 
-    /// Whether no task runs.
+    /// Whether no task is running.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Ends all tasks at their next step, and starts none any more.
+    /// Cancels all tasks at their next await point and prevents new ones.
     pub fn abort(&self) {
         let tasks = self.tasks.lock().take();
         drop(tasks);

@@ -1,6 +1,7 @@
-//! Copying blobs from one store's zones to another's, chunk by chunk and under their own names.
+//! Copies blobs from one store's zones to another's, one chunk at a time and with the same IDs.
 //!
-//! As repair does within a store: what is copied was read whole and verified in that moment (B1), and is written under the session that it will be named under (S2, B4).
+//! As in repair, each chunk is read and verified in full just before it is copied (B1). It is written under the session that will
+//! register it (S2, B4).
 
 use bytes::Bytes;
 use cairn_types::{ChunkId, ZoneIndex};
@@ -11,26 +12,23 @@ use crate::copy;
 use crate::replicator::Replicator;
 use crate::session::WriterSession;
 
-/// Why a blob could not be copied. What was written of it is garbage, which the collector finds.
+/// Why a blob could not be copied. Chunks that were already written are left to the garbage collector.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// No zone that answers has a good copy.
-    #[error("no zone gives a whole copy of chunk {0:?}")]
+    /// No reachable zone has a good copy.
+    #[error("no reachable zone has a good copy of chunk {0:?}")]
     NoCopy(ChunkId),
-    /// Fewer zones took it than have to have it (B3).
-    #[error("{taken} of the other store's zones took a chunk, and two have to: {why}")]
+    /// The write did not reach a quorum (B3).
+    #[error("{taken} of the target store's zones accepted a chunk, but two are required: {why}")]
     TooFewZones {
-        /// How many did.
+        /// The number of zones that accepted the chunk.
         taken: usize,
-        /// What one of the others said.
+        /// The error of one of the other zones.
         why: String,
     },
 }
 
-/// Copies all chunks of a blob, and says where each is in the other store.
-///
-/// # Errors
-/// [`TransferError`]; it can be tried again.
+/// Copies all chunks of a blob and returns their locators in the target store. The caller can retry after an error.
 pub async fn transfer(
     from: &Replicator,
     to: &Replicator,
@@ -51,7 +49,7 @@ async fn good_copy(from: &Replicator, blob: &Blob, ordinal: u32, chunk: &ChunkRe
         let Some(replica) = chunk.replica(zone, &incarnations) else { continue };
         match copy::read_stored(&from.zones, zone, replica, blob, ordinal, chunk).await {
             Ok(pieces) => return Ok(pieces),
-            Err(error) => tracing::debug!(%zone, %error, "a copy cannot be read, and another one is"),
+            Err(error) => tracing::debug!(%zone, %error, "cannot read a copy; trying the next zone"),
         }
     }
     Err(TransferError::NoCopy(blob.chunk_id(ordinal)))
@@ -70,7 +68,7 @@ async fn write(
             let placed = to.zones.write(zone, session.id(), blob.chunk_id(ordinal), pieces).await;
             let placed = placed.map_err(|error| format!("{zone}: {error}"))?;
             if !to.counts(zone, placed.incarnation).await {
-                return Err(format!("{zone}: it has begun another life"));
+                return Err(format!("{zone}: its incarnation has changed"));
             }
             Ok(Replica { incarnation: placed.incarnation, locator: placed.locator })
         }

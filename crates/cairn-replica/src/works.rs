@@ -1,9 +1,11 @@
-//! Background work that several gateways share: one of them does each piece of it at a time.
+//! Leases that assign each background job to one gateway at a time.
 //!
-//! A lease spares double work and guards nothing: what keeps data is judged in each commit (B4, B5, S2), so a gateway that was stopped and goes on with what it had in hand, beside its successor, does no
-//! harm. So it is asked for now and then, not before each step, and where this gateway has it already, nothing is written.
+//! A lease only avoids duplicate work. Each commit enforces the safety rules itself (B4, B5, S2), so a paused gateway that
+//! resumes beside its successor does no harm. A lease is therefore checked periodically and not before every step, and confirming
+//! a held lease writes nothing.
 //!
-//! It stands under the gateway's session and lives as long as that. When the session is replaced, the lease goes over to the new one: whoever has walked half the way goes on.
+//! A lease belongs to the gateway's session and expires with it. When the session is rotated, the lease moves to the new session,
+//! so the gateway continues its scan.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,35 +16,35 @@ use parking_lot::Mutex;
 use crate::catalog_port::PortResult;
 use crate::replicator::Replicator;
 
-/// How often a lease is asked for, be it held or not.
+/// The interval between lease checks, whether or not the lease is held.
 const ASK_EVERY: Duration = Duration::from_secs(5);
 
-/// For so long whoever is far from a zone leaves its work to gateways that are near, so that bytes cross between datacentres once.
+/// How long a remote gateway leaves a zone's job to local gateways, which avoids traffic between datacentres.
 const NEAR_FIRST: Duration = Duration::from_secs(30);
 
-/// A piece of work. What is done within a zone is shared out by zones, so that it is done by a gateway that is near.
+/// A background job. A job that works within one zone has one lease per zone, so that a nearby gateway can run it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Work {
-    /// Filling up incomplete blobs, and walking over all of them for a zone that has lost its memory. Not the damage that this gateway has met itself.
+    /// Repairs incomplete blobs and rebuilds zones. Each gateway handles its own corruption reports without this lease.
     Repair,
-    /// Sweeping for orphans.
+    /// Collects orphaned copies.
     Collect,
-    /// Reading everything.
+    /// Verifies all data.
     Scrub,
-    /// Emptying the trash.
+    /// Empties the trash.
     Trash,
-    /// Deleting what condemned blobs have in a zone.
+    /// Deletes a zone's copies of blobs that are pending deletion.
     Condemned(ZoneIndex),
-    /// Giving space back in a zone.
+    /// Compacts a zone.
     Compact(ZoneIndex),
-    /// Renewing what is remembered of a zone's cluster.
+    /// Renews the seals of a zone's SeaweedFS volumes (L7).
     Seal(ZoneIndex),
-    /// Looking through what has forgotten something in a zone.
+    /// Verifies a zone's quarantined volumes.
     Suspects(ZoneIndex),
 }
 
 impl Work {
-    /// What its lease is called.
+    /// The name of the job's lease. It is stored in the catalog and must not change.
     #[must_use]
     pub fn lease(self) -> String {
         match self {
@@ -65,22 +67,22 @@ impl Work {
     }
 }
 
-/// What was said of a lease last.
+/// The result of the last check of a lease.
 #[derive(Debug, Clone, Copy)]
 struct Asked {
     at: Duration,
-    /// When it was wanted first, by one who is far.
+    /// When a remote gateway started to wait for the lease.
     since: Duration,
     session: Option<SessionId>,
     is_ours: bool,
 }
 
-/// Leases, as they were when they were asked for last.
+/// The last known state of each lease.
 #[derive(Debug, Default)]
 pub(crate) struct Works(Mutex<BTreeMap<Work, Asked>>);
 
 impl Replicator {
-    /// Whether this gateway does this piece of work now, for all.
+    /// Whether this gateway should run the job now. Acquires or confirms the lease if necessary.
     pub async fn does(&self, work: Work) -> PortResult<bool> {
         if !self.catalog.is_shared() {
             return Ok(true);
@@ -92,13 +94,13 @@ impl Replicator {
             return Ok(asked.is_ours);
         }
         let since = before.map_or(now, |asked| asked.since);
-        // The session before this one gives way, where it is still open; else it is silent, or closed, and somebody else may be first.
+        // Release the previous session's lease. If that session has expired, another gateway may get the lease first.
         let replaced = before.filter(|asked| asked.is_ours && asked.session != session);
         if let Some(Asked { session: Some(old), .. }) = replaced {
             self.catalog.leave_work(work.lease(), old).await?;
         }
         let is_home = work.zone().is_none_or(|zone| self.config.preference.first() == Some(&zone));
-        // Those who are near come first: at a start, and whenever one who is far has to give way.
+        // Local gateways get priority at startup and whenever a remote gateway has released the lease.
         let since = if replaced.is_some() && !is_home { now } else { since };
         let is_ours = match session {
             Some(session) if is_home || now.saturating_sub(since) >= NEAR_FIRST => {
@@ -107,7 +109,7 @@ impl Replicator {
             _ => false,
         };
         if before.is_some_and(|asked| asked.is_ours) != is_ours {
-            tracing::info!(lease = work.lease(), is_ours, "background work has changed hands");
+            tracing::info!(lease = work.lease(), is_ours, "the lease of a background job changed owner");
         }
         self.works.0.lock().insert(work, Asked { at: now, since, session, is_ours });
         Ok(is_ours)

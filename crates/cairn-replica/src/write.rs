@@ -1,16 +1,17 @@
-//! Writing bodies: cut into chunks, each sent to all zones at once, safe with two (B3).
+//! Writes bodies: splits them into chunks and sends each chunk to all zones at once. A chunk is safe with two copies (B3).
 //!
-//! A [`BlobWriter`] buffers at most two chunks that are not safe yet, within the memory that all uploads share. Each chunk is driven by a
-//! task of its own, so that a client that goes away, or a zone that answers late, is seen to the end: what was stored and will not be
-//! named is deleted (best effort; the collector finds the rest), what was stored late is folded in (B4).
+//! A [`BlobWriter`] buffers at most two chunks that are not yet safe, within the shared memory budget. Each chunk has its own
+//! task, which outlives a disconnected client and waits for late zones. It registers stragglers (B4) and deletes copies that will
+//! not be referenced. The garbage collector finds any that it misses.
 //!
-//! However short memory is, a body of declared length is never cut into more chunks than the catalog takes: each chunk gets at least its even
-//! share of the rest ([`sizing::least_data_length`]) before it is sent, and the memory for that before it is begun. Why uploads that wait
-//! for memory do not wait for each other is argued in [`crate::budget`].
+//! Even when memory is short, a body of declared length is never split into more chunks than the catalog accepts. Each chunk gets
+//! at least its even share of the rest ([`sizing::least_data_length`]), and the memory for that share is acquired before the
+//! chunk starts. [`super::budget`] explains why uploads cannot deadlock.
 //!
-//! [`BlobWriter::finish`] gives the contents to commit. Whoever commits must say how it went: [`FinishedWrite::committed`] only after the
-//! catalog confirmed, [`FinishedWrite::discard`] only after a definite refusal. A [`FinishedWrite`] that is dropped says neither, as when the
-//! request's future is dropped while its commit is under way: nothing that the commit may name is deleted then.
+//! [`BlobWriter::finish`] returns the contents to commit. The caller then calls [`FinishedWrite::committed`] only after the
+//! catalog has confirmed the commit, or [`FinishedWrite::discard`] only after a definite rejection. Dropping a [`FinishedWrite`]
+//! means an unknown outcome, as when a request is cancelled during its commit. Nothing that the commit may reference is deleted
+//! then.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,26 +34,24 @@ use crate::session::WriterSession;
 use crate::sizing;
 use crate::stragglers::Fold;
 
-/// Chunks of one upload that may be under way and not safe.
+/// The maximum number of chunks per upload that are in flight and not yet safe.
 const CHUNKS_UNDER_WAY_MAX: usize = 2;
-/// Memory is acquired in steps of this many bytes, so that a slow client holds what it sent and not what it might send.
+/// Memory is acquired in steps of this size, so a slow client holds memory only for the data that it has sent.
 const MEMORY_STEP: usize = 4 * FRAME_DATA_LENGTH;
-/// The kind of frame that is written.
 const KIND: FrameKind = FrameKind::Crc32c;
-/// The layout that is written.
 const LAYOUT: Layout = Layout::ThreeCopies;
 
-/// Why a body could not be stored. Nothing of it is visible; what was stored is garbage.
+/// Why a body could not be stored. None of it is visible, and any stored chunks are garbage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// No writer session is open (S1): the catalog does not answer, or this gateway has been declared dead.
+    /// No writer session is open (S1), because the catalog is unavailable or has expired this gateway's session.
     #[error("no writer session is open")]
     NoSession,
-    /// Fewer than two zones have space.
+    /// Fewer than two zones have free space.
     #[error("fewer than two zones have space for this write")]
     NoSpace,
-    /// Fewer than two zones answered in time.
-    #[error("fewer than two zones stored it in time: the others are away, full or too slow")]
+    /// Fewer than two zones acknowledged the write in time.
+    #[error("fewer than two zones stored the data in time: the others are offline, full or too slow")]
     Unavailable,
 }
 
@@ -100,7 +99,7 @@ impl BlobUnderWay {
 }
 
 impl Replicator {
-    /// Begins to store a body of this length, if it is known. Errors: [`WriteError::NoSession`].
+    /// Starts a write. `length` is the body's length, if known. Fails with [`WriteError::NoSession`].
     pub fn writer(self: &Arc<Self>, length: Option<u64>) -> Result<BlobWriter, WriteError> {
         let session = self.session().filter(|session| session.is_open()).ok_or(WriteError::NoSession)?;
         Ok(BlobWriter {
@@ -117,21 +116,21 @@ impl Replicator {
     }
 }
 
-/// A chunk being filled, with the memory it takes and its place among the chunks under way.
+/// A chunk that is being filled, with its memory and its in-flight permit.
 struct Filling {
     encoder: ChunkEncoder,
-    /// Data bytes that it gets before it is sent, if the body does not end first.
+    /// The minimum data bytes before the chunk is sent, unless the body ends first.
     least: usize,
     memory: MemoryPermit,
     place: OwnedSemaphorePermit,
 }
 
-/// Stores one body. Dropped without [`BlobWriter::finish`], it discards what was stored.
+/// Stores one body. If it is dropped before [`BlobWriter::finish`], the stored chunks are discarded.
 pub struct BlobWriter {
     replicator: Arc<Replicator>,
     session: Arc<WriterSession>,
     remaining: Option<u64>,
-    /// Chunks of all blobs.
+    /// The number of chunks sent, over all blobs.
     sent: usize,
     chunk: Option<Filling>,
     blobs: Vec<Arc<BlobUnderWay>>,
@@ -141,13 +140,13 @@ pub struct BlobWriter {
 }
 
 impl BlobWriter {
-    /// The session that the body is stored under, and must be committed under.
+    /// The session under which the body is stored and must be committed.
     #[must_use]
     pub fn session(&self) -> SessionId {
         self.session.id()
     }
 
-    /// Takes the next bytes. Waits while two chunks are under way or memory is short, which is how zones push back on clients.
+    /// Appends bytes. Waits while two chunks are in flight or memory is short, which applies backpressure to the client.
     pub async fn push(&mut self, mut data: Bytes) -> Result<(), WriteError> {
         while !data.is_empty() {
             self.check()?;
@@ -161,13 +160,13 @@ impl BlobWriter {
                 self.send()?;
                 continue;
             }
-            // A share above all the memory there is gets all of it, and is alone then.
+            // If the minimum exceeds the whole budget, this upload holds the whole budget and runs alone.
             let held = filling.memory.bytes().max(filling.least);
             let free = held.saturating_sub(filling.encoder.data_length());
             if free == 0 {
                 match self.replicator.budget.try_acquire(MEMORY_STEP.min(room)) {
                     Some(more) => filling.memory.merge(more),
-                    // Others wait for memory: what there is goes out, and this upload queues up for its next chunk.
+                    // Other uploads need memory. Send the partial chunk and queue for the next one.
                     None => self.send()?,
                 }
                 continue;
@@ -181,8 +180,9 @@ impl BlobWriter {
         Ok(())
     }
 
-    /// Returns once others wait for memory while this writer holds an unfilled chunk that may be sent: whoever waits for a client's next bytes
-    /// should wait for this too, and [`BlobWriter::flush`]. Never returns when nothing is held, or less than the body's chunks must have.
+    /// Completes when other uploads wait for memory and this writer holds a partial chunk that it may send. A caller that waits
+    /// for the client should also wait for this, and then call [`BlobWriter::flush`]. Never completes while the chunk is below
+    /// its minimum size or there is none.
     pub async fn pressed(&self) {
         if self.chunk.as_ref().is_none_or(|filling| filling.encoder.data_length() < filling.least) {
             std::future::pending::<()>().await;
@@ -190,14 +190,14 @@ impl BlobWriter {
         self.replicator.budget.pressed().await;
     }
 
-    /// Sends what is held, however little, so that its memory comes free: at the body's end, and once [`BlobWriter::pressed`] has returned.
+    /// Sends the partial chunk to release its memory. Call it only at the end of the body or after [`BlobWriter::pressed`].
     pub fn flush(&mut self) -> Result<(), WriteError> {
         self.check()?;
         if self.chunk.is_some() { self.send() } else { Ok(()) }
     }
 
-    /// Ends the body: waits until all of it is safe, then shortly for the third zone. What it gives is to be committed under
-    /// [`BlobWriter::session`]. A body of no bytes has no blobs.
+    /// Ends the body. Waits until all chunks are safe, and then briefly for the third zone. The result must be committed under
+    /// [`BlobWriter::session`]. An empty body has no blobs.
     pub async fn finish(mut self) -> Result<FinishedWrite, WriteError> {
         self.flush()?;
         for blob in &self.blobs {
@@ -206,7 +206,7 @@ impl BlobWriter {
                 return Err(error);
             }
         }
-        // All chunks are safe: this upload takes no memory any more, except for stragglers.
+        // All chunks are safe, so only stragglers still hold memory.
         self.upload = None;
         self.wait_for_third().await;
         let contents = self.blobs.iter().map(|blob| (blob.id, blob.change(BlobProgress::seal))).collect();
@@ -220,7 +220,7 @@ impl BlobWriter {
         })
     }
 
-    /// Gives the body up: what was stored is deleted, best effort.
+    /// Abandons the body and deletes its chunks on a best-effort basis.
     pub fn discard(self) {
         drop(self);
     }
@@ -229,7 +229,7 @@ impl BlobWriter {
         if !self.session.is_open() {
             return Err(WriteError::NoSession);
         }
-        // Only the last blob can have failed unseen: earlier ones were judged, or will be in the end.
+        // Check only the last blob. `finish` checks all of them.
         match self.blobs.last().and_then(|blob| failure(blob.progress.lock().verdict())) {
             Some(error) => Err(error),
             None => Ok(()),
@@ -243,7 +243,7 @@ impl BlobWriter {
         self.check()?;
         let chunks_left = self.replicator.config.content_chunks_max.saturating_sub(self.sent);
         let stored_max = self.replicator.zones.chunk_bytes_wanted().min(CHUNK_STORED_LENGTH_MAX);
-        // Zones that cannot hold the share of a body cannot hold the body: the commit says so.
+        // If the share exceeds the zones' chunk size, the body needs too many chunks and the commit rejects it.
         let least = sizing::least_data_length(self.remaining, chunks_left).min(KIND.data_length_within(stored_max).max(1));
         let memory = self.replicator.budget.acquire(first.max(least)).await;
         let budget = &self.replicator.budget;
@@ -262,7 +262,7 @@ impl BlobWriter {
                 blob
             }
         };
-        // The ordinal is given when the chunk is sent; chunks are sent in order, one at a time.
+        // The ordinal is assigned when the chunk is sent. Chunks are sent one at a time and in order, so it is known now.
         let ordinal = blob.progress.lock().chunk_count() as u32;
         let encoder = ChunkEncoder::new(blob.chunk_id(ordinal), KIND, length);
         self.chunk = Some(Filling { encoder, least, memory, place });
@@ -284,7 +284,7 @@ impl BlobWriter {
         self.check()
     }
 
-    /// Waits for zones that are still at some chunk, as long as that is worth it.
+    /// Waits briefly for zones with pending writes, if they are likely to respond soon.
     async fn wait_for_third(&self) {
         let zones = &self.replicator.zones;
         let now = zones.now();
@@ -318,7 +318,7 @@ impl Drop for BlobWriter {
     }
 }
 
-/// A body that is stored safely and waits for its commit.
+/// A durably stored body that awaits its commit.
 pub struct FinishedWrite {
     replicator: Arc<Replicator>,
     session: Arc<WriterSession>,
@@ -340,12 +340,12 @@ impl FinishedWrite {
         &self.contents
     }
 
-    /// The commit happened: late copies are folded in (B4).
+    /// Reports a successful commit. Stragglers are then registered (B4).
     pub fn committed(mut self) {
         self.resolve(Fate::Committed);
     }
 
-    /// The commit was refused and will never happen: what was stored is deleted.
+    /// Reports a definite rejection. The stored chunks are then deleted.
     pub fn discard(mut self) {
         self.resolve(Fate::Discarded);
     }
@@ -361,7 +361,7 @@ impl FinishedWrite {
 
 impl Drop for FinishedWrite {
     fn drop(&mut self) {
-        // Whether the commit happened is not known here: nothing that it may name is deleted. If it did not, the collector finds it.
+        // The outcome is unknown, so keep what the commit may reference. If it failed, the garbage collector cleans up.
         self.resolve(Fate::Unknown);
     }
 }
@@ -379,8 +379,8 @@ async fn wait_until<T>(blob: &BlobUnderWay, mut look: impl FnMut(&BlobProgress) 
 
 type PendingWrites<'a> = FuturesUnordered<BoxFuture<'a, (ZoneIndex, Result<Placed, ZoneError>)>>;
 
-/// Drives one chunk until every zone has answered or was given up. `memory` is held as long as any zone may still read the chunk's bytes;
-/// `place` until the chunk is safe, or never will be.
+/// Drives one chunk until every zone has responded or was abandoned. `memory` is held while any zone may still read the chunk's
+/// bytes. `place` is held until the chunk is safe or has failed.
 async fn place_chunk(
     replicator: Arc<Replicator>,
     blob: Arc<BlobUnderWay>,
@@ -434,8 +434,8 @@ async fn forsaken(blob: &BlobUnderWay) {
     wait_until(blob, |progress| progress.is_forsaken().then_some(())).await;
 }
 
-/// Waits for the answers that are still to come, as far as the zones' allowances go. Writes beyond them are dropped: if they land all the
-/// same, the collector finds them.
+/// Waits for the remaining responses, within each zone's straggler limit. Writes beyond the limit are dropped. If they arrive
+/// anyway, the garbage collector finds them.
 async fn see_stragglers_off(
     replicator: &Arc<Replicator>,
     blob: &Arc<BlobUnderWay>,
@@ -453,7 +453,7 @@ async fn see_stragglers_off(
         }
     }
     if !given_up.is_empty() {
-        // The pending writes are indistinguishable futures: all go when one must. With three copies there is at most one anyway.
+        // The pending futures cannot be dropped individually. With three copies, at most one is pending anyway.
         Counters::add(&replicator.counters.writes_abandoned, given_up.len());
         for zone in placement.unanswered() {
             blob.change(|progress| progress.gone(ordinal, zone));
@@ -466,7 +466,7 @@ async fn see_stragglers_off(
     drop(shares);
 }
 
-/// Takes one zone's answer: records the copy, or disposes of it.
+/// Handles one zone's response: records the copy or deletes it.
 async fn take_answer(
     replicator: &Arc<Replicator>,
     blob: &Arc<BlobUnderWay>,
@@ -478,7 +478,7 @@ async fn take_answer(
         Ok(placed) => {
             let replica = Replica { incarnation: placed.incarnation, locator: placed.locator.clone() };
             if !replicator.counts(zone, placed.incarnation).await {
-                // B3: an answer of another life of the zone does not count.
+                // An acknowledgement from another incarnation does not count (B3).
                 blob.change(|progress| progress.gone(ordinal, zone));
                 replicator.delete_soon(zone, replica, blob.chunk_id(ordinal));
                 return Answer::Failed;
@@ -489,7 +489,7 @@ async fn take_answer(
         }
         Err(error) => {
             blob.change(|progress| progress.gone(ordinal, zone));
-            tracing::debug!(chunk = ?blob.chunk_id(ordinal), %zone, %error, "a zone did not take a chunk");
+            tracing::debug!(chunk = ?blob.chunk_id(ordinal), %zone, %error, "cannot write a chunk to the zone");
             Answer::from(&error)
         }
     }

@@ -1,5 +1,5 @@
-//! The three zones, with what is known of how each is doing. All I/O of this crate goes through here: every operation has a deadline, is
-//! counted while it runs, and tells its zone's gates and latencies how it went, also when it is dropped unanswered.
+//! The three zones and their health. All zone I/O of this crate goes through here. Every operation has a deadline. Reads and
+//! writes also update the zone's circuit breaker and latency statistics, even when they are cancelled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,20 +17,20 @@ use crate::catalog_port::{PerZone, Replica};
 use crate::gate::{Admission, Gate, GateConfig};
 use crate::latency::Latency;
 
-/// Deadlines and bounds of zone operations.
+/// Deadlines and limits of zone operations.
 #[derive(Debug, Clone)]
 pub struct ZonesConfig {
-    /// When gates shut.
+    /// The settings of the circuit breakers.
     pub gate: GateConfig,
-    /// The longest a write may take before it is given up: the "longest write deadline" of S2.
+    /// The deadline of a write. This is the "longest write deadline" of S2.
     pub write_deadline: Duration,
-    /// The longest a read may take.
+    /// The deadline of a read.
     pub read_deadline: Duration,
-    /// The longest a batch of deletes, or a page of an enumeration, may take.
+    /// The deadline of a batch of deletes or a page of a listing.
     pub batch_deadline: Duration,
-    /// Bytes of writes that one zone may have unanswered; beyond, it is spared.
+    /// The maximum bytes of pending writes per zone. Above it, new writes skip the zone.
     pub write_bytes_max: usize,
-    /// Bytes of writes that one zone may have unanswered although their chunks are safe without it.
+    /// The maximum bytes of pending writes per zone whose chunks are already safe.
     pub straggler_bytes_max: usize,
 }
 
@@ -47,17 +47,16 @@ impl Default for ZonesConfig {
     }
 }
 
-/// Operations above this many bytes have latencies of their own.
+/// Operations above this size have separate latency statistics.
 const LARGE: usize = 256 * 1024;
 
-/// The sort of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Sort {
     Write,
     Read,
 }
 
-/// What is known of one sort of operation in one zone.
+/// The statistics for one kind of operation in one zone.
 #[derive(Debug)]
 struct Lane {
     gate: Gate,
@@ -66,12 +65,12 @@ struct Lane {
     unanswered: BTreeMap<u64, Duration>,
     next: u64,
     bytes: usize,
-    /// How long operations took that did well.
+    /// The durations of successful operations.
     times: Histogram,
     bytes_done: u64,
     failed: u64,
     abandoned: u64,
-    /// The longest write that was refused because there is no space, bytes, until one as long succeeds: shorter ones say little.
+    /// The size of the largest write that failed for lack of space. Only a successful write of at least that size clears it.
     refused_bytes: Option<usize>,
 }
 
@@ -129,55 +128,55 @@ impl Lanes {
 struct Member {
     zone: Arc<dyn Zone>,
     lanes: Mutex<Lanes>,
-    /// When it was last asked, and whether it had space to spare then.
+    /// The time and the result of the last check for spare space.
     space: Mutex<Option<(Duration, bool)>>,
 }
 
-/// So long an answer of [`Zones::has_space_to_spare`] is good for.
+/// How long the result of [`Zones::has_space_to_spare`] is cached.
 const SPACE_KNOWN_FOR: Duration = Duration::from_secs(10);
-/// With less than this free, a zone has no space to spare, however little it stores.
+/// The minimum free space that counts as spare, however little the zone stores.
 const SPARE_BYTES_MIN: u64 = 1 << 30;
 
-/// Three zones.
+/// The three zones of a store.
 pub struct Zones {
     members: PerZone<Member>,
     config: ZonesConfig,
     started: Instant,
 }
 
-/// How a zone is doing, for status pages.
+/// A zone's health, for status output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZoneHealth {
-    /// Its present life by its own account; `None` while away.
+    /// The incarnation that the zone reports, or `None` while it is offline.
     pub incarnation: Option<Incarnation>,
-    /// Whether writes are sent to it as in good times.
+    /// Whether its circuit breaker for writes is closed.
     pub writes_pass: bool,
-    /// Whether reads are.
+    /// Whether its circuit breaker for reads is closed.
     pub reads_pass: bool,
-    /// Whether a write was refused because there is no space, and none as long has succeeded since.
+    /// Whether a write failed for lack of space and no write of that size has succeeded since.
     pub is_full: bool,
     /// The 95th percentile of recent small writes.
     pub write_latency: Option<Duration>,
     /// The 95th percentile of recent small reads.
     pub read_latency: Option<Duration>,
-    /// Bytes of unanswered writes.
+    /// The bytes of pending writes.
     pub write_bytes: usize,
 }
 
-/// What one sort of operation in one zone came to since the start, for monitoring.
+/// The metrics for one kind of operation in one zone, since startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperationCounts {
-    /// How long those took that did well, microseconds.
+    /// The durations of successful operations, in microseconds.
     pub times: HistogramSnapshot,
     /// Their stored bytes.
     pub bytes: u64,
-    /// Those that were answered with an error, or not in time.
+    /// Operations that failed or timed out.
     pub failed: u64,
-    /// Those that were given up unanswered, because another zone had answered or nobody waited any more.
+    /// Operations that were cancelled, because another zone responded first or the caller stopped waiting.
     pub abandoned: u64,
 }
 
-/// One running operation: tells the gate about its end.
+/// A running operation, which reports its end to the circuit breaker.
 struct Running<'a> {
     zones: &'a Zones,
     zone: ZoneIndex,
@@ -189,7 +188,7 @@ struct Running<'a> {
 }
 
 impl Running<'_> {
-    /// It ended, and nothing follows from that.
+    /// Ends the operation without updating any statistics.
     fn end_untold(mut self) {
         self.ended = true;
     }
@@ -209,7 +208,7 @@ impl Running<'_> {
                 lane.times.observe_time(took);
                 lane.bytes_done += self.bytes as u64;
             }
-            // The zone does answer; the question was wrong, or one chunk is, or where that is kept.
+            // The zone is responsive. The error concerns the request, one chunk or one volume.
             Some(
                 ZoneError::NotFound
                 | ZoneError::Mismatch(_)
@@ -239,13 +238,13 @@ impl Drop for Running<'_> {
             lane.abandoned += 1;
             let waited = now.saturating_sub(self.sent);
             lane.gate.abandoned(now, waited);
-            // It would have taken at least this long: leaving it out would make a slow zone look quick.
+            // It would have taken at least this long. Omitting the sample would make a slow zone appear fast.
             lane.latency_mut(self.bytes).record(waited);
         }
     }
 }
 
-/// A share of a zone's allowance for stragglers.
+/// A share of a zone's straggler limit, released on drop.
 pub(crate) struct StragglerShare {
     zones: Arc<Zones>,
     zone: ZoneIndex,
@@ -260,7 +259,7 @@ impl Drop for StragglerShare {
 }
 
 impl Zones {
-    /// Three zones, in the order of their indices.
+    /// Wraps three zones, given in index order.
     #[must_use]
     pub fn new(zones: PerZone<Arc<dyn Zone>>, config: ZonesConfig) -> Arc<Self> {
         let members = zones.map(|zone| Member {
@@ -272,7 +271,7 @@ impl Zones {
     }
 
     fn member(&self, zone: ZoneIndex) -> &Member {
-        // Indices come from records too: one outside the three must not panic.
+        // Indices also come from stored records, so an invalid one must not panic.
         let [first, second, third] = &self.members;
         match zone.get() {
             0 => first,
@@ -281,32 +280,32 @@ impl Zones {
         }
     }
 
-    /// Time since this object was made: what gates and plans count in.
+    /// The time since construction. Circuit breakers and plans use it as their clock.
     #[must_use]
     pub fn now(&self) -> Duration {
         self.started.elapsed()
     }
 
-    /// The moment that [`Zones::now`] calls `at`.
+    /// Converts a time of [`Zones::now`] to an instant.
     #[must_use]
     pub fn instant(&self, at: Duration) -> Instant {
         self.started + at
     }
 
-    /// Deadlines and bounds.
+    /// The deadlines and limits.
     #[must_use]
     pub fn config(&self) -> &ZonesConfig {
         &self.config
     }
 
-    /// The longest chunk that had better be made for all zones, stored bytes.
+    /// The largest chunk size that suits all zones, in stored bytes.
     #[must_use]
     pub fn chunk_bytes_wanted(&self) -> usize {
         let wanted = |capabilities: Capabilities| capabilities.chunk_bytes_wanted.min(capabilities.chunk_bytes_max);
         self.members.iter().map(|member| wanted(member.zone.capabilities())).min().unwrap_or(0)
     }
 
-    /// The zone's present life by its own account.
+    /// The incarnation that the zone reports, or `None` while it is offline.
     #[must_use]
     pub fn incarnation(&self, zone: ZoneIndex) -> Option<Incarnation> {
         self.member(zone).zone.incarnation()
@@ -317,7 +316,7 @@ impl Zones {
         ZoneIndex::ALL.map(|zone| self.admit_write(zone, bytes))
     }
 
-    /// Whether to send a write of this many bytes to this zone. A [`Admission::Probe`] must be followed by a write.
+    /// Whether to send a write of this size to the zone. The caller must follow an [`Admission::Probe`] with a write.
     pub fn admit_write(&self, zone: ZoneIndex, bytes: usize) -> Admission {
         let member = self.member(zone);
         if member.zone.incarnation().is_none() {
@@ -331,26 +330,27 @@ impl Zones {
         lanes.write.gate.admit(self.now(), oldest)
     }
 
-    /// Whether a write may be sent to this zone; unlike [`Zones::admit_write`] this does not promise to send one.
+    /// Whether the zone would admit a write. Unlike [`Zones::admit_write`], it does not oblige the caller to send one.
     #[must_use]
     pub fn takes_writes(&self, zone: ZoneIndex) -> bool {
         let member = self.member(zone);
         member.zone.incarnation().is_some() && member.lanes.lock().write.gate.would_admit(self.now())
     }
 
-    /// How much a write has to have, bytes, so that its success shows that a zone has space again. 0 where it never lacked any.
+    /// The size of a write whose success would show that the zone has space again. 0 if the zone is not full.
     pub(crate) fn refused_bytes(&self, zone: ZoneIndex) -> usize {
         self.member(zone).lanes.lock().write.refused_bytes.unwrap_or(0)
     }
 
-    /// Whether chunks may be moved within this zone: a zone that is full takes no writes, and moving is what it needs.
+    /// Whether chunks may be moved within the zone. A full zone rejects writes but needs compaction.
     #[must_use]
     pub fn takes_moves(&self, zone: ZoneIndex) -> bool {
         self.takes_writes(zone)
             || self.incarnation(zone).is_some() && self.member(zone).lanes.lock().write.refused_bytes.is_some()
     }
 
-    /// Whether garbage may take its time in this zone (ADR 22): an eighth of what it stores is free, and 1 GiB. Not where it cannot tell.
+    /// Whether garbage collection may be rate-limited in this zone (ADR 22). That requires free space of 1 GiB and of an eighth
+    /// of the stored bytes. `false` if the zone cannot report its free space.
     pub(crate) async fn has_space_to_spare(&self, zone: ZoneIndex) -> bool {
         let member = self.member(zone);
         let known = *member.space.lock();
@@ -360,28 +360,27 @@ impl Zones {
         let usage = deadline(self.config.batch_deadline, member.zone.usage()).await;
         let has_space = match usage {
             Ok(usage) => usage.free_bytes >= Some(SPARE_BYTES_MIN.max(usage.bytes / 8)),
-            // It may be overloaded, which is no time to hurry.
+            // The zone may be overloaded, so do not lift the rate limit just because of this error.
             Err(_) => known.is_some_and(|(_, had_space)| had_space) && self.refused_bytes(zone) == 0,
         };
         *member.space.lock() = Some((self.now(), has_space));
         has_space
     }
 
-    /// Whether the zone is there and answers reads as in good times.
+    /// Whether the zone is online and its circuit breaker for reads is closed.
     #[must_use]
     pub fn answers_reads(&self, zone: ZoneIndex) -> bool {
         let member = self.member(zone);
         member.zone.incarnation().is_some() && member.lanes.lock().read.gate.is_open()
     }
 
-    /// A zone that was asked earlier answered later than another: said by the reader that gives up on it. A zone that is overtaken time
-    /// after time without a single answer hangs.
+    /// Records that a hedged read overtook this zone. A zone that is overtaken repeatedly without any response is hung.
     pub fn overtaken(&self, zone: ZoneIndex) {
         let now = self.now();
         self.member(zone).lanes.lock().read.gate.failed(now);
     }
 
-    /// Whether reads should go to this zone before others. A [`Admission::Probe`] must be followed by a read.
+    /// Whether reads should prefer this zone. The caller must follow an [`Admission::Probe`] with a read.
     pub fn admit_read(&self, zone: ZoneIndex) -> Admission {
         let member = self.member(zone);
         if member.zone.incarnation().is_none() {
@@ -392,19 +391,19 @@ impl Zones {
         lanes.read.gate.admit(self.now(), oldest)
     }
 
-    /// Looks at recent latencies of writes of this size, and whether the zone's gate for writes is open.
+    /// Passes to `look` whether the write circuit breaker is closed, and the recent latencies of writes of this size.
     pub fn with_write_latency<T>(&self, zone: ZoneIndex, bytes: usize, look: impl FnOnce(bool, &Latency) -> T) -> T {
         let lanes = self.member(zone).lanes.lock();
         look(lanes.write.gate.is_open(), lanes.write.latency(bytes))
     }
 
-    /// Looks at recent latencies of reads of this size.
+    /// Passes the recent latencies of reads of this size to `look`.
     pub fn with_read_latency<T>(&self, zone: ZoneIndex, bytes: usize, look: impl FnOnce(&Latency) -> T) -> T {
         let lanes = self.member(zone).lanes.lock();
         look(lanes.read.latency(bytes))
     }
 
-    /// How a zone is doing.
+    /// The zone's current health.
     #[must_use]
     pub fn health(&self, zone: ZoneIndex) -> ZoneHealth {
         let member = self.member(zone);
@@ -420,7 +419,7 @@ impl Zones {
         }
     }
 
-    /// What writes and reads in a zone came to since the start, in this order.
+    /// The zone's metrics for writes and for reads, in that order.
     #[must_use]
     pub fn operation_counts(&self, zone: ZoneIndex) -> [OperationCounts; 2] {
         let lanes = self.member(zone).lanes.lock();
@@ -438,7 +437,7 @@ impl Zones {
         Running { zones: self, zone, sort, number, bytes, sent, ended: false }
     }
 
-    /// Takes a share of the zone's allowance for stragglers; `None` when it is used up.
+    /// Takes a share of the zone's straggler limit. Returns `None` if the limit is reached.
     pub(crate) fn straggle(self: &Arc<Self>, zone: ZoneIndex, bytes: usize) -> Option<StragglerShare> {
         let mut lanes = self.member(zone).lanes.lock();
         if lanes.straggler_bytes + bytes > self.config.straggler_bytes_max {
@@ -448,7 +447,7 @@ impl Zones {
         Some(StragglerShare { zones: Arc::clone(self), zone, bytes })
     }
 
-    /// Writes a chunk to one zone, under the session that it will be named under (S1, B4).
+    /// Writes a chunk to one zone, under the session that will register it (S1, B4).
     pub async fn write(&self, zone: ZoneIndex, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> Result<Placed, ZoneError> {
         let bytes = pieces.iter().map(Bytes::len).sum();
         let running = self.begin(zone, Sort::Write, bytes);
@@ -457,8 +456,8 @@ impl Zones {
         result
     }
 
-    /// [`Zones::write`] of a chunk that is moved within its zone, so that space comes back. It may use space that is kept for this, so it says nothing
-    /// of whether other writes have any.
+    /// Like [`Zones::write`], for compaction. It may use reserved space, so its success does not show that a full zone accepts
+    /// other writes.
     pub async fn rewrite(
         &self,
         zone: ZoneIndex,
@@ -478,7 +477,7 @@ impl Zones {
         result
     }
 
-    /// Reads stored bytes of a chunk from one zone, in pieces. They are not verified here.
+    /// Reads stored bytes of a chunk from one zone, without verifying them.
     pub async fn read(
         &self,
         zone: ZoneIndex,
@@ -494,42 +493,42 @@ impl Zones {
         result
     }
 
-    /// Deletes chunks in one zone: one answer for each.
+    /// Deletes chunks in one zone and returns one result for each.
     pub async fn delete(&self, zone: ZoneIndex, chunks: &[(Locator, ChunkId)]) -> Vec<Result<(), ZoneError>> {
         let answers = async { Ok(self.member(zone).zone.delete(chunks).await) };
         match deadline(self.config.batch_deadline, answers).await {
             Ok(mut answers) => {
-                // An engine that answers too little has not confirmed the rest.
-                answers.resize(chunks.len(), Err(ZoneError::Away("no answer for this chunk".into())));
+                // Chunks without a result are not confirmed as deleted.
+                answers.resize(chunks.len(), Err(ZoneError::Away("no result for this chunk".into())));
                 answers
             }
             Err(error) => vec![Err(error); chunks.len()],
         }
     }
 
-    /// Places of a zone that are known to have forgotten something (L7).
+    /// The zone's quarantined volumes, which are known to have lost data (L7).
     #[must_use]
     pub fn suspects(&self, zone: ZoneIndex) -> BTreeSet<u32> {
         self.member(zone).zone.suspects()
     }
 
-    /// The suspect place that a chunk of this locator would be in, if it is one.
+    /// The quarantined volume that this locator points into, if any.
     #[must_use]
     pub fn suspect_of(&self, zone: ZoneIndex, locator: &Locator) -> Option<u32> {
         self.member(zone).zone.suspect_of(locator)
     }
 
-    /// Says that what should be in a suspect place was looked through, and is good.
+    /// Releases a volume from quarantine after all its copies were verified.
     pub async fn acquit(&self, zone: ZoneIndex, place: u32) -> Result<(), ZoneError> {
         deadline(self.config.batch_deadline, self.member(zone).zone.acquit(place)).await
     }
 
-    /// A page of what stands in the way of space in one zone.
+    /// Lists a page of the chunks that compaction should move in one zone.
     pub async fn sparse(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> Result<Page, ZoneError> {
         deadline(self.config.batch_deadline, self.member(zone).zone.sparse(from, count_max)).await
     }
 
-    /// A page of what one zone stores of this session and later ones.
+    /// Lists a page of the copies in one zone that were written under `since` or a later session.
     pub async fn enumerate(
         &self,
         zone: ZoneIndex,
@@ -544,7 +543,7 @@ impl Zones {
 async fn deadline<T>(limit: Duration, work: impl Future<Output = Result<T, ZoneError>>) -> Result<T, ZoneError> {
     match tokio::time::timeout(limit, work).await {
         Ok(result) => result,
-        Err(_) => Err(ZoneError::Away(format!("no answer within {} ms", limit.as_millis()))),
+        Err(_) => Err(ZoneError::Away(format!("no response within {} ms", limit.as_millis()))),
     }
 }
 

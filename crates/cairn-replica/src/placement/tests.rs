@@ -45,10 +45,10 @@ fn a_spared_zone_is_asked_when_it_is_needed_only() {
 
     let (mut placement, _) = start(admissions);
     assert_eq!(placement.step(at(999)).send, []);
-    assert_eq!(placement.step(at(1_000)).send, [ZoneIndex(2)], "two that are well and hang");
+    assert_eq!(placement.step(at(1_000)).send, [ZoneIndex(2)], "the two healthy zones hang");
 
     let (_, step) = start([Admission::Skip; 3]);
-    assert_eq!(step.send, ZoneIndex::ALL, "with no zone well, all are tried");
+    assert_eq!(step.send, ZoneIndex::ALL, "without a healthy zone, all are tried");
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn no_space_is_said_at_once() {
     assert_eq!(placement.step(at(1)).verdict, Verdict::NoSpace);
 }
 
-/// One zone away and one full: nobody waits half a minute for what a few seconds have shown.
+/// With one zone offline and one full, the write fails after seconds and not after the full deadline.
 #[test]
 fn where_one_is_full_and_one_fails_it_is_given_up_soon() {
     let (mut placement, _) = start(ALL_WELL);
@@ -109,10 +109,11 @@ fn where_one_is_full_and_one_fails_it_is_given_up_soon() {
     let (mut placement, _) = start(ALL_WELL);
     placement.answered(ZoneIndex(0), placed(), at(0));
     placement.answered(ZoneIndex(1), Answer::Full, at(0));
-    assert_eq!(placement.step(at(29_999)).verdict, Verdict::Open, "one that was asked and is slow is waited for");
+    assert_eq!(placement.step(at(29_999)).verdict, Verdict::Open, "a slow pending write gets the full deadline");
 }
 
-/// Every order of every answer of three zones: safe exactly when two have placed it, and nothing is sent afterwards.
+/// For every combination and order of responses, the chunk is safe exactly when two zones have stored it, and nothing is sent
+/// afterwards.
 #[test]
 fn exhaustive_over_answers_and_admissions() {
     let answers = [placed(), Answer::Failed, Answer::Full, Answer::Refused];

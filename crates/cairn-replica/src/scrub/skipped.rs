@@ -1,7 +1,7 @@
-//! What a walk has skipped because a zone did not answer, and when to look at it again. Pure.
+//! Tracks the blobs that a scan skipped because a zone was unavailable, and when to retry them. No I/O.
 //!
-//! For each zone one stretch of blobs, from the first that was skipped to the last: bounded however much is skipped, at the price that blobs
-//! between the two are read once more. A zone that answers and then does not is tried again after pauses that double.
+//! Each zone has one range, from the first skipped blob to the last. This bounds memory, at the cost of reading the blobs in
+//! between again. A zone that fails again is retried with exponential backoff.
 
 use std::time::Duration;
 
@@ -10,15 +10,14 @@ use cairn_types::{BlobId, ZoneIndex};
 
 use crate::catalog_port::ZoneSet;
 
-/// The first pause before a stretch is walked that could not be walked to its end.
+/// The initial backoff after a range could not be finished.
 const PAUSE_MIN: Duration = Duration::from_secs(60);
 
-/// Blobs after one, up to and with another.
+/// The blobs in `(after, last]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stretch {
-    /// The blob before the first; `None` from the beginning.
+    /// `None` means from the first blob.
     pub(super) after: Option<BlobId>,
-    /// The last.
     pub(super) last: BlobId,
 }
 
@@ -30,36 +29,35 @@ impl Stretch {
 
 #[derive(Debug, Default, Clone, Copy)]
 struct OfZone {
-    /// To be walked.
+    /// The range to scan.
     stretch: Option<Stretch>,
-    /// Skipped since the walk over `stretch` began.
+    /// Blobs that were skipped since the scan of `stretch` began.
     again: Option<Stretch>,
-    /// Not walked before.
+    /// The earliest time of the next retry.
     not_before: Duration,
-    /// The last pause.
+    /// The current backoff.
     pause: Duration,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Skipped {
     zones: [OfZone; ZONE_COUNT],
 }
 
 impl Skipped {
-    /// A copy in a blob was skipped; `before` is the blob before it.
+    /// Records a skipped copy. `before` is the blob that precedes `blob`.
     pub(super) fn skip(&mut self, zone: ZoneIndex, before: Option<BlobId>, blob: BlobId) {
         if let Some(of_zone) = self.zones.get_mut(zone.get()) {
             of_zone.again = Some(Stretch { after: before, last: blob }.with(of_zone.again));
         }
     }
 
-    /// Whether something was skipped since the zone's stretch was given out.
+    /// Whether a copy was skipped since [`Skipped::due`] returned the zone's range.
     pub(super) fn is_skipped_again(&self, zone: ZoneIndex) -> bool {
         self.zones.get(zone.get()).is_some_and(|of_zone| of_zone.again.is_some())
     }
 
-    /// What to walk now, of zones that answer.
+    /// The next range to scan in one of the available zones.
     pub(super) fn due(&mut self, answering: ZoneSet, now: Duration) -> Option<(ZoneIndex, Stretch)> {
         answering.iter().find_map(|zone| {
             let of_zone = self.zones.get_mut(zone.get())?;
@@ -73,12 +71,12 @@ impl Skipped {
         })
     }
 
-    /// A part of what was due was walked, and this is left of it.
+    /// Records that part of the range was scanned and `rest` remains.
     pub(super) fn walked(&mut self, zone: ZoneIndex, rest: Option<Stretch>, now: Duration, pause_max: Duration) {
         let Some(of_zone) = self.zones.get_mut(zone.get()) else { return };
         of_zone.stretch = rest;
         if let Some(again) = of_zone.again.take() {
-            // It does not answer after all: what is left waits with the rest.
+            // The zone has failed again, so merge the ranges and back off.
             of_zone.stretch = Some(again.with(rest));
             of_zone.pause = (of_zone.pause * 2).clamp(PAUSE_MIN.min(pause_max), pause_max);
             of_zone.not_before = now + of_zone.pause;

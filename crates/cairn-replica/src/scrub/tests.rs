@@ -1,4 +1,4 @@
-//! When scrubbing begins, and when it looks at what it has skipped.
+//! Tests of when the scrub retries skipped copies.
 
 use super::*;
 
@@ -21,14 +21,14 @@ fn what_was_skipped_is_due_when_its_zone_answers_and_not_over_and_over() {
     let rest = Stretch { after: Some(blob(6)), last: blob(9) };
     skipped.walked(one, Some(rest), at(1), day);
     assert_eq!(skipped.due(only(one), at(1)), Some((one, rest)));
-    // It goes away once more.
+    // The zone goes offline again.
     skipped.skip(one, Some(blob(6)), blob(7));
     skipped.walked(one, Some(Stretch { after: Some(blob(7)), last: blob(9) }), at(2), day);
     assert_eq!(skipped.due(only(one), at(61)), None);
     assert_eq!(skipped.due(only(one), at(62)), Some((one, rest)));
     skipped.skip(one, None, blob(1));
     skipped.walked(one, None, at(62), day);
-    assert_eq!(skipped.due(only(one), at(181)), None, "pauses double");
+    assert_eq!(skipped.due(only(one), at(181)), None, "the backoff doubles");
     assert_eq!(skipped.due(only(one), at(182)), Some((one, Stretch { after: None, last: blob(1) })));
     skipped.walked(one, None, at(183), day);
     assert_eq!(skipped.due(only(one), at(999)), None, "all is done");

@@ -1,4 +1,4 @@
-//! An audit: what it tells of whole, lacking, damaged and left copies, and what it does not take for wrong while things change.
+//! Tests that an audit reports good, missing, corrupt and orphaned copies, and tolerates concurrent changes.
 
 use std::future::{Ready, ready};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ fn audit(bench: &Bench, config: AuditConfig) -> Audit {
     Audit::new(Arc::clone(&bench.replicator), config)
 }
 
-/// The sessions, none of which is closed by looking.
+/// A view of the sessions that closes none of them.
 fn sessions(bench: &Bench) -> Ready<PortResult<SessionView>> {
     let tables = bench.catalog.0.tables.lock();
     ready(Ok(SessionView { open: tables.open.keys().copied().collect(), newest: tables.newest, generation: 0 }))
@@ -32,7 +32,7 @@ async fn run(bench: &Bench, audit: &Audit) -> AuditFindings {
     audit.findings()
 }
 
-/// Goes round in each zone until there is no more to do at once.
+/// Compacts each zone until no more work is ready.
 async fn settle(worker: &CompactionWorker) {
     for zone in ZoneIndex::ALL {
         while worker.tick(zone).await.unwrap() {}
@@ -68,7 +68,7 @@ async fn what_is_whole_is_found_whole_and_needs_no_second_look() {
     let bytes: u64 = found.zones.iter().map(|zone| zone.good_bytes).sum();
     let paced = Duration::from_secs(bytes / config.bytes_per_second - 2);
     assert!(bytes > 60_000 && began.elapsed() > paced, "{bytes} bytes in {:?}", began.elapsed());
-    assert!(began.elapsed() < paced + config.settle, "nothing was suspected");
+    assert!(began.elapsed() < paced + config.settle, "no recheck was needed");
 }
 
 #[tokio::test(start_paused = true)]
@@ -76,7 +76,7 @@ async fn what_lacks_is_damaged_or_not_there_is_told_for_each_zone() {
     let bench = filled(4).await;
     let [first, second, third] = ZoneIndex::ALL;
     let [chunks, ..] = bench.stored();
-    // One zone lost everything and has a new life, one has rotten; nobody repairs.
+    // One zone has lost its data and has a new incarnation, another is corrupt, and repair is not running.
     bench.catalog.retire(first, bench.zones[first.get()].lose_memory());
     bench.rot(second);
     let found = run(&bench, &audit(&bench, AuditConfig::default())).await;
@@ -85,7 +85,7 @@ async fn what_lacks_is_damaged_or_not_there_is_told_for_each_zone() {
     let chunks = chunks as u64;
     assert_eq!([of(first), of(second), of(third)], [(0, chunks, 0), (0, 0, chunks), (chunks, 0, 0)]);
     assert_eq!((found.without_copy, found.zones[second.get()].replaced), (0, 0));
-    // And the third one goes away: nobody has a good copy.
+    // The third zone goes offline, so no good copy is reachable.
     bench.zones[third.get()].set_mood(Mood::Away);
     let found = run(&bench, &audit(&bench, AuditConfig { attempts: 2, ..AuditConfig::default() })).await;
     assert_eq!((found.zones[third.get()].good, found.zones[third.get()].unread + found.zones[third.get()].absent), (0, chunks));
@@ -115,7 +115,7 @@ async fn damage_that_repair_sees_to_meanwhile_is_told_as_replaced() {
 async fn copies_without_a_name_wait_while_their_session_is_open_and_are_left_over_after() {
     let bench = filled(3).await;
     let [named, ..] = bench.stored();
-    // Of a write that comes to nothing.
+    // Leaves the copies of a write that is never committed.
     drop(bench.store(99, 1_900).await.unwrap());
     tokio::time::sleep(Duration::from_secs(1)).await;
     let left = bench.stored().map(|stored| (stored - named) as u64);
@@ -127,7 +127,7 @@ async fn copies_without_a_name_wait_while_their_session_is_open_and_are_left_ove
     let session = bench.replicator.session().unwrap().id();
     bench.catalog.close_session(session).await.unwrap();
     let found = run(&bench, &audit(&bench, AuditConfig::default())).await;
-    assert!(found.is_whole(), "it takes space, and nothing is lost");
+    assert!(found.is_whole(), "orphans use space but lose no data");
     assert_eq!(found.zones.map(|zone| (zone.waiting, zone.left_over)), left.map(|left| (0, left)));
     assert_eq!(found.wrong.len() as u64, left.iter().sum::<u64>(), "{:?}", words(&found));
     assert!(words(&found).iter().all(|words| words.contains("nothing refers to it")));
@@ -138,7 +138,7 @@ async fn what_changes_meanwhile_is_not_taken_for_wrong() {
     let bench = filled(10).await;
     bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
     let worker = CompactionWorker::new(Arc::clone(&bench.replicator), CompactionConfig::default());
-    // So slow that everything is moved and deleted where it was, and some objects are gone, before most of a page is read.
+    // The rate is so low that all chunks are moved, and some objects are deleted, before most of a page is read.
     let audit = Arc::new(audit(&bench, AuditConfig { bytes_per_second: 300, ..AuditConfig::default() }));
     let reading = {
         let audit = Arc::clone(&audit);
@@ -154,13 +154,13 @@ async fn what_changes_meanwhile_is_not_taken_for_wrong() {
     assert!(worker.progress().deleted > 0 && !reading.is_finished());
     reading.await.unwrap().unwrap();
     audit.list_zones().await.unwrap();
-    assert!(audit.suspects(), "nothing looked wrong at first: nothing was tested");
+    assert!(audit.suspects(), "the first check found no anomaly: nothing was tested");
     audit.look_again(|| sessions(&bench)).await.unwrap();
     let found = audit.findings();
     assert!(found.is_whole() && found.wrong.is_empty(), "{found:?}");
     assert!(found.chunks >= 7, "{found:?}");
 
-    // Copies that were moved a moment ago wait to be deleted, named by nothing, perhaps of a session that is over.
+    // Recently moved copies await deletion. They are unreferenced, and their session may be closed.
     bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
     settle(&worker).await;
     let audit = self::audit(&bench, AuditConfig::default());

@@ -1,4 +1,5 @@
-//! A catalog of the simulation: linearizable, keeps the port's contract, loses answers. Objects are lists of blobs.
+//! A simulated catalog. It is linearizable and keeps the [`BlobCatalog`] contract, but loses requests and responses. An object is
+//! a list of blobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,29 +19,29 @@ use crate::catalog_port::{
     PortError, PortResult, Replica, ScrubBookmark, SessionView, ZoneSet,
 };
 
-/// A rule of the catalog that is left out, so that a test can show what it is for.
+/// A catalog rule that a test disables to show that it is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rule {
-    /// Commits count places of any incarnation.
+    /// Commits count copies of any incarnation.
     B3Incarnations,
     /// Closed sessions may add locators.
     B4Session,
-    /// Copies increment condemned blobs.
+    /// A copy by reference may use a blob that is pending deletion.
     B5Copy,
     /// Closed sessions may commit.
     S2Commit,
 }
 
-/// After this silence a session is dead.
+/// The session timeout.
 pub(super) const SILENCE: Duration = Duration::from_secs(5);
-/// How long condemned blobs keep their chunks.
+/// How long a blob that is pending deletion keeps its chunks.
 pub(super) const GRACE: Duration = Duration::from_secs(6);
 
 #[derive(Debug, Clone)]
 pub(super) struct Row {
     pub content: BlobContent,
     pub references: u64,
-    /// Due time, and zones that have not confirmed.
+    /// The due time of the deletion, and the zones that have not confirmed it.
     pub condemned: Option<(Instant, ZoneSet)>,
     pub indexed_missing: ZoneSet,
 }
@@ -50,14 +51,13 @@ pub(super) struct Tables {
     pub blobs: BTreeMap<BlobId, Row>,
     pub objects: BTreeMap<u64, Vec<BlobId>>,
     pub incarnations: Incarnations,
-    /// The next blob to look at, for zones that are rebuilt; ends above the newest blob at the time of the loss.
+    /// The rebuild cursor of each zone that is being rebuilt.
     pub rebuilds: BTreeMap<ZoneIndex, BlobId>,
     pub open: BTreeMap<SessionId, Instant>,
     pub newest: SessionId,
-    /// How often it was set back, and whether nobody has looked since (P5).
+    /// The number of rollbacks. `may_lack` is set until an administrator has reviewed the last one (P5).
     pub generation: u64,
     pub may_lack: bool,
-    /// Who has which background work.
     pub leases: BTreeMap<String, SessionId>,
     pub scrub_bookmark: Option<ScrubBookmark>,
 }
@@ -67,24 +67,23 @@ pub(super) struct Shared {
     random: Mutex<ChaCha8Rng>,
     pub faulty: Mutex<bool>,
     pub left_out: Option<Rule>,
-    /// Every question fails.
+    /// Every request fails.
     pub down: Mutex<bool>,
     /// The record of this blob cannot be read.
     pub unreadable: Mutex<Option<BlobId>>,
-    /// Moves fail, at once.
+    /// Moves fail immediately.
     pub moves_fail: Mutex<bool>,
-    /// Moves are made, and nobody hears of it.
+    /// Moves are applied, but their responses are lost.
     pub move_answers_lost: Mutex<bool>,
-    /// How often it was asked anything.
+    /// The number of requests so far.
     pub questions: AtomicU64,
-    /// Whether several gateways stand on it.
+    /// Whether several gateways use the catalog.
     pub has_gateways: AtomicBool,
 }
 
 #[derive(Clone)]
 pub(super) struct SimCatalog(pub Arc<Shared>);
 
-/// How a commit went.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Commit {
     Done,
@@ -139,7 +138,7 @@ impl SimCatalog {
         self.0.left_out == Some(rule)
     }
 
-    /// A round trip: delays before and after, sometimes an error instead of either.
+    /// Simulates a round trip with random delays. Sometimes the request or the response is lost.
     async fn ask<T>(&self, work: impl FnOnce(&mut Tables) -> T) -> PortResult<T> {
         let (before, after, luck) = {
             let mut random = self.0.random.lock();
@@ -150,15 +149,15 @@ impl SimCatalog {
         self.0.questions.fetch_add(1, Ordering::Relaxed);
         tokio::time::sleep(before).await;
         if *self.0.down.lock() {
-            return Err(PortError("the catalog is away".into()));
+            return Err(PortError("the catalog is offline".into()));
         }
         if faulty && luck < 8 {
-            return Err(PortError("the question was lost".into()));
+            return Err(PortError("the request was lost".into()));
         }
         let answer = work(&mut self.0.tables.lock());
         tokio::time::sleep(after).await;
         if faulty && luck >= 992 {
-            return Err(PortError("the answer was lost".into()));
+            return Err(PortError("the response was lost".into()));
         }
         Ok(answer)
     }
@@ -224,7 +223,7 @@ impl SimCatalog {
         self.ask(|tables| tables.objects.contains_key(&object)).await
     }
 
-    /// Deletes an object; blobs without references are condemned (B5).
+    /// Deletes an object. Blobs without references become pending deletion (B5).
     pub async fn delete(&self, object: u64) -> PortResult<()> {
         self.ask(|tables| {
             for id in tables.objects.remove(&object).into_iter().flatten() {
@@ -240,7 +239,7 @@ impl SimCatalog {
         .await
     }
 
-    /// Copies by reference, in two steps as a gateway does: what was read before may be gone by now (B5).
+    /// The second step of a copy by reference. The source blobs may have been deleted since the gateway read them (B5).
     pub async fn copy(&self, source_blobs: Vec<BlobId>, target: u64) -> PortResult<Commit> {
         self.ask(|tables| {
             let may = source_blobs
@@ -260,7 +259,7 @@ impl SimCatalog {
         .await
     }
 
-    /// A zone has lost its memory (B2, L7).
+    /// Retires the incarnation of a zone that has lost its data (B2, L7).
     pub fn retire(&self, zone: ZoneIndex, incarnation: Incarnation) {
         let mut tables = self.0.tables.lock();
         let current = &mut tables.incarnations[zone.get()];
@@ -270,7 +269,7 @@ impl SimCatalog {
         }
     }
 
-    /// Invariant 5, as far as it is the catalog's.
+    /// The blobs that violate invariant 5: they lack a copy, and neither the index nor a rebuild cursor covers them.
     pub fn unwritten_gaps(&self) -> Vec<BlobId> {
         let tables = self.0.tables.lock();
         tables
@@ -483,7 +482,7 @@ impl BlobCatalog for SimCatalog {
         });
         Box::pin(async move {
             let answers = moved.await;
-            if *self.0.move_answers_lost.lock() { Err(PortError("the answer was lost".into())) } else { answers }
+            if *self.0.move_answers_lost.lock() { Err(PortError("the response was lost".into())) } else { answers }
         })
     }
 

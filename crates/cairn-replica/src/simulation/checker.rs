@@ -1,4 +1,5 @@
-//! The judge: knows what was acknowledged and what faults did, looks into zones and tables directly, and trusts no code under test.
+//! Checks the invariants. It knows the acknowledged writes and the injected faults, inspects zones and tables directly, and
+//! relies on no code under test.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,14 +9,14 @@ use cairn_types::{BlobId, Locator, ZoneIndex};
 use super::catalog::{Row, SimCatalog, Tables};
 use super::zone::{SimZone, parse, place_of};
 
-/// Which objects there should be.
+/// Whether an object must exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Expected {
-    /// Was or is being written: may or may not be there.
+    /// Its write was not acknowledged, so it may or may not exist.
     Maybe,
-    /// Acknowledged: must be there.
+    /// Its write was acknowledged, so it must exist.
     There,
-    /// A delete was asked for: may or may not be there.
+    /// A delete was sent, so it may or may not exist.
     Going,
 }
 
@@ -35,7 +36,7 @@ pub(super) fn body(content: u64, length: usize) -> Bytes {
 
 #[derive(Default)]
 pub(super) struct Ledger {
-    /// Object to (content, length, expectation).
+    /// Maps each object to its content seed, length and expectation.
     pub objects: BTreeMap<u64, (u64, usize, Expected)>,
     pub problems: Vec<String>,
     pub acknowledged: u64,
@@ -50,32 +51,32 @@ impl Ledger {
     }
 }
 
-/// Whether a named place is in the zone's present life.
+/// Whether the locator belongs to the zone's current incarnation.
 fn is_present_life(zone: &SimZone, locator: &Locator) -> bool {
     parse(locator).0 == zone.inside.lock().life
 }
 
-/// Whether the zone holds an undamaged copy there.
+/// Whether the zone holds a good copy at the locator.
 fn is_intact(zone: &SimZone, locator: &Locator) -> bool {
     let (life, serial) = parse(locator);
     let inside = zone.inside.lock();
     life == inside.life && inside.chunks.get(&serial).is_some_and(|stored| !stored.rotten)
 }
 
-/// Whether a fault has damaged the copy there, and nobody else.
+/// Whether an injected fault has corrupted the copy.
 fn is_rotten(zone: &SimZone, locator: &Locator) -> bool {
     let (_, serial) = parse(locator);
     zone.inside.lock().chunks.get(&serial).is_some_and(|stored| stored.rotten)
 }
 
-/// Whether the copy there was forgotten by a place that is known to have forgotten something.
+/// Whether the copy was lost by a volume that is still quarantined.
 fn is_forgotten(zone: &SimZone, locator: &Locator) -> bool {
     let (_, serial) = parse(locator);
     let inside = zone.inside.lock();
     inside.forgotten.contains(&serial) && inside.suspects.contains(&place_of(serial))
 }
 
-/// How many zones hold an undamaged copy of each chunk, least of all chunks; zones in `except` are taken for lost.
+/// The lowest number of good copies of any of the blob's chunks, ignoring the zone `except`.
 fn least_copies(zones: &[SimZone; 3], row: &Row, except: Option<ZoneIndex>) -> usize {
     row.content
         .chunks
@@ -93,19 +94,19 @@ fn least_copies(zones: &[SimZone; 3], row: &Row, except: Option<ZoneIndex>) -> u
         .unwrap_or(3)
 }
 
-/// Whether a fault may take this zone's copies of all blobs: the promise is about one zone at a time.
+/// Whether a fault may destroy all copies in this zone. Cairn promises to survive the loss of only one zone at a time.
 pub(super) fn may_lose(zones: &[SimZone; 3], catalog: &SimCatalog, zone: ZoneIndex) -> bool {
     let tables = catalog.0.tables.lock();
     tables.blobs.values().all(|row| least_copies(zones, row, Some(zone)) >= 1)
 }
 
-/// Whether a fault may damage a copy of this blob in this zone.
+/// Whether a fault may corrupt this blob's copy in this zone.
 pub(super) fn may_rot(zones: &[SimZone; 3], catalog: &SimCatalog, zone: ZoneIndex, blob: BlobId) -> bool {
     let tables = catalog.0.tables.lock();
     tables.blobs.get(&blob).is_none_or(|row| least_copies(zones, row, Some(zone)) >= 1)
 }
 
-/// Invariant 1 at the moment of the commit: two copies, but for what faults took from zones.
+/// Checks invariant 1 at commit time: each chunk has two copies, counting those that injected faults destroyed.
 pub(super) fn check_commit(zones: &[SimZone; 3], tables: &Tables, ledger: &mut Ledger, object: u64) {
     for id in tables.objects.get(&object).into_iter().flatten() {
         let Some(row) = tables.blobs.get(id) else { continue };
@@ -115,7 +116,7 @@ pub(super) fn check_commit(zones: &[SimZone; 3], tables: &Tables, ledger: &mut L
                 .filter(|zone| {
                     chunk.replicas[zone.get()].as_ref().is_some_and(|replica| {
                         let zone_is_reborn = replica.incarnation.0 < zones[zone.get()].inside.lock().life;
-                        // A zone that was lost a moment ago, and that the catalog does not know to be lost, is the one zone that may go.
+                        // A zone that was just lost, before the catalog knows of it, is the one loss that is allowed.
                         let unknown_loss = zone_is_reborn && tables.incarnations[zone.get()] == replica.incarnation;
                         is_intact(&zones[zone.get()], &replica.locator)
                             || is_rotten(&zones[zone.get()], &replica.locator)
@@ -125,16 +126,16 @@ pub(super) fn check_commit(zones: &[SimZone; 3], tables: &Tables, ledger: &mut L
                 })
                 .count();
             if stands < 2 {
-                ledger.problem(format!("object {object} was committed, and a chunk of blob {id:?} stands in {stands} zones"));
+                ledger.problem(format!("object {object} was committed with a chunk of blob {id:?} in {stands} zones"));
             }
         }
     }
 }
 
-/// Invariants 4 and 5 at any moment.
+/// Checks invariants 4 and 5, which hold at all times.
 pub(super) fn check(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &mut Ledger) {
     for id in catalog.unwritten_gaps() {
-        ledger.problem(format!("blob {id:?} lacks a zone and stands in no list"));
+        ledger.problem(format!("blob {id:?} lacks a copy and is not in the index"));
     }
     let tables = catalog.0.tables.lock();
     let referenced: BTreeSet<BlobId> = tables.objects.values().flatten().copied().collect();
@@ -151,7 +152,7 @@ pub(super) fn check(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &mut Led
                     || is_rotten(zone, &replica.locator)
                     || is_forgotten(zone, &replica.locator);
                 if !excused && !is_intact(zone, &replica.locator) {
-                    ledger.problem(format!("chunk {id:?}.{ordinal} is named at {replica:?} and is not there"));
+                    ledger.problem(format!("chunk {id:?}.{ordinal} is referenced at {replica:?} but missing"));
                 }
             }
         }
@@ -161,13 +162,13 @@ pub(super) fn check(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &mut Led
     }
 }
 
-/// When all has been quiet for long: everything has three copies, and there is nothing else.
+/// Checks the state after a quiet period: every chunk has three copies, and the zones hold nothing else.
 pub(super) fn check_quiet(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &mut Ledger) {
     let tables = catalog.0.tables.lock();
     let mut named: [BTreeSet<u64>; 3] = Default::default();
     for (id, row) in &tables.blobs {
         if row.condemned.is_some() {
-            ledger.problem(format!("blob {id:?} is condemned and still has a record"));
+            ledger.problem(format!("blob {id:?} is still pending deletion"));
         }
         if least_copies(zones, row, None) < 3 {
             ledger.problem(format!("blob {id:?} was not brought back to three zones"));
@@ -181,11 +182,11 @@ pub(super) fn check_quiet(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &m
     for (index, (zone, named)) in zones.iter().zip(&named).enumerate() {
         let stored: BTreeSet<u64> = zone.inside.lock().chunks.keys().copied().collect();
         if !zone.inside.lock().suspects.is_empty() {
-            ledger.problem(format!("places of zone {index} were not acquitted"));
+            ledger.problem(format!("volumes of zone {index} are still quarantined"));
         }
         let garbage = stored.difference(named).count();
         if garbage > 0 {
-            ledger.problem(format!("zone {index} keeps {garbage} chunks that nothing names"));
+            ledger.problem(format!("zone {index} holds {garbage} unreferenced chunks"));
         }
     }
     for (object, (_, _, expected)) in ledger.objects.clone() {

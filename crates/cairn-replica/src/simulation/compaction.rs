@@ -1,4 +1,4 @@
-//! Compaction by itself: what is moved, what readers of old records see, what it takes.
+//! Tests of compaction: what it moves, what readers with old records see, and what it costs.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,14 +23,14 @@ fn worker(bench: &Bench, config: CompactionConfig) -> CompactionWorker {
     CompactionWorker::new(Arc::clone(&bench.replicator), config)
 }
 
-/// Goes round in each zone until there is no more to do at once.
+/// Compacts each zone until no more work is ready.
 async fn settle(worker: &CompactionWorker) {
     for zone in ZoneIndex::ALL {
         while worker.tick(zone).await.unwrap() {}
     }
 }
 
-/// Lets the worker run for so long.
+/// Runs the worker for this many seconds.
 async fn run(worker: &CompactionWorker, seconds: u64) {
     let (stopper, stop) = watch::channel(false);
     let stopping = async {
@@ -40,7 +40,7 @@ async fn run(worker: &CompactionWorker, seconds: u64) {
     futures::future::join(worker.run(stop), stopping).await;
 }
 
-/// Reads by records as they were.
+/// Reads through these records, which may be outdated.
 async fn read(bench: &Bench, blobs: &[Arc<Blob>]) -> Vec<u8> {
     let mut all = Vec::new();
     for blob in blobs {
@@ -81,7 +81,7 @@ async fn whoever_holds_an_old_record_reads_on_and_takes_nothing_for_damage() {
     assert_eq!((bench.stored(), worker.progress().deleted), (stored, chunks as u64));
     let began = Instant::now();
     assert_eq!(read(&bench, &old).await, body(1, 9_000));
-    // Without looking the record up at once there is a pause of 100 ms for each piece.
+    // If the reader did not reload the record immediately, each piece would add 100 ms of backoff.
     assert!(began.elapsed() < Duration::from_millis(600), "{:?} for an old record", began.elapsed());
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(bench.replicator.counters().damage_found.load(Ordering::Relaxed), 0);
@@ -94,7 +94,7 @@ async fn a_scrub_with_an_old_page_takes_nothing_for_damage() {
     for object in 0..4 {
         bench.put(object, 1_900).await.unwrap();
     }
-    // A page of four blobs, read at a pace at which everything is moved, and gone where it was, before the second one's turn.
+    // At this rate, all four blobs of the page are moved and their old copies deleted before the scrub reaches the second.
     let config = ScrubConfig { bytes_per_second: 100, page: 8, pause: Duration::from_secs(3) };
     let scrub = Arc::new(ScrubWorker::new(Arc::clone(&bench.replicator), config));
     let walk = {
@@ -120,9 +120,9 @@ async fn it_keeps_its_pace_and_leaves_garbage_and_ill_zones_alone() {
     for object in 0..20 {
         bench.put(object, 1_900).await.unwrap();
     }
-    // Condemned: another worker's, and its copies have to be where the record says.
+    // A blob that is pending deletion must not be moved, because the deletion job uses its locators.
     bench.catalog.delete(0).await.unwrap();
-    // Nothing names these, and nothing may ever.
+    // These copies are orphans and must never be registered.
     drop(bench.store(99, 1_900).await.unwrap());
     bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
     bench.zones[2].set_mood(Mood::Away);
@@ -141,11 +141,11 @@ async fn it_keeps_its_pace_and_leaves_garbage_and_ill_zones_alone() {
     assert!(!named.blobs.is_empty());
 }
 
-/// What may not be moved is listed once for each pause, in each zone by itself.
+/// Chunks that cannot be moved are listed once per polling interval in each zone.
 #[tokio::test(start_paused = true)]
 async fn it_rests_while_there_is_nothing_to_move() {
     let bench = Bench::new(configuration()).await;
-    // Nothing names these, and they are not compaction's.
+    // These copies are orphans, which compaction ignores.
     for object in 0..30 {
         if object == 20 {
             bench.zones[0].set_mood(Mood::Away);
@@ -166,7 +166,8 @@ async fn it_rests_while_there_is_nothing_to_move() {
     assert_eq!(worker.progress().moved, 0);
 }
 
-/// A record whose places are all empty is an old one until it was read again: a catalog that does not answer makes nothing lost, and nothing damaged.
+/// A record whose copies are all missing may just be outdated. While the catalog is unavailable, the read reports neither loss
+/// nor corruption.
 #[tokio::test(start_paused = true)]
 async fn a_long_read_outlives_a_catalog_that_does_not_answer() {
     let bench = Bench::new(configuration()).await;
@@ -183,7 +184,7 @@ async fn a_long_read_outlives_a_catalog_that_does_not_answer() {
     let range = 0..old[0].content.length();
     let request = ReadRequest { blob: Arc::clone(&old[0]), range, began: Instant::now(), recheck: None };
     let got = bench.replicator.read(request).unwrap().next().await;
-    assert_eq!(got, Some(Err(ReadError::Unavailable)), "it is tried again, for as long as its reader has patience");
+    assert_eq!(got, Some(Err(ReadError::Unavailable)), "the error must be retryable");
     tokio::time::sleep(Duration::from_secs(1)).await;
     *bench.catalog.0.down.lock() = false;
     assert_eq!(read(&bench, &old).await, body(1, 9_000));
@@ -209,7 +210,7 @@ async fn one_record_that_cannot_be_read_keeps_only_its_own_chunks() {
     assert_eq!(worker.progress().moved, 300);
 }
 
-/// Copies that cannot be named are not made as fast as they can be; and those whose naming is not known are not forgotten.
+/// Failing commits do not make new copies accumulate, and moves with an unknown outcome are retried.
 #[tokio::test(start_paused = true)]
 async fn copies_do_not_pile_up_while_moves_fail() {
     let bench = Bench::new(configuration()).await;
@@ -227,8 +228,8 @@ async fn copies_do_not_pile_up_while_moves_fail() {
     run(&worker, 200).await;
     let progress = worker.progress();
     assert_eq!((progress.moved, progress.deleted, progress.failed), (600, 600, 0));
-    assert_eq!(bench.stored(), [200; 3], "no copy is left that nothing names");
-    // What the catalog never answers to does not stop the rest for ever.
+    assert_eq!(bench.stored(), [200; 3], "no unreferenced copy is left");
+    // A commit that never gets a response does not block compaction forever.
     bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
     *bench.catalog.0.moves_fail.lock() = true;
     run(&worker, 500).await;
@@ -236,7 +237,7 @@ async fn copies_do_not_pile_up_while_moves_fail() {
     assert!(stored.iter().all(|count| *count > 207 && *count <= 200 + 2 * 32), "{stored:?}");
 }
 
-/// A zone that hangs, and one that is away with as much waiting for it as may wait, hold no other up.
+/// A hung zone, or an offline zone with a full queue of old copies, does not delay the other zones.
 #[tokio::test(start_paused = true)]
 async fn a_zone_that_hangs_holds_no_other_up() {
     for mood in [Mood::Hung, Mood::Away] {
@@ -263,7 +264,7 @@ async fn a_zone_that_hangs_holds_no_other_up() {
     }
 }
 
-/// A full zone refuses clients' writes time after time, and moving is what gives it space.
+/// A full zone keeps rejecting client writes, and only compaction can free its space.
 #[tokio::test(start_paused = true)]
 async fn a_zone_that_is_full_is_compacted() {
     let bench = Bench::new(configuration()).await;
@@ -277,17 +278,17 @@ async fn a_zone_that_is_full_is_compacted() {
     while bench.replicator.zones().takes_writes(zone) {
         bench.put(next, 1_900).await.unwrap();
         next += 1;
-        assert!(next < 100, "its gate does not shut: the test does not test");
+        assert!(next < 100, "the circuit breaker does not trip: nothing was tested");
     }
     bench.zones[0].become_sparse();
     bench.zones[0].set_mood(Mood::Well);
     worker.tick(zone).await.unwrap();
     assert!(worker.progress().moved > 0, "{:?}", worker.progress());
     let health = bench.replicator.zones().health(zone);
-    assert!(health.is_full && !health.writes_pass, "what moving may use is no space for others");
+    assert!(health.is_full && !health.writes_pass, "space reserved for compaction is not available to clients");
 }
 
-/// Damages the stored copies of which this says so.
+/// Corrupts the stored copies whose serial number matches.
 fn damage(bench: &Bench, zone: usize, is_meant: impl Fn(u64) -> bool) {
     for (_, stored) in bench.zones[zone].inside.lock().chunks.iter_mut().filter(|(serial, _)| is_meant(**serial)) {
         let mut bytes = stored.bytes.to_vec();
@@ -296,7 +297,7 @@ fn damage(bench: &Bench, zone: usize, is_meant: impl Fn(u64) -> bool) {
     }
 }
 
-/// A chunk that is damaged everywhere is reported, and looked at, once for each of its copies, and not at every walk.
+/// A chunk that is corrupt in all zones is reported and checked once per copy, not in every scan.
 #[tokio::test(start_paused = true)]
 async fn a_chunk_that_is_damaged_everywhere_is_reported_once() {
     let bench = Bench::new(configuration()).await;
@@ -314,7 +315,7 @@ async fn a_chunk_that_is_damaged_everywhere_is_reported_once() {
     assert_eq!((repair.progress().chunks_without_copy, worker.progress().moved), (1, 0));
 }
 
-/// The copy that took an old one's place is read back before the old one goes; where it is not good, the old one stays until something else is.
+/// The new copy is verified before the old one is deleted. If it is corrupt, the old copy stays until repair has replaced it.
 #[tokio::test(start_paused = true)]
 async fn an_old_copy_goes_only_when_the_new_one_was_read() {
     let bench = Bench::new(configuration()).await;
@@ -324,7 +325,7 @@ async fn an_old_copy_goes_only_when_the_new_one_was_read() {
     let worker = worker(&bench, CompactionConfig::default());
     settle(&worker).await;
     assert_eq!(worker.progress().moved, 3);
-    // What was written in zone 1 is not what is there.
+    // Corrupt the new copy in zone 1.
     let last = *bench.zones[1].inside.lock().chunks.last_key_value().unwrap().0;
     damage(&bench, 1, |serial| serial == last);
     run(&worker, 100).await;
@@ -339,7 +340,7 @@ async fn an_old_copy_goes_only_when_the_new_one_was_read() {
     assert_eq!((repair.progress().damage_cleared, bench.missing()), (1, 0));
 }
 
-/// A page takes its time at a slow pace; whoever stops the process does not wait for it.
+/// At a low rate a page takes long. Shutdown does not wait for it.
 #[tokio::test(start_paused = true)]
 async fn it_stops_within_a_page() {
     let bench = Bench::new(configuration()).await;
@@ -358,19 +359,19 @@ async fn it_stops_within_a_page() {
     let ((), stopped) = futures::future::join(worker.run(stop), stopping).await;
     assert!(stopped.elapsed() < Duration::from_secs(1), "{:?}", stopped.elapsed());
     let stored: usize = bench.stored().iter().sum();
-    assert_eq!(stored as u64, 60 + worker.progress().moved, "what was copied is named");
+    assert_eq!(stored as u64, 60 + worker.progress().moved, "every new copy is registered");
     let moved = worker.progress().moved;
-    assert!(moved > 0 && moved <= 9, "{moved} were moved: two in each zone at this pace, and the one under way");
+    assert!(moved > 0 && moved <= 9, "{moved} were moved: expected at most two per zone and the one in flight");
 }
 
-/// What a reader of an old record finds elsewhere it finds at once from then on, also while another zone serves it.
+/// A reader with an old record switches to the new locators after one miss, even while another zone serves the data.
 #[tokio::test(start_paused = true)]
 async fn a_reader_whose_zone_has_moved_its_chunks_asks_there_in_vain_once() {
     let bench = Bench::new(configuration()).await;
     bench.put(1, 60_000).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     let old = bench.catalog.get(1).await.unwrap().unwrap();
-    // Only one zone has moved: the others serve.
+    // Only one zone is compacted, so the others can serve the read.
     bench.zones[0].become_sparse();
     let worker = worker(&bench, CompactionConfig::default());
     settle(&worker).await;
@@ -382,13 +383,13 @@ async fn a_reader_whose_zone_has_moved_its_chunks_asks_there_in_vain_once() {
     assert_eq!(read(&bench, &old).await, body(1, 60_000));
     let pieces = old.iter().map(|blob| blob.content.chunks.len() as u64).sum::<u64>();
     let reads = operations() - before;
-    // One in vain, and the next one, which is read ahead.
+    // One miss for the current piece and one for the read-ahead.
     let in_vain = 2 * old.len() as u64;
     assert!(reads > pieces && reads <= pieces + in_vain, "{reads} reads for {pieces} chunks of {} blobs", old.len());
 }
 
-/// A zone that was opened with a file that it cannot read cannot say of anything that it is gone: neither is a reader of old records told of damage, nor is it
-/// asked without end to delete.
+/// A zone with an unreadable file cannot confirm that a copy is gone. Readers with old records must not report corruption, and
+/// deletes must not be retried forever.
 #[tokio::test(start_paused = true)]
 async fn a_zone_that_cannot_tell_what_is_gone_is_not_damaged() {
     let bench = Bench::new(configuration()).await;
@@ -400,7 +401,7 @@ async fn a_zone_that_cannot_tell_what_is_gone_is_not_damaged() {
     let worker = worker(&bench, CompactionConfig::default());
     settle(&worker).await;
     let moved = worker.progress().moved;
-    // The old copies went with the file.
+    // The old copies were in the unreadable file.
     for zone in &bench.zones {
         let mut inside = zone.inside.lock();
         let half = inside.chunks.len() / 2;
@@ -415,7 +416,7 @@ async fn a_zone_that_cannot_tell_what_is_gone_is_not_damaged() {
     assert_eq!((bench.missing(), bench.stored()), (0, stored));
 }
 
-/// Removing condemned blobs takes its time; whoever stops the process waits for one delete, and what was deleted is confirmed.
+/// Shutdown waits for only one delete of the deletion job, and the deleted blobs are confirmed.
 #[tokio::test(start_paused = true)]
 async fn removing_condemned_blobs_stops_within_a_page() {
     let bench = Bench::new(configuration()).await;
@@ -442,7 +443,7 @@ async fn removing_condemned_blobs_stops_within_a_page() {
     assert_eq!(confirmed, progress.chunks_deleted.iter().sum::<u64>());
 }
 
-/// A move that was made, and of which nobody heard, is found made: its old copy does not stay for the sweep.
+/// A retry detects a move whose response was lost, so the old copy is not left to a sweep.
 #[tokio::test(start_paused = true)]
 async fn a_move_whose_answer_was_lost_is_asked_for_again() {
     let bench = Bench::new(configuration()).await;
@@ -462,7 +463,7 @@ async fn a_move_whose_answer_was_lost_is_asked_for_again() {
     assert_eq!((bench.stored(), bench.missing()), ([40; 3], 0));
 }
 
-/// The catalog is asked for a page's records at once, and what may not be moved costs its part of the pace, too.
+/// The records of a page are read in one request, and chunks that cannot be moved also count against the rate limit.
 #[tokio::test(start_paused = true)]
 async fn it_asks_for_records_a_page_at_a_time_and_at_a_pace() {
     let bench = Bench::new(configuration()).await;
@@ -478,7 +479,7 @@ async fn it_asks_for_records_a_page_at_a_time_and_at_a_pace() {
     let (began, questions) = (Instant::now(), bench.catalog.0.questions.load(Ordering::Relaxed));
     settle(&worker).await;
     let questions = bench.catalog.0.questions.load(Ordering::Relaxed) - questions;
-    // Three zones with ten pages of seven each: whether the zone is current, and what the records say.
+    // Three zones with ten pages of seven chunks. Each page needs two requests: the incarnations and the records.
     assert_eq!(questions, 60);
     assert!(began.elapsed() >= Duration::from_secs(19), "{:?} for 210 chunks", began.elapsed());
 }

@@ -1,4 +1,4 @@
-//! The drivers one at a time, each against the one thing that it is for.
+//! Tests of the individual drivers, and the fixture that they share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -128,11 +128,11 @@ async fn b4_a_late_copy_of_a_deleted_blob_is_deleted() {
     bench.catalog.delete(1).await.unwrap();
     bench.zones[1].set_mood(Mood::Well);
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!(bench.stored(), [1, 0, 1], "the condemned blob's own copies are another worker's");
+    assert_eq!(bench.stored(), [1, 0, 1], "the committed copies are left to the deletion job");
     assert_eq!(bench.replicator.counters().stragglers_refused.load(Ordering::Relaxed), 1);
 }
 
-/// Whatever one zone does, 64 uploads go through at the others' pace.
+/// Whatever one zone does, 64 uploads run at the speed of the other two.
 #[tokio::test(start_paused = true)]
 async fn an_ill_zone_slows_nobody_and_pins_no_memory() {
     for mood in [Mood::Hung, Mood::Away, Mood::Slow, Mood::Full] {
@@ -160,7 +160,7 @@ async fn an_ill_zone_slows_nobody_and_pins_no_memory() {
 static LIVE: AtomicUsize = AtomicUsize::new(0);
 static LIVE_MAX: AtomicUsize = AtomicUsize::new(0);
 
-/// Bytes that know how many of their kind live.
+/// A buffer that counts its bytes while it is allocated.
 struct Counted(Vec<u8>);
 
 impl AsRef<[u8]> for Counted {
@@ -183,7 +183,7 @@ fn counted(length: usize) -> Bytes {
 
 #[tokio::test(start_paused = true)]
 async fn bodies_stay_within_the_budget() {
-    // Pieces large enough not to be copied together, in chunks of the real size.
+    // The pieces are large enough not to be coalesced, and chunks have their production size.
     const PIECE: usize = 8 * 1024;
     let zones = [1, 2, 3].map(|seed| SimZone::new(seed).with_chunk_bytes_max(8 << 20));
     for (zone, mood) in zones.iter().zip([Mood::Slow, Mood::Slow, Mood::Hung]) {
@@ -218,9 +218,9 @@ async fn bodies_stay_within_the_budget() {
         upload.await.unwrap();
     }
     let most = LIVE_MAX.load(Ordering::Relaxed);
-    // Beside the budget each upload has the piece in its hands.
+    // In addition to the budget, each upload holds the piece that it is pushing.
     assert!(most <= (8 << 20) + 64 * PIECE, "{most} bytes");
-    assert!(most > 4 << 20, "{most} bytes: the test does not test");
+    assert!(most > 4 << 20, "{most} bytes: nothing was tested");
 }
 
 #[tokio::test(start_paused = true)]
@@ -247,7 +247,7 @@ async fn a_waiting_client_gives_its_memory_to_others() {
 async fn short_memory_does_not_make_more_chunks_than_a_commit_takes() {
     const LENGTH: usize = 8_000;
     const CHUNKS_MAX: usize = 10;
-    // Memory for less than three shares of 40 uploads, and for less than one.
+    // The first budget holds fewer than three minimum shares for 40 uploads, and the second less than one.
     for write_memory in [2_000, 500] {
         let config = ReplicatorConfig { write_memory, content_chunks_max: CHUNKS_MAX, ..configuration() };
         let bench = Arc::new(Bench::new(config).await);
@@ -257,7 +257,7 @@ async fn short_memory_does_not_make_more_chunks_than_a_commit_takes() {
                 tokio::spawn(async move {
                     let mut writer = bench.replicator.writer(Some(LENGTH as u64)).unwrap();
                     for piece in body(number, LENGTH).chunks(70) {
-                        // The client takes its time, and others want the memory.
+                        // The client is slow, and other uploads need the memory.
                         tokio::select! {
                             biased;
                             () = tokio::time::sleep(Duration::from_millis(number % 7)) => {}
@@ -298,7 +298,7 @@ async fn without_two_zones_a_write_fails_in_words_and_leaves_nothing() {
     assert_eq!(bench.put(1, 9_000).await, Err(WriteError::Unavailable));
     bench.zones[2].set_mood(Mood::Well);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(bench.stored()[1], 0, "what landed in the hung zone is the collector's");
+    assert_eq!(bench.stored()[1], 0, "only the hung zone is left with orphans");
     bench.replicator.set_session(None);
     assert_eq!(bench.put(1, 9_000).await, Err(WriteError::NoSession), "S1");
 }
@@ -310,7 +310,7 @@ async fn what_is_not_committed_is_deleted_and_what_may_be_is_not() {
     writer.push(body(1, 7_000)).await.unwrap();
     drop(writer);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(bench.stored(), [0; 3], "a client that goes away");
+    assert_eq!(bench.stored(), [0; 3], "a client that disconnects");
 
     bench.store(1, 7_000).await.unwrap().discard();
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -407,10 +407,10 @@ async fn scrub_finds_what_nobody_reads_and_a_lost_chunk_is_left_as_it_is() {
     }
     assert_eq!((repair.progress().damage_waiting, found()), (0, damaged));
     assert_eq!(repair.progress().chunks_without_copy, damaged / 3, "each chunk once");
-    assert_eq!(repair.progress().damage_cleared, 0, "no place is given up without another good copy");
+    assert_eq!(repair.progress().damage_cleared, 0, "no locator is cleared without another good copy");
     assert_eq!(bench.catalog.get(1).await.unwrap(), named);
     assert_eq!(bench.get(1).await, Err(ReadError::Lost(0)));
-    // One zone's disk is whole after all: the others get theirs from it, and nothing is lost.
+    // One zone's copies turn out to be good. The others are repaired from it, and nothing is lost.
     bench.rot(ZoneIndex(2));
     bench.zones[2].inside.lock().chunks.values_mut().for_each(|stored| stored.rotten = false);
     for _ in 0..5 {
@@ -421,7 +421,7 @@ async fn scrub_finds_what_nobody_reads_and_a_lost_chunk_is_left_as_it_is() {
     assert_eq!(bench.get(1).await.unwrap(), body(1, 7_000));
 }
 
-/// Starts a scrub; gives its progress so long after.
+/// Starts a scrub and returns it with its shutdown channel.
 fn start_scrub(bench: &Bench) -> (Arc<ScrubWorker>, tokio::sync::watch::Sender<bool>) {
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let config = ScrubConfig { page: 2, ..ScrubConfig::default() };
@@ -445,7 +445,7 @@ async fn scrub_waits_for_zones_that_are_being_opened() {
     assert_eq!((scrub.progress().walks, scrub.progress().copies_skipped), (1, 0));
 }
 
-/// A walk takes ten minutes here, no worker lives longer than four, and more is written meanwhile than it reads.
+/// A scan takes ten minutes, each worker runs for four, and clients write faster than the scrub reads.
 #[tokio::test(start_paused = true)]
 async fn scrub_comes_to_its_end_however_often_it_is_started() {
     let bench = Bench::new(configuration()).await;
@@ -472,7 +472,7 @@ async fn scrub_comes_to_its_end_however_often_it_is_started() {
         lives.push(live(4).await);
     }
     let whole = live(60).await;
-    assert!(whole.walks == 1 && whole.blobs == blobs(), "the next walk is of everything: {whole:?}");
+    assert!(whole.walks == 1 && whole.blobs == blobs(), "the next scan covers everything: {whole:?}");
     assert!(lives.len() > 1 && lives.iter().map(|life| life.blobs).sum::<u64>() >= at_first, "{lives:?}");
 }
 
@@ -522,7 +522,7 @@ async fn s4_an_old_read_rechecks_its_version_before_each_piece() {
     let mut reader = bench.replicator.read(request).unwrap();
     assert!(reader.next().await.unwrap().is_ok());
     tokio::time::sleep(configuration().garbage_grace / 2).await;
-    // The second piece was read ahead in time, the third is asked for and still there, the fourth is not.
+    // The second piece was read ahead in time. The recheck passes for the third and fails for the fourth.
     assert!(reader.next().await.unwrap().is_ok());
     assert!(reader.next().await.unwrap().is_ok());
     assert_eq!(reader.next().await, Some(Err(ReadError::Gone)));
@@ -554,11 +554,11 @@ async fn b5_a_condemned_blob_waits_for_a_zone_that_is_away() {
     assert_eq!(worker.progress().confirmed, [1, 1, 1]);
 }
 
-/// What was condemned by itself goes together: a delete is a sync, and a million of them would take hours.
+/// Deletes of separate blobs are batched. Each delete is a sync, and a million syncs would take hours.
 #[tokio::test(start_paused = true)]
 async fn b5_many_condemned_blobs_go_in_few_deletes_and_a_zone_that_hangs_holds_no_other_up() {
     const OBJECTS: u64 = 300;
-    /// What the simulated catalog gives at once.
+    /// The page size of the simulated catalog.
     const PAGE: u64 = 5;
     let bench = Bench::new(configuration()).await;
     for object in 0..OBJECTS {
@@ -587,7 +587,7 @@ async fn b5_many_condemned_blobs_go_in_few_deletes_and_a_zone_that_hangs_holds_n
     running.await.unwrap();
 }
 
-/// A collector's life in fast motion; it looks every second.
+/// Runs the collector for this many seconds, with one session check per second.
 async fn collect(bench: &Bench, collector: &Collector, seconds: u64) {
     for _ in 0..seconds {
         while collector.tick().await.unwrap() {}
@@ -602,7 +602,7 @@ fn collector(bench: &Bench) -> Collector {
 }
 
 impl Bench {
-    /// Closes the session in force and begins another.
+    /// Closes the current session and opens another.
     async fn replace_session(&self) -> SessionId {
         let closed = self.replicator.session().unwrap().id();
         self.replicator.set_session(Some(WriterSession::new(self.catalog.open_session().await.unwrap())));
@@ -611,7 +611,7 @@ impl Bench {
     }
 }
 
-/// A write that lands after its session was closed is met by the sweep for that session, since that waits for the longest write.
+/// A session's sweep waits for the longest write deadline, so it finds a write that arrives after the session closed.
 #[tokio::test(start_paused = true)]
 async fn s2_a_write_that_lands_late_is_swept_and_what_is_committed_stays() {
     let bench = Bench::new(configuration()).await;
@@ -624,17 +624,17 @@ async fn s2_a_write_that_lands_late_is_swept_and_what_is_committed_stays() {
     tokio::spawn(async move { zone.write(session, id, vec![body(3, 500)]).await });
     bench.replace_session().await;
     collect(&bench, &collector, 3).await;
-    assert_eq!((bench.stored(), collector.progress().listed), ([4, 4, 4], 0), "nothing is looked at yet");
+    assert_eq!((bench.stored(), collector.progress().listed), ([4, 4, 4], 0), "nothing is listed yet");
     bench.zones[2].set_mood(Mood::Well);
     collect(&bench, &collector, 5).await;
-    assert_eq!(bench.stored(), [4, 4, 5], "it has landed, of a session that is closed");
+    assert_eq!(bench.stored(), [4, 4, 5], "the write arrived after its session closed");
     collect(&bench, &collector, 10).await;
     assert_eq!(bench.stored(), [2, 2, 2]);
     assert_eq!(bench.get(1).await.unwrap(), body(1, 3_000));
     assert_eq!((collector.progress().deleted, collector.progress().whole_sweeps), (7, [1, 1, 1]));
 }
 
-/// What a sweep costs depends on what the sessions wrote that it is for, not on how much is stored.
+/// The cost of a sweep depends on what its sessions wrote, not on the size of the store.
 #[tokio::test(start_paused = true)]
 async fn a_sweep_lists_what_recent_sessions_wrote() {
     let bench = Bench::new(configuration()).await;
@@ -656,13 +656,13 @@ async fn a_sweep_lists_what_recent_sessions_wrote() {
     assert_eq!((second.deleted, second.sweeps, second.whole_sweeps), (3, [2; 3], [1; 3]), "{closed:?}");
     assert!(second.listed - first.listed <= 6, "{second:?}: what two sessions wrote");
     assert_eq!(second.asked - first.asked, 3);
-    // A sweep of everything comes round.
+    // A full sweep becomes due.
     tokio::time::sleep(CollectorConfig::default().whole_after).await;
     while collector.tick().await.unwrap() {}
     assert_eq!(collector.progress().whole_sweeps, [2; 3]);
 }
 
-/// A repair's copy belongs to the repairer (B4): the blob's own session was closed and swept for long ago.
+/// A repaired copy belongs to the repairing session (B4). The blob's own session was closed and swept long before.
 #[tokio::test(start_paused = true)]
 async fn b4_a_copy_stays_while_its_copier_may_name_it_and_goes_when_nobody_can() {
     let bench = Bench::new(configuration()).await;
@@ -670,7 +670,7 @@ async fn b4_a_copy_stays_while_its_copier_may_name_it_and_goes_when_nobody_can()
     bench.put(1, 1_000).await.unwrap();
     bench.replace_session().await;
     collect(&bench, &collector, 12).await;
-    // Session 3 closes with the sweep that meets the copy of session 2.
+    // Closing session 3 triggers a sweep that lists the copy of session 2.
     let copier = bench.replicator.session().unwrap().id();
     let third = bench.catalog.open_session().await.unwrap();
     let id = bench.catalog.get(1).await.unwrap().unwrap()[0].chunk_id(0);
@@ -678,14 +678,14 @@ async fn b4_a_copy_stays_while_its_copier_may_name_it_and_goes_when_nobody_can()
     bench.catalog.close_session(third).await.unwrap();
     collect(&bench, &collector, 40).await;
     assert_eq!(collector.progress().sweeps, [2; 3]);
-    assert_eq!(bench.stored(), [1, 2, 1], "its copier may name it yet");
+    assert_eq!(bench.stored(), [1, 2, 1], "its session can still register it");
     bench.replace_session().await;
     collect(&bench, &collector, 12).await;
     assert_eq!(bench.stored(), [1, 1, 1]);
     assert_eq!(bench.get(1).await.unwrap(), body(1, 1_000));
 }
 
-/// A zone that is away, and deletes that fail, leave the sweep due.
+/// A sweep stays due while its zone is offline.
 #[tokio::test(start_paused = true)]
 async fn s2_a_sweep_that_could_not_do_its_work_is_made_again() {
     let bench = Bench::new(configuration()).await;
@@ -700,8 +700,8 @@ async fn s2_a_sweep_that_could_not_do_its_work_is_made_again() {
     assert_eq!((bench.stored(), collector.progress().sweeps), ([0; 3], [1; 3]));
 }
 
-/// A copier names its copy and ends its session in the middle of a sweep, at every moment of it in turn. Says how often the copy that a
-/// record names was deleted.
+/// A repair registers its copy and closes its session during a sweep, once at each point in time. Returns how often the
+/// referenced copy was deleted.
 async fn copies_lost_to_a_sweep(left_out: Option<LeftOut>) -> usize {
     let mut lost = 0;
     for step in 0..200 {
@@ -711,7 +711,7 @@ async fn copies_lost_to_a_sweep(left_out: Option<LeftOut>) -> usize {
         let collector = Collector::new(Arc::clone(&bench.replicator), config);
         bench.put(1, 1_000).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        // The second zone lacks its copy, and a repairer has just made one.
+        // The second zone lacks its copy, and a repair has just written one.
         let blob = Arc::clone(&bench.catalog.get(1).await.unwrap().unwrap()[0]);
         let damaged = blob.content.chunks[0].replicas[1].clone().unwrap();
         let clearance = ClearLocators { blob: blob.id, zone: ZoneIndex(1), places: vec![(0, damaged)] };

@@ -1,4 +1,5 @@
-//! A catalog that is set back under running workers (P5): what they had in memory of it is no ground to delete anything.
+//! Tests with a catalog that is rolled back under running workers (P5). State from before the rollback must never justify a
+//! delete.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::session::WriterSession;
 
 const OBJECTS: u64 = 12;
 
-/// Objects whose session is closed, as a catalog of an hour ago has them: not at all.
+/// Stores objects and closes their session. The rollback later removes them from the catalog.
 async fn stored(bench: &Bench) {
     for object in 0..OBJECTS {
         bench.put(object, 1_900).await.unwrap();
@@ -41,7 +42,7 @@ async fn tick(bench: &Bench, collector: &Collector, seconds: u64) {
     }
 }
 
-/// A collector whose sweep for the sessions of stored objects has begun.
+/// A collector that has started to sweep the session of the stored objects.
 async fn sweeping() -> (Bench, Collector) {
     let bench = Bench::new(configuration()).await;
     stored(&bench).await;
@@ -53,8 +54,8 @@ async fn sweeping() -> (Bench, Collector) {
     (bench, collector)
 }
 
-/// A sweep is half done, by a view that is ripe, when the catalog is set back: neither it nor any that begins by that view deletes anything before an administrator has looked. And what he has looked at is
-/// collected by views of the catalog that he has looked at.
+/// The catalog is rolled back in the middle of a sweep. No sweep deletes anything before an administrator has reviewed the
+/// catalog. After the review, only views of the new generation are used.
 #[tokio::test(start_paused = true)]
 async fn p5_a_sweep_under_way_deletes_nothing_that_was_forgotten() {
     let (bench, collector) = sweeping().await;
@@ -62,28 +63,29 @@ async fn p5_a_sweep_under_way_deletes_nothing_that_was_forgotten() {
     assert!(collector.progress().listed < 3 * OBJECTS, "the sweep is not over");
     forget_objects(&bench);
     tick(&bench, &collector, 60).await;
-    assert_eq!((bench.stored(), collector.progress().deleted), ([whole; 3], 0), "nobody has looked");
+    assert_eq!((bench.stored(), collector.progress().deleted), ([whole; 3], 0), "the catalog is not reviewed yet");
     bench.catalog.0.tables.lock().may_lack = false;
     tick(&bench, &collector, 9).await;
-    assert_eq!(bench.stored(), [whole; 3], "by a view from before");
+    assert_eq!(bench.stored(), [whole; 3], "an old view must not be used");
     tick(&bench, &collector, 60).await;
-    assert_eq!(bench.stored(), [0; 3], "it is garbage, as he has seen");
+    assert_eq!(bench.stored(), [0; 3], "after the review it is garbage");
 }
 
-/// The same, where somebody looks and says so within one page of a sweep that was begun before: what is closed in its view may be open in what he has looked at.
+/// The same, but the review happens within one page of the sweep. A session that is closed in the sweep's view may be open in the
+/// reviewed catalog.
 #[tokio::test(start_paused = true)]
 async fn p5_a_sweep_of_an_earlier_generation_is_given_up() {
     let (bench, collector) = sweeping().await;
     forget_objects(&bench);
     bench.catalog.0.tables.lock().may_lack = false;
     tick(&bench, &collector, 9).await;
-    assert_eq!(collector.progress().deleted, 0, "by a view of an earlier generation");
+    assert_eq!(collector.progress().deleted, 0, "a view of an earlier generation must not be used");
     tick(&bench, &collector, 60).await;
     assert_eq!(bench.stored(), [0; 3]);
 }
 
-/// A chunk was moved, and before its old copy goes, the catalog is set back to where it names that: the old copy stays, although nobody has noticed yet that anything was forgotten; and it stays when
-/// somebody has noticed.
+/// The catalog is rolled back after a move and before the old copy is deleted. The old copy stays, whether or not the rollback
+/// has been detected.
 #[tokio::test(start_paused = true)]
 async fn p5_an_old_copy_stays_that_is_named_again() {
     for is_noticed in [false, true] {
@@ -102,14 +104,14 @@ async fn p5_an_old_copy_stays_that_is_named_again() {
         {
             let mut tables = bench.catalog.0.tables.lock();
             if is_noticed {
-                // Of some it has forgotten that they were moved; and who looks at the others now does not know what it is a part of.
+                // The records look unchanged, but the rollback may have undone some of the moves.
                 tables.generation += 1;
             } else {
                 tables.blobs = before;
             }
         }
         tokio::time::sleep(Duration::from_secs(60)).await;
-        // What is due goes before anything is moved (again).
+        // A tick deletes due copies before it moves anything.
         for zone in ZoneIndex::ALL {
             worker.tick(zone).await.unwrap();
         }

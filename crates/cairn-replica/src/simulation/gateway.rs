@@ -1,4 +1,4 @@
-//! A gateway of the simulation: everything that a process would run, behind a network that can be held up, so that the gateway pauses.
+//! A simulated gateway: everything that a process runs, behind a network link that can be paused.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -32,7 +32,7 @@ use crate::suspects::{SuspectsConfig, SuspectsWorker};
 use crate::tasks::TaskGroup;
 use crate::zones::{Zones, ZonesConfig};
 
-/// A network cable that can be pulled: nothing leaves or arrives while it is. A process that is stopped looks the same from outside.
+/// A network link that can be paused, so that nothing is sent or received. From outside, this is the same as a stopped process.
 #[derive(Clone, Default)]
 pub(super) struct Cable(Arc<Ends>);
 
@@ -100,7 +100,7 @@ impl Zone for FarZone {
     }
 }
 
-/// The last cable holds up additions of locators on their way, for all gateways together.
+/// The second link delays the registration of locators for all gateways together.
 struct FarCatalog(SimCatalog, Cable, Cable);
 
 impl BlobCatalog for FarCatalog {
@@ -178,7 +178,7 @@ impl BlobCatalog for FarCatalog {
 pub(super) struct Gateway {
     pub replicator: Arc<Replicator>,
     pub cable: Cable,
-    /// Its clients' requests and its workers.
+    /// Its client requests and background jobs.
     pub tasks: TaskGroup,
 }
 
@@ -214,7 +214,7 @@ impl Gateway {
         *replicator.left_out.lock() = setup.left_out;
         let tasks = TaskGroup::new();
         let (shutdown, stop) = watch::channel(false);
-        // Never told to stop: it crashes, or the simulation ends.
+        // The gateway never shuts down cleanly. It crashes, or the simulation ends.
         std::mem::forget(shutdown);
         let keeper = SessionKeeper::new(
             Arc::clone(&replicator),
@@ -241,7 +241,7 @@ impl Gateway {
         let collector = Collector::new(
             Arc::clone(&replicator),
             CollectorConfig {
-                // Sooner than the longest write: that costs garbage some time, and must cost no data.
+                // Shorter than the write deadline. That may delay collection but must not lose data.
                 look_pause: Duration::from_millis(700),
                 late_after: Duration::from_secs(2),
                 whole_after: Duration::from_secs(15),
@@ -289,9 +289,9 @@ impl Gateway {
         Self { replicator, cable, tasks }
     }
 
-    /// Ends as a killed process does.
+    /// Stops the gateway like `kill -9`.
     pub fn crash(&self) {
-        // First what writers would start when they are dropped.
+        // Abort the replicator first, so that dropped writers cannot start cleanup tasks.
         self.replicator.abort();
         self.tasks.abort();
     }

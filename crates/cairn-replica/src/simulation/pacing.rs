@@ -1,4 +1,4 @@
-//! How fast garbage goes (ADR 22).
+//! Tests of the rate limits of deletion and compaction (ADR 22).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::condemned::{CondemnedConfig, CondemnedProgress, CondemnedWorker};
 
 const GIB: u64 = 1 << 30;
 
-/// So many objects of one chunk.
+/// Stores objects of one chunk each.
 async fn stored(objects: u64) -> Bench {
     let bench = Bench::new(configuration()).await;
     for object in 0..objects {
@@ -25,7 +25,7 @@ async fn stored(objects: u64) -> Bench {
     bench
 }
 
-/// So many objects that were deleted, and whose grace is just over.
+/// Stores and deletes objects, and waits until their grace period has just ended.
 async fn due(objects: u64) -> Bench {
     let bench = stored(objects).await;
     for object in 0..objects {
@@ -35,7 +35,7 @@ async fn due(objects: u64) -> Bench {
     bench
 }
 
-/// What a new worker that begins with so many chunks a second has done when it is killed after so long.
+/// Runs a new deletion worker with this initial rate, kills it after `time`, and returns its counters.
 async fn delete_for(bench: &Bench, deletes_per_second: u64, time: Duration) -> CondemnedProgress {
     let config = CondemnedConfig { deletes_per_second, ..CondemnedConfig::default() };
     let worker = CondemnedWorker::new(Arc::clone(&bench.replicator), config);
@@ -44,11 +44,11 @@ async fn delete_for(bench: &Bench, deletes_per_second: u64, time: Duration) -> C
     worker.progress()
 }
 
-/// How many chunks each zone has had moved after so long.
+/// Runs compaction for `time` and returns the number of moved chunks in each zone.
 async fn move_for(bench: &Bench, moves_per_second: u64, time: Duration) -> [usize; 3] {
     bench.zones.iter().for_each(SimZone::become_sparse);
     let before = bench.stored();
-    // Old copies stay, so that what is stored counts the moves.
+    // Keep the old copies, so that the stored count shows the number of moves.
     let config = CompactionConfig { moves_per_second, linger: 2 * time, ..CompactionConfig::default() };
     let worker = CompactionWorker::new(Arc::clone(&bench.replicator), config);
     let (_stopper, stop) = watch::channel(false);
@@ -66,7 +66,7 @@ fn set_space(bench: &Bench, stored_and_free_bytes: [(u64, Option<u64>); 3]) {
 async fn garbage_is_deleted_at_a_pace_unless_space_is_short() {
     let bench = due(60).await;
     set_space(&bench, [(0, Some(GIB - 1)), (80 * GIB, Some(10 * GIB - 1)), (80 * GIB, Some(10 * GIB))]);
-    // Ten seconds' worth, and one that was saved.
+    // Ten seconds at the rate limit, plus a burst of one second.
     assert_eq!(delete_for(&bench, 2, Duration::from_millis(10_250)).await.chunks_deleted, [60, 60, 22]);
 }
 
@@ -100,7 +100,7 @@ async fn p5_a_page_of_an_earlier_generation_is_given_up() {
         tables.generation += 1;
     };
     futures::future::join(delete_for(&bench, 1, Duration::from_mins(1)), restoring).await;
-    assert_eq!(bench.stored(), [3; 3], "two had gone before");
+    assert_eq!(bench.stored(), [3; 3], "two were deleted before the rollback");
 }
 
 #[tokio::test(start_paused = true)]
@@ -114,7 +114,7 @@ async fn small_chunks_are_moved_at_a_pace_unless_space_is_short() {
 #[tokio::test(start_paused = true)]
 async fn a_long_walk_moves_faster_and_faster() {
     let bench = stored(700).await;
-    // Time before the walk does not count.
+    // Time before the scan does not raise the rate.
     tokio::time::sleep(Duration::from_mins(7)).await;
     let moved = move_for(&bench, 1, Duration::from_mins(8)).await;
     assert!(moved.iter().all(|moved| (530..=550).contains(moved)), "{moved:?}: one a second for seven minutes, then two");

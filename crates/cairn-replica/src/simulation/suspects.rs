@@ -1,4 +1,4 @@
-//! Places that have forgotten something: what comes back, and when they are written to again.
+//! Tests of volumes that have lost data: their copies are repaired, and they are released only when that is safe.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::replicator::LeftOut;
 use crate::session::{SessionConfig, SessionKeeper, WriterSession};
 use crate::suspects::{SuspectsConfig, SuspectsProgress, SuspectsWorker};
 
-/// The zone that forgets.
+/// The zone whose volumes lose data.
 const ZONE: ZoneIndex = ZoneIndex::ALL[1];
 
-/// A store of which somebody looks through suspect places, and repairs.
+/// A store with a quarantine worker and a repair worker.
 struct Court {
     bench: Bench,
     worker: SuspectsWorker,
@@ -47,7 +47,7 @@ impl Court {
         self.bench.catalog.0.tables.lock().open.keys().copied().collect()
     }
 
-    /// Begins another session, and closes all before it.
+    /// Opens a new session and closes all earlier ones.
     async fn replace_session(&self) {
         let (catalog, closed) = (&self.bench.catalog, self.open_sessions());
         self.bench.replicator.set_session(Some(WriterSession::new(catalog.open_session().await.unwrap())));
@@ -56,7 +56,8 @@ impl Court {
         }
     }
 
-    /// Lets seconds pass, with the heartbeats of all sessions that are open. At no moment is anything missing in a place that is not suspect.
+    /// Runs the workers and the heartbeats of all open sessions. Asserts every second that copies are missing only from
+    /// quarantined volumes.
     async fn pass(&self, seconds: u64) {
         for _ in 0..seconds {
             let _ = self.worker.tick(ZONE).await;
@@ -73,21 +74,21 @@ impl Court {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 
-    /// Serials of all copies that records name in the zone; `None` for a chunk that has none there.
+    /// The serial numbers of all referenced copies in the zone, with `None` for a chunk that has no copy there.
     fn named(&self) -> Vec<Option<u64>> {
         let tables = self.bench.catalog.0.tables.lock();
         let chunks = tables.blobs.values().flat_map(|row| &row.content.chunks);
         chunks.map(|chunk| chunk.replicas[ZONE.get()].as_ref().map(|replica| parse(&replica.locator).1)).collect()
     }
 
-    /// Chunks that the zone does not hold where their records say, if they say so.
+    /// The number of chunks without a stored and referenced copy in the zone.
     fn lacking(&self) -> usize {
         let named = self.named();
         let inside = self.bench.zones[ZONE.get()].inside.lock();
         named.iter().filter(|serial| serial.is_none_or(|serial| !inside.chunks.contains_key(&serial))).count()
     }
 
-    /// Copies that records name, that are gone, and that nobody will look for: their place is not suspect (any more).
+    /// The number of referenced copies that are missing from volumes outside quarantine, where no scan will find them.
     fn gone_unsuspected(&self) -> usize {
         let named = self.named();
         let inside = self.bench.zones[ZONE.get()].inside.lock();
@@ -115,7 +116,7 @@ async fn what_was_forgotten_comes_back_and_the_place_is_written_to_again() {
     assert_eq!(court.lacking(), lost);
 
     court.pass(60).await;
-    assert_eq!(court.lacking(), 0, "all have their third copy, though sessions are open that may name more");
+    assert_eq!(court.lacking(), 0, "all copies are repaired even though older sessions are still open");
     let seen = court.progress();
     assert_eq!((seen.walks, seen.acquitted, seen.places, seen.copies_damaged), (1, 0, 1, lost as u64));
     court.replace_session().await;
@@ -126,11 +127,11 @@ async fn what_was_forgotten_comes_back_and_the_place_is_written_to_again() {
     assert!(kept.iter().all(stays), "good copies were thrown away");
     let newest = zone.inside.lock().chunks.keys().next_back().copied().unwrap();
     court.bench.put(1_000, 9_000).await.unwrap();
-    assert!(zone.inside.lock().chunks.range(newest + 1..).any(|(serial, _)| in_place(serial)), "it is not written to");
+    assert!(zone.inside.lock().chunks.range(newest + 1..).any(|(serial, _)| in_place(serial)), "the volume gets no writes");
 }
 
-/// Something that the place has forgotten is named after a walk has passed by: the blob of a long upload, or a repair's copy of an old blob. Says how many copies are gone where
-/// nobody looks for them.
+/// A lost copy is registered after the scan has passed: by a long upload, or by the repair of an old blob. Returns the number of
+/// undetected missing copies.
 async fn gone_after_late_naming(of_old_blob: bool, left_out: Option<LeftOut>) -> usize {
     let court = Court::new(12).await;
     *court.bench.replicator.left_out.lock() = left_out;
@@ -138,7 +139,7 @@ async fn gone_after_late_naming(of_old_blob: bool, left_out: Option<LeftOut>) ->
     let finished = court.bench.store(99, 900).await.unwrap();
     let contents = finished.contents().to_vec();
     let written = contents[0].1.chunks[0].replicas[ZONE.get()].clone().unwrap();
-    // A repairer has made a copy of the first object's first chunk.
+    // A repair has written a copy of the first object's first chunk.
     let old = Arc::clone(&catalog.get(0).await.unwrap().unwrap()[0]);
     let copier = catalog.open_session().await.unwrap();
     let mut copy = None;
@@ -155,7 +156,7 @@ async fn gone_after_late_naming(of_old_blob: bool, left_out: Option<LeftOut>) ->
         while court.worker.tick(ZONE).await.unwrap() {}
         court.beat().await;
     }
-    assert!(court.progress().walks >= 1, "nobody has walked");
+    assert!(court.progress().walks >= 1, "no scan has finished");
     if let Some(copy) = copy {
         let addition = AddLocators { blob: old.id, zone: ZONE, places: vec![(0, copy)] };
         assert_eq!(catalog.add_locators(copier, vec![addition]).await, Ok(vec![AddOutcome::Added]));
@@ -183,13 +184,13 @@ async fn s2_a_place_is_acquitted_only_when_nothing_can_be_named_there_any_more()
     }
 }
 
-/// One of two places cannot be read for a while. Says how many copies are gone where nobody looks for them.
+/// One of two volumes is unreadable for a while. Returns the number of undetected missing copies.
 async fn gone_after_a_place_was_away(left_out: Option<LeftOut>) -> usize {
     let court = Court::new(30).await;
     *court.bench.replicator.left_out.lock() = left_out;
     let zone = &court.bench.zones[ZONE.get()];
     court.replace_session().await;
-    // The newest session is noted, and over, before anything can be read.
+    // The newest session is recorded and closed before anything is readable.
     zone.inside.lock().places_away.extend([1, 3]);
     assert!(zone.put_back(1, 30) > 0 && zone.put_back(3, 30) > 0);
     let _ = court.worker.tick(ZONE).await;
@@ -218,7 +219,7 @@ async fn l7_a_place_is_acquitted_only_when_all_of_it_was_read() {
     assert!(gone_after_a_place_was_away(Some(LeftOut::Looking)).await > 0, "the test would not notice");
 }
 
-/// The catalog or the zone goes away in the middle of a walk, at every page of it in turn, and comes back.
+/// The catalog or the zone fails at each page of a scan in turn, and then recovers.
 #[tokio::test(start_paused = true)]
 async fn a_walk_that_is_interrupted_goes_on() {
     for page in 0..9 {
@@ -239,7 +240,7 @@ async fn a_walk_that_is_interrupted_goes_on() {
             assert_eq!(court.progress().acquitted, 0, "{mood:?} at page {page}");
             zone.set_mood(Mood::Well);
             *court.bench.catalog.0.down.lock() = false;
-            // Of a zone that was away it is not known that the place is the same case; and heartbeats have failed.
+            // The worker discards its state for a zone that was offline, and heartbeats have failed, so rotate the session again.
             court.replace_session().await;
             court.pass(5).await;
             court.replace_session().await;
@@ -265,7 +266,7 @@ async fn a_zone_without_suspects_costs_nothing() {
     assert!(court.bench.catalog.0.tables.lock().leases.is_empty());
 }
 
-/// Whoever looks through a suspect place waits for sessions that are older than the suspicion; so they are replaced, once.
+/// The release of a volume waits for sessions that are older than its quarantine, so the supervisor rotates them once.
 #[tokio::test(start_paused = true)]
 async fn a_session_is_replaced_soon_after_a_place_is_suspect() {
     let court = Court::new(3).await;
@@ -283,7 +284,7 @@ async fn a_session_is_replaced_soon_after_a_place_is_suspect() {
     };
     assert_eq!(keep(600).await, 1);
     court.bench.zones[ZONE.get()].put_back(0, 0);
-    assert_eq!(keep(110).await, 1, "others may not know of it yet");
+    assert_eq!(keep(110).await, 1, "other gateways may not know of the quarantine yet");
     assert_eq!(keep(20).await, 2);
     assert_eq!(keep(600).await, 2);
 }

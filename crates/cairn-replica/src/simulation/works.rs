@@ -1,4 +1,4 @@
-//! Several gateways on one catalog, and which of them does the work that one has to do.
+//! Tests of how several gateways on one catalog divide the background jobs.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,7 +17,7 @@ use crate::session::WriterSession;
 use crate::works::Work;
 use crate::zones::Zones;
 
-/// Another gateway on the same catalog and zones, near this zone.
+/// Starts another gateway on the same catalog and zones, local to the zone `near`.
 async fn another(bench: &Bench, near: ZoneIndex) -> Arc<Replicator> {
     let zones = bench.zones.clone().map(|zone| Arc::new(zone) as Arc<dyn Zone>);
     let mut preference = ZoneIndex::ALL;
@@ -29,14 +29,14 @@ async fn another(bench: &Bench, near: ZoneIndex) -> Arc<Replicator> {
     replicator
 }
 
-/// Begins another session; the one before is left open, as it is while writes hold it.
+/// Opens a new session and leaves the previous one open, as in-flight writes would.
 async fn replace_session(bench: &Bench, replicator: &Replicator) -> SessionId {
     let session = bench.catalog.open_session().await.unwrap();
     replicator.set_session(Some(WriterSession::new(session)));
     session
 }
 
-/// Lets seconds pass, with the heartbeats of these sessions.
+/// Lets time pass while these sessions send heartbeats.
 async fn pass(bench: &Bench, seconds: u64, living: &[SessionId]) {
     for _ in 0..seconds {
         for session in living {
@@ -50,12 +50,12 @@ fn id(replicator: &Replicator) -> SessionId {
     replicator.session().unwrap().id()
 }
 
-/// One of two does the work. It keeps it when its session is replaced, and when it dies, the other one has it.
+/// One of two gateways runs a job. It keeps the lease when its session is rotated, and the other takes over when it fails.
 #[tokio::test(start_paused = true)]
 async fn one_of_two_gateways_does_the_work_and_the_other_takes_over() {
     let bench = Bench::new(configuration()).await;
-    assert!(bench.replicator.does(Work::Collect).await.unwrap(), "who is alone does everything");
-    assert!(bench.catalog.0.tables.lock().leases.is_empty(), "and asks nobody");
+    assert!(bench.replicator.does(Work::Collect).await.unwrap(), "a single gateway runs every job");
+    assert!(bench.catalog.0.tables.lock().leases.is_empty(), "and needs no lease");
     bench.catalog.0.has_gateways.store(true, Ordering::Relaxed);
     let other = another(&bench, ZoneIndex::ALL[0]).await;
     let one = &bench.replicator;
@@ -71,20 +71,20 @@ async fn one_of_two_gateways_does_the_work_and_the_other_takes_over() {
     assert!(one.does(Work::Collect).await.unwrap(), "it goes on under its next session");
     pass(&bench, 10, &[before, id(one), id(&other)]).await;
     assert!(one.does(Work::Collect).await.unwrap() && !other.does(Work::Collect).await.unwrap());
-    // It is dead, and nobody has closed its session yet: who closes sessions is the one who collects.
+    // The holder is dead, but its session is still open, because only the garbage collector closes sessions.
     pass(&bench, 11, &[id(&other)]).await;
-    assert!(other.does(Work::Collect).await.unwrap(), "nobody collects any more");
-    // One that was only stopped finds that it has lost it. It has no session that is open, and begins another.
+    assert!(other.does(Work::Collect).await.unwrap(), "no gateway collects garbage");
+    // A holder that was only paused finds that it has lost the lease, also under a new session.
     assert!(!one.does(Work::Collect).await.unwrap());
     replace_session(&bench, one).await;
     assert!(!one.does(Work::Collect).await.unwrap());
-    // Without a session nobody does anything.
+    // A gateway without a session runs no job.
     other.set_session(None);
     assert!(!other.does(Work::Collect).await.unwrap());
     assert!(one.does(Work::Repair).await.is_ok());
 }
 
-/// What is done within a zone is done by a gateway that is near it, if there is one.
+/// A zone's jobs run on a local gateway if there is one.
 #[tokio::test(start_paused = true)]
 async fn work_in_a_zone_is_done_by_a_gateway_near_it() {
     let bench = Bench::new(configuration()).await;
@@ -92,16 +92,16 @@ async fn work_in_a_zone_is_done_by_a_gateway_near_it() {
     let (home, far) = (ZoneIndex::ALL[1], ZoneIndex::ALL[2]);
     let (near, other) = (another(&bench, home).await, another(&bench, far).await);
     let work = Work::Condemned(home);
-    assert!(!other.does(work).await.unwrap(), "it leaves it to who is near");
+    assert!(!other.does(work).await.unwrap(), "a remote gateway waits for a local one");
     pass(&bench, 20, &[id(&near), id(&other)]).await;
     assert!(!other.does(work).await.unwrap());
     assert!(near.does(work).await.unwrap());
     pass(&bench, 60, &[id(&near), id(&other)]).await;
     assert!(near.does(work).await.unwrap() && !other.does(work).await.unwrap());
-    // Nobody is near any more.
+    // The local gateway fails.
     pass(&bench, 60, &[id(&other)]).await;
-    assert!(other.does(work).await.unwrap(), "nobody does it");
-    // Whoever is near again has it as soon as the other one's session is replaced.
+    assert!(other.does(work).await.unwrap(), "no gateway runs the job");
+    // A local gateway gets the lease back when the remote gateway rotates its session.
     replace_session(&bench, &near).await;
     let before = id(&other);
     replace_session(&bench, &other).await;
@@ -110,7 +110,7 @@ async fn work_in_a_zone_is_done_by_a_gateway_near_it() {
     let _ = before;
 }
 
-/// The drivers heed it: of two collectors and two compactors, one each does something.
+/// The workers respect the leases: only one of two collectors and one of two compaction workers is active.
 #[tokio::test(start_paused = true)]
 async fn those_who_have_no_work_ask_the_zones_for_nothing() {
     let bench = Bench::new(configuration()).await;

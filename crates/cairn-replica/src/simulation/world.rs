@@ -1,4 +1,4 @@
-//! One run: gateways, clients, faults, and then quiet.
+//! One simulation run: gateways and clients under faults, followed by a quiet period.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::replicator::{LeftOut, Replicator};
 pub(super) struct Setup {
     pub left_out: Option<LeftOut>,
     pub rule_left_out: Option<Rule>,
-    /// Places of zones are put back to earlier states, and somebody looks them through. Apart from the other faults, so that their seeds stay what they are.
+    /// Also rolls volumes back and runs the quarantine worker. It is a separate option so that the other runs keep their seeds.
     pub places_forget: bool,
 }
 
@@ -53,7 +53,7 @@ pub(super) struct World {
     crashes: u64,
     steps: u64,
     has_held: bool,
-    /// Holds up all that commits.
+    /// Delays the commits of all gateways.
     commits: Cable,
 }
 
@@ -61,7 +61,7 @@ const TROUBLE: Duration = Duration::from_secs(30);
 const QUIET: Duration = Duration::from_secs(130);
 const STEP: Duration = Duration::from_millis(40);
 
-/// What a client's request needs.
+/// The handles that a client request needs.
 #[derive(Clone)]
 struct Client {
     replicator: Arc<Replicator>,
@@ -150,7 +150,7 @@ impl World {
         (client, index)
     }
 
-    /// Some client does something.
+    /// Starts a random client request.
     fn act(&mut self) {
         let (client, gateway) = self.client();
         let known: Vec<u64> = {
@@ -199,7 +199,7 @@ impl World {
         }
     }
 
-    /// Sometimes something goes wrong.
+    /// Injects a random fault, or none.
     fn fault(&mut self) {
         let zone = ZoneIndex::ALL[self.random.random_range(0..3)];
         let others_well = |world: &Self| {
@@ -209,7 +209,7 @@ impl World {
                 .all(|other| world.zones[other.get()].inside.lock().mood == Mood::Well)
         };
         match self.random.random_range(0..270) {
-            // One zone at a time is ill; sometimes two, which stops writes and must lose nothing.
+            // Usually only one zone is unhealthy. Sometimes two are, which stops writes but must lose no data.
             0..8 if others_well(self) || self.random.random_bool(0.05) => {
                 let mood = [Mood::Away, Mood::Hung, Mood::Slow, Mood::Full][self.random.random_range(0..4)];
                 self.zones[zone.get()].set_mood(mood);
@@ -243,7 +243,7 @@ impl World {
                     cable.set_paused(false);
                 });
             }
-            // All that gateways commit is late, by more than a session's life; once in a run, in some runs.
+            // Some runs delay all commits once, for up to several session lifetimes.
             48..50 if !self.has_held && self.random.random_bool(0.25) => {
                 self.has_held = true;
                 let commits = self.commits.clone();
@@ -262,12 +262,12 @@ impl World {
         }
     }
 
-    /// Whether no zone has lost anything that uploads under way may count on: the promise is about one at a time.
+    /// Whether no volume is quarantined. Cairn promises to survive only one loss at a time, and in-flight uploads depend on that.
     fn remembers_all(&self) -> bool {
         self.zones.iter().all(|zone| zone.inside.lock().suspects.is_empty())
     }
 
-    /// Puts one of a zone's places back to an earlier state, if the promise allows it.
+    /// Rolls one of a zone's volumes back, if Cairn promises to survive that.
     fn put_back(&mut self, zone: ZoneIndex) {
         let incarnations = self.catalog.0.tables.lock().incarnations;
         let is_known = |(zone, known): (&SimZone, Incarnation)| zone.inside.lock().life == known.0;
@@ -279,7 +279,7 @@ impl World {
         }
     }
 
-    /// Damages one stored copy, if the promise allows it.
+    /// Corrupts one stored copy, if Cairn promises to survive that.
     fn rot(&mut self, zone: ZoneIndex) {
         let serials: Vec<u64> = self.zones[zone.get()].inside.lock().chunks.keys().copied().collect();
         if serials.is_empty() {
@@ -301,7 +301,7 @@ impl World {
         }
     }
 
-    /// No more faults and clients; after a while everything must be as it should be.
+    /// Stops faults and clients, waits for the background jobs, and checks the final state.
     async fn quieten(&mut self) {
         for zone in &self.zones {
             zone.inside.lock().faulty = false;
@@ -320,7 +320,7 @@ impl World {
             return;
         }
         checker::check_quiet(&self.zones, &self.catalog, &mut self.ledger.lock());
-        // With any one zone gone everything is readable, to the last byte.
+        // Everything must be readable with any one zone offline.
         let acknowledged: Vec<u64> = {
             let ledger = self.ledger.lock();
             ledger.objects.iter().filter(|(_, (_, _, expected))| *expected == Expected::There).map(|(id, _)| *id).collect()
@@ -338,7 +338,6 @@ impl World {
     }
 }
 
-/// Why a client did not get an object.
 #[derive(Debug)]
 enum Failed {
     NotThere,
@@ -374,7 +373,7 @@ impl Client {
                 finished.committed();
             }
             Ok(Commit::Refused) => finished.discard(),
-            // Not known: dropped, and nothing that the commit may name is deleted.
+            // The outcome is unknown, so nothing that the commit may reference is deleted.
             Err(_) => drop(finished),
         }
     }
@@ -383,7 +382,7 @@ impl Client {
         let failed = self.read(object, pause).await.err();
         let expected = self.ledger.lock().objects.get(&object).map(|(_, _, expected)| *expected);
         match failed {
-            // The object may have been deleted meanwhile, zones may be away.
+            // Zones or the catalog may be unavailable.
             Some(Failed::Catalog | Failed::Read(ReadError::Unavailable)) | None => {}
             Some(failed) if expected == Some(Expected::There) => {
                 self.ledger.lock().problem(format!("object {object} was acknowledged, and reading it gives {failed:?}"));
@@ -445,7 +444,7 @@ impl Client {
     }
 }
 
-/// The port is object safe, and the simulation's catalog is one of its implementations.
+/// Checks at compile time that [`BlobCatalog`] is object safe and that the simulated catalog implements it.
 #[allow(dead_code, reason = "checked by the compiler")]
 fn is_a_catalog(catalog: SimCatalog) -> Arc<dyn BlobCatalog> {
     Arc::new(catalog)

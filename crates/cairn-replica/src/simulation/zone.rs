@@ -1,4 +1,4 @@
-//! A zone of the simulation: what it takes lands when it lands, whether or not anybody still waits for the answer.
+//! A simulated zone. It applies an operation after a delay, even if the caller has stopped waiting.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::{Notify, oneshot};
 
-/// The longest chunk: small, so that small bodies have many.
+/// The maximum chunk size. It is small, so that small bodies have many chunks.
 const CHUNK_BYTES_MAX: usize = 2_000;
-/// Places over which chunks are spread in turn.
+/// The number of volumes, which receive chunks in turn.
 pub(super) const PLACES: u32 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,34 +31,34 @@ pub(super) struct Stored {
     pub session: SessionId,
     pub id: ChunkId,
     pub bytes: Bytes,
-    /// Whether a fault has damaged it.
+    /// Whether an injected fault has corrupted it.
     pub rotten: bool,
 }
 
 pub(super) struct Inside {
     pub life: u64,
     pub mood: Mood,
-    /// Whether random faults happen at all.
+    /// Whether random faults are enabled.
     pub faulty: bool,
     pub chunks: BTreeMap<u64, Stored>,
-    /// Confirmed and not deleted on request in this life: what must be there.
+    /// The copies that must exist: acknowledged in this incarnation and not deleted on request.
     pub promised: BTreeSet<u64>,
     next: u64,
-    /// Chunks below this serial stand in the way of space.
+    /// Chunks below this serial number are listed for compaction.
     sparse_below: u64,
-    /// Places that were put back to an earlier state and are known to be.
+    /// The quarantined volumes, which were rolled back.
     pub suspects: BTreeSet<u32>,
-    /// What they had confirmed and do not hold any more.
+    /// The acknowledged copies that they lost.
     pub forgotten: BTreeSet<u64>,
-    /// Places whose servers do not answer, though the zone does.
+    /// Volumes whose servers are offline while the zone is online.
     pub places_away: BTreeSet<u32>,
-    /// It cannot read a part of what it holds, and so cannot say of anything that it is not there.
+    /// The zone has an unreadable file, so it cannot confirm that any copy is missing.
     pub cannot_tell: bool,
     random: ChaCha8Rng,
     pub operations: u64,
-    /// How often chunks were deleted, however many at once.
+    /// The number of delete requests, whatever their size.
     pub deletes: u64,
-    /// What it says of its space.
+    /// The usage that the zone reports.
     pub usage: Usage,
 }
 
@@ -71,16 +71,16 @@ pub(super) struct SimZone {
 
 enum Luck {
     Good,
-    /// Not done, and said so.
+    /// The operation is not applied and returns an error.
     Error,
-    /// Done, and answered with an error.
+    /// The operation is applied but returns an error.
     AnswerLost,
-    /// Answered never; done much later, or never.
+    /// The operation never returns, and is applied much later or not at all.
     Hang,
 }
 
 impl Inside {
-    /// The next serial that is not of a suspect place.
+    /// The next serial number outside the quarantined volumes.
     fn serial(&mut self) -> Option<u64> {
         let serial = (self.next..).take(PLACES as usize).find(|serial| !self.suspects.contains(&place_of(*serial)))?;
         self.next = serial + 1;
@@ -88,7 +88,7 @@ impl Inside {
     }
 }
 
-/// The place that keeps this chunk.
+/// The volume that stores this chunk.
 pub(super) fn place_of(serial: u64) -> u32 {
     (serial % u64::from(PLACES)) as u32
 }
@@ -143,7 +143,7 @@ impl SimZone {
         self.mood_changed.notify_waiters();
     }
 
-    /// Loses everything; the next life begins.
+    /// Loses all data and starts a new incarnation.
     pub fn lose_memory(&self) -> Incarnation {
         let mut inside = self.inside.lock();
         inside.life += 1;
@@ -153,7 +153,7 @@ impl SimZone {
         Incarnation(inside.life)
     }
 
-    /// Puts a place back to what it held before this serial; the engine has noticed. Says how much it has forgotten.
+    /// Rolls a volume back to before this serial number and quarantines it. Returns the number of lost copies.
     pub fn put_back(&self, place: u32, before: u64) -> usize {
         let mut inside = self.inside.lock();
         let lost: Vec<u64> =
@@ -167,7 +167,7 @@ impl SimZone {
         lost.len()
     }
 
-    /// From now on everything that is stored now stands in the way of space.
+    /// Lists every chunk that is stored now for compaction.
     pub fn become_sparse(&self) {
         let mut inside = self.inside.lock();
         inside.sparse_below = inside.next;
@@ -191,14 +191,14 @@ impl SimZone {
     }
 
     async fn until_not(&self, mood: Mood) {
-        // Not a watch: those wake in random order, and a seed must repeat exactly. Nothing happens between the look and the wait: all is
-        // one thread.
+        // A `watch` channel wakes tasks in random order, which would break determinism. The runtime has one thread, so no
+        // notification is lost between the check and the wait.
         while self.inside.lock().mood == mood {
             self.mood_changed.notified().await;
         }
     }
 
-    /// Does `work` after a while, in a task of the zone's own, so that it happens also when the caller is gone.
+    /// Applies `work` after a delay, in a separate task so that it also happens if the caller is cancelled.
     async fn perform<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Inside) -> Result<T, ZoneError> + Send + 'static,
@@ -223,15 +223,15 @@ impl SimZone {
                 }
             };
             let result =
-                if matches!(luck, Luck::AnswerLost) { Err(ZoneError::Away("the answer was lost".into())) } else { result };
+                if matches!(luck, Luck::AnswerLost) { Err(ZoneError::Away("the response was lost".into())) } else { result };
             if late {
-                // Nobody ever hears of it.
+                // The caller never gets a response.
                 std::mem::forget(answer);
             } else {
                 let _ = answer.send(result);
             }
         });
-        answered.await.unwrap_or(Err(ZoneError::Away("no answer".into())))
+        answered.await.unwrap_or(Err(ZoneError::Away("no response".into())))
     }
 }
 
@@ -260,7 +260,7 @@ impl Zone for SimZone {
                 if inside.mood == Mood::Full {
                     return Err(ZoneError::Full("full".into()));
                 }
-                let serial = inside.serial().ok_or_else(|| ZoneError::Away("all places are suspect".into()))?;
+                let serial = inside.serial().ok_or_else(|| ZoneError::Away("all volumes are quarantined".into()))?;
                 inside.chunks.insert(serial, Stored { session, id, bytes, rotten: false });
                 inside.promised.insert(serial);
                 Ok(Placed { locator: locator(inside.life, serial), incarnation: Incarnation(inside.life) })
@@ -366,7 +366,7 @@ impl Zone for SimZone {
     }
 
     fn suspects(&self) -> BTreeSet<u32> {
-        // As a zone that is opened anew after it was away, and until then knows of nothing.
+        // Like a real zone, it reports no quarantine while it is offline.
         let inside = self.inside.lock();
         if inside.mood == Mood::Away { BTreeSet::new() } else { inside.suspects.clone() }
     }
@@ -380,7 +380,7 @@ impl Zone for SimZone {
 
     fn acquit(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
         Box::pin(self.perform(move |inside| {
-            if inside.suspects.remove(&place) { Ok(()) } else { Err(ZoneError::Refused("it is not suspect".into())) }
+            if inside.suspects.remove(&place) { Ok(()) } else { Err(ZoneError::Refused("not quarantined".into())) }
         }))
     }
 }

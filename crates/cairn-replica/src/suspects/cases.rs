@@ -1,4 +1,4 @@
-//! What is known of a zone's suspect places, what a walk is to read, and which places are cleared by it. Pure.
+//! Tracks a zone's quarantined volumes, and decides what a scan reads and which volumes it clears. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,66 +7,62 @@ use cairn_types::{BlobId, Incarnation, SessionId};
 
 use crate::catalog_port::SessionView;
 
-/// What was found in a place, the worst last.
+/// The result of scanning a volume, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Seen {
-    /// All that was read is good, or is not named there any more.
+    /// Every copy that was read is good or no longer referenced.
     Good,
-    /// Something was damaged or gone, and was reported.
+    /// A copy was corrupt or missing, and was reported.
     Damaged,
-    /// Something could not be read.
+    /// A copy could not be read.
     Unread,
 }
 
-/// How a walk goes about it.
+/// The limits of a scan. See [`super::SuspectsConfig`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Rules {
-    /// Places that one walk looks through.
     pub(super) places_max: usize,
-    /// How long a copy may be asked for in vain before it counts as unread.
     pub(super) patience: Duration,
-    /// The pause before a place is looked through again that was not found good; doubled each time.
     pub(super) pause_min: Duration,
-    /// The longest of these pauses.
     pub(super) pause_max: Duration,
 }
 
-/// One place.
+/// The state of one quarantined volume.
 #[derive(Debug, Default)]
 struct Case {
-    /// The newest session when the place was first met as suspect; `None` while the catalog cannot say (P5). Whatever it has forgotten was written under this one or
-    /// an earlier one.
+    /// The newest session when the quarantine was first seen, or `None` while the catalog cannot report it (P5). Every lost copy
+    /// was written under this session or an earlier one.
     newest: Option<SessionId>,
-    /// Whether the last walk has read all that was named there.
+    /// Whether the last scan read every referenced copy.
     is_read: bool,
-    /// Not looked through before.
+    /// The earliest time of the next scan.
     not_before: Duration,
-    /// The last pause.
+    /// The current backoff.
     pause: Duration,
 }
 
 #[derive(Debug)]
 struct Walk {
-    /// The last blob that was looked at.
+    /// The last blob that was checked.
     after: Option<BlobId>,
-    /// Since when the same blob is asked for in vain.
+    /// When the current blob first failed to be read.
     silent_since: Option<Duration>,
-    /// Of each place whether nothing could be named there any more that it has forgotten when the walk began, and what was found.
+    /// For each volume: whether all its writers' sessions were closed when the scan began, and the result so far.
     places: BTreeMap<u32, (bool, Seen)>,
 }
 
-/// See the module.
+/// The quarantine state of one zone.
 #[derive(Debug, Default)]
 pub(super) struct Cases {
     life: Incarnation,
-    /// Of the catalog that all of this was learnt from.
+    /// The catalog generation that this state is based on.
     generation: u64,
     known: BTreeMap<u32, Case>,
     walk: Option<Walk>,
 }
 
 impl Cases {
-    /// Takes up which places are suspect now, in this life of the zone. One that is not, and is again later, is another case.
+    /// Updates the set of quarantined volumes. A volume that leaves the set, or a new incarnation, loses its state.
     pub(super) fn keep(&mut self, life: Incarnation, suspects: &BTreeSet<u32>) {
         if self.life != life {
             *self = Self { life, ..Self::default() };
@@ -78,13 +74,13 @@ impl Cases {
         self.walk.take_if(|walk| walk.places.is_empty());
     }
 
-    /// Whether it has to be known which sessions are open: for a place that was not met before, or to begin a walk.
+    /// Whether a view of the sessions is needed, for a newly quarantined volume or to start a scan.
     pub(super) fn ask_for_sessions(&self, suspects: &BTreeSet<u32>, now: Duration) -> bool {
         let is_due = self.known.values().any(|case| now >= case.not_before);
         suspects.iter().any(|place| !self.known.contains_key(place)) || self.walk.is_none() && is_due
     }
 
-    /// Takes up places that were not met before, and begins a walk where one is due. The view is of a moment after these places were suspect.
+    /// Adds newly quarantined volumes and starts a scan if one is due. `view` must have been taken after they were quarantined.
     pub(super) fn begin(&mut self, suspects: &BTreeSet<u32>, view: &SessionView, now: Duration, rules: &Rules) {
         if self.generation != view.generation {
             *self = Self { life: self.life, generation: view.generation, ..Self::default() };
@@ -100,7 +96,7 @@ impl Cases {
         }
         let due = self.known.iter().filter(|(_, case)| now >= case.not_before).filter_map(|(place, case)| {
             let is_over = case.newest.is_some_and(|newest| are_over(view, newest));
-            // Once all of it was read, reading it again tells nothing new before the last session is over that could name something there.
+            // After a complete read, another one is useless until all sessions that could register a lost copy are closed.
             (is_over || !case.is_read).then_some((*place, (is_over, Seen::Good)))
         });
         let places: BTreeMap<u32, (bool, Seen)> = due.take(rules.places_max.max(1)).collect();
@@ -109,40 +105,39 @@ impl Cases {
         }
     }
 
-    /// Whether a walk is under way.
     pub(super) fn is_walking(&self) -> bool {
         self.walk.is_some()
     }
 
-    /// The last blob that the walk has looked at.
+    /// The last blob that the scan has checked.
     pub(super) fn after(&self) -> Option<BlobId> {
         self.walk.as_ref()?.after
     }
 
-    /// Whether the walk reads what is named in this place: not where it has failed to already, for it has to come back in any case.
+    /// Whether the scan reads this volume. After a failed read it stops, because the volume needs another scan anyway.
     pub(super) fn reads(&self, place: u32) -> bool {
         let found = self.walk.as_ref().and_then(|walk| walk.places.get(&place));
         found.is_some_and(|(_, seen)| *seen != Seen::Unread)
     }
 
-    /// Whether the walk reads anything yet.
+    /// Whether the scan still reads any volume.
     pub(super) fn reads_any(&self) -> bool {
         self.walk.as_ref().is_some_and(|walk| walk.places.values().any(|(_, seen)| *seen != Seen::Unread))
     }
 
-    /// Whether all places that are walked for are among these.
+    /// Whether all scanned volumes are in this set.
     pub(super) fn are_among(&self, suspects: &BTreeSet<u32>) -> bool {
         self.walk.as_ref().is_some_and(|walk| walk.places.keys().all(|place| suspects.contains(place)))
     }
 
-    /// Something was found in a place.
+    /// Records a result for a volume. The worst result is kept.
     pub(super) fn found(&mut self, place: u32, what: Seen) {
         if let Some((_, seen)) = self.walk.as_mut().and_then(|walk| walk.places.get_mut(&place)) {
             *seen = what.max(*seen);
         }
     }
 
-    /// A copy was asked for in vain; says whether it is to be asked for again.
+    /// Records a read without a response. Returns whether to retry it.
     pub(super) fn unanswered(&mut self, place: u32, now: Duration, rules: &Rules) -> bool {
         let Some(walk) = &mut self.walk else { return true };
         let since = *walk.silent_since.get_or_insert(now);
@@ -153,17 +148,17 @@ impl Cases {
         false
     }
 
-    /// All of a blob was looked at.
+    /// Advances the scan past a blob.
     pub(super) fn passed(&mut self, blob: BlobId) {
         if let Some(walk) = &mut self.walk {
             (walk.after, walk.silent_since) = (Some(blob), None);
         }
     }
 
-    /// The walk has come to its end, and the catalog is of this generation. Says which places are cleared.
+    /// Ends the scan and returns the cleared volumes. `generation` is the catalog's current generation.
     pub(super) fn end(&mut self, generation: u64, now: Duration, rules: &Rules) -> Vec<u32> {
         if self.generation != generation {
-            // What the catalog has forgotten since may name again what is gone (P5).
+            // The catalog has lost commits and may reference missing copies again (P5).
             *self = Self::default();
         }
         let mut cleared = Vec::new();
@@ -173,7 +168,7 @@ impl Cases {
             }
             match seen {
                 Seen::Good if is_over => cleared.push(place),
-                // It is read once more when the sessions are over.
+                // It is scanned again after the sessions have closed.
                 Seen::Good => {}
                 Seen::Damaged | Seen::Unread => self.put_off(place, now, rules),
             }
@@ -181,7 +176,7 @@ impl Cases {
         cleared
     }
 
-    /// A place is looked through again after a pause.
+    /// Schedules another scan of a volume, with backoff.
     pub(super) fn put_off(&mut self, place: u32, now: Duration, rules: &Rules) {
         if let Some(case) = self.known.get_mut(&place) {
             case.pause = (case.pause * 2).clamp(rules.pause_min.min(rules.pause_max), rules.pause_max);
@@ -189,13 +184,13 @@ impl Cases {
         }
     }
 
-    /// A place was acquitted. Should it be suspect again, that is another case.
+    /// Forgets a released volume. A later quarantine starts with new state.
     pub(super) fn acquitted(&mut self, place: u32) {
         self.known.remove(&place);
     }
 }
 
-/// Whether this session and all before it can commit nothing any more.
+/// Whether this session and all earlier ones are closed.
 fn are_over(view: &SessionView, newest: SessionId) -> bool {
     view.newest >= newest && view.open.first().is_none_or(|oldest| *oldest > newest)
 }

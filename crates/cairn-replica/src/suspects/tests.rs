@@ -1,4 +1,4 @@
-//! When a place is looked through, and when that clears it.
+//! Tests of when a quarantined volume is scanned and cleared.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ fn view(open: &[u64], newest: u64) -> SessionView {
     SessionView { open: open.iter().copied().map(SessionId).collect(), newest: SessionId(newest), generation: 1 }
 }
 
-/// Takes up what is suspect and which sessions are open; says whether a walk is under way.
+/// Updates the quarantined volumes and the sessions. Returns whether a scan is running.
 fn look(cases: &mut Cases, places: &[u32], view: &SessionView, seconds: u64) -> bool {
     let places = places.iter().copied().collect();
     cases.keep(Incarnation(1), &places);
@@ -33,13 +33,13 @@ fn at(seconds: u64) -> Duration {
 #[test]
 fn a_place_is_cleared_by_a_walk_that_began_after_all_its_writers_were_closed() {
     let mut cases = Cases::default();
-    assert!(look(&mut cases, &[7], &view(&[3, 5], 5), 0), "at once, for what can be repaired");
+    assert!(look(&mut cases, &[7], &view(&[3, 5], 5), 0), "immediately, so that repair can start");
     assert!(cases.reads(7) && !cases.reads(8));
     assert_eq!(cases.end(1, at(1), &RULES), [0; 0]);
-    assert!(!look(&mut cases, &[7], &view(&[5, 6], 6), 2), "all was read, and session 5 may yet name something");
+    assert!(!look(&mut cases, &[7], &view(&[5, 6], 6), 2), "all was read, and session 5 can still register a copy");
     assert!(look(&mut cases, &[7], &view(&[6, 8], 8), 3), "later ones have never written there");
     assert_eq!(cases.end(1, at(4), &RULES), [7]);
-    // It could not be acquitted.
+    // The release failed.
     cases.put_off(7, at(4), &RULES);
     assert!(!look(&mut cases, &[7], &view(&[8], 8), 63));
     assert!(look(&mut cases, &[7], &view(&[8], 8), 64));
@@ -69,7 +69,7 @@ fn a_copy_is_asked_for_in_vain_for_so_long_and_others_do_not_wait_for_its_place(
     assert!(cases.reads(7) && cases.reads(8) && !cases.reads(9), "two at a time");
     assert!(cases.unanswered(7, at(10), &RULES) && cases.unanswered(7, at(39), &RULES));
     cases.passed(BlobId { session: SessionId(1), counter: 1 });
-    assert!(cases.unanswered(7, at(50), &RULES), "that was another");
+    assert!(cases.unanswered(7, at(50), &RULES), "each blob has its own timeout");
     assert!(!cases.unanswered(7, at(80), &RULES));
     assert!(!cases.reads(7) && cases.reads(8) && cases.reads_any());
     assert_eq!(cases.end(1, at(81), &RULES), [8]);
@@ -85,16 +85,16 @@ fn what_was_learnt_counts_for_one_suspicion_one_life_and_one_generation_of_the_c
         assert!(look(&mut cases, &[7], &view(&[], 5), 0));
         cases
     };
-    assert_eq!(begun().end(2, at(1), &RULES), [0; 0], "the catalog was set back in the middle");
+    assert_eq!(begun().end(2, at(1), &RULES), [0; 0], "the catalog was rolled back during the scan");
     let mut cases = begun();
     cases.keep(Incarnation(1), &BTreeSet::from([8]));
     assert!(!cases.is_walking() && !cases.are_among(&BTreeSet::from([7])));
     cases.keep(Incarnation(1), &BTreeSet::from([7]));
-    assert_eq!(cases.end(1, at(1), &RULES), [0; 0], "it is suspect anew");
+    assert_eq!(cases.end(1, at(1), &RULES), [0; 0], "it was quarantined again");
     let mut cases = begun();
     cases.keep(Incarnation(2), &BTreeSet::from([7]));
     assert!(!cases.is_walking());
-    // Nobody has looked at a catalog that may lack something: it does not say which sessions there were (P5).
+    // An unreviewed catalog that may have lost commits reports no newest session (P5).
     let mut cases = Cases::default();
     assert!(look(&mut cases, &[7], &view(&[], 0), 0));
     assert_eq!(cases.end(1, at(1), &RULES), [0; 0]);

@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 
 use super::*;
 
-/// Reads fail like this.
+/// A zone whose reads fail with this error.
 struct Failing(MemoryZone, fn(String) -> ZoneError);
 
 impl Zone for Failing {
@@ -38,8 +38,8 @@ impl Zone for Failing {
     }
 }
 
-/// One of a zone's servers that is off must not take the zone with it; a zone that is off is soon left alone. Neither speaks against a copy, as one that
-/// is gone does.
+/// One offline volume server must not trip the zone's circuit breaker, but an offline zone does. Unlike a missing copy, neither
+/// indicates corruption.
 #[tokio::test]
 async fn a_place_that_is_away_does_not_shut_its_zone() {
     let failing = |error| Arc::new(Failing(MemoryZone::new(Incarnation(1)), error)) as Arc<dyn Zone>;
