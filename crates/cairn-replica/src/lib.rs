@@ -21,42 +21,20 @@
 //! Decisions are separate from I/O. Modules marked "No I/O" take state and events and return actions, which a driver then
 //! performs. docs/design/replication.md lists the failure scenarios that the design covers.
 
-pub mod audit;
-pub mod budget;
 pub mod catalog_port;
-mod chunk_cache;
-pub mod collect;
-pub mod collector;
-pub mod compact;
-pub mod condemned;
-mod copy;
-mod damage;
-pub mod gate;
-pub mod latency;
-pub mod pace;
-pub mod placement;
-mod probe;
-pub mod progress;
-pub mod read;
-pub mod read_plan;
-pub mod repair;
+pub mod data_path;
+pub mod jobs;
 pub mod replicator;
-pub mod scrub;
-pub mod session;
-pub mod sizing;
-mod stragglers;
-pub mod suspects;
 pub mod tasks;
-pub mod transfer;
-pub mod works;
-pub mod write;
 pub mod zones;
 
 #[cfg(test)]
 mod simulation;
 
-pub use read::{BlobReader, ReadError, ReadRequest};
+pub use data_path::read::{self, BlobReader, ReadError, ReadRequest};
+pub use data_path::write::{BlobWriter, FinishedWrite, WriteError};
+pub use jobs::session::{SessionKeeper, WriterSession};
+pub use jobs::{audit, collector, compact, repair, scrub, session, transfer};
+pub use jobs::{deletion as condemned, leases as works, quarantine as suspects};
 pub use replicator::{DamageReport, Replicator, ReplicatorConfig};
-pub use session::{SessionKeeper, WriterSession};
-pub use write::{BlobWriter, FinishedWrite, WriteError};
 pub use zones::{Zones, ZonesConfig};

@@ -9,16 +9,16 @@ use cairn_types::{BlobId, ChunkId, Incarnation, Locator, ZoneIndex};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use crate::budget::MemoryBudget;
 use crate::catalog_port::{Blob, BlobCatalog, Incarnations, PerZone, PortResult, Replica};
-use crate::chunk_cache::ChunkCache;
-use crate::damage::DamageQueue;
-use crate::placement::PlacementConfig;
-use crate::read_plan::HedgeConfig;
-use crate::session::WriterSession;
-use crate::stragglers::{self, Fold};
+use crate::data_path::budget::MemoryBudget;
+use crate::data_path::chunk_cache::ChunkCache;
+use crate::data_path::placement::PlacementConfig;
+use crate::data_path::read_plan::HedgeConfig;
+use crate::data_path::stragglers::{self, Fold};
+use crate::jobs::corruption_queue::DamageQueue;
+use crate::jobs::leases::Works;
+use crate::jobs::session::WriterSession;
 use crate::tasks::TaskGroup;
-use crate::works::Works;
 use crate::zones::Zones;
 
 /// Limits and timing of the data path. The defaults suit a gateway in embedded mode.

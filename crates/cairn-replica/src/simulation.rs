@@ -14,14 +14,14 @@
 
 mod audit;
 mod catalog;
+mod catalog_rollback;
 mod checker;
 mod compaction;
 mod drivers;
-mod forgetting;
 mod gateway;
-mod pacing;
-mod suspects;
-mod works;
+mod leases;
+mod quarantine;
+mod rate_limits;
 mod world;
 mod zone;
 

@@ -1,6 +1,9 @@
 //! The three zones and their health. All zone I/O of this crate goes through here. Every operation has a deadline. Reads and
 //! writes also update the zone's circuit breaker and latency statistics, even when they are cancelled.
 
+pub mod circuit_breaker;
+pub mod latency;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +17,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::catalog_port::{PerZone, Replica};
-use crate::gate::{Admission, Gate, GateConfig};
-use crate::latency::Latency;
+use crate::zones::circuit_breaker::{Admission, Gate, GateConfig};
+use crate::zones::latency::Latency;
 
 /// Deadlines and limits of zone operations.
 #[derive(Debug, Clone)]

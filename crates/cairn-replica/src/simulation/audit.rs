@@ -10,10 +10,10 @@ use cairn_zone::Zone as _;
 use super::drivers::Bench;
 use super::gateway::configuration;
 use super::zone::Mood;
-use crate::audit::{Audit, AuditConfig, AuditFindings};
 use crate::catalog_port::{BlobCatalog, PortResult, SessionView};
-use crate::compact::{CompactionConfig, CompactionWorker};
-use crate::repair::{RepairConfig, RepairWorker};
+use crate::jobs::audit::{Audit, AuditConfig, AuditFindings};
+use crate::jobs::compact::{CompactionConfig, CompactionWorker};
+use crate::jobs::repair::{RepairConfig, RepairWorker};
 
 fn audit(bench: &Bench, config: AuditConfig) -> Audit {
     Audit::new(Arc::clone(&bench.replicator), config)

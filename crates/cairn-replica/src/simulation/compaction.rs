@@ -13,11 +13,11 @@ use super::drivers::Bench;
 use super::gateway::configuration;
 use super::zone::Mood;
 use crate::catalog_port::{Blob, BlobCatalog};
-use crate::compact::{CompactionConfig, CompactionWorker};
-use crate::condemned::{CondemnedConfig, CondemnedWorker};
-use crate::read::{ReadError, ReadRequest};
-use crate::repair::{RepairConfig, RepairWorker};
-use crate::scrub::{ScrubConfig, ScrubWorker};
+use crate::data_path::read::{ReadError, ReadRequest};
+use crate::jobs::compact::{CompactionConfig, CompactionWorker};
+use crate::jobs::deletion::{CondemnedConfig, CondemnedWorker};
+use crate::jobs::repair::{RepairConfig, RepairWorker};
+use crate::jobs::scrub::{ScrubConfig, ScrubWorker};
 
 fn worker(bench: &Bench, config: CompactionConfig) -> CompactionWorker {
     CompactionWorker::new(Arc::clone(&bench.replicator), config)

@@ -14,14 +14,14 @@ use super::checker::body;
 use super::gateway::{configuration, zones_configuration};
 use super::zone::{Mood, SimZone};
 use crate::catalog_port::{AddLocators, AddOutcome, BlobCatalog, ClearLocators, Replica, ZoneSet};
-use crate::collector::{Collector, CollectorConfig};
-use crate::condemned::{CondemnedConfig, CondemnedWorker};
-use crate::read::{ReadError, ReadRequest};
-use crate::repair::{RepairConfig, RepairWorker};
+use crate::data_path::read::{ReadError, ReadRequest};
+use crate::data_path::write::{FinishedWrite, WriteError};
+use crate::jobs::collector::{Collector, CollectorConfig};
+use crate::jobs::deletion::{CondemnedConfig, CondemnedWorker};
+use crate::jobs::repair::{RepairConfig, RepairWorker};
+use crate::jobs::scrub::{ScrubConfig, ScrubWorker};
+use crate::jobs::session::WriterSession;
 use crate::replicator::{LeftOut, Replicator, ReplicatorConfig};
-use crate::scrub::{ScrubConfig, ScrubWorker};
-use crate::session::WriterSession;
-use crate::write::{FinishedWrite, WriteError};
 use crate::zones::Zones;
 
 pub(super) struct Bench {
@@ -511,7 +511,7 @@ async fn s4_an_old_read_rechecks_its_version_before_each_piece() {
     bench.put(1, 7_000).await.unwrap();
     let blob = bench.catalog.get(1).await.unwrap().unwrap().remove(0);
     let asked = Arc::new(AtomicUsize::new(0));
-    let recheck: crate::read::Recheck = {
+    let recheck: crate::data_path::read::Recheck = {
         let asked = Arc::clone(&asked);
         Arc::new(move || {
             let count = asked.fetch_add(1, Ordering::Relaxed);

@@ -19,17 +19,17 @@ use crate::catalog_port::{
     AddLocators, AddOutcome, Blob, BlobCatalog, BlobPage, ClearLocators, DuePage, Incarnations, MoveLocator, PortResult, Replica,
     ScrubBookmark, SessionView, ZoneSet,
 };
-use crate::collector::{Collector, CollectorConfig};
-use crate::compact::{CompactionConfig, CompactionWorker};
-use crate::condemned::{CondemnedConfig, CondemnedWorker};
-use crate::gate::GateConfig;
-use crate::placement::PlacementConfig;
-use crate::repair::{RepairConfig, RepairWorker};
+use crate::data_path::placement::PlacementConfig;
+use crate::jobs::collector::{Collector, CollectorConfig};
+use crate::jobs::compact::{CompactionConfig, CompactionWorker};
+use crate::jobs::deletion::{CondemnedConfig, CondemnedWorker};
+use crate::jobs::quarantine::{SuspectsConfig, SuspectsWorker};
+use crate::jobs::repair::{RepairConfig, RepairWorker};
+use crate::jobs::scrub::{ScrubConfig, ScrubWorker};
+use crate::jobs::session::{SessionConfig, SessionKeeper};
 use crate::replicator::{Replicator, ReplicatorConfig};
-use crate::scrub::{ScrubConfig, ScrubWorker};
-use crate::session::{SessionConfig, SessionKeeper};
-use crate::suspects::{SuspectsConfig, SuspectsWorker};
 use crate::tasks::TaskGroup;
+use crate::zones::circuit_breaker::GateConfig;
 use crate::zones::{Zones, ZonesConfig};
 
 /// A network link that can be paused, so that nothing is sent or received. From outside, this is the same as a stopped process.

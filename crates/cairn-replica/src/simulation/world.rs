@@ -15,7 +15,7 @@ use super::checker::{self, Expected, Ledger, body};
 use super::gateway::{Cable, Gateway};
 use super::zone::{Mood, PLACES, SimZone};
 use crate::catalog_port::BlobCatalog;
-use crate::read::{ReadError, ReadRequest};
+use crate::data_path::read::{ReadError, ReadRequest};
 use crate::replicator::{LeftOut, Replicator};
 
 #[derive(Debug, Clone, Default)]
@@ -401,7 +401,7 @@ impl Client {
         let mut offset = 0;
         for blob in blobs {
             let catalog = self.catalog.clone();
-            let recheck: crate::read::Recheck = Arc::new(move || {
+            let recheck: crate::data_path::read::Recheck = Arc::new(move || {
                 let catalog = catalog.clone();
                 Box::pin(async move { catalog.exists(object).await })
             });

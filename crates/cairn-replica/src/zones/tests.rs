@@ -51,7 +51,7 @@ async fn a_place_that_is_away_does_not_shut_its_zone() {
         let replica = Replica { locator: placed.locator, incarnation: placed.incarnation };
         for _ in 0..10 {
             let error = zones.read(zone, &replica, id, 0, 1).await.unwrap_err();
-            assert_eq!(crate::copy::speaks_against_copy(&error), zone.get() == 2, "{error}");
+            assert_eq!(crate::data_path::copy::speaks_against_copy(&error), zone.get() == 2, "{error}");
         }
     }
     let passes = ZoneIndex::ALL.map(|zone| zones.health(zone).reads_pass);

@@ -8,9 +8,9 @@ use cairn_types::{BlobId, ChunkId, Locator, SessionId, ZoneIndex};
 use tokio::sync::mpsc;
 
 use crate::catalog_port::{AddLocators, AddOutcome, Replica};
-use crate::progress::LateCopy;
+use crate::data_path::progress::LateCopy;
+use crate::jobs::session::WriterSession;
 use crate::replicator::{Counters, Replicator};
-use crate::session::WriterSession;
 
 /// A late copy of a committed blob. It holds its session open until the copy is registered.
 pub(crate) struct Fold {

@@ -20,8 +20,8 @@ use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 
 use crate::catalog_port::{Blob, PerZone, PortResult, Replica, SessionView};
-use crate::copy::{self, CopyError};
-use crate::pace::Pace;
+use crate::data_path::copy::{self, CopyError};
+use crate::jobs::rate_limit::Pace;
 use crate::replicator::{DamageReport, Replicator};
 
 /// Limits and timing of an audit.

@@ -1,4 +1,4 @@
-//! The garbage collector for orphaned copies (S2, S3). It runs the sweeps that [`sweep_plan`] schedules.
+//! The garbage collector for orphaned copies (S2, S3). It runs the sweeps that [`super::sweep_plan`] schedules.
 //!
 //! The order of these steps protects data, and each step needs the response of the previous one:
 //!
@@ -26,10 +26,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::catalog_port::{PerZone, PortResult, Replica};
-use crate::collect::{Scope, Swept, Views};
+use crate::jobs::leases::Work;
+use crate::jobs::sweep_plan::{Scope, Swept, Views};
 use crate::replicator::{LeftOut, Replicator};
 use crate::tasks::{Pauses, run_rounds};
-use crate::works::Work;
 
 /// Limits and timing of the garbage collector.
 #[derive(Debug, Clone)]

@@ -35,9 +35,9 @@
 //!
 //! While no volume is quarantined, the worker sends no requests, not even for a lease.
 
-mod cases;
 #[cfg(test)]
 mod tests;
+mod tracker;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,12 +49,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::catalog_port::{Blob, PerZone, PortResult};
-use crate::copy::{self, CopyError};
-use crate::pace::Pace;
+use crate::data_path::copy::{self, CopyError};
+use crate::jobs::leases::Work;
+use crate::jobs::rate_limit::Pace;
 use crate::replicator::{DamageReport, LeftOut, Replicator};
 use crate::tasks::{Pauses, Stop, run_rounds};
-use crate::works::Work;
-use cases::{Cases, Rules, Seen};
+use tracker::{Cases, Rules, Seen};
 
 /// Limits and timing of the scans of quarantined volumes.
 #[derive(Debug, Clone)]

@@ -10,8 +10,8 @@ use super::catalog::GRACE;
 use super::drivers::Bench;
 use super::gateway::configuration;
 use super::zone::SimZone;
-use crate::compact::{CompactionConfig, CompactionWorker};
-use crate::condemned::{CondemnedConfig, CondemnedProgress, CondemnedWorker};
+use crate::jobs::compact::{CompactionConfig, CompactionWorker};
+use crate::jobs::deletion::{CondemnedConfig, CondemnedProgress, CondemnedWorker};
 
 const GIB: u64 = 1 << 30;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_types::frame::{CHUNK_STORED_LENGTH_MAX, FRAME_DATA_LENGTH, FrameKind};
 
-use crate::latency::Latency;
+use crate::zones::latency::Latency;
 
 /// The smallest target size of a chunk when uploads compete for memory, in stored bytes.
 pub const CHUNK_STORED_LENGTH_MIN: usize = 256 * 1024;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 
-use crate::latency::Latency;
+use crate::zones::latency::Latency;
 
 /// The state of one zone at the start of a read.
 #[derive(Debug, Clone)]

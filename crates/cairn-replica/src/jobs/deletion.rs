@@ -18,10 +18,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::catalog_port::{Blob, DuePage, PortResult};
-use crate::pace::RisingPace;
+use crate::jobs::leases::Work;
+use crate::jobs::rate_limit::RisingPace;
 use crate::replicator::Replicator;
 use crate::tasks::{Pauses, Stop, run_rounds};
-use crate::works::Work;
 
 /// Limits and timing of the deletion job.
 #[derive(Debug, Clone)]

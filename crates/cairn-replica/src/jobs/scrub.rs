@@ -20,11 +20,11 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::catalog_port::{Blob, PortResult, ScrubBookmark, ZoneSet};
-use crate::copy::{self, CopyError};
-use crate::pace::Pace;
+use crate::data_path::copy::{self, CopyError};
+use crate::jobs::leases::Work;
+use crate::jobs::rate_limit::Pace;
 use crate::replicator::{DamageReport, Replicator};
 use crate::tasks::Stop;
-use crate::works::Work;
 use skipped::{Skipped, Stretch};
 
 /// Limits and timing of the scrub.

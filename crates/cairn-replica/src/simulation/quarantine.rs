@@ -14,10 +14,10 @@ use super::drivers::Bench;
 use super::gateway::configuration;
 use super::zone::{Mood, parse, place_of};
 use crate::catalog_port::{AddLocators, AddOutcome, BlobCatalog, ClearLocators, Replica};
-use crate::repair::{RepairConfig, RepairWorker};
+use crate::jobs::quarantine::{SuspectsConfig, SuspectsProgress, SuspectsWorker};
+use crate::jobs::repair::{RepairConfig, RepairWorker};
+use crate::jobs::session::{SessionConfig, SessionKeeper, WriterSession};
 use crate::replicator::LeftOut;
-use crate::session::{SessionConfig, SessionKeeper, WriterSession};
-use crate::suspects::{SuspectsConfig, SuspectsProgress, SuspectsWorker};
 
 /// The zone whose volumes lose data.
 const ZONE: ZoneIndex = ZoneIndex::ALL[1];

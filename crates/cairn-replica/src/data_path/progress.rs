@@ -11,7 +11,7 @@ use cairn_types::ids::ZONE_COUNT;
 use std::time::Duration;
 
 use crate::catalog_port::{BlobContent, ChunkRecord, Layout, PerZone, Replica};
-use crate::placement::Verdict;
+use crate::data_path::placement::Verdict;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {

@@ -25,12 +25,12 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::catalog_port::{Blob, ChunkRecord, PortResult, Replica};
-use crate::copy::speaks_against_copy;
-use crate::gate::Admission;
-use crate::latency::Latency;
-use crate::read_plan::{self, Candidate, ReadAttempt, ReadStep};
+use crate::data_path::copy::speaks_against_copy;
+use crate::data_path::read_plan::{self, Candidate, ReadAttempt, ReadStep};
+use crate::data_path::sizing;
 use crate::replicator::{Counters, DamageReport, Replicator};
-use crate::sizing;
+use crate::zones::circuit_breaker::Admission;
+use crate::zones::latency::Latency;
 
 /// Why a read ended early. The bytes returned before the error are valid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

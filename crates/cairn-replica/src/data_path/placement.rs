@@ -11,7 +11,7 @@ use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_zone::{Placed, ZoneError};
 
-use crate::gate::Admission;
+use crate::zones::circuit_breaker::Admission;
 
 /// Timeouts and backoff for writing one chunk.
 #[derive(Debug, Clone)]

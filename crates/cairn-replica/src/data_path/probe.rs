@@ -7,8 +7,8 @@
 use bytes::Bytes;
 use cairn_types::{ChunkId, ZoneIndex};
 
-use crate::gate::Admission;
 use crate::replicator::Replicator;
+use crate::zones::circuit_breaker::Admission;
 
 /// The minimum size of a probe. It is not a valid frame and is never read.
 const PROBE_BYTES_MIN: usize = 32;

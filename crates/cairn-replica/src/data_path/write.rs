@@ -25,14 +25,14 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-use crate::budget::{MemoryPermit, UploadGuard};
 use crate::catalog_port::{BlobContent, Layout, Replica};
-use crate::placement::{Answer, Placement, Verdict};
-use crate::progress::{BlobProgress, Disposal, Fate, LateCopy};
+use crate::data_path::budget::{MemoryPermit, UploadGuard};
+use crate::data_path::placement::{Answer, Placement, Verdict};
+use crate::data_path::progress::{BlobProgress, Disposal, Fate, LateCopy};
+use crate::data_path::sizing;
+use crate::data_path::stragglers::Fold;
+use crate::jobs::session::WriterSession;
 use crate::replicator::{Counters, Replicator};
-use crate::session::WriterSession;
-use crate::sizing;
-use crate::stragglers::Fold;
 
 /// The maximum number of chunks per upload that are in flight and not yet safe.
 const CHUNKS_UNDER_WAY_MAX: usize = 2;

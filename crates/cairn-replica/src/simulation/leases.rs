@@ -10,11 +10,11 @@ use cairn_zone::Zone;
 use super::drivers::Bench;
 use super::gateway::{configuration, zones_configuration};
 use crate::catalog_port::BlobCatalog;
-use crate::collector::{Collector, CollectorConfig};
-use crate::compact::{CompactionConfig, CompactionWorker};
+use crate::jobs::collector::{Collector, CollectorConfig};
+use crate::jobs::compact::{CompactionConfig, CompactionWorker};
+use crate::jobs::leases::Work;
+use crate::jobs::session::WriterSession;
 use crate::replicator::{Replicator, ReplicatorConfig};
-use crate::session::WriterSession;
-use crate::works::Work;
 use crate::zones::Zones;
 
 /// Starts another gateway on the same catalog and zones, local to the zone `near`.

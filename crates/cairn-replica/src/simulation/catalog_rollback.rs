@@ -9,9 +9,9 @@ use cairn_types::ZoneIndex;
 use super::drivers::Bench;
 use super::gateway::configuration;
 use crate::catalog_port::BlobCatalog;
-use crate::collector::{Collector, CollectorConfig};
-use crate::compact::{CompactionConfig, CompactionWorker};
-use crate::session::WriterSession;
+use crate::jobs::collector::{Collector, CollectorConfig};
+use crate::jobs::compact::{CompactionConfig, CompactionWorker};
+use crate::jobs::session::WriterSession;
 
 const OBJECTS: u64 = 12;
 

@@ -8,9 +8,9 @@ use cairn_types::{ChunkId, ZoneIndex};
 use futures::future::join_all;
 
 use crate::catalog_port::{Blob, ChunkRecord, PerZone, Replica};
-use crate::copy;
+use crate::data_path::copy;
+use crate::jobs::session::WriterSession;
 use crate::replicator::Replicator;
-use crate::session::WriterSession;
 
 /// Why a blob could not be copied. Chunks that were already written are left to the garbage collector.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -29,13 +29,13 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::catalog_port::{Blob, MoveLocator, PerZone, PortError, PortResult, Replica};
-use crate::copy::{self, CopyError};
-use crate::gate::Admission;
-use crate::pace::{Pace, RisingPace};
+use crate::data_path::copy::{self, CopyError};
+use crate::jobs::leases::Work;
+use crate::jobs::rate_limit::{Pace, RisingPace};
+use crate::jobs::session::WriterSession;
 use crate::replicator::{DamageReport, LeftOut, Replicator};
-use crate::session::WriterSession;
 use crate::tasks::{Pauses, Stop, run_rounds};
-use crate::works::Work;
+use crate::zones::circuit_breaker::Admission;
 
 /// Limits and timing of compaction.
 #[derive(Debug, Clone)]
@@ -466,7 +466,7 @@ impl CompactionWorker {
         let answers = if targets.is_empty() { Vec::new() } else { zones.delete(zone, &targets).await };
         let mut deleted = 0;
         for (mut old, answer) in ready.into_iter().zip(answers) {
-            if crate::condemned::is_gone(&answer) {
+            if crate::jobs::deletion::is_gone(&answer) {
                 deleted += 1;
                 continue;
             }

@@ -20,12 +20,12 @@ use tokio::sync::watch;
 use crate::catalog_port::{
     AddLocators, AddOutcome, Blob, ChunkRecord, ClearLocators, Incarnations, PortResult, Replica, ZoneSet,
 };
-use crate::copy::{self, CopyError};
-use crate::pace::Pace;
+use crate::data_path::copy::{self, CopyError};
+use crate::jobs::leases::Work;
+use crate::jobs::rate_limit::Pace;
+use crate::jobs::session::WriterSession;
 use crate::replicator::{DamageReport, Replicator};
-use crate::session::WriterSession;
 use crate::tasks::{Pauses, run_rounds};
-use crate::works::Work;
 
 /// Limits and timing of repair.
 #[derive(Debug, Clone)]

@@ -1,0 +1,23 @@
+//! Background jobs. [`leases`] assigns each shared job to one gateway at a time.
+//!
+//! | Purpose | Jobs |
+//! |---|---|
+//! | Keep the writer session open | [`session`] |
+//! | Find corrupt and missing copies | [`scrub`], [`quarantine`], [`audit`] |
+//! | Restore three copies | [`repair`] |
+//! | Reclaim space | [`deletion`], [`collector`], [`compact`] |
+//! | Migrate to another store | [`transfer`] |
+
+pub mod audit;
+pub mod collector;
+pub mod compact;
+pub(crate) mod corruption_queue;
+pub mod deletion;
+pub mod leases;
+pub mod quarantine;
+pub mod rate_limit;
+pub mod repair;
+pub mod scrub;
+pub mod session;
+pub mod sweep_plan;
+pub mod transfer;
