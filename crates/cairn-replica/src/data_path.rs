@@ -11,5 +11,26 @@ pub mod progress;
 pub mod read;
 pub mod read_plan;
 pub mod sizing;
-pub(crate) mod stragglers;
+mod stragglers;
 pub mod write;
+
+use std::sync::Arc;
+
+use cairn_types::ZoneIndex;
+
+use crate::catalog_port::BlobCatalog;
+use crate::replicator::{Replicator, ReplicatorConfig};
+use crate::zones::Zones;
+
+impl Replicator {
+    /// Starts the replica layer. Must be called in a Tokio runtime. No session is open until [`crate::SessionKeeper`] opens one.
+    #[must_use]
+    pub fn start(zones: Arc<Zones>, catalog: Arc<dyn BlobCatalog>, config: ReplicatorConfig) -> Arc<Self> {
+        let (replicator, queues) = Self::new(zones, catalog, config);
+        replicator.tasks.spawn(stragglers::fold_late_copies(Arc::downgrade(&replicator), queues.folds));
+        for (zone, queue) in ZoneIndex::ALL.into_iter().zip(queues.deletes) {
+            replicator.tasks.spawn(stragglers::delete_copies(Arc::downgrade(&replicator), zone, queue));
+        }
+        replicator
+    }
+}

@@ -26,6 +26,7 @@ pub mod data_path;
 pub mod jobs;
 pub mod replicator;
 pub mod tasks;
+mod writer_session;
 pub mod zones;
 
 #[cfg(test)]
@@ -33,8 +34,10 @@ mod simulation;
 
 pub use data_path::read::{self, BlobReader, ReadError, ReadRequest};
 pub use data_path::write::{BlobWriter, FinishedWrite, WriteError};
-pub use jobs::session::{SessionKeeper, WriterSession};
+pub use jobs::corruption_queue::DamageReport;
+pub use jobs::session::SessionKeeper;
 pub use jobs::{audit, collector, compact, repair, scrub, session, transfer};
 pub use jobs::{deletion as condemned, leases as works, quarantine as suspects};
-pub use replicator::{DamageReport, Replicator, ReplicatorConfig};
+pub use replicator::{Replicator, ReplicatorConfig};
+pub use writer_session::WriterSession;
 pub use zones::{Zones, ZonesConfig};

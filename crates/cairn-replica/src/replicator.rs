@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::{BlobId, ChunkId, Incarnation, Locator, ZoneIndex};
+use cairn_types::{ChunkId, Incarnation, ZoneIndex};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -13,12 +13,12 @@ use crate::catalog_port::{Blob, BlobCatalog, Incarnations, PerZone, PortResult, 
 use crate::data_path::budget::MemoryBudget;
 use crate::data_path::chunk_cache::ChunkCache;
 use crate::data_path::placement::PlacementConfig;
+use crate::data_path::progress::Fold;
 use crate::data_path::read_plan::HedgeConfig;
-use crate::data_path::stragglers::{self, Fold};
-use crate::jobs::corruption_queue::DamageQueue;
-use crate::jobs::leases::Works;
-use crate::jobs::session::WriterSession;
+use crate::jobs::corruption_queue::{DamageQueue, DamageReport};
+use crate::jobs::leases::{Work, Works};
 use crate::tasks::TaskGroup;
+use crate::writer_session::WriterSession;
 use crate::zones::Zones;
 
 /// Limits and timing of the data path. The defaults suit a gateway in embedded mode.
@@ -71,27 +71,6 @@ impl Default for ReplicatorConfig {
             fold_delay: Duration::from_millis(20),
             queue_max: 65_536,
         }
-    }
-}
-
-/// A copy that failed verification or is missing from its zone.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct DamageReport {
-    /// The chunk.
-    pub id: ChunkId,
-    /// The zone.
-    pub zone: ZoneIndex,
-    /// The incarnation in the blob's record.
-    pub incarnation: Incarnation,
-    /// The locator in the blob's record.
-    pub locator: Locator,
-}
-
-impl DamageReport {
-    /// The copy as the blob's record references it.
-    #[must_use]
-    pub fn replica(&self) -> Replica {
-        Replica { incarnation: self.incarnation, locator: self.locator.clone() }
     }
 }
 
@@ -180,7 +159,14 @@ pub struct Replicator {
     folds: mpsc::Sender<Fold>,
     deletes: PerZone<mpsc::Sender<(Replica, ChunkId)>>,
     pub(crate) damage: Mutex<DamageQueue>,
-    pub(crate) works: Works,
+    works: Works,
+}
+
+/// The receiving ends of a [`Replicator`]'s queues.
+pub(crate) struct Queues {
+    pub(crate) folds: mpsc::Receiver<Fold>,
+    /// One for each zone, in index order.
+    pub(crate) deletes: Vec<mpsc::Receiver<(Replica, ChunkId)>>,
 }
 
 /// The cost of a hedged read, in the unit of which each read earns `per_hundred`.
@@ -189,9 +175,8 @@ const HEDGE_COST: i64 = 100;
 const HEDGES_SAVED: i64 = 16;
 
 impl Replicator {
-    /// Starts the replica layer. Must be called in a Tokio runtime. No session is open until [`crate::SessionKeeper`] opens one.
-    #[must_use]
-    pub fn start(zones: Arc<Zones>, catalog: Arc<dyn BlobCatalog>, config: ReplicatorConfig) -> Arc<Self> {
+    /// Creates the shared state. The caller starts the tasks that drain the queues.
+    pub(crate) fn new(zones: Arc<Zones>, catalog: Arc<dyn BlobCatalog>, config: ReplicatorConfig) -> (Arc<Self>, Queues) {
         let (folds, folds_taken) = mpsc::channel(config.queue_max.max(1));
         let damage = Mutex::new(DamageQueue::new(config.queue_max));
         let (deletes, deletes_taken): (Vec<_>, Vec<_>) =
@@ -217,11 +202,16 @@ impl Replicator {
             damage,
             works: Works::default(),
         });
-        replicator.tasks.spawn(stragglers::fold_late_copies(Arc::downgrade(&replicator), folds_taken));
-        for (zone, taken) in ZoneIndex::ALL.into_iter().zip(deletes_taken) {
-            replicator.tasks.spawn(stragglers::delete_copies(Arc::downgrade(&replicator), zone, taken));
+        (replicator, Queues { folds: folds_taken, deletes: deletes_taken })
+    }
+
+    /// Whether this gateway should run the job now. Acquires or confirms the lease if necessary.
+    pub async fn does(&self, work: Work) -> PortResult<bool> {
+        if !self.catalog.is_shared() {
+            return Ok(true);
         }
-        replicator
+        let session = self.session().filter(|session| session.is_open()).map(|session| session.id());
+        self.works.check(&*self.catalog, work, session, self.config.preference[0], self.zones.now()).await
     }
 
     /// Whether a test has disabled this rule.
@@ -363,9 +353,5 @@ impl Replicator {
         self.hedge_credit
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |credit| (credit >= HEDGE_COST).then_some(credit - HEDGE_COST))
             .is_ok()
-    }
-
-    pub(crate) fn next_blob(session: &WriterSession) -> BlobId {
-        session.next_blob()
     }
 }

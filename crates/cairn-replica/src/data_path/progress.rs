@@ -5,13 +5,16 @@
 //! same session (B4). Every other copy is deleted. If a commit of unknown outcome may reference it, it is left to the garbage
 //! collector.
 
-use cairn_types::ZoneIndex;
+use std::sync::Arc;
+use std::time::Duration;
+
 use cairn_types::frame::{ChunkShape, FrameKind};
 use cairn_types::ids::ZONE_COUNT;
-use std::time::Duration;
+use cairn_types::{BlobId, ZoneIndex};
 
 use crate::catalog_port::{BlobContent, ChunkRecord, Layout, PerZone, Replica};
 use crate::data_path::placement::Verdict;
+use crate::writer_session::WriterSession;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -57,6 +60,13 @@ pub struct LateCopy {
     pub zone: ZoneIndex,
     /// The copy's incarnation and locator.
     pub replica: Replica,
+}
+
+/// A late copy of a committed blob. It holds its session open until the copy is registered.
+pub(crate) struct Fold {
+    pub session: Arc<WriterSession>,
+    pub blob: BlobId,
+    pub copy: LateCopy,
 }
 
 #[derive(Debug, Clone)]

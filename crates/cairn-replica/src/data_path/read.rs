@@ -28,7 +28,8 @@ use crate::catalog_port::{Blob, ChunkRecord, PortResult, Replica};
 use crate::data_path::copy::speaks_against_copy;
 use crate::data_path::read_plan::{self, Candidate, ReadAttempt, ReadStep};
 use crate::data_path::sizing;
-use crate::replicator::{Counters, DamageReport, Replicator};
+use crate::jobs::corruption_queue::DamageReport;
+use crate::replicator::{Counters, Replicator};
 use crate::zones::circuit_breaker::Admission;
 use crate::zones::latency::Latency;
 

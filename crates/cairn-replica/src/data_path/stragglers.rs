@@ -8,16 +8,9 @@ use cairn_types::{BlobId, ChunkId, Locator, SessionId, ZoneIndex};
 use tokio::sync::mpsc;
 
 use crate::catalog_port::{AddLocators, AddOutcome, Replica};
-use crate::data_path::progress::LateCopy;
-use crate::jobs::session::WriterSession;
+use crate::data_path::progress::Fold;
 use crate::replicator::{Counters, Replicator};
-
-/// A late copy of a committed blob. It holds its session open until the copy is registered.
-pub(crate) struct Fold {
-    pub session: Arc<WriterSession>,
-    pub blob: BlobId,
-    pub copy: LateCopy,
-}
+use crate::writer_session::WriterSession;
 
 /// The maximum number of stragglers per commit.
 const FOLDS_MAX: usize = 256;

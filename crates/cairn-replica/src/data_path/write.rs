@@ -28,11 +28,10 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use crate::catalog_port::{BlobContent, Layout, Replica};
 use crate::data_path::budget::{MemoryPermit, UploadGuard};
 use crate::data_path::placement::{Answer, Placement, Verdict};
-use crate::data_path::progress::{BlobProgress, Disposal, Fate, LateCopy};
+use crate::data_path::progress::{BlobProgress, Disposal, Fate, Fold, LateCopy};
 use crate::data_path::sizing;
-use crate::data_path::stragglers::Fold;
-use crate::jobs::session::WriterSession;
 use crate::replicator::{Counters, Replicator};
+use crate::writer_session::WriterSession;
 
 /// The maximum number of chunks per upload that are in flight and not yet safe.
 const CHUNKS_UNDER_WAY_MAX: usize = 2;
@@ -253,7 +252,7 @@ impl BlobWriter {
             Some(blob) if blob.progress.lock().chunk_count() < chunks_max => Arc::clone(blob),
             _ => {
                 let blob = Arc::new(BlobUnderWay {
-                    id: Replicator::next_blob(&self.session),
+                    id: self.session.next_blob(),
                     session: Arc::clone(&self.session),
                     progress: Mutex::new(BlobProgress::new(LAYOUT, KIND)),
                     changed: Notify::new(),

@@ -21,8 +21,9 @@ use parking_lot::Mutex;
 
 use crate::catalog_port::{Blob, PerZone, PortResult, Replica, SessionView};
 use crate::data_path::copy::{self, CopyError};
+use crate::jobs::corruption_queue::DamageReport;
 use crate::jobs::rate_limit::Pace;
-use crate::replicator::{DamageReport, Replicator};
+use crate::replicator::Replicator;
 
 /// Limits and timing of an audit.
 #[derive(Debug, Clone)]

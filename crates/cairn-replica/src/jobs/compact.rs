@@ -30,11 +30,12 @@ use tokio::sync::watch;
 
 use crate::catalog_port::{Blob, MoveLocator, PerZone, PortError, PortResult, Replica};
 use crate::data_path::copy::{self, CopyError};
+use crate::jobs::corruption_queue::DamageReport;
 use crate::jobs::leases::Work;
 use crate::jobs::rate_limit::{Pace, RisingPace};
-use crate::jobs::session::WriterSession;
-use crate::replicator::{DamageReport, LeftOut, Replicator};
+use crate::replicator::{LeftOut, Replicator};
 use crate::tasks::{Pauses, Stop, run_rounds};
+use crate::writer_session::WriterSession;
 use crate::zones::circuit_breaker::Admission;
 
 /// Limits and timing of compaction.

@@ -4,7 +4,30 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::replicator::DamageReport;
+use cairn_types::{ChunkId, Incarnation, Locator, ZoneIndex};
+
+use crate::catalog_port::Replica;
+
+/// A copy that failed verification or is missing from its zone.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DamageReport {
+    /// The chunk.
+    pub id: ChunkId,
+    /// The zone.
+    pub zone: ZoneIndex,
+    /// The incarnation in the blob's record.
+    pub incarnation: Incarnation,
+    /// The locator in the blob's record.
+    pub locator: Locator,
+}
+
+impl DamageReport {
+    /// The copy as the blob's record references it.
+    #[must_use]
+    pub fn replica(&self) -> Replica {
+        Replica { incarnation: self.incarnation, locator: self.locator.clone() }
+    }
+}
 
 #[derive(Debug)]
 pub(crate) struct DamageQueue {

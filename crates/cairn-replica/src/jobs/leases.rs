@@ -13,8 +13,7 @@ use std::time::Duration;
 use cairn_types::{SessionId, ZoneIndex};
 use parking_lot::Mutex;
 
-use crate::catalog_port::PortResult;
-use crate::replicator::Replicator;
+use crate::catalog_port::{BlobCatalog, PortResult};
 
 /// The interval between lease checks, whether or not the lease is held.
 const ASK_EVERY: Duration = Duration::from_secs(5);
@@ -81,15 +80,17 @@ struct Asked {
 #[derive(Debug, Default)]
 pub(crate) struct Works(Mutex<BTreeMap<Work, Asked>>);
 
-impl Replicator {
-    /// Whether this gateway should run the job now. Acquires or confirms the lease if necessary.
-    pub async fn does(&self, work: Work) -> PortResult<bool> {
-        if !self.catalog.is_shared() {
-            return Ok(true);
-        }
-        let session = self.session().filter(|session| session.is_open()).map(|session| session.id());
-        let now = self.zones.now();
-        let before = self.works.0.lock().get(&work).copied();
+impl Works {
+    /// Whether `session` holds the job's lease. Acquires or confirms it if the last check is too old. `home` is the gateway's zone.
+    pub(crate) async fn check(
+        &self,
+        catalog: &dyn BlobCatalog,
+        work: Work,
+        session: Option<SessionId>,
+        home: ZoneIndex,
+        now: Duration,
+    ) -> PortResult<bool> {
+        let before = self.0.lock().get(&work).copied();
         if let Some(asked) = before.filter(|asked| asked.session == session && now.saturating_sub(asked.at) < ASK_EVERY) {
             return Ok(asked.is_ours);
         }
@@ -97,21 +98,21 @@ impl Replicator {
         // Release the previous session's lease. If that session has expired, another gateway may get the lease first.
         let replaced = before.filter(|asked| asked.is_ours && asked.session != session);
         if let Some(Asked { session: Some(old), .. }) = replaced {
-            self.catalog.leave_work(work.lease(), old).await?;
+            catalog.leave_work(work.lease(), old).await?;
         }
-        let is_home = work.zone().is_none_or(|zone| self.config.preference.first() == Some(&zone));
+        let is_home = work.zone().is_none_or(|zone| zone == home);
         // Local gateways get priority at startup and whenever a remote gateway has released the lease.
         let since = if replaced.is_some() && !is_home { now } else { since };
         let is_ours = match session {
             Some(session) if is_home || now.saturating_sub(since) >= NEAR_FIRST => {
-                self.catalog.take_work(work.lease(), session).await?
+                catalog.take_work(work.lease(), session).await?
             }
             _ => false,
         };
         if before.is_some_and(|asked| asked.is_ours) != is_ours {
             tracing::info!(lease = work.lease(), is_ours, "the lease of a background job changed owner");
         }
-        self.works.0.lock().insert(work, Asked { at: now, since, session, is_ours });
+        self.0.lock().insert(work, Asked { at: now, since, session, is_ours });
         Ok(is_ours)
     }
 }

@@ -50,9 +50,10 @@ use tokio::sync::watch;
 
 use crate::catalog_port::{Blob, PerZone, PortResult};
 use crate::data_path::copy::{self, CopyError};
+use crate::jobs::corruption_queue::DamageReport;
 use crate::jobs::leases::Work;
 use crate::jobs::rate_limit::Pace;
-use crate::replicator::{DamageReport, LeftOut, Replicator};
+use crate::replicator::{LeftOut, Replicator};
 use crate::tasks::{Pauses, Stop, run_rounds};
 use tracker::{Cases, Rules, Seen};
 

@@ -21,11 +21,12 @@ use crate::catalog_port::{
     AddLocators, AddOutcome, Blob, ChunkRecord, ClearLocators, Incarnations, PortResult, Replica, ZoneSet,
 };
 use crate::data_path::copy::{self, CopyError};
+use crate::jobs::corruption_queue::DamageReport;
 use crate::jobs::leases::Work;
 use crate::jobs::rate_limit::Pace;
-use crate::jobs::session::WriterSession;
-use crate::replicator::{DamageReport, Replicator};
+use crate::replicator::Replicator;
 use crate::tasks::{Pauses, run_rounds};
+use crate::writer_session::WriterSession;
 
 /// Limits and timing of repair.
 #[derive(Debug, Clone)]

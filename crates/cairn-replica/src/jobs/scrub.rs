@@ -21,9 +21,10 @@ use tokio::sync::watch;
 
 use crate::catalog_port::{Blob, PortResult, ScrubBookmark, ZoneSet};
 use crate::data_path::copy::{self, CopyError};
+use crate::jobs::corruption_queue::DamageReport;
 use crate::jobs::leases::Work;
 use crate::jobs::rate_limit::Pace;
-use crate::replicator::{DamageReport, Replicator};
+use crate::replicator::Replicator;
 use crate::tasks::Stop;
 use skipped::{Skipped, Stretch};
 

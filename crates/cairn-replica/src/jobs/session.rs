@@ -6,54 +6,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use cairn_types::{BlobId, SessionId, ZoneIndex};
+use cairn_types::{SessionId, ZoneIndex};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::catalog_port::{BlobCatalog, PortError, PortResult};
 use crate::replicator::Replicator;
-
-/// An open session. Each in-flight write holds a reference, and a replaced session is closed when the last one is dropped.
-#[derive(Debug)]
-pub struct WriterSession {
-    id: SessionId,
-    next: AtomicU64,
-    open: AtomicBool,
-}
-
-impl WriterSession {
-    /// Wraps a session that the catalog has just opened.
-    #[must_use]
-    pub fn new(id: SessionId) -> Arc<Self> {
-        Arc::new(Self { id, next: AtomicU64::new(1), open: AtomicBool::new(true) })
-    }
-
-    /// The session's ID.
-    #[must_use]
-    pub fn id(&self) -> SessionId {
-        self.id
-    }
-
-    /// Whether the session is open as far as this gateway knows. The commit checks again (S2).
-    #[must_use]
-    pub fn is_open(&self) -> bool {
-        self.open.load(Ordering::Relaxed)
-    }
-
-    /// Allocates a unique blob ID.
-    #[must_use]
-    pub fn next_blob(&self) -> BlobId {
-        BlobId { session: self.id, counter: self.next.fetch_add(1, Ordering::Relaxed) }
-    }
-
-    fn mark_closed(&self) {
-        self.open.store(false, Ordering::Relaxed);
-    }
-}
+use crate::writer_session::WriterSession;
 
 /// Timing of heartbeats and session rotation.
 #[derive(Debug, Clone)]

@@ -9,8 +9,8 @@ use futures::future::join_all;
 
 use crate::catalog_port::{Blob, ChunkRecord, PerZone, Replica};
 use crate::data_path::copy;
-use crate::jobs::session::WriterSession;
 use crate::replicator::Replicator;
+use crate::writer_session::WriterSession;
 
 /// Why a blob could not be copied. Chunks that were already written are left to the garbage collector.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -11,7 +11,7 @@ use super::gateway::configuration;
 use crate::catalog_port::BlobCatalog;
 use crate::jobs::collector::{Collector, CollectorConfig};
 use crate::jobs::compact::{CompactionConfig, CompactionWorker};
-use crate::jobs::session::WriterSession;
+use crate::writer_session::WriterSession;
 
 const OBJECTS: u64 = 12;
 

@@ -20,8 +20,8 @@ use crate::jobs::collector::{Collector, CollectorConfig};
 use crate::jobs::deletion::{CondemnedConfig, CondemnedWorker};
 use crate::jobs::repair::{RepairConfig, RepairWorker};
 use crate::jobs::scrub::{ScrubConfig, ScrubWorker};
-use crate::jobs::session::WriterSession;
 use crate::replicator::{LeftOut, Replicator, ReplicatorConfig};
+use crate::writer_session::WriterSession;
 use crate::zones::Zones;
 
 pub(super) struct Bench {

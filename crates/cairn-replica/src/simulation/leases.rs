@@ -13,8 +13,8 @@ use crate::catalog_port::BlobCatalog;
 use crate::jobs::collector::{Collector, CollectorConfig};
 use crate::jobs::compact::{CompactionConfig, CompactionWorker};
 use crate::jobs::leases::Work;
-use crate::jobs::session::WriterSession;
 use crate::replicator::{Replicator, ReplicatorConfig};
+use crate::writer_session::WriterSession;
 use crate::zones::Zones;
 
 /// Starts another gateway on the same catalog and zones, local to the zone `near`.

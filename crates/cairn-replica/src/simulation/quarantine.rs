@@ -16,8 +16,9 @@ use super::zone::{Mood, parse, place_of};
 use crate::catalog_port::{AddLocators, AddOutcome, BlobCatalog, ClearLocators, Replica};
 use crate::jobs::quarantine::{SuspectsConfig, SuspectsProgress, SuspectsWorker};
 use crate::jobs::repair::{RepairConfig, RepairWorker};
-use crate::jobs::session::{SessionConfig, SessionKeeper, WriterSession};
+use crate::jobs::session::{SessionConfig, SessionKeeper};
 use crate::replicator::LeftOut;
+use crate::writer_session::WriterSession;
 
 /// The zone whose volumes lose data.
 const ZONE: ZoneIndex = ZoneIndex::ALL[1];
