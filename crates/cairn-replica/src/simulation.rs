@@ -41,11 +41,15 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|text| text.parse().ok())
 }
 
+fn seed_count() -> u64 {
+    number("CAIRN_SEEDS").unwrap_or(if number("CAIRN_LONG") == Some(1) { 100 } else { 3 })
+}
+
 #[test]
 fn seeds() {
     let (first, count) = match number("CAIRN_SEED") {
         Some(seed) => (seed, 1),
-        None => (0, number("CAIRN_SEEDS").unwrap_or(10)),
+        None => (0, seed_count()),
     };
     let mut acknowledged = 0;
     for seed in first..first + count {
@@ -83,12 +87,12 @@ fn is_found_missing(first: u64, setup: &Setup) {
 #[test]
 fn places_that_forget_are_whole_again_before_they_are_written_to() {
     let mut forgotten = 0;
-    for seed in 0..number("CAIRN_SEEDS").unwrap_or(16) {
+    for seed in 0..seed_count() {
         let outcome = run(seed, Setup { places_forget: true, ..Setup::default() });
         assert!(outcome.problems.is_empty(), "seed {seed}: {:#?}", outcome.problems);
         forgotten += outcome.forgotten;
     }
-    assert!(forgotten > 100, "only {forgotten} copies were lost: nothing was tested");
+    assert!(forgotten as u64 > 7 * seed_count(), "only {forgotten} copies were lost: nothing was tested");
 }
 
 #[test]
