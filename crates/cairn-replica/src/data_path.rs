@@ -27,7 +27,7 @@ impl Replicator {
     #[must_use]
     pub fn start(zones: Arc<Zones>, catalog: Arc<dyn BlobCatalog>, config: ReplicatorConfig) -> Arc<Self> {
         let (replicator, queues) = Self::new(zones, catalog, config);
-        replicator.tasks.spawn(stragglers::fold_late_copies(Arc::downgrade(&replicator), queues.folds));
+        replicator.tasks.spawn(stragglers::register_stragglers(Arc::downgrade(&replicator), queues.stragglers_queue));
         for (zone, queue) in ZoneIndex::ALL.into_iter().zip(queues.deletes) {
             replicator.tasks.spawn(stragglers::delete_copies(Arc::downgrade(&replicator), zone, queue));
         }

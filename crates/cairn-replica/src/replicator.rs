@@ -13,10 +13,10 @@ use crate::catalog_port::{Blob, BlobCatalog, Incarnations, PerZone, PortResult, 
 use crate::data_path::budget::MemoryBudget;
 use crate::data_path::chunk_cache::ChunkCache;
 use crate::data_path::placement::PlacementConfig;
-use crate::data_path::progress::Fold;
+use crate::data_path::progress::Straggler;
 use crate::data_path::read_plan::HedgeConfig;
-use crate::jobs::corruption_queue::{DamageQueue, DamageReport};
-use crate::jobs::leases::{Work, Works};
+use crate::jobs::corruption_queue::{CorruptionQueue, CorruptionReport};
+use crate::jobs::leases::{JobLeases, Work};
 use crate::tasks::TaskGroup;
 use crate::writer_session::WriterSession;
 use crate::zones::Zones;
@@ -48,7 +48,7 @@ pub struct ReplicatorConfig {
     /// (S4).
     pub garbage_grace: Duration,
     /// How long stragglers are batched before they are registered (B4).
-    pub fold_delay: Duration,
+    pub straggler_batch_delay: Duration,
     /// The capacity of each queue: stragglers, deletes and corruption reports. Overflow is left to repair, garbage collection and
     /// scrub.
     pub queue_max: usize,
@@ -68,18 +68,18 @@ impl Default for ReplicatorConfig {
             read_rounds_max: 4,
             read_pause: Duration::from_millis(100),
             garbage_grace: Duration::from_secs(3_600),
-            fold_delay: Duration::from_millis(20),
+            straggler_batch_delay: Duration::from_millis(20),
             queue_max: 65_536,
         }
     }
 }
 
 /// Whether the record references the reported copy.
-fn names(blob: Option<&Blob>, report: &DamageReport) -> bool {
+fn references(blob: Option<&Blob>, report: &CorruptionReport) -> bool {
     // A blob that is pending deletion may reference copies that have already been deleted.
     let chunk = blob.filter(|blob| !blob.condemned).and_then(|blob| blob.chunk(report.id.ordinal));
-    let named = chunk.and_then(|chunk| chunk.replicas.get(report.zone.get())?.as_ref());
-    named.is_some_and(|named| named.incarnation == report.incarnation && named.locator == report.locator)
+    let referenced = chunk.and_then(|chunk| chunk.replicas.get(report.zone.get())?.as_ref());
+    referenced.is_some_and(|referenced| referenced.incarnation == report.incarnation && referenced.locator == report.locator)
 }
 
 /// Counters of the data path since startup.
@@ -116,7 +116,7 @@ impl Counters {
 /// A rule that a test disables to show that it is needed. Never set in production.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(not(test), allow(dead_code, reason = "only tests disable a rule"))]
-pub(crate) enum LeftOut {
+pub(crate) enum DisabledRule {
     /// B1: frames are returned without verification.
     Verifying,
     /// B3: acknowledgements from any incarnation count.
@@ -128,11 +128,11 @@ pub(crate) enum LeftOut {
     /// S2: references are checked before sessions are closed and listed.
     ClosingFirst,
     /// S2: copies are deleted without a check for references.
-    Naming,
+    ReferenceCheck,
     /// B4: a moved chunk's old copy is deleted before the new one is registered.
-    NamingFirst,
+    CommitBeforeDelete,
     /// L7: a quarantined volume is released without reading its copies.
-    Looking,
+    QuarantineScan,
     /// L7: a quarantined volume is released although some copies were unreadable.
     Unread,
     /// L7, S2: a quarantined volume is released while open sessions can still register copies that it lost.
@@ -142,7 +142,7 @@ pub(crate) enum LeftOut {
 /// The replica layer of one gateway.
 pub struct Replicator {
     #[cfg(test)]
-    pub(crate) left_out: Mutex<Option<LeftOut>>,
+    pub(crate) disabled_rule: Mutex<Option<DisabledRule>>,
     pub(crate) zones: Arc<Zones>,
     pub(crate) catalog: Arc<dyn BlobCatalog>,
     pub(crate) config: ReplicatorConfig,
@@ -156,15 +156,15 @@ pub struct Replicator {
     session: Mutex<Option<Arc<WriterSession>>>,
     incarnations: Mutex<Incarnations>,
     hedge_credit: AtomicI64,
-    folds: mpsc::Sender<Fold>,
+    stragglers_queue: mpsc::Sender<Straggler>,
     deletes: PerZone<mpsc::Sender<(Replica, ChunkId)>>,
-    pub(crate) damage: Mutex<DamageQueue>,
-    works: Works,
+    pub(crate) corruption: Mutex<CorruptionQueue>,
+    leases: JobLeases,
 }
 
 /// The receiving ends of a [`Replicator`]'s queues.
 pub(crate) struct Queues {
-    pub(crate) folds: mpsc::Receiver<Fold>,
+    pub(crate) stragglers_queue: mpsc::Receiver<Straggler>,
     /// One for each zone, in index order.
     pub(crate) deletes: Vec<mpsc::Receiver<(Replica, ChunkId)>>,
 }
@@ -177,14 +177,14 @@ const HEDGES_SAVED: i64 = 16;
 impl Replicator {
     /// Creates the shared state. The caller starts the tasks that drain the queues.
     pub(crate) fn new(zones: Arc<Zones>, catalog: Arc<dyn BlobCatalog>, config: ReplicatorConfig) -> (Arc<Self>, Queues) {
-        let (folds, folds_taken) = mpsc::channel(config.queue_max.max(1));
-        let damage = Mutex::new(DamageQueue::new(config.queue_max));
-        let (deletes, deletes_taken): (Vec<_>, Vec<_>) =
+        let (stragglers_queue, straggler_receiver) = mpsc::channel(config.queue_max.max(1));
+        let corruption = Mutex::new(CorruptionQueue::new(config.queue_max));
+        let (deletes, delete_receivers): (Vec<_>, Vec<_>) =
             ZoneIndex::ALL.into_iter().map(|_| mpsc::channel(config.queue_max.max(1))).unzip();
         let deletes: PerZone<_> = deletes.try_into().unwrap_or_else(|_| unreachable!("one queue for each zone"));
         let replicator = Arc::new(Self {
             #[cfg(test)]
-            left_out: Mutex::new(None),
+            disabled_rule: Mutex::new(None),
             zones,
             catalog,
             budget: MemoryBudget::new(config.write_memory),
@@ -197,12 +197,12 @@ impl Replicator {
             session: Mutex::new(None),
             incarnations: Mutex::new([Incarnation(0); ZONE_COUNT]),
             hedge_credit: AtomicI64::new(HEDGE_COST * HEDGES_SAVED),
-            folds,
+            stragglers_queue,
             deletes,
-            damage,
-            works: Works::default(),
+            corruption,
+            leases: JobLeases::default(),
         });
-        (replicator, Queues { folds: folds_taken, deletes: deletes_taken })
+        (replicator, Queues { stragglers_queue: straggler_receiver, deletes: delete_receivers })
     }
 
     /// Whether this gateway should run the job now. Acquires or confirms the lease if necessary.
@@ -211,14 +211,14 @@ impl Replicator {
             return Ok(true);
         }
         let session = self.session().filter(|session| session.is_open()).map(|session| session.id());
-        self.works.check(&*self.catalog, work, session, self.config.preference[0], self.zones.now()).await
+        self.leases.check(&*self.catalog, work, session, self.config.preference[0], self.zones.now()).await
     }
 
     /// Whether a test has disabled this rule.
     #[cfg_attr(not(test), allow(clippy::unused_self, reason = "only tests disable a rule"))]
-    pub(crate) fn leaves_out(&self, rule: LeftOut) -> bool {
+    pub(crate) fn disables(&self, rule: DisabledRule) -> bool {
         #[cfg(test)]
-        return *self.left_out.lock() == Some(rule);
+        return *self.disabled_rule.lock() == Some(rule);
         #[cfg(not(test))]
         {
             let _ = rule;
@@ -255,7 +255,7 @@ impl Replicator {
         const RESIDENT: usize = 1 + ZONE_COUNT;
         let end = tokio::time::Instant::now() + at_most;
         while tokio::time::Instant::now() < end {
-            let queued = self.folds.max_capacity() - self.folds.capacity()
+            let queued = self.stragglers_queue.max_capacity() - self.stragglers_queue.capacity()
                 + self.deletes.iter().map(|queue| queue.max_capacity() - queue.capacity()).sum::<usize>();
             if queued == 0 && self.tasks.len() <= RESIDENT {
                 return;
@@ -295,7 +295,7 @@ impl Replicator {
     /// Whether an acknowledgement from this incarnation counts (B3), as far as this gateway knows. The commit checks again.
     pub(crate) async fn counts(&self, zone: ZoneIndex, incarnation: Incarnation) -> bool {
         let is_current =
-            |known: Incarnations| known.get(zone.get()) == Some(&incarnation) || self.leaves_out(LeftOut::Incarnations);
+            |known: Incarnations| known.get(zone.get()) == Some(&incarnation) || self.disables(DisabledRule::Incarnations);
         if is_current(self.incarnations()) {
             return true;
         }
@@ -303,13 +303,13 @@ impl Replicator {
     }
 
     /// Queues a straggler for registration.
-    pub(crate) fn fold_soon(&self, fold: Fold) {
+    pub(crate) fn queue_straggler(&self, fold: Straggler) {
         // If the queue is full, repair completes the blob and the garbage collector removes this copy.
-        let _ = self.folds.try_send(fold);
+        let _ = self.stragglers_queue.try_send(fold);
     }
 
     /// Queues the deletion of a copy that will never be referenced.
-    pub(crate) fn delete_soon(&self, zone: ZoneIndex, replica: Replica, id: ChunkId) {
+    pub(crate) fn queue_delete(&self, zone: ZoneIndex, replica: Replica, id: ChunkId) {
         if let Some(queue) = self.deletes.get(zone.get()) {
             // If the queue is full, the garbage collector removes the copy.
             let _ = queue.try_send((replica, id));
@@ -317,26 +317,26 @@ impl Replicator {
     }
 
     /// Reports a corrupt copy to the repair worker.
-    pub fn report_damage(&self, report: DamageReport) {
+    pub fn report_corruption(&self, report: CorruptionReport) {
         tracing::warn!(chunk = ?report.id, zone = %report.zone, locator = ?report.locator, "found a corrupt or missing copy; queued for repair");
-        if self.damage.lock().report(report) {
+        if self.corruption.lock().report(report) {
             Counters::add(&self.counters.damage_found, 1);
         }
     }
 
     /// Reports an unreadable copy unless it has since been moved or repaired. If the catalog is unavailable, nothing is reported
     /// and a later read finds the copy again. Returns whether it was reported.
-    pub(crate) async fn report_damage_unless_moved(&self, report: DamageReport) -> bool {
+    pub(crate) async fn report_corruption_unless_moved(&self, report: CorruptionReport) -> bool {
         let fresh = self.catalog.blob(report.id.blob).await;
-        fresh.is_ok_and(|fresh| self.report_if_named(fresh.as_deref(), vec![report]))
+        fresh.is_ok_and(|fresh| self.report_if_referenced(fresh.as_deref(), vec![report]))
     }
 
     /// Reports those copies that `fresh`, a record read after the failure, still references. Returns whether any was reported.
-    pub(crate) fn report_if_named(&self, fresh: Option<&Blob>, reports: Vec<DamageReport>) -> bool {
-        let named: Vec<DamageReport> = reports.into_iter().filter(|report| names(fresh, report)).collect();
-        let any = !named.is_empty();
-        for report in named {
-            self.report_damage(report);
+    pub(crate) fn report_if_referenced(&self, fresh: Option<&Blob>, reports: Vec<CorruptionReport>) -> bool {
+        let referenced: Vec<CorruptionReport> = reports.into_iter().filter(|report| references(fresh, report)).collect();
+        let any = !referenced.is_empty();
+        for report in referenced {
+            self.report_corruption(report);
         }
         any
     }

@@ -28,7 +28,7 @@ mod zone;
 use catalog::Rule;
 use world::{Outcome, Setup, World};
 
-use crate::replicator::LeftOut;
+use crate::replicator::DisabledRule;
 
 fn run(seed: u64, setup: Setup) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
@@ -71,7 +71,7 @@ fn a_seed_repeats_exactly() {
 }
 
 /// Asserts that some seed detects the disabled rule. `first` is a seed that is known to detect it, which keeps the search short.
-fn is_found_missing(first: u64, setup: &Setup) {
+fn assert_some_seed_fails(first: u64, setup: &Setup) {
     for seed in (first..first + 100).chain(0..first) {
         let outcome = run(seed, setup.clone());
         if !outcome.problems.is_empty() {
@@ -85,10 +85,10 @@ fn is_found_missing(first: u64, setup: &Setup) {
 /// Volumes occasionally lose copies, in addition to all other faults. The checker detects a record that references a lost copy in
 /// a released volume.
 #[test]
-fn places_that_forget_are_whole_again_before_they_are_written_to() {
+fn volumes_that_lose_data_are_repaired_before_release() {
     let mut forgotten = 0;
     for seed in 0..seed_count() {
-        let outcome = run(seed, Setup { places_forget: true, ..Setup::default() });
+        let outcome = run(seed, Setup { volumes_lose_data: true, ..Setup::default() });
         assert!(outcome.problems.is_empty(), "seed {seed}: {:#?}", outcome.problems);
         forgotten += outcome.forgotten;
     }
@@ -96,54 +96,61 @@ fn places_that_forget_are_whole_again_before_they_are_written_to() {
 }
 
 #[test]
-fn l7_what_should_be_in_a_suspect_place_is_read() {
-    is_found_missing(0, &Setup { left_out: Some(LeftOut::Looking), places_forget: true, ..Setup::default() });
+fn l7_a_quarantined_volume_must_be_scanned() {
+    assert_some_seed_fails(
+        0,
+        &Setup { disabled_rule: Some(DisabledRule::QuarantineScan), volumes_lose_data: true, ..Setup::default() },
+    );
 }
 
 #[test]
 fn b1_is_needed() {
-    is_found_missing(0, &Setup { left_out: Some(LeftOut::Verifying), ..Setup::default() });
+    assert_some_seed_fails(0, &Setup { disabled_rule: Some(DisabledRule::Verifying), ..Setup::default() });
 }
 
 #[test]
 fn b3_is_needed() {
-    is_found_missing(
+    assert_some_seed_fails(
         13,
-        &Setup { left_out: Some(LeftOut::Incarnations), rule_left_out: Some(Rule::B3Incarnations), ..Setup::default() },
+        &Setup {
+            disabled_rule: Some(DisabledRule::Incarnations),
+            disabled_catalog_rule: Some(Rule::B3Incarnations),
+            ..Setup::default()
+        },
     );
 }
 
 #[test]
 fn b4_the_copiers_session_must_be_open() {
-    is_found_missing(1, &Setup { rule_left_out: Some(Rule::B4Session), ..Setup::default() });
+    assert_some_seed_fails(1, &Setup { disabled_catalog_rule: Some(Rule::B4Session), ..Setup::default() });
 }
 
 #[test]
-fn b5_a_copy_increments_only_an_uncondemned_blob() {
-    is_found_missing(61, &Setup { rule_left_out: Some(Rule::B5Copy), ..Setup::default() });
+fn b5_a_blob_pending_deletion_gets_no_new_references() {
+    assert_some_seed_fails(61, &Setup { disabled_catalog_rule: Some(Rule::B5Copy), ..Setup::default() });
 }
 
 #[test]
 fn s2_a_closed_session_commits_nothing() {
-    is_found_missing(49, &Setup { rule_left_out: Some(Rule::S2Commit), ..Setup::default() });
+    assert_some_seed_fails(49, &Setup { disabled_catalog_rule: Some(Rule::S2Commit), ..Setup::default() });
 }
 
 #[test]
 fn s2_open_sessions_are_left_alone() {
-    is_found_missing(0, &Setup { left_out: Some(LeftOut::OpenSessions), ..Setup::default() });
+    assert_some_seed_fails(0, &Setup { disabled_rule: Some(DisabledRule::OpenSessions), ..Setup::default() });
 }
 
 #[test]
-fn s1_a_copy_is_judged_by_the_session_of_whoever_wrote_it() {
-    is_found_missing(12, &Setup { left_out: Some(LeftOut::WritersSession), ..Setup::default() });
+fn s1_a_copy_is_evaluated_by_the_session_that_wrote_it() {
+    assert_some_seed_fails(12, &Setup { disabled_rule: Some(DisabledRule::WritersSession), ..Setup::default() });
 }
 
 #[test]
-fn b4_a_moved_chunk_is_named_before_it_is_deleted() {
-    is_found_missing(0, &Setup { left_out: Some(LeftOut::NamingFirst), ..Setup::default() });
+fn b4_a_move_is_committed_before_the_old_copy_is_deleted() {
+    assert_some_seed_fails(0, &Setup { disabled_rule: Some(DisabledRule::CommitBeforeDelete), ..Setup::default() });
 }
 
 #[test]
-fn s2_orphans_are_looked_up() {
-    is_found_missing(0, &Setup { left_out: Some(LeftOut::Naming), ..Setup::default() });
+fn s2_references_are_checked_before_a_delete() {
+    assert_some_seed_fails(0, &Setup { disabled_rule: Some(DisabledRule::ReferenceCheck), ..Setup::default() });
 }

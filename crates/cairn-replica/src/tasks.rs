@@ -50,7 +50,7 @@ pub(crate) struct Stop(Mutex<Option<watch::Receiver<bool>>>);
 
 impl Stop {
     /// Connects the shutdown channel.
-    pub(crate) fn heed(&self, shutdown: watch::Receiver<bool>) {
+    pub(crate) fn watch(&self, shutdown: watch::Receiver<bool>) {
         *self.0.lock() = Some(shutdown);
     }
 

@@ -17,14 +17,14 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::catalog_port::{PerZone, Replica};
-use crate::zones::circuit_breaker::{Admission, Gate, GateConfig};
+use crate::zones::circuit_breaker::{Admission, CircuitBreaker, CircuitBreakerConfig};
 use crate::zones::latency::Latency;
 
 /// Deadlines and limits of zone operations.
 #[derive(Debug, Clone)]
 pub struct ZonesConfig {
     /// The settings of the circuit breakers.
-    pub gate: GateConfig,
+    pub breaker: CircuitBreakerConfig,
     /// The deadline of a write. This is the "longest write deadline" of S2.
     pub write_deadline: Duration,
     /// The deadline of a read.
@@ -40,7 +40,7 @@ pub struct ZonesConfig {
 impl Default for ZonesConfig {
     fn default() -> Self {
         Self {
-            gate: GateConfig::default(),
+            breaker: CircuitBreakerConfig::default(),
             write_deadline: Duration::from_secs(30),
             read_deadline: Duration::from_secs(10),
             batch_deadline: Duration::from_secs(60),
@@ -54,18 +54,18 @@ impl Default for ZonesConfig {
 const LARGE: usize = 256 * 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Sort {
+enum OperationKind {
     Write,
     Read,
 }
 
 /// The statistics for one kind of operation in one zone.
 #[derive(Debug)]
-struct Lane {
-    gate: Gate,
+struct OperationStats {
+    breaker: CircuitBreaker,
     small: Latency,
     large: Latency,
-    unanswered: BTreeMap<u64, Duration>,
+    pending: BTreeMap<u64, Duration>,
     next: u64,
     bytes: usize,
     /// The durations of successful operations.
@@ -77,13 +77,13 @@ struct Lane {
     refused_bytes: Option<usize>,
 }
 
-impl Lane {
-    fn new(config: &GateConfig) -> Self {
+impl OperationStats {
+    fn new(config: &CircuitBreakerConfig) -> Self {
         Self {
-            gate: Gate::new(config.clone()),
+            breaker: CircuitBreaker::new(config.clone()),
             small: Latency::default(),
             large: Latency::default(),
-            unanswered: BTreeMap::new(),
+            pending: BTreeMap::new(),
             next: 0,
             bytes: 0,
             times: Histogram::of_times(),
@@ -100,7 +100,7 @@ impl Lane {
     }
 
     fn oldest(&self) -> Option<Duration> {
-        self.unanswered.first_key_value().map(|(_, sent)| *sent)
+        self.pending.first_key_value().map(|(_, sent)| *sent)
     }
 
     fn latency(&self, bytes: usize) -> &Latency {
@@ -113,24 +113,24 @@ impl Lane {
 }
 
 #[derive(Debug)]
-struct Lanes {
-    write: Lane,
-    read: Lane,
+struct ZoneStats {
+    write: OperationStats,
+    read: OperationStats,
     straggler_bytes: usize,
 }
 
-impl Lanes {
-    fn lane(&mut self, sort: Sort) -> &mut Lane {
-        match sort {
-            Sort::Write => &mut self.write,
-            Sort::Read => &mut self.read,
+impl ZoneStats {
+    fn operations(&mut self, kind: OperationKind) -> &mut OperationStats {
+        match kind {
+            OperationKind::Write => &mut self.write,
+            OperationKind::Read => &mut self.read,
         }
     }
 }
 
 struct Member {
     zone: Arc<dyn Zone>,
-    lanes: Mutex<Lanes>,
+    stats: Mutex<ZoneStats>,
     /// The time and the result of the last check for spare space.
     space: Mutex<Option<(Duration, bool)>>,
 }
@@ -183,7 +183,7 @@ pub struct OperationCounts {
 struct Running<'a> {
     zones: &'a Zones,
     zone: ZoneIndex,
-    sort: Sort,
+    kind: OperationKind,
     number: u64,
     bytes: usize,
     sent: Duration,
@@ -192,24 +192,24 @@ struct Running<'a> {
 
 impl Running<'_> {
     /// Ends the operation without updating any statistics.
-    fn end_untold(mut self) {
+    fn end_unrecorded(mut self) {
         self.ended = true;
     }
 
     fn end(mut self, error: Option<&ZoneError>) {
         self.ended = true;
         let now = self.zones.now();
-        let mut lanes = self.zones.member(self.zone).lanes.lock();
-        let lane = lanes.lane(self.sort);
-        lane.failed += u64::from(error.is_some());
+        let mut stats = self.zones.member(self.zone).stats.lock();
+        let operations = stats.operations(self.kind);
+        operations.failed += u64::from(error.is_some());
         match error {
             None => {
-                lane.refused_bytes = lane.refused_bytes.filter(|refused| *refused > self.bytes);
+                operations.refused_bytes = operations.refused_bytes.filter(|refused| *refused > self.bytes);
                 let took = now.saturating_sub(self.sent);
-                lane.gate.succeeded();
-                lane.latency_mut(self.bytes).record(took);
-                lane.times.observe_time(took);
-                lane.bytes_done += self.bytes as u64;
+                operations.breaker.succeeded();
+                operations.latency_mut(self.bytes).record(took);
+                operations.times.observe_time(took);
+                operations.bytes_done += self.bytes as u64;
             }
             // The zone is responsive. The error concerns the request, one chunk or one volume.
             Some(
@@ -219,12 +219,12 @@ impl Running<'_> {
                 | ZoneError::Damaged(_)
                 | ZoneError::PlaceAway(_),
             ) => {
-                lane.gate.succeeded();
+                operations.breaker.succeeded();
             }
-            Some(ZoneError::Away(_)) => lane.gate.failed(now),
+            Some(ZoneError::Away(_)) => operations.breaker.failed(now),
             Some(ZoneError::Full(_)) => {
-                lane.refused_bytes = lane.refused_bytes.max(Some(self.bytes));
-                lane.gate.failed(now);
+                operations.refused_bytes = operations.refused_bytes.max(Some(self.bytes));
+                operations.breaker.failed(now);
             }
         }
     }
@@ -233,16 +233,16 @@ impl Running<'_> {
 impl Drop for Running<'_> {
     fn drop(&mut self) {
         let now = self.zones.now();
-        let mut lanes = self.zones.member(self.zone).lanes.lock();
-        let lane = lanes.lane(self.sort);
-        lane.unanswered.remove(&self.number);
-        lane.bytes = lane.bytes.saturating_sub(self.bytes);
+        let mut stats = self.zones.member(self.zone).stats.lock();
+        let operations = stats.operations(self.kind);
+        operations.pending.remove(&self.number);
+        operations.bytes = operations.bytes.saturating_sub(self.bytes);
         if !self.ended {
-            lane.abandoned += 1;
+            operations.abandoned += 1;
             let waited = now.saturating_sub(self.sent);
-            lane.gate.abandoned(now, waited);
+            operations.breaker.abandoned(now, waited);
             // It would have taken at least this long. Omitting the sample would make a slow zone appear fast.
-            lane.latency_mut(self.bytes).record(waited);
+            operations.latency_mut(self.bytes).record(waited);
         }
     }
 }
@@ -256,8 +256,8 @@ pub(crate) struct StragglerShare {
 
 impl Drop for StragglerShare {
     fn drop(&mut self) {
-        let mut lanes = self.zones.member(self.zone).lanes.lock();
-        lanes.straggler_bytes = lanes.straggler_bytes.saturating_sub(self.bytes);
+        let mut stats = self.zones.member(self.zone).stats.lock();
+        stats.straggler_bytes = stats.straggler_bytes.saturating_sub(self.bytes);
     }
 }
 
@@ -267,7 +267,11 @@ impl Zones {
     pub fn new(zones: PerZone<Arc<dyn Zone>>, config: ZonesConfig) -> Arc<Self> {
         let members = zones.map(|zone| Member {
             zone,
-            lanes: Mutex::new(Lanes { write: Lane::new(&config.gate), read: Lane::new(&config.gate), straggler_bytes: 0 }),
+            stats: Mutex::new(ZoneStats {
+                write: OperationStats::new(&config.breaker),
+                read: OperationStats::new(&config.breaker),
+                straggler_bytes: 0,
+            }),
             space: Mutex::new(None),
         });
         Arc::new(Self { members, config, started: Instant::now() })
@@ -325,31 +329,31 @@ impl Zones {
         if member.zone.incarnation().is_none() {
             return Admission::Skip;
         }
-        let mut lanes = member.lanes.lock();
-        if lanes.write.bytes > 0 && lanes.write.bytes + bytes > self.config.write_bytes_max {
+        let mut stats = member.stats.lock();
+        if stats.write.bytes > 0 && stats.write.bytes + bytes > self.config.write_bytes_max {
             return Admission::Skip;
         }
-        let oldest = lanes.write.oldest();
-        lanes.write.gate.admit(self.now(), oldest)
+        let oldest = stats.write.oldest();
+        stats.write.breaker.admit(self.now(), oldest)
     }
 
     /// Whether the zone would admit a write. Unlike [`Zones::admit_write`], it does not oblige the caller to send one.
     #[must_use]
     pub fn takes_writes(&self, zone: ZoneIndex) -> bool {
         let member = self.member(zone);
-        member.zone.incarnation().is_some() && member.lanes.lock().write.gate.would_admit(self.now())
+        member.zone.incarnation().is_some() && member.stats.lock().write.breaker.would_admit(self.now())
     }
 
     /// The size of a write whose success would show that the zone has space again. 0 if the zone is not full.
     pub(crate) fn refused_bytes(&self, zone: ZoneIndex) -> usize {
-        self.member(zone).lanes.lock().write.refused_bytes.unwrap_or(0)
+        self.member(zone).stats.lock().write.refused_bytes.unwrap_or(0)
     }
 
     /// Whether chunks may be moved within the zone. A full zone rejects writes but needs compaction.
     #[must_use]
     pub fn takes_moves(&self, zone: ZoneIndex) -> bool {
         self.takes_writes(zone)
-            || self.incarnation(zone).is_some() && self.member(zone).lanes.lock().write.refused_bytes.is_some()
+            || self.incarnation(zone).is_some() && self.member(zone).stats.lock().write.refused_bytes.is_some()
     }
 
     /// Whether garbage collection may be rate-limited in this zone (ADR 22). That requires free space of 1 GiB and of an eighth
@@ -372,15 +376,15 @@ impl Zones {
 
     /// Whether the zone is online and its circuit breaker for reads is closed.
     #[must_use]
-    pub fn answers_reads(&self, zone: ZoneIndex) -> bool {
+    pub fn serves_reads(&self, zone: ZoneIndex) -> bool {
         let member = self.member(zone);
-        member.zone.incarnation().is_some() && member.lanes.lock().read.gate.is_open()
+        member.zone.incarnation().is_some() && member.stats.lock().read.breaker.is_closed()
     }
 
     /// Records that a hedged read overtook this zone. A zone that is overtaken repeatedly without any response is hung.
     pub fn overtaken(&self, zone: ZoneIndex) {
         let now = self.now();
-        self.member(zone).lanes.lock().read.gate.failed(now);
+        self.member(zone).stats.lock().read.breaker.failed(now);
     }
 
     /// Whether reads should prefer this zone. The caller must follow an [`Admission::Probe`] with a read.
@@ -389,71 +393,71 @@ impl Zones {
         if member.zone.incarnation().is_none() {
             return Admission::Skip;
         }
-        let mut lanes = member.lanes.lock();
-        let oldest = lanes.read.oldest();
-        lanes.read.gate.admit(self.now(), oldest)
+        let mut stats = member.stats.lock();
+        let oldest = stats.read.oldest();
+        stats.read.breaker.admit(self.now(), oldest)
     }
 
-    /// Passes to `look` whether the write circuit breaker is closed, and the recent latencies of writes of this size.
-    pub fn with_write_latency<T>(&self, zone: ZoneIndex, bytes: usize, look: impl FnOnce(bool, &Latency) -> T) -> T {
-        let lanes = self.member(zone).lanes.lock();
-        look(lanes.write.gate.is_open(), lanes.write.latency(bytes))
+    /// Passes to `inspect` whether the write circuit breaker is closed, and the recent latencies of writes of this size.
+    pub fn with_write_latency<T>(&self, zone: ZoneIndex, bytes: usize, inspect: impl FnOnce(bool, &Latency) -> T) -> T {
+        let stats = self.member(zone).stats.lock();
+        inspect(stats.write.breaker.is_closed(), stats.write.latency(bytes))
     }
 
-    /// Passes the recent latencies of reads of this size to `look`.
-    pub fn with_read_latency<T>(&self, zone: ZoneIndex, bytes: usize, look: impl FnOnce(&Latency) -> T) -> T {
-        let lanes = self.member(zone).lanes.lock();
-        look(lanes.read.latency(bytes))
+    /// Passes the recent latencies of reads of this size to `inspect`.
+    pub fn with_read_latency<T>(&self, zone: ZoneIndex, bytes: usize, inspect: impl FnOnce(&Latency) -> T) -> T {
+        let stats = self.member(zone).stats.lock();
+        inspect(stats.read.latency(bytes))
     }
 
     /// The zone's current health.
     #[must_use]
     pub fn health(&self, zone: ZoneIndex) -> ZoneHealth {
         let member = self.member(zone);
-        let lanes = member.lanes.lock();
+        let stats = member.stats.lock();
         ZoneHealth {
             incarnation: member.zone.incarnation(),
-            writes_pass: lanes.write.gate.is_open(),
-            reads_pass: lanes.read.gate.is_open(),
-            is_full: lanes.write.refused_bytes.is_some(),
-            write_latency: lanes.write.small.percentile(95),
-            read_latency: lanes.read.small.percentile(95),
-            write_bytes: lanes.write.bytes,
+            writes_pass: stats.write.breaker.is_closed(),
+            reads_pass: stats.read.breaker.is_closed(),
+            is_full: stats.write.refused_bytes.is_some(),
+            write_latency: stats.write.small.percentile(95),
+            read_latency: stats.read.small.percentile(95),
+            write_bytes: stats.write.bytes,
         }
     }
 
     /// The zone's metrics for writes and for reads, in that order.
     #[must_use]
     pub fn operation_counts(&self, zone: ZoneIndex) -> [OperationCounts; 2] {
-        let lanes = self.member(zone).lanes.lock();
-        [lanes.write.counts(), lanes.read.counts()]
+        let stats = self.member(zone).stats.lock();
+        [stats.write.counts(), stats.read.counts()]
     }
 
-    fn begin(&self, zone: ZoneIndex, sort: Sort, bytes: usize) -> Running<'_> {
+    fn begin(&self, zone: ZoneIndex, kind: OperationKind, bytes: usize) -> Running<'_> {
         let sent = self.now();
-        let mut lanes = self.member(zone).lanes.lock();
-        let lane = lanes.lane(sort);
-        let number = lane.next;
-        lane.next += 1;
-        lane.bytes += bytes;
-        lane.unanswered.insert(number, sent);
-        Running { zones: self, zone, sort, number, bytes, sent, ended: false }
+        let mut stats = self.member(zone).stats.lock();
+        let operations = stats.operations(kind);
+        let number = operations.next;
+        operations.next += 1;
+        operations.bytes += bytes;
+        operations.pending.insert(number, sent);
+        Running { zones: self, zone, kind, number, bytes, sent, ended: false }
     }
 
     /// Takes a share of the zone's straggler limit. Returns `None` if the limit is reached.
     pub(crate) fn straggle(self: &Arc<Self>, zone: ZoneIndex, bytes: usize) -> Option<StragglerShare> {
-        let mut lanes = self.member(zone).lanes.lock();
-        if lanes.straggler_bytes + bytes > self.config.straggler_bytes_max {
+        let mut stats = self.member(zone).stats.lock();
+        if stats.straggler_bytes + bytes > self.config.straggler_bytes_max {
             return None;
         }
-        lanes.straggler_bytes += bytes;
+        stats.straggler_bytes += bytes;
         Some(StragglerShare { zones: Arc::clone(self), zone, bytes })
     }
 
     /// Writes a chunk to one zone, under the session that will register it (S1, B4).
     pub async fn write(&self, zone: ZoneIndex, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> Result<Placed, ZoneError> {
         let bytes = pieces.iter().map(Bytes::len).sum();
-        let running = self.begin(zone, Sort::Write, bytes);
+        let running = self.begin(zone, OperationKind::Write, bytes);
         let result = deadline(self.config.write_deadline, self.member(zone).zone.write(session, id, pieces)).await;
         running.end(result.as_ref().err());
         result
@@ -469,11 +473,11 @@ impl Zones {
         pieces: Vec<Bytes>,
     ) -> Result<Placed, ZoneError> {
         let bytes = pieces.iter().map(Bytes::len).sum();
-        let running = self.begin(zone, Sort::Write, bytes);
+        let running = self.begin(zone, OperationKind::Write, bytes);
         let result = deadline(self.config.write_deadline, self.member(zone).zone.rewrite(session, id, pieces)).await;
-        let refused_bytes = self.member(zone).lanes.lock().write.refused_bytes;
+        let refused_bytes = self.member(zone).stats.lock().write.refused_bytes;
         if result.is_ok() && refused_bytes.is_some() {
-            running.end_untold();
+            running.end_unrecorded();
         } else {
             running.end(result.as_ref().err());
         }
@@ -489,7 +493,7 @@ impl Zones {
         offset: u64,
         length: usize,
     ) -> Result<Vec<Bytes>, ZoneError> {
-        let running = self.begin(zone, Sort::Read, length);
+        let running = self.begin(zone, OperationKind::Read, length);
         let read = self.member(zone).zone.read_pieces(&replica.locator, id, offset, length);
         let result = deadline(self.config.read_deadline, read).await;
         running.end(result.as_ref().err());
@@ -498,12 +502,12 @@ impl Zones {
 
     /// Deletes chunks in one zone and returns one result for each.
     pub async fn delete(&self, zone: ZoneIndex, chunks: &[(Locator, ChunkId)]) -> Vec<Result<(), ZoneError>> {
-        let answers = async { Ok(self.member(zone).zone.delete(chunks).await) };
-        match deadline(self.config.batch_deadline, answers).await {
-            Ok(mut answers) => {
+        let responses = async { Ok(self.member(zone).zone.delete(chunks).await) };
+        match deadline(self.config.batch_deadline, responses).await {
+            Ok(mut responses) => {
                 // Chunks without a result are not confirmed as deleted.
-                answers.resize(chunks.len(), Err(ZoneError::Away("no result for this chunk".into())));
-                answers
+                responses.resize(chunks.len(), Err(ZoneError::Away("no result for this chunk".into())));
+                responses
             }
             Err(error) => vec![Err(error); chunks.len()],
         }

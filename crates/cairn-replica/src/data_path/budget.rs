@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn waiters_come_first_and_are_seen() {
+    async fn waiters_have_priority_and_signal_pressure() {
         let budget = MemoryBudget::new(100);
         let mut held = budget.try_acquire(90).unwrap();
         let waiter = {
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_waiter_that_gives_up_is_forgotten() {
+    async fn a_cancelled_waiter_does_not_block_others() {
         let budget = MemoryBudget::new(10);
         let held = budget.try_acquire(10).unwrap();
         assert!(tokio::time::timeout(Duration::from_secs(1), budget.acquire(1)).await.is_err());

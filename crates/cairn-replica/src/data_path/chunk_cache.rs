@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_again_is_kept_and_given_as_it_was() {
+    fn frames_are_cached_on_the_second_read() {
         let cache = ChunkCache::new(10 << 20).unwrap();
         let length = 3 * FRAME + 1_000;
         let data = bytes(length);

@@ -16,10 +16,10 @@ const STEP: u64 = 16 * FRAME_DATA_LENGTH as u64;
 pub enum CopyError {
     /// The zone does not respond, so the state of the copy is unknown.
     #[error("the zone does not respond: {0}")]
-    Away(String),
+    Unavailable(String),
     /// The copy is missing or fails verification.
     #[error("the copy is corrupt: {0}")]
-    Damaged(String),
+    Corrupt(String),
     /// The record describes a chunk format that this version of Cairn cannot read.
     #[error("cannot read the blob record: {0}")]
     Record(String),
@@ -27,7 +27,7 @@ pub enum CopyError {
 
 /// Whether a read error shows a bad copy and not just an unavailable zone. If the zone rejects a range that the record allows,
 /// the copy is truncated.
-pub(crate) fn speaks_against_copy(error: &ZoneError) -> bool {
+pub(crate) fn indicates_bad_copy(error: &ZoneError) -> bool {
     match error {
         ZoneError::NotFound | ZoneError::Mismatch(_) | ZoneError::Damaged(_) | ZoneError::Refused(_) => true,
         ZoneError::Away(_) | ZoneError::PlaceAway(_) | ZoneError::Full(_) => false,
@@ -62,10 +62,10 @@ pub(crate) async fn read_shaped(
         let span = shape.span(start..end).map_err(|error| CopyError::Record(error.to_string()))?;
         let stored = match zones.read(zone, replica, id, span.stored.start, span.stored_length()).await {
             Ok(stored) => stored,
-            Err(error) if speaks_against_copy(&error) => return Err(CopyError::Damaged(error.to_string())),
-            Err(error) => return Err(CopyError::Away(error.to_string())),
+            Err(error) if indicates_bad_copy(&error) => return Err(CopyError::Corrupt(error.to_string())),
+            Err(error) => return Err(CopyError::Unavailable(error.to_string())),
         };
-        shape.verify_pieces(id, &span, &stored).map_err(|error| CopyError::Damaged(error.to_string()))?;
+        shape.verify_pieces(id, &span, &stored).map_err(|error| CopyError::Corrupt(error.to_string()))?;
         pieces.extend(stored);
         start = end;
     }

@@ -17,7 +17,7 @@ use crate::zones::circuit_breaker::Admission;
 #[derive(Debug, Clone)]
 pub struct PlacementConfig {
     /// How long the healthy zones may take before the chunk is also sent to the unhealthy ones.
-    pub patience: Duration,
+    pub fallback_after: Duration,
     /// The initial backoff before a failed write is retried. It doubles each time.
     pub retry_after_min: Duration,
     /// The maximum backoff.
@@ -31,7 +31,7 @@ pub struct PlacementConfig {
 impl Default for PlacementConfig {
     fn default() -> Self {
         Self {
-            patience: Duration::from_secs(1),
+            fallback_after: Duration::from_secs(1),
             retry_after_min: Duration::from_millis(50),
             retry_after_max: Duration::from_secs(2),
             deadline: Duration::from_secs(30),
@@ -42,7 +42,7 @@ impl Default for PlacementConfig {
 
 /// One zone's response to a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     /// Durable, in the incarnation that the catalog records as current.
     Placed(Placed),
     /// Failed, or durable in an incarnation that does not count (B3). It can be retried.
@@ -53,7 +53,7 @@ pub enum Answer {
     Refused,
 }
 
-impl From<&ZoneError> for Answer {
+impl From<&ZoneError> for Response {
     fn from(error: &ZoneError) -> Self {
         match error {
             ZoneError::Full(_) => Self::Full,
@@ -66,7 +66,7 @@ impl From<&ZoneError> for Answer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Slot {
     /// Not sent, because the zone's circuit breaker had tripped.
-    Spared,
+    Skipped,
     Asked {
         attempt: u32,
     },
@@ -118,29 +118,29 @@ impl Placement {
     pub fn new(config: PlacementConfig, quorum: u8, now: Duration, admissions: [Admission; ZONE_COUNT]) -> Self {
         let slots = admissions.map(|admission| match admission {
             Admission::Send | Admission::Probe => Slot::Waiting { attempt: 0, at: now },
-            Admission::Skip => Slot::Spared,
+            Admission::Skip => Slot::Skipped,
         });
         Self { config, quorum: usize::from(quorum).clamp(1, ZONE_COUNT), started: now, slots }
     }
 
     /// Records a zone's response.
-    pub fn answered(&mut self, zone: ZoneIndex, answer: Answer, now: Duration) {
+    pub fn responded(&mut self, zone: ZoneIndex, response: Response, now: Duration) {
         let Some(slot) = self.slots.get_mut(zone.get()) else { return };
         let Slot::Asked { attempt } = *slot else { return };
-        *slot = match answer {
-            Answer::Placed(placed) => Slot::Placed(placed),
-            Answer::Failed => {
+        *slot = match response {
+            Response::Placed(placed) => Slot::Placed(placed),
+            Response::Failed => {
                 let pause = self.config.retry_after_min.saturating_mul(1 << attempt.min(16)).min(self.config.retry_after_max);
                 Slot::Waiting { attempt: attempt + 1, at: now + pause }
             }
-            Answer::Full => Slot::Full,
-            Answer::Refused => Slot::Refused,
+            Response::Full => Slot::Full,
+            Response::Refused => Slot::Refused,
         };
     }
 
     /// Returns the next actions. The zones in [`Step::send`] are marked as pending.
     pub fn step(&mut self, now: Duration) -> Step {
-        let first = self.slots.iter().all(|slot| matches!(slot, Slot::Spared | Slot::Waiting { attempt: 0, .. }));
+        let first = self.slots.iter().all(|slot| matches!(slot, Slot::Skipped | Slot::Waiting { attempt: 0, .. }));
         let placed = self.count(|slot| matches!(slot, Slot::Placed(_)));
         if placed >= self.quorum {
             return Step { send: Vec::new(), verdict: Verdict::Safe, wake_at: None };
@@ -152,19 +152,19 @@ impl Placement {
         if now >= deadline {
             return Step { send: Vec::new(), verdict: Verdict::TimedOut, wake_at: None };
         }
-        let hopeful = self.count(|slot| match slot {
+        let viable = self.count(|slot| match slot {
             Slot::Placed(_) | Slot::Asked { .. } => true,
             Slot::Waiting { .. } => first,
-            Slot::Spared | Slot::Full | Slot::Refused => false,
+            Slot::Skipped | Slot::Full | Slot::Refused => false,
         });
         let without_space = self.started + self.config.deadline_without_space;
-        let is_short = self.count(|slot| matches!(slot, Slot::Full)) > 0 && hopeful < self.quorum;
+        let is_short = self.count(|slot| matches!(slot, Slot::Full)) > 0 && viable < self.quorum;
         if is_short && now >= without_space {
             return Step { send: Vec::new(), verdict: Verdict::TimedOut, wake_at: None };
         }
-        let patience_ends = self.started + self.config.patience;
-        let ask_spared = hopeful < self.quorum || now >= patience_ends;
-        let mut wake_at = if ask_spared { deadline } else { deadline.min(patience_ends) };
+        let fallback_at = self.started + self.config.fallback_after;
+        let send_to_skipped = viable < self.quorum || now >= fallback_at;
+        let mut wake_at = if send_to_skipped { deadline } else { deadline.min(fallback_at) };
         if is_short {
             wake_at = wake_at.min(without_space);
         }
@@ -176,7 +176,7 @@ impl Placement {
                     wake_at = wake_at.min(at);
                     continue;
                 }
-                Slot::Spared if ask_spared => 0,
+                Slot::Skipped if send_to_skipped => 0,
                 _ => continue,
             };
             *slot = Slot::Asked { attempt };
@@ -186,7 +186,7 @@ impl Placement {
     }
 
     /// The zones with a pending write.
-    pub fn unanswered(&self) -> impl Iterator<Item = ZoneIndex> + '_ {
+    pub fn pending(&self) -> impl Iterator<Item = ZoneIndex> + '_ {
         ZoneIndex::ALL.into_iter().zip(&self.slots).filter(|(_, slot)| matches!(slot, Slot::Asked { .. })).map(|(zone, _)| zone)
     }
 

@@ -31,7 +31,7 @@ enum Stage {
 
 /// The outcome of a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum CommitOutcome {
     /// It succeeded.
     Committed,
     /// It did not happen and never will.
@@ -46,7 +46,7 @@ pub enum Disposal {
     /// Keep it for now. It is in the record to be committed, or depends on the commit's outcome.
     Keep,
     /// Register it in the blob's record (B4).
-    Fold,
+    Register,
     /// Delete it. It will never be referenced.
     Delete,
 }
@@ -63,7 +63,7 @@ pub struct LateCopy {
 }
 
 /// A late copy of a committed blob. It holds its session open until the copy is registered.
-pub(crate) struct Fold {
+pub(crate) struct Straggler {
     pub session: Arc<WriterSession>,
     pub blob: BlobId,
     pub copy: LateCopy,
@@ -74,7 +74,7 @@ struct ChunkProgress {
     shape: ChunkShape,
     replicas: PerZone<Option<Replica>>,
     /// The start time of each zone's pending write.
-    unanswered: PerZone<Option<Duration>>,
+    pending: PerZone<Option<Duration>>,
     verdict: Verdict,
 }
 
@@ -101,7 +101,7 @@ impl BlobProgress {
         self.chunks.push(ChunkProgress {
             shape,
             replicas: [const { None }; ZONE_COUNT],
-            unanswered: [None; ZONE_COUNT],
+            pending: [None; ZONE_COUNT],
             verdict: Verdict::Open,
         });
         ordinal
@@ -115,20 +115,20 @@ impl BlobProgress {
 
     /// Whether the upload has stopped waiting for this blob's chunks.
     #[must_use]
-    pub fn is_forsaken(&self) -> bool {
+    pub fn is_abandoned(&self) -> bool {
         matches!(self.stage, Stage::Discarded | Stage::Unknown)
     }
 
     /// Records that the chunk was sent to a zone.
     pub fn asked(&mut self, ordinal: u32, zone: ZoneIndex, now: Duration) {
-        if let Some(slot) = self.chunk_mut(ordinal).and_then(|chunk| chunk.unanswered.get_mut(zone.get())) {
+        if let Some(slot) = self.chunk_mut(ordinal).and_then(|chunk| chunk.pending.get_mut(zone.get())) {
             *slot = Some(now);
         }
     }
 
     /// Records that a zone's write failed or was abandoned.
     pub fn gone(&mut self, ordinal: u32, zone: ZoneIndex) {
-        if let Some(slot) = self.chunk_mut(ordinal).and_then(|chunk| chunk.unanswered.get_mut(zone.get())) {
+        if let Some(slot) = self.chunk_mut(ordinal).and_then(|chunk| chunk.pending.get_mut(zone.get())) {
             *slot = None;
         }
     }
@@ -152,14 +152,14 @@ impl BlobProgress {
                 self.late.push(LateCopy { ordinal, zone, replica });
                 Disposal::Keep
             }
-            Stage::Committed => Disposal::Fold,
+            Stage::Committed => Disposal::Register,
             // This is safe after an unknown outcome too, because the commit cannot reference a straggler.
             Stage::Discarded | Stage::Unknown => Disposal::Delete,
         }
     }
 
     /// Records the verdict of a chunk's write.
-    pub fn judged(&mut self, ordinal: u32, verdict: Verdict) {
+    pub fn set_verdict(&mut self, ordinal: u32, verdict: Verdict) {
         if let Some(chunk) = self.chunk_mut(ordinal) {
             chunk.verdict = verdict;
         }
@@ -180,11 +180,11 @@ impl BlobProgress {
     }
 
     /// The pending writes, each with its zone, stored length and start time.
-    pub fn unanswered(&self) -> impl Iterator<Item = (ZoneIndex, usize, Duration)> + '_ {
+    pub fn pending(&self) -> impl Iterator<Item = (ZoneIndex, usize, Duration)> + '_ {
         self.chunks.iter().flat_map(|chunk| {
             ZoneIndex::ALL
                 .into_iter()
-                .zip(&chunk.unanswered)
+                .zip(&chunk.pending)
                 .filter_map(|(zone, asked)| asked.map(|asked| (zone, chunk.shape.stored_length() as usize, asked)))
         })
     }
@@ -205,21 +205,21 @@ impl BlobProgress {
     }
 
     /// Records the commit's outcome and returns the copies to register or delete. Only the first call has an effect.
-    pub fn resolve(&mut self, fate: Fate) -> (Disposal, Vec<LateCopy>) {
+    pub fn resolve(&mut self, outcome: CommitOutcome) -> (Disposal, Vec<LateCopy>) {
         if !matches!(self.stage, Stage::Writing | Stage::Sealed) {
             return (Disposal::Keep, Vec::new());
         }
         let mut copies = std::mem::take(&mut self.late);
-        match fate {
-            Fate::Committed => {
+        match outcome {
+            CommitOutcome::Committed => {
                 self.stage = Stage::Committed;
-                (Disposal::Fold, copies)
+                (Disposal::Register, copies)
             }
-            Fate::Unknown => {
+            CommitOutcome::Unknown => {
                 self.stage = Stage::Unknown;
                 (Disposal::Delete, copies)
             }
-            Fate::Discarded => {
+            CommitOutcome::Discarded => {
                 self.stage = Stage::Discarded;
                 for (ordinal, chunk) in (0_u32..).zip(&mut self.chunks) {
                     for (zone, replica) in ZoneIndex::ALL.into_iter().zip(&mut chunk.replicas) {
@@ -259,7 +259,7 @@ mod tests {
     /// For every order of three responses, the seal and the outcome, each copy is committed, registered late or deleted, exactly
     /// once. No copy in a record that may have been committed is deleted.
     #[test]
-    fn b4_every_copy_has_exactly_one_end() {
+    fn b4_every_copy_is_registered_or_deleted_exactly_once() {
         let events: Vec<usize> = (0..5).collect();
         let mut orders = vec![Vec::new()];
         for _ in 0..events.len() {
@@ -271,49 +271,49 @@ mod tests {
                 })
                 .collect();
         }
-        for fate in [Fate::Committed, Fate::Discarded, Fate::Unknown] {
+        for outcome in [CommitOutcome::Committed, CommitOutcome::Discarded, CommitOutcome::Unknown] {
             for order in &orders {
                 let place = |event| order.iter().position(|other| *other == event).unwrap();
-                if fate == Fate::Committed && place(3) > place(4) {
+                if outcome == CommitOutcome::Committed && place(3) > place(4) {
                     continue;
                 }
                 let mut blob = blob();
-                let mut named: Vec<ZoneIndex> = Vec::new();
+                let mut referenced: Vec<ZoneIndex> = Vec::new();
                 let (mut folded, mut deleted) = (Vec::new(), Vec::new());
                 for event in order {
                     let (disposal, zones) = match event {
                         3 if place(3) > place(4) => continue,
                         3 => {
                             let content = blob.seal();
-                            named = ZoneIndex::ALL
+                            referenced = ZoneIndex::ALL
                                 .into_iter()
                                 .filter(|zone| content.chunks[0].replicas[zone.get()].is_some())
                                 .collect();
                             continue;
                         }
                         4 => {
-                            let (disposal, copies) = blob.resolve(fate);
+                            let (disposal, copies) = blob.resolve(outcome);
                             (disposal, copies.into_iter().map(|copy| copy.zone).collect())
                         }
                         zone => (blob.placed(0, ZoneIndex::ALL[*zone], replica("x")), vec![ZoneIndex::ALL[*zone]]),
                     };
                     match disposal {
                         Disposal::Keep => {}
-                        Disposal::Fold => folded.extend(zones),
+                        Disposal::Register => folded.extend(zones),
                         Disposal::Delete => deleted.extend(zones),
                     }
                 }
-                let mut ends: Vec<ZoneIndex> = match fate {
-                    Fate::Committed => [named, folded.clone()].concat(),
+                let mut ends: Vec<ZoneIndex> = match outcome {
+                    CommitOutcome::Committed => [referenced, folded.clone()].concat(),
                     // An unsealed blob has no commit. If it is still abandoned this way, the garbage collector cleans up.
-                    Fate::Unknown if place(3) > place(4) => continue,
-                    Fate::Unknown => [named.clone(), deleted.clone()].concat(),
-                    Fate::Discarded => deleted.clone(),
+                    CommitOutcome::Unknown if place(3) > place(4) => continue,
+                    CommitOutcome::Unknown => [referenced.clone(), deleted.clone()].concat(),
+                    CommitOutcome::Discarded => deleted.clone(),
                 };
                 ends.sort();
-                assert_eq!(ends, ZoneIndex::ALL, "{fate:?} {order:?}");
-                assert!(fate == Fate::Committed || folded.is_empty());
-                assert!(fate != Fate::Committed || deleted.is_empty());
+                assert_eq!(ends, ZoneIndex::ALL, "{outcome:?} {order:?}");
+                assert!(outcome == CommitOutcome::Committed || folded.is_empty());
+                assert!(outcome != CommitOutcome::Committed || deleted.is_empty());
             }
         }
     }
@@ -327,16 +327,16 @@ mod tests {
     }
 
     #[test]
-    fn one_failed_chunk_fails_the_blob_and_the_first_fate_stands() {
+    fn one_failed_chunk_fails_the_blob_and_the_first_outcome_is_final() {
         let mut blob = blob();
         blob.begin_chunk(ChunkShape::new(FrameKind::Crc32c, 10).unwrap());
-        blob.judged(0, Verdict::Safe);
+        blob.set_verdict(0, Verdict::Safe);
         assert_eq!(blob.verdict(), Verdict::Open);
-        blob.judged(1, Verdict::NoSpace);
+        blob.set_verdict(1, Verdict::NoSpace);
         assert_eq!(blob.verdict(), Verdict::NoSpace);
         assert_eq!(blob.placed(1, ZoneIndex(2), replica("x")), Disposal::Keep);
-        assert_eq!(blob.resolve(Fate::Discarded).1.len(), 1);
-        assert_eq!(blob.resolve(Fate::Committed), (Disposal::Keep, Vec::new()));
+        assert_eq!(blob.resolve(CommitOutcome::Discarded).1.len(), 1);
+        assert_eq!(blob.resolve(CommitOutcome::Committed), (Disposal::Keep, Vec::new()));
         assert_eq!(blob.placed(0, ZoneIndex(2), replica("x")), Disposal::Delete);
     }
 }

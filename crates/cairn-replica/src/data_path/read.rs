@@ -25,10 +25,10 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::catalog_port::{Blob, ChunkRecord, PortResult, Replica};
-use crate::data_path::copy::speaks_against_copy;
+use crate::data_path::copy::indicates_bad_copy;
 use crate::data_path::read_plan::{self, Candidate, ReadAttempt, ReadStep};
 use crate::data_path::sizing;
-use crate::jobs::corruption_queue::DamageReport;
+use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::{Counters, Replicator};
 use crate::zones::circuit_breaker::Admission;
 use crate::zones::latency::Latency;
@@ -274,14 +274,14 @@ async fn fetch_from_zones(
         }
         let mut gone = Vec::new();
         let mut fetched = fetch_round(replicator, &blob, piece, &mut gone).await;
-        let reports: Vec<DamageReport> = gone.into_iter().filter_map(|zone| report_of(&blob, piece.ordinal, zone)).collect();
+        let reports: Vec<CorruptionReport> = gone.into_iter().filter_map(|zone| report_of(&blob, piece.ordinal, zone)).collect();
         if !reports.is_empty() && fetched.is_err() {
             // The copies may have been moved, so reload the record now and retry without backoff. A copy counts as corrupt or
             // lost only if the record still references it after it was found missing.
             match replicator.catalog.blob(blob.id).await {
                 Ok(Some(fresh)) => {
                     has_moved = fresh.chunk(piece.ordinal) != blob.chunk(piece.ordinal);
-                    replicator.report_if_named(Some(&fresh), reports);
+                    replicator.report_if_referenced(Some(&fresh), reports);
                     blob = fresh;
                     fetched = fetched.map_err(|error| if has_moved { not_lost(error) } else { error });
                 }
@@ -289,10 +289,10 @@ async fn fetch_from_zones(
                 Err(_) => fetched = fetched.map_err(not_lost),
             }
         } else if !reports.is_empty() {
-            let (judge, old, fresh_record) = (Arc::clone(replicator), Arc::clone(&blob), Arc::clone(fresh_record));
+            let (reporter, old, fresh_record) = (Arc::clone(replicator), Arc::clone(&blob), Arc::clone(fresh_record));
             replicator.tasks.spawn(async move {
-                let Ok(fresh) = judge.catalog.blob(old.id).await else { return };
-                judge.report_if_named(fresh.as_deref(), reports);
+                let Ok(fresh) = reporter.catalog.blob(old.id).await else { return };
+                reporter.report_if_referenced(fresh.as_deref(), reports);
                 // Saves the next pieces from reading the stale locator.
                 *fresh_record.lock() = fresh.filter(|fresh| fresh.content != old.content);
             });
@@ -350,12 +350,12 @@ async fn fetch_round(
     let config = &replicator.config.hedge;
     let mut hedge_after = config.after_max;
     let mut hedge_denied = false;
-    let mut all_damaged = true;
+    let mut all_corrupt = true;
     let mut failed: Vec<ZoneIndex> = Vec::new();
     replicator.earn_hedge();
     loop {
-        let ask = match attempt.step(zones.now(), hedge_after, config.give_up_after, hedge_denied) {
-            ReadStep::Exhausted if all_damaged => return Err(ReadError::Lost(piece.ordinal)),
+        let ask = match attempt.step(zones.now(), hedge_after, config.failover_after, hedge_denied) {
+            ReadStep::Exhausted if all_corrupt => return Err(ReadError::Lost(piece.ordinal)),
             ReadStep::Exhausted => return Err(ReadError::Unavailable),
             ReadStep::Ask(zone) => Ok(zone),
             ReadStep::Hedge(zone) if replicator.spend_hedge() => {
@@ -390,7 +390,7 @@ async fn fetch_round(
                 };
                 // A zone with unreadable files cannot distinguish a missing copy from an unreadable one.
                 let is_gone = matches!(result, Err(ZoneError::NotFound | ZoneError::Mismatch(_) | ZoneError::Damaged(_)));
-                let damage = match result {
+                let is_corrupt = match result {
                     Ok(stored) => match shape.verify_pieces(id, &span, &stored) {
                         Ok(slices) => {
                             for slower in attempt.asked_before(zone).iter().filter(|zone| !failed.contains(zone)) {
@@ -399,20 +399,20 @@ async fn fetch_round(
                             return Ok(slices);
                         }
                         #[cfg(test)]
-                        Err(_) if replicator.leaves_out(crate::replicator::LeftOut::Verifying) => {
+                        Err(_) if replicator.disables(crate::replicator::DisabledRule::Verifying) => {
                             return Ok(unverified(shape, &span, &stored.concat()));
                         }
                         Err(_) => true,
                     },
-                    Err(error) => speaks_against_copy(&error),
+                    Err(error) => indicates_bad_copy(&error),
                 };
                 attempt.failed();
                 failed.push(zone);
-                all_damaged &= damage;
+                all_corrupt &= is_corrupt;
                 if is_gone {
                     gone.push(zone);
-                } else if damage && let Some(report) = report_of(blob, piece.ordinal, zone) {
-                    replicator.report_damage(report);
+                } else if is_corrupt && let Some(report) = report_of(blob, piece.ordinal, zone) {
+                    replicator.report_corruption(report);
                 }
             }
         }
@@ -435,7 +435,7 @@ fn rank(replicator: &Arc<Replicator>, chunk: &ChunkRecord, id: ChunkId, span: &S
         }
         candidates.push(Candidate {
             zone,
-            open: admission == Admission::Send,
+            healthy: admission == Admission::Send,
             typical: replicator.zones.with_read_latency(zone, span.stored_length(), Latency::typical),
         });
     }
@@ -452,10 +452,10 @@ fn probe(replicator: &Arc<Replicator>, zone: ZoneIndex, replica: Replica, id: Ch
 }
 
 /// A corruption report for the copy that the record references in this zone.
-fn report_of(blob: &Blob, ordinal: u32, zone: ZoneIndex) -> Option<DamageReport> {
+fn report_of(blob: &Blob, ordinal: u32, zone: ZoneIndex) -> Option<CorruptionReport> {
     let replica = blob.chunk(ordinal)?.replicas.get(zone.get())?.as_ref()?;
     let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
-    Some(DamageReport { id: blob.chunk_id(ordinal), zone, incarnation, locator })
+    Some(CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator })
 }
 
 /// The bytes that a reader without B1 would return.

@@ -13,7 +13,7 @@ pub struct Candidate {
     /// The zone.
     pub zone: ZoneIndex,
     /// Whether its circuit breaker admits reads normally.
-    pub open: bool,
+    pub healthy: bool,
     /// Its recent latency for reads of this size, if known.
     pub typical: Option<Duration>,
 }
@@ -31,7 +31,7 @@ const EXPLORE_EVERY: u64 = 32;
 #[must_use]
 pub fn rank(preference: &[ZoneIndex; ZONE_COUNT], candidates: &[Candidate], number: u64) -> Vec<ZoneIndex> {
     let explores = number.is_multiple_of(EXPLORE_EVERY);
-    let quickest = candidates.iter().filter(|candidate| candidate.open).filter_map(|candidate| candidate.typical).min();
+    let quickest = candidates.iter().filter(|candidate| candidate.healthy).filter_map(|candidate| candidate.typical).min();
     let mut ranked: Vec<(bool, bool, usize, ZoneIndex)> = candidates
         .iter()
         .map(|candidate| {
@@ -40,7 +40,7 @@ pub fn rank(preference: &[ZoneIndex; ZONE_COUNT], candidates: &[Candidate], numb
                 _ => false,
             };
             let place = preference.iter().position(|zone| *zone == candidate.zone).unwrap_or(ZONE_COUNT);
-            (!candidate.open, slow, place, candidate.zone)
+            (!candidate.healthy, slow, place, candidate.zone)
         })
         .collect();
     ranked.sort();
@@ -59,7 +59,7 @@ pub struct HedgeConfig {
     /// The average number of hedged reads per 100 reads. Retries after a failure are not limited.
     pub per_hundred: u64,
     /// After this time without a response, the next zone is read regardless of the budget.
-    pub give_up_after: Duration,
+    pub failover_after: Duration,
 }
 
 impl Default for HedgeConfig {
@@ -69,7 +69,7 @@ impl Default for HedgeConfig {
             after_min: Duration::from_millis(2),
             after_max: Duration::from_millis(250),
             per_hundred: 10,
-            give_up_after: Duration::from_secs(1),
+            failover_after: Duration::from_secs(1),
         }
     }
 }
@@ -147,23 +147,23 @@ impl ReadAttempt {
     /// Returns the next action. `hedge_after` is the time allowed for the latest read. `hedge_denied` means that the budget has
     /// already denied a hedge.
     #[must_use]
-    pub fn step(&self, now: Duration, hedge_after: Duration, give_up_after: Duration, hedge_denied: bool) -> ReadStep {
+    pub fn step(&self, now: Duration, hedge_after: Duration, failover_after: Duration, hedge_denied: bool) -> ReadStep {
         let Some(next) = self.zones.get(self.next).copied() else {
             return if self.outstanding == 0 { ReadStep::Exhausted } else { ReadStep::Wait(None) };
         };
         if self.outstanding == 0 {
             return ReadStep::Ask(next);
         }
-        let give_up_at = self.last_asked + give_up_after;
-        if now >= give_up_at {
+        let failover_at = self.last_asked + failover_after;
+        if now >= failover_at {
             return ReadStep::Ask(next);
         }
         // Allow only one hedged read at a time before the timeout.
         let hedge_at = self.last_asked + hedge_after;
         if self.outstanding > 1 || hedge_denied {
-            return ReadStep::Wait(Some(give_up_at));
+            return ReadStep::Wait(Some(failover_at));
         }
-        if now >= hedge_at { ReadStep::Hedge(next) } else { ReadStep::Wait(Some(hedge_at.min(give_up_at))) }
+        if now >= hedge_at { ReadStep::Hedge(next) } else { ReadStep::Wait(Some(hedge_at.min(failover_at))) }
     }
 }
 
@@ -175,17 +175,17 @@ mod tests {
         Duration::from_millis(milliseconds)
     }
 
-    fn candidates(open: [bool; 3], typical: [Option<u64>; 3]) -> Vec<Candidate> {
+    fn candidates(healthy: [bool; 3], typical: [Option<u64>; 3]) -> Vec<Candidate> {
         ZoneIndex::ALL
             .into_iter()
-            .map(|zone| Candidate { zone, open: open[zone.get()], typical: typical[zone.get()].map(at) })
+            .map(|zone| Candidate { zone, healthy: healthy[zone.get()], typical: typical[zone.get()].map(at) })
             .collect()
     }
 
     #[test]
-    fn the_nearest_zone_that_is_well_comes_first() {
+    fn the_nearest_healthy_zone_comes_first() {
         let preference = [ZoneIndex(2), ZoneIndex(0), ZoneIndex(1)];
-        let rank = |open, typical| rank(&preference, &candidates(open, typical), 1);
+        let rank = |healthy, typical| rank(&preference, &candidates(healthy, typical), 1);
         assert_eq!(rank([true; 3], [None; 3]), preference);
         assert_eq!(rank([true; 3], [Some(1), Some(1), Some(5)]), preference, "small differences are noise");
         assert_eq!(rank([true; 3], [Some(2), Some(2), Some(50)]), [ZoneIndex(0), ZoneIndex(1), ZoneIndex(2)], "slow one last");
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_moves_on_by_hedge_failure_or_giving_up() {
+    fn a_read_moves_on_after_a_hedge_failure_or_timeout() {
         let mut read = ReadAttempt::new(ZoneIndex::ALL.to_vec());
         assert_eq!(read.step(at(0), at(10), at(1_000), false), ReadStep::Ask(ZoneIndex(0)));
         read.asked(at(0));

@@ -57,9 +57,9 @@ const GRACE_MIN: Duration = Duration::from_millis(1);
 /// age of that zone's write. The wait at most roughly doubles the duration of the write. It is zero if the zone's recent latency
 /// shows that it will not respond in time.
 #[must_use]
-pub fn third_zone_grace(elapsed: Duration, open: bool, recent: &Latency) -> Duration {
+pub fn third_zone_grace(elapsed: Duration, healthy: bool, recent: &Latency) -> Duration {
     let most = elapsed.clamp(GRACE_MIN * 2, GRACE_MAX);
-    if !open {
+    if !healthy {
         return Duration::ZERO;
     }
     let (Some(typical), Some(high)) = (recent.percentile(50), recent.percentile(95)) else {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_or_sick_zone_is_not_waited_for() {
+    fn a_slow_or_unhealthy_zone_is_not_waited_for() {
         let at = Duration::from_millis;
         let mut quick = Latency::default();
         let mut slow = Latency::default();

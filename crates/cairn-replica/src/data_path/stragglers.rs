@@ -8,36 +8,36 @@ use cairn_types::{BlobId, ChunkId, Locator, SessionId, ZoneIndex};
 use tokio::sync::mpsc;
 
 use crate::catalog_port::{AddLocators, AddOutcome, Replica};
-use crate::data_path::progress::Fold;
+use crate::data_path::progress::Straggler;
 use crate::replicator::{Counters, Replicator};
 use crate::writer_session::WriterSession;
 
 /// The maximum number of stragglers per commit.
-const FOLDS_MAX: usize = 256;
+const STRAGGLERS_MAX: usize = 256;
 /// The maximum number of copies per delete.
 const DELETES_MAX: usize = 128;
 /// Registers stragglers until the replicator is dropped.
-pub(crate) async fn fold_late_copies(replicator: Weak<Replicator>, mut queue: mpsc::Receiver<Fold>) {
+pub(crate) async fn register_stragglers(replicator: Weak<Replicator>, mut queue: mpsc::Receiver<Straggler>) {
     let mut batch = Vec::new();
-    while queue.recv_many(&mut batch, FOLDS_MAX).await > 0 {
+    while queue.recv_many(&mut batch, STRAGGLERS_MAX).await > 0 {
         let Some(replicator) = replicator.upgrade() else { return };
-        if batch.len() < FOLDS_MAX {
-            tokio::time::sleep(replicator.config.fold_delay).await;
-            while batch.len() < FOLDS_MAX {
+        if batch.len() < STRAGGLERS_MAX {
+            tokio::time::sleep(replicator.config.straggler_batch_delay).await;
+            while batch.len() < STRAGGLERS_MAX {
                 let Ok(more) = queue.try_recv() else { break };
                 batch.push(more);
             }
         }
-        fold_batch(&replicator, std::mem::take(&mut batch)).await;
+        register_batch(&replicator, std::mem::take(&mut batch)).await;
     }
 }
 
-async fn fold_batch(replicator: &Arc<Replicator>, batch: Vec<Fold>) {
+async fn register_batch(replicator: &Arc<Replicator>, batch: Vec<Straggler>) {
     // Keep the sessions open until their copies are registered.
     let sessions: BTreeMap<SessionId, Arc<WriterSession>> =
         batch.iter().map(|fold| (fold.session.id(), Arc::clone(&fold.session))).collect();
     let mut grouped: BTreeMap<SessionId, BTreeMap<(BlobId, ZoneIndex), AddLocators>> = BTreeMap::new();
-    for Fold { session, blob, copy } in batch {
+    for Straggler { session, blob, copy } in batch {
         let additions = grouped.entry(session.id()).or_default();
         let addition =
             additions.entry((blob, copy.zone)).or_insert_with(|| AddLocators { blob, zone: copy.zone, places: Vec::new() });
@@ -53,11 +53,11 @@ async fn fold_batch(replicator: &Arc<Replicator>, batch: Vec<Fold>) {
 
 fn by_incarnation(addition: AddLocators) -> impl Iterator<Item = AddLocators> {
     let AddLocators { blob, zone, places } = addition;
-    let mut lives: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let mut incarnations: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (ordinal, replica) in places {
-        lives.entry(replica.incarnation).or_default().push((ordinal, replica));
+        incarnations.entry(replica.incarnation).or_default().push((ordinal, replica));
     }
-    lives.into_values().map(move |places| AddLocators { blob, zone, places })
+    incarnations.into_values().map(move |places| AddLocators { blob, zone, places })
 }
 
 /// Makes one attempt. A request of unknown outcome is neither retried nor undone. The copy may have been registered and then
@@ -67,7 +67,7 @@ async fn add(replicator: &Arc<Replicator>, session: SessionId, additions: Vec<Ad
     match replicator.catalog.add_locators(session, additions.clone()).await {
         Ok(outcomes) => settle(replicator, additions, outcomes),
         Err(error) => {
-            tracing::debug!(%error, copies = additions.len(), "cannot register stragglers; leaving them to repair and garbage collection")
+            tracing::debug!(%error, copies = additions.len(), "cannot register stragglers; leaving them to repair and garbage collection");
         }
     }
 }
@@ -80,7 +80,7 @@ fn settle(replicator: &Arc<Replicator>, additions: Vec<AddLocators>, outcomes: V
             AddOutcome::Refused => {
                 Counters::add(&replicator.counters.stragglers_refused, addition.places.len());
                 for (ordinal, replica) in addition.places {
-                    replicator.delete_soon(addition.zone, replica, ChunkId { blob: addition.blob, ordinal });
+                    replicator.queue_delete(addition.zone, replica, ChunkId { blob: addition.blob, ordinal });
                 }
             }
         }
@@ -93,15 +93,15 @@ pub(crate) async fn delete_copies(replicator: Weak<Replicator>, zone: ZoneIndex,
     while queue.recv_many(&mut batch, DELETES_MAX).await > 0 {
         let Some(replicator) = replicator.upgrade() else { return };
         // Copies of an earlier incarnation were lost with it, and their locators may now refer to new copies of the same chunks.
-        let life = replicator.zones.incarnation(zone);
+        let incarnation = replicator.zones.incarnation(zone);
         let present: Vec<(Locator, ChunkId)> = std::mem::take(&mut batch)
             .into_iter()
-            .filter(|(replica, _)| Some(replica.incarnation) == life)
+            .filter(|(replica, _)| Some(replica.incarnation) == incarnation)
             .map(|(replica, id)| (replica.locator, id))
             .collect();
         if !present.is_empty() {
-            let answers = replicator.zones.delete(zone, &present).await;
-            let deleted = answers.iter().filter(|answer| answer.is_ok()).count();
+            let responses = replicator.zones.delete(zone, &present).await;
+            let deleted = responses.iter().filter(|response| response.is_ok()).count();
             Counters::add(&replicator.counters.copies_discarded, deleted);
         }
     }

@@ -27,14 +27,14 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::catalog_port::{BlobContent, Layout, Replica};
 use crate::data_path::budget::{MemoryPermit, UploadGuard};
-use crate::data_path::placement::{Answer, Placement, Verdict};
-use crate::data_path::progress::{BlobProgress, Disposal, Fate, Fold, LateCopy};
+use crate::data_path::placement::{Placement, Response, Verdict};
+use crate::data_path::progress::{BlobProgress, CommitOutcome, Disposal, LateCopy, Straggler};
 use crate::data_path::sizing;
 use crate::replicator::{Counters, Replicator};
 use crate::writer_session::WriterSession;
 
 /// The maximum number of chunks per upload that are in flight and not yet safe.
-const CHUNKS_UNDER_WAY_MAX: usize = 2;
+const CHUNKS_IN_FLIGHT_MAX: usize = 2;
 /// Memory is acquired in steps of this size, so a slow client holds memory only for the data that it has sent.
 const MEMORY_STEP: usize = 4 * FRAME_DATA_LENGTH;
 const KIND: FrameKind = FrameKind::Crc32c;
@@ -63,14 +63,14 @@ fn failure(verdict: Verdict) -> Option<WriteError> {
 }
 
 /// One blob, shared by its writer and the tasks of its chunks.
-struct BlobUnderWay {
+struct InFlightBlob {
     id: BlobId,
     session: Arc<WriterSession>,
     progress: Mutex<BlobProgress>,
     changed: Notify,
 }
 
-impl BlobUnderWay {
+impl InFlightBlob {
     fn change<T>(&self, change: impl FnOnce(&mut BlobProgress) -> T) -> T {
         let result = change(&mut self.progress.lock());
         self.changed.notify_waiters();
@@ -84,13 +84,15 @@ impl BlobUnderWay {
     fn dispose(self: &Arc<Self>, replicator: &Replicator, disposal: Disposal, copy: LateCopy) {
         match disposal {
             Disposal::Keep => {}
-            Disposal::Fold => replicator.fold_soon(Fold { session: Arc::clone(&self.session), blob: self.id, copy }),
-            Disposal::Delete => replicator.delete_soon(copy.zone, copy.replica, self.chunk_id(copy.ordinal)),
+            Disposal::Register => {
+                replicator.queue_straggler(Straggler { session: Arc::clone(&self.session), blob: self.id, copy });
+            }
+            Disposal::Delete => replicator.queue_delete(copy.zone, copy.replica, self.chunk_id(copy.ordinal)),
         }
     }
 
-    fn resolve(self: &Arc<Self>, replicator: &Replicator, fate: Fate) {
-        let (disposal, copies) = self.change(|progress| progress.resolve(fate));
+    fn resolve(self: &Arc<Self>, replicator: &Replicator, outcome: CommitOutcome) {
+        let (disposal, copies) = self.change(|progress| progress.resolve(outcome));
         for copy in copies {
             self.dispose(replicator, disposal, copy);
         }
@@ -108,7 +110,7 @@ impl Replicator {
             sent: 0,
             chunk: None,
             blobs: Vec::new(),
-            under_way: Arc::new(Semaphore::new(CHUNKS_UNDER_WAY_MAX)),
+            in_flight: Arc::new(Semaphore::new(CHUNKS_IN_FLIGHT_MAX)),
             upload: Some(self.budget.begin_upload()),
             finished: false,
         })
@@ -132,8 +134,8 @@ pub struct BlobWriter {
     /// The number of chunks sent, over all blobs.
     sent: usize,
     chunk: Option<Filling>,
-    blobs: Vec<Arc<BlobUnderWay>>,
-    under_way: Arc<Semaphore>,
+    blobs: Vec<Arc<InFlightBlob>>,
+    in_flight: Arc<Semaphore>,
     upload: Option<UploadGuard>,
     finished: bool,
 }
@@ -236,7 +238,7 @@ impl BlobWriter {
     }
 
     async fn begin_chunk(&mut self, first: usize) -> Result<(), WriteError> {
-        let Ok(place) = Arc::clone(&self.under_way).acquire_owned().await else {
+        let Ok(place) = Arc::clone(&self.in_flight).acquire_owned().await else {
             return Err(WriteError::Unavailable);
         };
         self.check()?;
@@ -251,7 +253,7 @@ impl BlobWriter {
         let blob = match self.blobs.last() {
             Some(blob) if blob.progress.lock().chunk_count() < chunks_max => Arc::clone(blob),
             _ => {
-                let blob = Arc::new(BlobUnderWay {
+                let blob = Arc::new(InFlightBlob {
                     id: self.session.next_blob(),
                     session: Arc::clone(&self.session),
                     progress: Mutex::new(BlobProgress::new(LAYOUT, KIND)),
@@ -289,21 +291,22 @@ impl BlobWriter {
         let now = zones.now();
         let mut grace = Duration::ZERO;
         for blob in &self.blobs {
-            for (zone, bytes, asked) in blob.progress.lock().unanswered() {
+            for (zone, bytes, asked) in blob.progress.lock().pending() {
                 let elapsed = now.saturating_sub(asked);
-                let worth = zones.with_write_latency(zone, bytes, |open, recent| sizing::third_zone_grace(elapsed, open, recent));
+                let worth =
+                    zones.with_write_latency(zone, bytes, |healthy, recent| sizing::third_zone_grace(elapsed, healthy, recent));
                 grace = grace.max(worth);
             }
         }
         if grace.is_zero() {
             return;
         }
-        let all_answered = async {
+        let all_responded = async {
             for blob in &self.blobs {
-                wait_until(blob, |progress| progress.unanswered().next().is_none().then_some(())).await;
+                wait_until(blob, |progress| progress.pending().next().is_none().then_some(())).await;
             }
         };
-        let _ = tokio::time::timeout(grace, all_answered).await;
+        let _ = tokio::time::timeout(grace, all_responded).await;
     }
 }
 
@@ -311,7 +314,7 @@ impl Drop for BlobWriter {
     fn drop(&mut self) {
         if !self.finished {
             for blob in &self.blobs {
-                blob.resolve(&self.replicator, Fate::Discarded);
+                blob.resolve(&self.replicator, CommitOutcome::Discarded);
             }
         }
     }
@@ -321,7 +324,7 @@ impl Drop for BlobWriter {
 pub struct FinishedWrite {
     replicator: Arc<Replicator>,
     session: Arc<WriterSession>,
-    blobs: Vec<Arc<BlobUnderWay>>,
+    blobs: Vec<Arc<InFlightBlob>>,
     contents: Vec<(BlobId, BlobContent)>,
     resolved: bool,
 }
@@ -341,18 +344,18 @@ impl FinishedWrite {
 
     /// Reports a successful commit. Stragglers are then registered (B4).
     pub fn committed(mut self) {
-        self.resolve(Fate::Committed);
+        self.resolve(CommitOutcome::Committed);
     }
 
     /// Reports a definite rejection. The stored chunks are then deleted.
     pub fn discard(mut self) {
-        self.resolve(Fate::Discarded);
+        self.resolve(CommitOutcome::Discarded);
     }
 
-    fn resolve(&mut self, fate: Fate) {
+    fn resolve(&mut self, outcome: CommitOutcome) {
         if !std::mem::replace(&mut self.resolved, true) {
             for blob in &self.blobs {
-                blob.resolve(&self.replicator, fate);
+                blob.resolve(&self.replicator, outcome);
             }
         }
     }
@@ -361,15 +364,15 @@ impl FinishedWrite {
 impl Drop for FinishedWrite {
     fn drop(&mut self) {
         // The outcome is unknown, so keep what the commit may reference. If it failed, the garbage collector cleans up.
-        self.resolve(Fate::Unknown);
+        self.resolve(CommitOutcome::Unknown);
     }
 }
 
-async fn wait_until<T>(blob: &BlobUnderWay, mut look: impl FnMut(&BlobProgress) -> Option<T>) -> T {
+async fn wait_until<T>(blob: &InFlightBlob, mut check: impl FnMut(&BlobProgress) -> Option<T>) -> T {
     loop {
         let mut changed = std::pin::pin!(blob.changed.notified());
         changed.as_mut().enable();
-        if let Some(found) = look(&blob.progress.lock()) {
+        if let Some(found) = check(&blob.progress.lock()) {
             return found;
         }
         changed.await;
@@ -382,7 +385,7 @@ type PendingWrites<'a> = FuturesUnordered<BoxFuture<'a, (ZoneIndex, Result<Place
 /// bytes. `place` is held until the chunk is safe or has failed.
 async fn place_chunk(
     replicator: Arc<Replicator>,
-    blob: Arc<BlobUnderWay>,
+    blob: Arc<InFlightBlob>,
     ordinal: u32,
     chunk: EncodedChunk,
     memory: MemoryPermit,
@@ -403,7 +406,7 @@ async fn place_chunk(
             writes.push(Box::pin(async move { (zone, zones.write(zone, session, chunk.id, pieces).await) }));
         }
         if step.verdict != Verdict::Open {
-            blob.change(|progress| progress.judged(ordinal, step.verdict));
+            blob.change(|progress| progress.set_verdict(ordinal, step.verdict));
             let counter = if step.verdict == Verdict::Safe {
                 &replicator.counters.chunks_written
             } else {
@@ -413,83 +416,83 @@ async fn place_chunk(
             break;
         }
         let wake = zones.instant(step.wake_at.unwrap_or_else(|| zones.now()));
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            Some(answer) = writes.next() => Some(answer),
-            () = forsaken(&blob) => break,
+            Some(response) = writes.next() => Some(response),
+            () = abandoned(&blob) => break,
             () = tokio::time::sleep_until(wake) => None,
         };
-        if let Some((zone, result)) = answer {
-            let answer = take_answer(&replicator, &blob, ordinal, zone, result).await;
-            placement.answered(zone, answer, zones.now());
+        if let Some((zone, result)) = response {
+            let response = handle_response(&replicator, &blob, ordinal, zone, result).await;
+            placement.responded(zone, response, zones.now());
         }
     }
     drop(place);
-    see_stragglers_off(&replicator, &blob, ordinal, bytes, &placement, writes).await;
+    await_stragglers(&replicator, &blob, ordinal, bytes, &placement, writes).await;
     drop(memory);
 }
 
-async fn forsaken(blob: &BlobUnderWay) {
-    wait_until(blob, |progress| progress.is_forsaken().then_some(())).await;
+async fn abandoned(blob: &InFlightBlob) {
+    wait_until(blob, |progress| progress.is_abandoned().then_some(())).await;
 }
 
 /// Waits for the remaining responses, within each zone's straggler limit. Writes beyond the limit are dropped. If they arrive
 /// anyway, the garbage collector finds them.
-async fn see_stragglers_off(
+async fn await_stragglers(
     replicator: &Arc<Replicator>,
-    blob: &Arc<BlobUnderWay>,
+    blob: &Arc<InFlightBlob>,
     ordinal: u32,
     bytes: usize,
     placement: &Placement,
     mut writes: PendingWrites<'_>,
 ) {
     let mut shares = Vec::new();
-    let mut given_up = Vec::new();
-    for zone in placement.unanswered() {
+    let mut over_limit = Vec::new();
+    for zone in placement.pending() {
         match replicator.zones.straggle(zone, bytes) {
             Some(share) => shares.push(share),
-            None => given_up.push(zone),
+            None => over_limit.push(zone),
         }
     }
-    if !given_up.is_empty() {
+    if !over_limit.is_empty() {
         // The pending futures cannot be dropped individually. With three copies, at most one is pending anyway.
-        Counters::add(&replicator.counters.writes_abandoned, given_up.len());
-        for zone in placement.unanswered() {
+        Counters::add(&replicator.counters.writes_abandoned, over_limit.len());
+        for zone in placement.pending() {
             blob.change(|progress| progress.gone(ordinal, zone));
         }
         return;
     }
     while let Some((zone, result)) = writes.next().await {
-        take_answer(replicator, blob, ordinal, zone, result).await;
+        handle_response(replicator, blob, ordinal, zone, result).await;
     }
     drop(shares);
 }
 
 /// Handles one zone's response: records the copy or deletes it.
-async fn take_answer(
+async fn handle_response(
     replicator: &Arc<Replicator>,
-    blob: &Arc<BlobUnderWay>,
+    blob: &Arc<InFlightBlob>,
     ordinal: u32,
     zone: ZoneIndex,
     result: Result<Placed, ZoneError>,
-) -> Answer {
+) -> Response {
     match result {
         Ok(placed) => {
             let replica = Replica { incarnation: placed.incarnation, locator: placed.locator.clone() };
             if !replicator.counts(zone, placed.incarnation).await {
                 // An acknowledgement from another incarnation does not count (B3).
                 blob.change(|progress| progress.gone(ordinal, zone));
-                replicator.delete_soon(zone, replica, blob.chunk_id(ordinal));
-                return Answer::Failed;
+                replicator.queue_delete(zone, replica, blob.chunk_id(ordinal));
+                return Response::Failed;
             }
             let disposal = blob.change(|progress| progress.placed(ordinal, zone, replica.clone()));
             blob.dispose(replicator, disposal, LateCopy { ordinal, zone, replica });
-            Answer::Placed(placed)
+            Response::Placed(placed)
         }
         Err(error) => {
             blob.change(|progress| progress.gone(ordinal, zone));
             tracing::debug!(chunk = ?blob.chunk_id(ordinal), %zone, %error, "cannot write a chunk to the zone");
-            Answer::from(&error)
+            Response::from(&error)
         }
     }
 }

@@ -21,8 +21,8 @@ use parking_lot::Mutex;
 
 use crate::catalog_port::{Blob, PerZone, PortResult, Replica, SessionView};
 use crate::data_path::copy::{self, CopyError};
-use crate::jobs::corruption_queue::DamageReport;
-use crate::jobs::rate_limit::Pace;
+use crate::jobs::corruption_queue::CorruptionReport;
+use crate::jobs::rate_limit::RateLimiter;
 use crate::replicator::Replicator;
 
 /// Limits and timing of an audit.
@@ -43,7 +43,7 @@ pub struct AuditConfig {
     /// compaction keeps an old copy.
     pub settle: Duration,
     /// The maximum number of recorded anomalies of each kind.
-    pub suspicions_max: usize,
+    pub anomalies_max: usize,
     /// The maximum number of attempts for a request to the catalog or a zone.
     pub attempts: u32,
     /// The delay between attempts.
@@ -59,7 +59,7 @@ impl Default for AuditConfig {
             listed_page: 1_000,
             listed_pause: Duration::from_millis(10),
             settle: Duration::from_secs(60),
-            suspicions_max: 65_536,
+            anomalies_max: 65_536,
             attempts: 10,
             retry_pause: Duration::from_secs(1),
         }
@@ -129,7 +129,7 @@ impl AuditFindings {
         self.without_copy == 0 && self.zones.iter().all(|zone| zone.absent + zone.damaged + zone.unread == 0)
     }
 
-    fn say(&mut self, zone: Option<ZoneIndex>, words: String) {
+    fn report(&mut self, zone: Option<ZoneIndex>, words: String) {
         if self.wrong.len() < WRONG_MAX {
             self.wrong.push(Wrong { zone, words });
         }
@@ -138,15 +138,15 @@ impl AuditFindings {
 
 /// The result of checking one copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Look {
+enum CopyState {
     Good,
     Absent,
-    Damaged,
+    Corrupt,
     Unread,
 }
 
 /// A copy that was unreferenced when it was listed.
-struct Unnamed {
+struct Unreferenced {
     zone: ZoneIndex,
     found: Found,
     replica: Replica,
@@ -156,19 +156,26 @@ struct Unnamed {
 pub struct Audit {
     replicator: Arc<Replicator>,
     config: AuditConfig,
-    pace: Mutex<Pace>,
+    limiter: Mutex<RateLimiter>,
     findings: Mutex<AuditFindings>,
     /// Chunks that failed the first check in some zone, with its results.
-    suspected: Mutex<BTreeMap<ChunkId, PerZone<Look>>>,
-    unnamed: Mutex<Vec<Unnamed>>,
+    anomalies: Mutex<BTreeMap<ChunkId, PerZone<CopyState>>>,
+    unreferenced: Mutex<Vec<Unreferenced>>,
 }
 
 impl Audit {
     /// Creates an audit that has not started.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: AuditConfig) -> Self {
-        let pace = Mutex::new(Pace::new(config.bytes_per_second, config.bytes_per_second));
-        Self { replicator, config, pace, findings: Mutex::default(), suspected: Mutex::default(), unnamed: Mutex::default() }
+        let limiter = Mutex::new(RateLimiter::new(config.bytes_per_second, config.bytes_per_second));
+        Self {
+            replicator,
+            config,
+            limiter,
+            findings: Mutex::default(),
+            anomalies: Mutex::default(),
+            unreferenced: Mutex::default(),
+        }
     }
 
     /// The results so far.
@@ -179,18 +186,18 @@ impl Audit {
 
     /// Whether any anomaly awaits the recheck.
     #[must_use]
-    pub fn suspects(&self) -> bool {
-        !self.suspected.lock().is_empty() || !self.unnamed.lock().is_empty()
+    pub fn has_anomalies(&self) -> bool {
+        !self.anomalies.lock().is_empty() || !self.unreferenced.lock().is_empty()
     }
 
     /// Sends a request to the catalog, with a limited number of retries.
-    async fn insist<T, F: Future<Output = PortResult<T>>>(&self, question: impl Fn() -> F) -> PortResult<T> {
+    async fn with_retries<T, F: Future<Output = PortResult<T>>>(&self, request: impl Fn() -> F) -> PortResult<T> {
         let mut attempts = 1;
         loop {
-            match question().await {
+            match request().await {
                 Err(error) if attempts >= self.config.attempts => return Err(error),
                 Err(_) => tokio::time::sleep(self.config.retry_pause).await,
-                answer => return answer,
+                response => return response,
             }
             attempts += 1;
         }
@@ -203,15 +210,15 @@ impl Audit {
     pub async fn read_copies(&self) -> PortResult<()> {
         let mut after = None;
         loop {
-            self.insist(|| self.replicator.refresh_incarnations()).await?;
-            let page = self.insist(|| self.replicator.catalog.blobs(after, self.config.page)).await?;
+            self.with_retries(|| self.replicator.refresh_incarnations()).await?;
+            let page = self.with_retries(|| self.replicator.catalog.blobs(after, self.config.page)).await?;
             let chunks =
                 page.blobs.iter().flat_map(|blob| (0_u32..).take(blob.content.chunks.len()).map(move |ordinal| (blob, ordinal)));
-            let looks = stream::iter(chunks).for_each_concurrent(self.config.at_once, |(blob, ordinal)| async move {
+            let checks = stream::iter(chunks).for_each_concurrent(self.config.at_once, |(blob, ordinal)| async move {
                 self.findings.lock().chunks += 1;
-                self.first_look(blob, ordinal).await;
+                self.first_check(blob, ordinal).await;
             });
-            looks.await;
+            checks.await;
             self.findings.lock().blobs += page.blobs.len() as u64;
             after = page.blobs.last().map(|blob| blob.id);
             if page.next.is_none() || page.blobs.is_empty() {
@@ -220,80 +227,80 @@ impl Audit {
         }
     }
 
-    async fn first_look(&self, blob: &Blob, ordinal: u32) {
-        let looks = self.look(blob, ordinal).await;
-        let first = looks.map(|(look, _)| look);
+    async fn first_check(&self, blob: &Blob, ordinal: u32) {
+        let checks = self.check(blob, ordinal).await;
+        let first = checks.map(|(check, _)| check);
         let id = blob.chunk_id(ordinal);
-        if first != [Look::Good; ZONE_COUNT] {
-            let mut suspected = self.suspected.lock();
-            if suspected.len() < self.config.suspicions_max {
-                suspected.insert(id, first);
+        if first != [CopyState::Good; ZONE_COUNT] {
+            let mut anomalies = self.anomalies.lock();
+            if anomalies.len() < self.config.anomalies_max {
+                anomalies.insert(id, first);
                 return;
             }
         }
-        self.count(id, first, &looks);
+        self.count(id, first, &checks);
     }
 
     /// Checks a chunk in each zone. Returns the result and the stored bytes for each.
-    async fn look(&self, blob: &Blob, ordinal: u32) -> PerZone<(Look, u64)> {
-        let mut looks = [(Look::Absent, 0); ZONE_COUNT];
-        let Some(chunk) = blob.chunk(ordinal) else { return looks };
+    async fn check(&self, blob: &Blob, ordinal: u32) -> PerZone<(CopyState, u64)> {
+        let mut checks = [(CopyState::Absent, 0); ZONE_COUNT];
+        let Some(chunk) = blob.chunk(ordinal) else { return checks };
         let incarnations = self.replicator.incarnations();
         let bytes = blob.shape(chunk).map_or(0, cairn_types::frame::ChunkShape::stored_length);
-        for (zone, look) in ZoneIndex::ALL.into_iter().zip(&mut looks) {
+        for (zone, check) in ZoneIndex::ALL.into_iter().zip(&mut checks) {
             let Some(replica) = chunk.replica(zone, &incarnations) else { continue };
-            let pause = self.pace.lock().take(self.replicator.zones.now(), bytes);
+            let pause = self.limiter.lock().take(self.replicator.zones.now(), bytes);
             tokio::time::sleep(pause).await;
             let read = copy::read_stored(&self.replicator.zones, zone, replica, blob, ordinal, chunk).await;
-            *look = match read {
-                Ok(_) => (Look::Good, bytes),
-                Err(CopyError::Away(_)) => (Look::Unread, 0),
-                Err(CopyError::Record(_)) => (Look::Damaged, 0),
-                Err(CopyError::Damaged(_)) => {
+            *check = match read {
+                Ok(_) => (CopyState::Good, bytes),
+                Err(CopyError::Unavailable(_)) => (CopyState::Unread, 0),
+                Err(CopyError::Record(_)) => (CopyState::Corrupt, 0),
+                Err(CopyError::Corrupt(_)) => {
                     let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
-                    let report = DamageReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
-                    if self.replicator.report_damage_unless_moved(report).await {
-                        (Look::Damaged, 0)
+                    let report = CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
+                    if self.replicator.report_corruption_unless_moved(report).await {
+                        (CopyState::Corrupt, 0)
                     } else {
                         // It was moved, repaired or deleted. The recheck decides.
-                        (Look::Absent, 0)
+                        (CopyState::Absent, 0)
                     }
                 }
             };
         }
-        looks
+        checks
     }
 
     /// Adds a chunk's final results to the findings. `first` holds the results of its first check.
-    fn count(&self, id: ChunkId, first: PerZone<Look>, looks: &PerZone<(Look, u64)>) {
+    fn count(&self, id: ChunkId, first: PerZone<CopyState>, checks: &PerZone<(CopyState, u64)>) {
         let mut findings = self.findings.lock();
-        for (zone, (first, (look, bytes))) in ZoneIndex::ALL.into_iter().zip(first.into_iter().zip(looks)) {
+        for (zone, (first, (check, bytes))) in ZoneIndex::ALL.into_iter().zip(first.into_iter().zip(checks)) {
             let Some(of_zone) = findings.zones.get_mut(zone.get()) else { continue };
-            let words = match look {
-                Look::Good => {
+            let words = match check {
+                CopyState::Good => {
                     of_zone.good += 1;
                     of_zone.good_bytes += bytes;
-                    of_zone.replaced += u64::from(first == Look::Damaged);
+                    of_zone.replaced += u64::from(first == CopyState::Corrupt);
                     continue;
                 }
-                Look::Absent => {
+                CopyState::Absent => {
                     of_zone.absent += 1;
                     "has no copy in this zone"
                 }
-                Look::Damaged => {
+                CopyState::Corrupt => {
                     of_zone.damaged += 1;
                     "is corrupt in this zone"
                 }
-                Look::Unread => {
+                CopyState::Unread => {
                     of_zone.unread += 1;
                     "could not be read: the zone does not respond"
                 }
             };
-            findings.say(Some(zone), format!("chunk {} {words}", named(id)));
+            findings.report(Some(zone), format!("chunk {} {words}", chunk_name(id)));
         }
-        if looks.iter().all(|(look, _)| *look != Look::Good) {
+        if checks.iter().all(|(check, _)| *check != CopyState::Good) {
             findings.without_copy += 1;
-            findings.say(None, format!("chunk {} has NO GOOD COPY in any reachable zone", named(id)));
+            findings.report(None, format!("chunk {} has NO GOOD COPY in any reachable zone", chunk_name(id)));
         }
     }
 
@@ -328,21 +335,21 @@ impl Audit {
                 }
                 Ok(_) => return Ok(None),
                 Err(error) => {
-                    self.findings.lock().say(Some(zone), format!("cannot list the zone's copies: {error}"));
+                    self.findings.lock().report(Some(zone), format!("cannot list the zone's copies: {error}"));
                     return Ok(None);
                 }
             };
             listed += page.found.len() as u64;
             bytes += page.found.iter().map(|found| found.length).sum::<u64>();
-            let unnamed = page.found.into_iter().map(|found| {
+            let unreferenced = page.found.into_iter().map(|found| {
                 let replica = Replica { incarnation, locator: found.locator.clone() };
-                Unnamed { zone, found, replica }
+                Unreferenced { zone, found, replica }
             });
-            let unnamed = self.without_name(zone, unnamed.collect()).await?;
+            let unreferenced = self.filter_unreferenced(zone, unreferenced.collect()).await?;
             {
-                let mut all = self.unnamed.lock();
-                let room = self.config.suspicions_max.saturating_sub(all.len());
-                all.extend(unnamed.into_iter().take(room));
+                let mut all = self.unreferenced.lock();
+                let room = self.config.anomalies_max.saturating_sub(all.len());
+                all.extend(unreferenced.into_iter().take(room));
             }
             from = page.next;
             if from.is_none() {
@@ -353,12 +360,12 @@ impl Audit {
     }
 
     /// Returns those of the copies that are unreferenced now.
-    async fn without_name(&self, zone: ZoneIndex, copies: Vec<Unnamed>) -> PortResult<Vec<Unnamed>> {
+    async fn filter_unreferenced(&self, zone: ZoneIndex, copies: Vec<Unreferenced>) -> PortResult<Vec<Unreferenced>> {
         if copies.is_empty() {
             return Ok(copies);
         }
         let places = || copies.iter().map(|copy| (copy.found.id, copy.replica.clone())).collect();
-        let named = self.insist(|| self.replicator.catalog.named(zone, places())).await?;
+        let named = self.with_retries(|| self.replicator.catalog.named(zone, places())).await?;
         let mut named = named.into_iter();
         Ok(copies.into_iter().filter(|_| named.next() == Some(false)).collect())
     }
@@ -368,18 +375,18 @@ impl Audit {
 
     /// Waits for in-flight changes to finish, then rechecks every anomaly.
     pub async fn look_again<F: Future<Output = PortResult<SessionView>>>(&self, sessions: impl Fn() -> F) -> PortResult<()> {
-        if !self.suspects() {
+        if !self.has_anomalies() {
             return Ok(());
         }
         tokio::time::sleep(self.config.settle).await;
-        self.insist(|| self.replicator.refresh_incarnations()).await?;
-        let suspected = std::mem::take(&mut *self.suspected.lock());
-        for (id, first) in suspected {
-            let blob = self.insist(|| self.replicator.catalog.blob(id.blob)).await?;
+        self.with_retries(|| self.replicator.refresh_incarnations()).await?;
+        let anomalies = std::mem::take(&mut *self.anomalies.lock());
+        for (id, first) in anomalies {
+            let blob = self.with_retries(|| self.replicator.catalog.blob(id.blob)).await?;
             match blob.filter(|blob| !blob.condemned) {
                 Some(blob) => {
-                    let looks = self.look(&blob, id.ordinal).await;
-                    self.count(id, first, &looks);
+                    let checks = self.check(&blob, id.ordinal).await;
+                    self.count(id, first, &checks);
                 }
                 // The blob was deleted in the meantime.
                 None => self.findings.lock().chunks -= 1,
@@ -387,10 +394,10 @@ impl Audit {
         }
         // Take the view first. A copy whose session is closed in it, and that is unreferenced afterwards, stays unreferenced
         // (S2).
-        let view = self.insist(&sessions).await?;
-        let unnamed = std::mem::take(&mut *self.unnamed.lock());
-        let mut by_zone: PerZone<Vec<Unnamed>> = Default::default();
-        for copy in unnamed {
+        let view = self.with_retries(&sessions).await?;
+        let unreferenced = std::mem::take(&mut *self.unreferenced.lock());
+        let mut by_zone: PerZone<Vec<Unreferenced>> = Default::default();
+        for copy in unreferenced {
             if let Some(copies) = by_zone.get_mut(copy.zone.get()) {
                 copies.push(copy);
             }
@@ -398,16 +405,16 @@ impl Audit {
         for (zone, mut copies) in ZoneIndex::ALL.into_iter().zip(by_zone) {
             while !copies.is_empty() {
                 let page = copies.split_off(copies.len().saturating_sub(self.config.listed_page.max(1)));
-                for copy in self.without_name(zone, page).await? {
-                    self.count_unnamed(&copy, &view).await;
+                for copy in self.filter_unreferenced(zone, page).await? {
+                    self.count_unreferenced(&copy, &view).await;
                 }
             }
         }
         Ok(())
     }
 
-    async fn count_unnamed(&self, copy: &Unnamed, view: &SessionView) {
-        let Unnamed { zone, found, replica } = copy;
+    async fn count_unreferenced(&self, copy: &Unreferenced, view: &SessionView) {
+        let Unreferenced { zone, found, replica } = copy;
         let length = usize::try_from(found.length).unwrap_or(usize::MAX).min(1);
         let read = self.replicator.zones.read(*zone, replica, found.id, 0, length).await;
         if matches!(read, Err(ZoneError::NotFound | ZoneError::Mismatch(_))) {
@@ -419,9 +426,9 @@ impl Audit {
         if view.is_closed(found.session) {
             of_zone.left_over += 1;
             of_zone.left_over_bytes += found.length;
-            findings.say(
+            findings.report(
                 Some(*zone),
-                format!("a copy of {} bytes of chunk {} is left, and nothing refers to it", found.length, named(found.id)),
+                format!("a copy of {} bytes of chunk {} is left, and nothing refers to it", found.length, chunk_name(found.id)),
             );
         } else {
             of_zone.waiting += 1;
@@ -431,7 +438,7 @@ impl Audit {
 }
 
 /// Formats a chunk ID for messages.
-fn named(id: ChunkId) -> String {
+fn chunk_name(id: ChunkId) -> String {
     let ChunkId { blob: BlobId { session, counter }, ordinal } = id;
     format!("{}.{counter}.{ordinal}", session.0)
 }

@@ -27,8 +27,8 @@ use tokio::sync::watch;
 
 use crate::catalog_port::{PerZone, PortResult, Replica};
 use crate::jobs::leases::Work;
-use crate::jobs::sweep_plan::{Scope, Swept, Views};
-use crate::replicator::{LeftOut, Replicator};
+use crate::jobs::sweep_plan::{Scope, SweepHistory, ViewHistory};
+use crate::replicator::{DisabledRule, Replicator};
 use crate::tasks::{Pauses, run_rounds};
 
 /// Limits and timing of the garbage collector.
@@ -93,13 +93,13 @@ struct Sweep {
 
 #[derive(Default)]
 struct ZoneState {
-    swept: Swept,
+    swept: SweepHistory,
     sweep: Option<Sweep>,
 }
 
 #[derive(Default)]
 struct State {
-    views: Views,
+    views: ViewHistory,
     /// The catalog generation of these views.
     generation: u64,
     zones: PerZone<ZoneState>,
@@ -114,17 +114,17 @@ pub struct Collector {
 }
 
 /// The outcome of sweeping one page.
-enum Paged {
+enum PageOutcome {
     More,
     Last,
     /// The zone is offline or timed out. The sweep resumes later from the same cursor.
     Later,
     /// The cursor or the view is no longer valid, so the sweep is abandoned.
-    GivenUp,
+    Abandoned,
 }
 
 /// The outcome of deleting a page's garbage.
-enum Judged {
+enum PageGarbage {
     /// There was no garbage, or all of it was deleted.
     AllGone,
     SomeStay,
@@ -162,20 +162,20 @@ impl Collector {
         let State { views, generation, zones } = &mut *state;
         let is_going_on = |zone: &ZoneState| zone.sweep.as_ref().is_some_and(|sweep| !sweep.paused);
         if !zones.iter().any(is_going_on) {
-            self.look(views, generation, zones).await?;
+            self.check_sessions(views, generation, zones).await?;
         }
-        for (zone, ZoneState { swept, sweep: under_way }) in ZoneIndex::ALL.into_iter().zip(zones.iter_mut()) {
-            let Some(sweep) = under_way.as_mut().filter(|sweep| !sweep.paused) else { continue };
+        for (zone, ZoneState { swept, sweep: in_flight }) in ZoneIndex::ALL.into_iter().zip(zones.iter_mut()) {
+            let Some(sweep) = in_flight.as_mut().filter(|sweep| !sweep.paused) else { continue };
             match self.page(zone, sweep).await? {
-                Paged::More => {}
-                Paged::Later => sweep.paused = true,
-                Paged::GivenUp => *under_way = None,
-                Paged::Last => {
+                PageOutcome::More => {}
+                PageOutcome::Later => sweep.paused = true,
+                PageOutcome::Abandoned => *in_flight = None,
+                PageOutcome::Last => {
                     if !sweep.failed {
                         swept.finished(&sweep.scope);
                     }
                     self.count_sweep(zone, &sweep.scope);
-                    *under_way = None;
+                    *in_flight = None;
                 }
             }
         }
@@ -183,24 +183,29 @@ impl Collector {
     }
 
     /// Closes dead sessions before any listing (S2), and starts the sweeps that are due.
-    async fn look(&self, views: &mut Views, generation: &mut u64, zones: &mut PerZone<ZoneState>) -> PortResult<()> {
+    async fn check_sessions(
+        &self,
+        views: &mut ViewHistory,
+        generation: &mut u64,
+        zones: &mut PerZone<ZoneState>,
+    ) -> PortResult<()> {
         let view = self.replicator.catalog.close_dead_sessions().await?;
         if view.generation != *generation {
             // The views and the sweep history belong to the previous generation.
             *generation = view.generation;
-            *views = Views::default();
+            *views = ViewHistory::default();
             *zones = PerZone::default();
         }
         let now = self.replicator.zones.now();
         views.seen(view, now);
-        let ripe = views.ripe(now, self.config.late_after);
+        let aged = views.aged(now, self.config.late_after);
         for ZoneState { swept, sweep } in zones {
             if let Some(sweep) = sweep {
                 // The sweep's view is still valid, because sessions stay closed.
                 sweep.paused = false;
                 continue;
             }
-            let scope = swept.scope(&ripe, now, self.config.whole_after);
+            let scope = swept.scope(&aged, now, self.config.whole_after);
             *sweep = scope.map(|scope| Sweep {
                 scope,
                 generation: *generation,
@@ -223,10 +228,10 @@ impl Collector {
         }
     }
 
-    async fn page(&self, zone: ZoneIndex, sweep: &mut Sweep) -> PortResult<Paged> {
+    async fn page(&self, zone: ZoneIndex, sweep: &mut Sweep) -> PortResult<PageOutcome> {
         let zones = &self.replicator.zones;
         let Some(incarnation) = zones.incarnation(zone) else {
-            return Ok(Paged::Later);
+            return Ok(PageOutcome::Later);
         };
         if sweep.incarnation != Some(incarnation) {
             sweep.incarnation = Some(incarnation);
@@ -234,60 +239,66 @@ impl Collector {
         }
         let page = match zones.enumerate(zone, sweep.scope.since, sweep.from.clone(), self.config.page).await {
             Ok(page) if zones.incarnation(zone) == Some(incarnation) => page,
-            Ok(_) => return Ok(Paged::More),
+            Ok(_) => return Ok(PageOutcome::More),
             Err(error) => {
                 tracing::debug!(%zone, %error, "cannot list the zone for garbage collection");
                 return Ok(if matches!(error, ZoneError::Away(_) | ZoneError::PlaceAway(_)) {
-                    Paged::Later
+                    PageOutcome::Later
                 } else {
-                    Paged::GivenUp
+                    PageOutcome::Abandoned
                 });
             }
         };
         self.progress.lock().listed += page.found.len() as u64;
-        match self.judge(sweep, zone, incarnation, page.found).await? {
-            Judged::AllGone => {}
-            Judged::SomeStay => sweep.failed = true,
-            Judged::OfAnotherGeneration => return Ok(Paged::GivenUp),
+        match self.delete_garbage(sweep, zone, incarnation, page.found).await? {
+            PageGarbage::AllGone => {}
+            PageGarbage::SomeStay => sweep.failed = true,
+            PageGarbage::OfAnotherGeneration => return Ok(PageOutcome::Abandoned),
         }
         sweep.from = page.next;
-        Ok(if sweep.from.is_some() { Paged::More } else { Paged::Last })
+        Ok(if sweep.from.is_some() { PageOutcome::More } else { PageOutcome::Last })
     }
 
     /// Deletes the garbage among the listed copies.
-    async fn judge(&self, sweep: &Sweep, zone: ZoneIndex, incarnation: Incarnation, listed: Vec<Found>) -> PortResult<Judged> {
+    async fn delete_garbage(
+        &self,
+        sweep: &Sweep,
+        zone: ZoneIndex,
+        incarnation: Incarnation,
+        listed: Vec<Found>,
+    ) -> PortResult<PageGarbage> {
         let mut candidates: Vec<Found> = listed.into_iter().filter(|found| self.covers(&sweep.scope, found)).collect();
         if candidates.is_empty() {
-            return Ok(Judged::AllGone);
+            return Ok(PageGarbage::AllGone);
         }
         if self.replicator.refresh_incarnations().await?.get(zone.get()) != Some(&incarnation) {
             // The catalog does not know this incarnation yet. It cannot reference these copies, but leave them alone to be safe.
-            return Ok(Judged::SomeStay);
+            return Ok(PageGarbage::SomeStay);
         }
         // All these sessions were closed before this query, so a copy that is unreferenced now stays unreferenced.
         let places = candidates.iter().map(|found| (found.id, Replica { incarnation, locator: found.locator.clone() })).collect();
         let mut named = self.replicator.catalog.named(zone, places).await?.into_iter();
         self.progress.lock().asked += candidates.len() as u64;
-        candidates.retain(|_| !named.next().unwrap_or(true) || self.replicator.leaves_out(LeftOut::Naming));
-        if self.replicator.leaves_out(LeftOut::ClosingFirst) {
+        candidates.retain(|_| !named.next().unwrap_or(true) || self.replicator.disables(DisabledRule::ReferenceCheck));
+        if self.replicator.disables(DisabledRule::ClosingFirst) {
             let view = self.replicator.catalog.close_dead_sessions().await?;
             candidates.retain(|found| view.is_closed(found.session));
         }
         if candidates.is_empty() {
-            return Ok(Judged::AllGone);
+            return Ok(PageGarbage::AllGone);
         }
         // Generations only increase. If this one matches after the query, it also matched during the query.
         if self.replicator.catalog.generation().await? != sweep.generation {
-            return Ok(Judged::OfAnotherGeneration);
+            return Ok(PageGarbage::OfAnotherGeneration);
         }
-        Ok(if self.delete(zone, incarnation, candidates).await { Judged::AllGone } else { Judged::SomeStay })
+        Ok(if self.delete(zone, incarnation, candidates).await { PageGarbage::AllGone } else { PageGarbage::SomeStay })
     }
 
     fn covers(&self, scope: &Scope, found: &Found) -> bool {
-        let session = if self.replicator.leaves_out(LeftOut::WritersSession) { found.id.blob.session } else { found.session };
+        let session = if self.replicator.disables(DisabledRule::WritersSession) { found.id.blob.session } else { found.session };
         scope.covers(session)
-            || self.replicator.leaves_out(LeftOut::OpenSessions)
-            || self.replicator.leaves_out(LeftOut::ClosingFirst)
+            || self.replicator.disables(DisabledRule::OpenSessions)
+            || self.replicator.disables(DisabledRule::ClosingFirst)
     }
 
     async fn delete(&self, zone: ZoneIndex, incarnation: Incarnation, garbage: Vec<Found>) -> bool {
@@ -298,11 +309,11 @@ impl Collector {
             return false;
         }
         let targets: Vec<(Locator, ChunkId)> = garbage.into_iter().map(|found| (found.locator, found.id)).collect();
-        let answers = self.replicator.zones.delete(zone, &targets).await;
+        let responses = self.replicator.zones.delete(zone, &targets).await;
         let mut all = true;
         let mut progress = self.progress.lock();
-        for ((locator, id), answer) in targets.iter().zip(answers) {
-            match answer {
+        for ((locator, id), response) in targets.iter().zip(responses) {
+            match response {
                 Ok(()) => {
                     tracing::debug!(chunk = ?id, %zone, ?locator, "deleted an orphaned copy");
                     progress.deleted += 1;

@@ -30,10 +30,10 @@ use tokio::sync::watch;
 
 use crate::catalog_port::{Blob, MoveLocator, PerZone, PortError, PortResult, Replica};
 use crate::data_path::copy::{self, CopyError};
-use crate::jobs::corruption_queue::DamageReport;
+use crate::jobs::corruption_queue::CorruptionReport;
 use crate::jobs::leases::Work;
-use crate::jobs::rate_limit::{Pace, RisingPace};
-use crate::replicator::{LeftOut, Replicator};
+use crate::jobs::rate_limit::{RateLimiter, RisingRateLimiter};
+use crate::replicator::{DisabledRule, Replicator};
 use crate::tasks::{Pauses, Stop, run_rounds};
 use crate::writer_session::WriterSession;
 use crate::zones::circuit_breaker::Admission;
@@ -93,7 +93,7 @@ pub struct CompactionProgress {
 }
 
 /// A replaced copy that awaits deletion.
-struct Old {
+struct OldCopy {
     due: Duration,
     id: ChunkId,
     from: Replica,
@@ -118,24 +118,24 @@ struct State {
     /// When the scan began.
     began: Duration,
     /// Limits the number of moves per second.
-    pace: RisingPace,
+    limiter: RisingRateLimiter,
     /// Ordered by due time.
-    waiting: VecDeque<Old>,
+    waiting: VecDeque<OldCopy>,
     /// Moves with an unknown outcome. Nothing else is moved until they are resolved.
-    unsettled: Option<Unsettled>,
+    unknown: Option<UnknownCommit>,
 }
 
 /// Moves whose commit has an unknown outcome.
-struct Unsettled {
+struct UnknownCommit {
     session: SessionId,
     moves: Vec<Moved>,
     /// The number of commit attempts.
-    asked: u32,
+    attempts: u32,
 }
 
 /// The maximum number of attempts for a commit with an unknown outcome. The copies are then left to the garbage collector, so
 /// that one commit cannot block compaction forever.
-const ASKED_MAX: u32 = 32;
+const COMMIT_ATTEMPTS_MAX: u32 = 32;
 
 /// The maximum number of old copies per delete.
 const DELETES_MAX: usize = 128;
@@ -144,14 +144,14 @@ const DELETES_MAX: usize = 128;
 const REFUSED_MAX: u32 = 8;
 
 /// The cost of skipping a listed chunk, in bytes of the rate limit.
-const LOOK_BYTES: u64 = 4096;
+const SCAN_COST_BYTES: u64 = 4096;
 
 /// The compaction job.
 pub struct CompactionWorker {
     replicator: Arc<Replicator>,
     config: CompactionConfig,
     states: PerZone<tokio::sync::Mutex<State>>,
-    pace: Mutex<Pace>,
+    limiter: Mutex<RateLimiter>,
     progress: Mutex<CompactionProgress>,
     /// The number of old copies that await deletion in each zone.
     waiting: Mutex<PerZone<u64>>,
@@ -162,16 +162,16 @@ impl CompactionWorker {
     /// Creates a worker. Several gateways can safely compact at the same time: if two move a chunk, only one commit succeeds.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: CompactionConfig) -> Self {
-        let pace = Pace::new(config.bytes_per_second, config.moved_bytes_max.min(config.bytes_per_second));
+        let limiter = RateLimiter::new(config.bytes_per_second, config.moved_bytes_max.min(config.bytes_per_second));
         let states = ZoneIndex::ALL.map(|_| {
-            let pace = RisingPace::new(config.moves_per_second);
-            State { from: None, began: Duration::ZERO, pace, waiting: VecDeque::new(), unsettled: None }.into()
+            let limiter = RisingRateLimiter::new(config.moves_per_second);
+            State { from: None, began: Duration::ZERO, limiter, waiting: VecDeque::new(), unknown: None }.into()
         });
         Self {
             replicator,
             config,
             states,
-            pace: Mutex::new(pace),
+            limiter: Mutex::new(limiter),
             progress: Mutex::default(),
             waiting: Mutex::default(),
             stop: Stop::default(),
@@ -186,7 +186,7 @@ impl CompactionWorker {
 
     /// Runs until shutdown, independently for each zone.
     pub async fn run(&self, shutdown: watch::Receiver<bool>) {
-        self.stop.heed(shutdown.clone());
+        self.stop.watch(shutdown.clone());
         let pauses = Pauses { busy: Duration::ZERO, idle: self.config.idle_pause };
         let rounds = ZoneIndex::ALL.map(|zone| {
             run_rounds(shutdown.clone(), pauses, "compaction is paused until the catalog is available", move || self.tick(zone))
@@ -195,8 +195,8 @@ impl CompactionWorker {
     }
 
     /// Waits until the rate limit allows these bytes, or until shutdown.
-    async fn keep_pace(&self, bytes: u64) {
-        let pause = self.pace.lock().take(self.replicator.zones.now(), bytes);
+    async fn throttle(&self, bytes: u64) {
+        let pause = self.limiter.lock().take(self.replicator.zones.now(), bytes);
         self.stop.sleep(pause).await;
     }
 
@@ -206,7 +206,7 @@ impl CompactionWorker {
         let mut state = state.lock().await;
         let more = self.delete_due(&mut state, zone).await;
         // Resolve an unknown outcome even if the lease has moved to another gateway.
-        let is_ours = state.unsettled.is_some() || self.replicator.does(Work::Compact(zone)).await?;
+        let is_ours = state.unknown.is_some() || self.replicator.does(Work::Compact(zone)).await?;
         let moved = if is_ours { self.move_page(&mut state, zone).await } else { Ok(false) };
         self.count_waiting(&state, zone);
         Ok(moved? || more)
@@ -224,7 +224,7 @@ impl CompactionWorker {
         let Some(session) = self.replicator.session().filter(|session| session.is_open()) else {
             return Ok(false);
         };
-        self.settle(state, &session).await?;
+        self.retry_unknown_commit(state, &session).await?;
         if state.waiting.len() >= self.config.waiting_max {
             return Ok(false);
         }
@@ -233,10 +233,11 @@ impl CompactionWorker {
             state.began = zones.now();
         }
         // A copy in an incarnation that the catalog does not know could not be registered. An unhealthy zone needs no extra load.
-        let Some(incarnation) = zones.incarnation(zone).filter(|life| incarnations.get(zone.get()) == Some(life)) else {
+        let Some(incarnation) = zones.incarnation(zone).filter(|incarnation| incarnations.get(zone.get()) == Some(incarnation))
+        else {
             return Ok(false);
         };
-        if !zones.takes_moves(zone) || !zones.answers_reads(zone) {
+        if !zones.takes_moves(zone) || !zones.serves_reads(zone) {
             return Ok(false);
         }
         let page = match zones.sparse(zone, from.clone(), self.config.page).await {
@@ -289,17 +290,17 @@ impl CompactionWorker {
                     moves.push(moved);
                     if zones.has_space_to_spare(zone).await {
                         let now = zones.now();
-                        self.stop.sleep(state.pace.take(now, now.saturating_sub(state.began), 1)).await;
+                        self.stop.sleep(state.limiter.take(now, now.saturating_sub(state.began), 1)).await;
                     }
                 }
-                None => self.keep_pace(LOOK_BYTES).await,
+                None => self.throttle(SCAN_COST_BYTES).await,
             }
             if moves.len() >= self.config.moves_max || bytes >= self.config.moved_bytes_max {
-                self.name(state, session, std::mem::take(&mut moves)).await?;
+                self.commit_moves(state, session, std::mem::take(&mut moves)).await?;
                 bytes = 0;
             }
         }
-        self.name(state, session, moves).await?;
+        self.commit_moves(state, session, moves).await?;
         Ok(unreadable)
     }
 
@@ -329,17 +330,17 @@ impl CompactionWorker {
     /// Copies a chunk within its zone if the record references this copy. The new copy must be registered under `session`.
     async fn copy(&self, session: &WriterSession, zone: ZoneIndex, id: ChunkId, from: Replica, blob: &Blob) -> Option<Moved> {
         let chunk = blob.chunk(id.ordinal).filter(|_| !blob.condemned)?;
-        let named = chunk.replicas.get(zone.get()).and_then(Option::as_ref);
-        let shape = blob.shape(chunk).ok().filter(|_| named == Some(&from))?;
-        self.keep_pace(shape.stored_length()).await;
+        let referenced = chunk.replicas.get(zone.get()).and_then(Option::as_ref);
+        let shape = blob.shape(chunk).ok().filter(|_| referenced == Some(&from))?;
+        self.throttle(shape.stored_length()).await;
         let zones = &self.replicator.zones;
         let pieces = match copy::read_shaped(zones, zone, &from, id, shape).await {
             Ok(pieces) => pieces,
-            Err(CopyError::Damaged(_)) => {
-                let report = DamageReport { id, zone, incarnation: from.incarnation, locator: from.locator };
+            Err(CopyError::Corrupt(_)) => {
+                let report = CorruptionReport { id, zone, incarnation: from.incarnation, locator: from.locator };
                 // Otherwise every scan would report and recheck a chunk that is corrupt in all zones.
-                if !self.replicator.damage.lock().knows(&report) {
-                    self.replicator.report_damage_unless_moved(report).await;
+                if !self.replicator.corruption.lock().knows(&report) {
+                    self.replicator.report_corruption_unless_moved(report).await;
                 }
                 return None;
             }
@@ -363,27 +364,27 @@ impl CompactionWorker {
     }
 
     /// Retries a commit with an unknown outcome. This is safe because moves are idempotent.
-    async fn settle(&self, state: &mut State, session: &WriterSession) -> PortResult<()> {
-        let Some(mut unsettled) = state.unsettled.take() else { return Ok(()) };
-        if unsettled.session != session.id() {
+    async fn retry_unknown_commit(&self, state: &mut State, session: &WriterSession) -> PortResult<()> {
+        let Some(mut unknown) = state.unknown.take() else { return Ok(()) };
+        if unknown.session != session.id() {
             // The garbage collector may be deleting the old session's unreferenced copies, so they must not be registered now.
-            self.progress.lock().failed += unsettled.moves.len() as u64;
+            self.progress.lock().failed += unknown.moves.len() as u64;
             return Ok(());
         }
-        match self.ask(unsettled.session, &unsettled.moves).await {
-            Ok((generation, answers)) => {
+        match self.try_commit(unknown.session, &unknown.moves).await {
+            Ok((generation, responses)) => {
                 // A rejected move may still have been applied by an earlier attempt. Delete neither copy. A sweep finds the
                 // orphan.
-                self.named(state, unsettled.moves, generation, answers, |_| {});
+                self.apply_results(state, unknown.moves, generation, responses, |_| {});
                 Ok(())
             }
             Err(error) => {
-                unsettled.asked += 1;
-                if unsettled.asked < ASKED_MAX {
-                    state.unsettled = Some(unsettled);
+                unknown.attempts += 1;
+                if unknown.attempts < COMMIT_ATTEMPTS_MAX {
+                    state.unknown = Some(unknown);
                 } else {
                     tracing::warn!(%error, "abandoned a compaction commit with an unknown outcome; garbage collection will remove the unused copies");
-                    self.progress.lock().failed += unsettled.moves.len() as u64;
+                    self.progress.lock().failed += unknown.moves.len() as u64;
                 }
                 Err(error)
             }
@@ -391,7 +392,7 @@ impl CompactionWorker {
     }
 
     /// Commits the moves. Returns their results and the generation read before the commit, so that any later loss is detected.
-    async fn ask(&self, session: SessionId, moves: &[Moved]) -> PortResult<(u64, Vec<bool>)> {
+    async fn try_commit(&self, session: SessionId, moves: &[Moved]) -> PortResult<(u64, Vec<bool>)> {
         let moves = moves.iter().map(|moved| moved.move_.clone()).collect();
         let generation = self.replicator.catalog.generation().await?;
         Ok((generation, self.replicator.catalog.move_locators(session, moves).await?))
@@ -400,39 +401,46 @@ impl CompactionWorker {
     /// Replaces the old locators with the new ones and deletes rejected copies. After an unknown outcome it deletes nothing, and
     /// the commit is retried before any other move. Otherwise unreferenced copies would accumulate as fast as they can be
     /// written.
-    async fn name(&self, state: &mut State, session: &WriterSession, moves: Vec<Moved>) -> PortResult<()> {
+    async fn commit_moves(&self, state: &mut State, session: &WriterSession, moves: Vec<Moved>) -> PortResult<()> {
         if moves.is_empty() {
             return Ok(());
         }
-        if self.replicator.leaves_out(LeftOut::NamingFirst) {
+        if self.replicator.disables(DisabledRule::CommitBeforeDelete) {
             for Moved { move_: MoveLocator { zone, from, chunk, .. }, .. } in &moves {
                 self.replicator.zones.delete(*zone, &[(from.locator.clone(), *chunk)]).await;
             }
         }
-        match self.ask(session.id(), &moves).await {
-            Ok((generation, answers)) => {
-                let lost = |MoveLocator { zone, to, chunk, .. }| self.replicator.delete_soon(zone, to, chunk);
-                self.named(state, moves, generation, answers, lost);
+        match self.try_commit(session.id(), &moves).await {
+            Ok((generation, responses)) => {
+                let lost = |MoveLocator { zone, to, chunk, .. }| self.replicator.queue_delete(zone, to, chunk);
+                self.apply_results(state, moves, generation, responses, lost);
                 Ok(())
             }
             Err(error) => {
                 tracing::debug!(%error, count = moves.len(), "the outcome of a compaction commit is unknown");
-                state.unsettled = Some(Unsettled { session: session.id(), moves, asked: 1 });
+                state.unknown = Some(UnknownCommit { session: session.id(), moves, attempts: 1 });
                 Err(error)
             }
         }
     }
 
     /// Applies the results of a commit. Calls `lost` for each rejected move.
-    fn named(&self, state: &mut State, moves: Vec<Moved>, generation: u64, answers: Vec<bool>, lost: impl Fn(MoveLocator)) {
+    fn apply_results(
+        &self,
+        state: &mut State,
+        moves: Vec<Moved>,
+        generation: u64,
+        responses: Vec<bool>,
+        lost: impl Fn(MoveLocator),
+    ) {
         let due = self.replicator.zones.now() + self.config.linger;
         let mut progress = self.progress.lock();
-        for (Moved { move_, shape }, is_named) in moves.into_iter().zip(answers) {
-            if is_named {
+        for (Moved { move_, shape }, is_referenced) in moves.into_iter().zip(responses) {
+            if is_referenced {
                 progress.moved += 1;
                 progress.bytes_moved += shape.stored_length();
                 let MoveLocator { chunk: id, from, to, .. } = move_;
-                state.waiting.push_back(Old { due, id, from, to: Some((to, shape)), generation, refused: 0 });
+                state.waiting.push_back(OldCopy { due, id, from, to: Some((to, shape)), generation, refused: 0 });
             } else {
                 progress.refused += 1;
                 lost(move_);
@@ -444,35 +452,35 @@ impl CompactionWorker {
     /// unreferenced unless the catalog has lost the move (P5). The catalog is queried to rule that out.
     async fn delete_due(&self, state: &mut State, zone: ZoneIndex) -> bool {
         let zones = &self.replicator.zones;
-        let Some(life) = zones.incarnation(zone) else { return false };
+        let Some(incarnation) = zones.incarnation(zone) else { return false };
         let now = zones.now();
         let count = state.waiting.iter().take(DELETES_MAX).take_while(|old| old.due <= now).count();
         // Copies of an earlier incarnation were lost with it.
-        let some: Vec<Old> = state.waiting.drain(..count).filter(|old| old.from.incarnation == life).collect();
+        let some: Vec<OldCopy> = state.waiting.drain(..count).filter(|old| old.from.incarnation == incarnation).collect();
         let (mut ready, mut later) = (Vec::new(), Vec::new());
-        let let_go = match self.let_go(zone, &some).await {
-            Ok(let_go) => let_go,
+        let released = match self.released(zone, &some).await {
+            Ok(released) => released,
             Err(error) => {
                 tracing::debug!(%error, %zone, "cannot check whether moved chunks are still referenced");
                 let due = zones.now() + self.config.linger;
-                state.waiting.extend(some.into_iter().map(|old| Old { due, ..old }));
+                state.waiting.extend(some.into_iter().map(|old| OldCopy { due, ..old }));
                 return false;
             }
         };
         // The other copies are referenced again, or their state is unknown. A sweep finds them if they are garbage.
-        for (mut old, _) in some.into_iter().zip(let_go).filter(|(_, is_let_go)| *is_let_go) {
+        for (mut old, _) in some.into_iter().zip(released).filter(|(_, is_released)| *is_released) {
             if self.is_replaced(zone, &mut old).await { ready.push(old) } else { later.push(old) }
         }
         let targets: Vec<(Locator, ChunkId)> = ready.iter().map(|old| (old.from.locator.clone(), old.id)).collect();
-        let answers = if targets.is_empty() { Vec::new() } else { zones.delete(zone, &targets).await };
+        let responses = if targets.is_empty() { Vec::new() } else { zones.delete(zone, &targets).await };
         let mut deleted = 0;
-        for (mut old, answer) in ready.into_iter().zip(answers) {
-            if crate::jobs::deletion::is_gone(&answer) {
+        for (mut old, response) in ready.into_iter().zip(responses) {
+            if crate::jobs::deletion::is_gone(&response) {
                 deleted += 1;
                 continue;
             }
             // Retry an offline or full zone indefinitely. A zone that cannot determine what it holds may never recover.
-            old.refused += u32::from(!matches!(answer, Err(ZoneError::Away(_) | ZoneError::PlaceAway(_) | ZoneError::Full(_))));
+            old.refused += u32::from(!matches!(response, Err(ZoneError::Away(_) | ZoneError::PlaceAway(_) | ZoneError::Full(_))));
             if old.refused < REFUSED_MAX {
                 later.push(old);
             }
@@ -480,46 +488,47 @@ impl CompactionWorker {
         self.progress.lock().deleted += deleted;
         let due = zones.now() + self.config.linger;
         let more = later.is_empty() && count == DELETES_MAX;
-        state.waiting.extend(later.into_iter().map(|old| Old { due, ..old }));
+        state.waiting.extend(later.into_iter().map(|old| OldCopy { due, ..old }));
         more
     }
 
     /// Returns, for each old copy, whether its record no longer references it and the generation is unchanged.
-    async fn let_go(&self, zone: ZoneIndex, some: &[Old]) -> PortResult<Vec<bool>> {
+    async fn released(&self, zone: ZoneIndex, some: &[OldCopy]) -> PortResult<Vec<bool>> {
         if some.is_empty() {
             return Ok(Vec::new());
         }
         let (records, _) = self.records(some.iter().map(|old| old.id.blob).collect()).await?;
         // Generations only increase. If this one matches after the read, it also matched during the read.
         let generation = self.replicator.catalog.generation().await?;
-        let is_let_go = |old: &Old| {
+        let is_released = |old: &OldCopy| {
             let chunk = records.get(&old.id.blob).and_then(|blob| blob.chunk(old.id.ordinal));
-            let names_another =
-                chunk.and_then(|chunk| chunk.replicas.get(zone.get())).is_some_and(|named| named.as_ref() != Some(&old.from));
-            old.generation == generation && names_another
+            let references_another = chunk
+                .and_then(|chunk| chunk.replicas.get(zone.get()))
+                .is_some_and(|referenced| referenced.as_ref() != Some(&old.from));
+            old.generation == generation && references_another
         };
-        Ok(some.iter().map(is_let_go).collect())
+        Ok(some.iter().map(is_released).collect())
     }
 
     /// Whether the replacement has just been read and verified in full (B1), or is no longer referenced. Until then the old copy
     /// is kept.
-    async fn is_replaced(&self, zone: ZoneIndex, old: &mut Old) -> bool {
+    async fn is_replaced(&self, zone: ZoneIndex, old: &mut OldCopy) -> bool {
         let Some((to, shape)) = &old.to else { return true };
-        self.keep_pace(shape.stored_length()).await;
+        self.throttle(shape.stored_length()).await;
         // At shutdown, leave the copy to the garbage collector. In a hung zone, each read would take a full deadline.
         if self.stop.is_set() || self.replicator.zones.admit_read(zone) == Admission::Skip {
             return false;
         }
         match copy::read_shaped(&self.replicator.zones, zone, to, old.id, *shape).await {
             Ok(_) => {}
-            Err(CopyError::Damaged(_)) => {
+            Err(CopyError::Corrupt(_)) => {
                 let Ok(fresh) = self.replicator.catalog.blob(old.id.blob).await else { return false };
                 let fresh = fresh.filter(|blob| !blob.condemned);
-                let named = fresh.as_ref().and_then(|blob| blob.chunk(old.id.ordinal)?.replicas.get(zone.get())?.as_ref());
-                if named == Some(to) {
-                    let report = DamageReport { id: old.id, zone, incarnation: to.incarnation, locator: to.locator.clone() };
-                    if !self.replicator.damage.lock().knows(&report) {
-                        self.replicator.report_damage(report);
+                let referenced = fresh.as_ref().and_then(|blob| blob.chunk(old.id.ordinal)?.replicas.get(zone.get())?.as_ref());
+                if referenced == Some(to) {
+                    let report = CorruptionReport { id: old.id, zone, incarnation: to.incarnation, locator: to.locator.clone() };
+                    if !self.replicator.corruption.lock().knows(&report) {
+                        self.replicator.report_corruption(report);
                     }
                     return false;
                 }

@@ -10,7 +10,7 @@ use crate::catalog_port::Replica;
 
 /// A copy that failed verification or is missing from its zone.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct DamageReport {
+pub struct CorruptionReport {
     /// The chunk.
     pub id: ChunkId,
     /// The zone.
@@ -21,7 +21,7 @@ pub struct DamageReport {
     pub locator: Locator,
 }
 
-impl DamageReport {
+impl CorruptionReport {
     /// The copy as the blob's record references it.
     #[must_use]
     pub fn replica(&self) -> Replica {
@@ -30,15 +30,15 @@ impl DamageReport {
 }
 
 #[derive(Debug)]
-pub(crate) struct DamageQueue {
+pub(crate) struct CorruptionQueue {
     most: usize,
-    order: VecDeque<DamageReport>,
-    waiting: BTreeSet<DamageReport>,
+    order: VecDeque<CorruptionReport>,
+    waiting: BTreeSet<CorruptionReport>,
     /// Reports that were already counted. A locator is never reused (B7), so each copy counts once.
-    counted: BTreeSet<DamageReport>,
+    counted: BTreeSet<CorruptionReport>,
 }
 
-impl DamageQueue {
+impl CorruptionQueue {
     /// Creates a queue that holds up to `most` waiting reports and remembers as many counted ones.
     pub(crate) fn new(most: usize) -> Self {
         Self { most: most.max(1), order: VecDeque::new(), waiting: BTreeSet::new(), counted: BTreeSet::new() }
@@ -46,7 +46,7 @@ impl DamageQueue {
 
     /// Adds a report and returns whether to count it. A full queue leaves the copy to the scrub, which finds it again. Copies
     /// beyond the limit are counted at every report.
-    pub(crate) fn report(&mut self, report: DamageReport) -> bool {
+    pub(crate) fn report(&mut self, report: CorruptionReport) -> bool {
         if self.order.len() < self.most && self.waiting.insert(report.clone()) {
             self.order.push_back(report.clone());
         }
@@ -54,17 +54,17 @@ impl DamageQueue {
     }
 
     /// Whether this copy is remembered as reported.
-    pub(crate) fn knows(&self, report: &DamageReport) -> bool {
+    pub(crate) fn knows(&self, report: &CorruptionReport) -> bool {
         self.counted.contains(report)
     }
 
-    /// The oldest reports. They stay queued until [`DamageQueue::done`].
-    pub(crate) fn first(&self, most: usize) -> Vec<DamageReport> {
+    /// The oldest reports. They stay queued until [`CorruptionQueue::done`].
+    pub(crate) fn first(&self, most: usize) -> Vec<CorruptionReport> {
         self.order.iter().take(most).cloned().collect()
     }
 
     /// Removes a report that has been handled.
-    pub(crate) fn done(&mut self, report: &DamageReport) {
+    pub(crate) fn done(&mut self, report: &CorruptionReport) {
         if self.waiting.remove(report) {
             // Reports are usually handled in order.
             if self.order.front() == Some(report) {
@@ -86,15 +86,15 @@ mod tests {
 
     use super::*;
 
-    fn report(ordinal: u32) -> DamageReport {
+    fn report(ordinal: u32) -> CorruptionReport {
         let id = ChunkId { blob: BlobId { session: SessionId(1), counter: 1 }, ordinal };
         let locator = Locator::new(vec![ordinal as u8].into()).unwrap();
-        DamageReport { id, zone: ZoneIndex::ALL[0], incarnation: Incarnation(1), locator }
+        CorruptionReport { id, zone: ZoneIndex::ALL[0], incarnation: Incarnation(1), locator }
     }
 
     #[test]
-    fn a_copy_waits_and_counts_once_and_stays_until_it_is_seen_to() {
-        let mut queue = DamageQueue::new(3);
+    fn a_report_is_queued_and_counted_once_until_handled() {
+        let mut queue = CorruptionQueue::new(3);
         assert_eq!([1, 2, 1, 1, 2].map(|ordinal| queue.report(report(ordinal))), [true, true, false, false, false]);
         assert_eq!((queue.len(), queue.first(1)), (2, vec![report(1)]));
         assert_eq!(queue.first(9), [report(1), report(2)], "peeking removes nothing");

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 use crate::catalog_port::{Blob, DuePage, PortResult};
 use crate::jobs::leases::Work;
-use crate::jobs::rate_limit::RisingPace;
+use crate::jobs::rate_limit::RisingRateLimiter;
 use crate::replicator::Replicator;
 use crate::tasks::{Pauses, Stop, run_rounds};
 
@@ -59,10 +59,10 @@ pub struct CondemnedProgress {
 const BATCHES_PER_SECOND: u64 = 8;
 
 /// The position in one zone's part of the queue.
-struct Walk {
+struct Scan {
     /// The cursor of the next page.
     from: Option<Bytes>,
-    pace: RisingPace,
+    limiter: RisingRateLimiter,
 }
 
 /// The state at the time when a page was listed.
@@ -79,7 +79,7 @@ struct Listed {
 pub struct CondemnedWorker {
     replicator: Arc<Replicator>,
     config: CondemnedConfig,
-    walks: [tokio::sync::Mutex<Walk>; ZONE_COUNT],
+    walks: [tokio::sync::Mutex<Scan>; ZONE_COUNT],
     progress: Mutex<CondemnedProgress>,
     stop: Stop,
 }
@@ -97,16 +97,17 @@ pub fn places_in(blob: &Blob, zone: ZoneIndex, incarnation: Incarnation) -> Vec<
 
 /// Whether the result of a delete shows that the chunk no longer exists.
 #[must_use]
-pub fn is_gone(answer: &Result<(), ZoneError>) -> bool {
+pub fn is_gone(response: &Result<(), ZoneError>) -> bool {
     // After a mismatch (B7) the locator belongs to another chunk, so this chunk is gone.
-    matches!(answer, Ok(()) | Err(ZoneError::NotFound | ZoneError::Mismatch(_)))
+    matches!(response, Ok(()) | Err(ZoneError::NotFound | ZoneError::Mismatch(_)))
 }
 
 impl CondemnedWorker {
     /// Creates a worker. Several gateways can safely delete at the same time.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: CondemnedConfig) -> Self {
-        let walks = ZoneIndex::ALL.map(|_| Walk { from: None, pace: RisingPace::new(config.deletes_per_second) }.into());
+        let walks =
+            ZoneIndex::ALL.map(|_| Scan { from: None, limiter: RisingRateLimiter::new(config.deletes_per_second) }.into());
         Self { replicator, config, walks, progress: Mutex::new(CondemnedProgress::default()), stop: Stop::default() }
     }
 
@@ -118,7 +119,7 @@ impl CondemnedWorker {
 
     /// Runs until shutdown, independently for each zone.
     pub async fn run(&self, shutdown: watch::Receiver<bool>) {
-        self.stop.heed(shutdown.clone());
+        self.stop.watch(shutdown.clone());
         let pauses = Pauses { busy: Duration::ZERO, idle: self.config.idle_pause };
         let waits = "deletion of unreferenced blobs is paused until the catalog is available";
         join_all(ZoneIndex::ALL.map(|zone| run_rounds(shutdown.clone(), pauses, waits, move || self.tick_zone(zone)))).await;
@@ -132,8 +133,8 @@ impl CondemnedWorker {
 
     /// Processes one page for a zone. Returns whether more work is ready.
     async fn tick_zone(&self, zone: ZoneIndex) -> PortResult<bool> {
-        let Some(walk) = self.walks.get(zone.get()) else { return Ok(false) };
-        let mut walk = walk.lock().await;
+        let Some(scan) = self.walks.get(zone.get()) else { return Ok(false) };
+        let mut scan = scan.lock().await;
         if !self.replicator.does(Work::Condemned(zone)).await? {
             self.note_overdue(zone, Duration::ZERO);
             return Ok(false);
@@ -143,7 +144,7 @@ impl CondemnedWorker {
         let current = incarnations.get(zone.get()).copied();
         let present = self.replicator.zones.incarnation(zone).filter(|own| Some(*own) == current);
         let (confirmed, unconfirmed) = if let Some(incarnation) = present {
-            self.page(zone, incarnation, &mut walk).await?
+            self.page(zone, incarnation, &mut scan).await?
         } else {
             self.note_overdue(zone, Duration::ZERO);
             (0, None)
@@ -155,7 +156,7 @@ impl CondemnedWorker {
         if let Some(slot) = progress.confirmed.get_mut(zone.get()) {
             *slot += confirmed;
         }
-        Ok(walk.from.is_some() || confirmed > 0)
+        Ok(scan.from.is_some() || confirmed > 0)
     }
 
     fn note_overdue(&self, zone: ZoneIndex, overdue: Duration) {
@@ -164,15 +165,15 @@ impl CondemnedWorker {
         }
     }
 
-    async fn page(&self, zone: ZoneIndex, incarnation: Incarnation, walk: &mut Walk) -> PortResult<(u64, Option<u64>)> {
+    async fn page(&self, zone: ZoneIndex, incarnation: Incarnation, scan: &mut Scan) -> PortResult<(u64, Option<u64>)> {
         let catalog = &self.replicator.catalog;
         let generation = catalog.generation().await?;
-        let DuePage { page, overdue } = catalog.condemned_due(zone, walk.from.take(), self.config.page).await?;
-        walk.from = page.next;
+        let DuePage { page, overdue } = catalog.condemned_due(zone, scan.from.take(), self.config.page).await?;
+        scan.from = page.next;
         self.note_overdue(zone, overdue);
         let blobs: Vec<&Blob> = page.blobs.iter().filter(|blob| blob.condemned).map(Arc::as_ref).collect();
         let listed = Listed { generation, at: self.replicator.zones.now(), overdue };
-        let gone = self.delete(zone, incarnation, &blobs, &mut walk.pace, listed).await;
+        let gone = self.delete(zone, incarnation, &blobs, &mut scan.limiter, listed).await;
         let confirmed: Vec<BlobId> = blobs.iter().zip(gone).filter_map(|(blob, gone)| gone.then_some(blob.id)).collect();
         let count = confirmed.len() as u64;
         let unconfirmed = blobs.len() as u64 - count;
@@ -189,7 +190,7 @@ impl CondemnedWorker {
         zone: ZoneIndex,
         incarnation: Incarnation,
         blobs: &[&Blob],
-        pace: &mut RisingPace,
+        limiter: &mut RisingRateLimiter,
         listed: Listed,
     ) -> Vec<bool> {
         let mut gone = vec![true; blobs.len()];
@@ -201,19 +202,19 @@ impl CondemnedWorker {
                 owners.push(owner);
             }
         }
-        let mut answers = Vec::with_capacity(places.len());
+        let mut responses = Vec::with_capacity(places.len());
         let mut rest = places.as_slice();
         // A page can take minutes. If it is abandoned, the blobs deleted so far are still confirmed.
-        while let Some(count) = self.next_batch(zone, pace, listed, rest.len()).await {
+        while let Some(count) = self.next_batch(zone, limiter, listed, rest.len()).await {
             let (batch, later) = rest.split_at(count);
-            let answered = self.replicator.zones.delete(zone, batch).await;
+            let results = self.replicator.zones.delete(zone, batch).await;
             if let Some(count) = self.progress.lock().chunks_deleted.get_mut(zone.get()) {
-                *count += answered.iter().filter(|answer| answer.is_ok()).count() as u64;
+                *count += results.iter().filter(|response| response.is_ok()).count() as u64;
             }
-            answers.extend(answered.iter().map(is_gone));
+            responses.extend(results.iter().map(is_gone));
             rest = later;
         }
-        for (owner, is_gone) in owners.iter().zip(answers.into_iter().chain(std::iter::repeat(false))) {
+        for (owner, is_gone) in owners.iter().zip(responses.into_iter().chain(std::iter::repeat(false))) {
             if let Some(gone) = gone.get_mut(*owner) {
                 *gone &= is_gone;
             }
@@ -223,7 +224,7 @@ impl CondemnedWorker {
 
     /// Waits for the rate limit and returns the size of the next batch. Returns `None` if no chunks are left, at shutdown, or if
     /// the catalog may have lost the commits that marked them for deletion (P5).
-    async fn next_batch(&self, zone: ZoneIndex, pace: &mut RisingPace, listed: Listed, left: usize) -> Option<usize> {
+    async fn next_batch(&self, zone: ZoneIndex, limiter: &mut RisingRateLimiter, listed: Listed, left: usize) -> Option<usize> {
         if left == 0 {
             return None;
         }
@@ -232,8 +233,8 @@ impl CondemnedWorker {
         if zones.has_space_to_spare(zone).await {
             let now = zones.now();
             let waited = listed.overdue + now.saturating_sub(listed.at);
-            count = usize::try_from(pace.per_second(waited) / BATCHES_PER_SECOND).unwrap_or(count).clamp(1, count);
-            self.stop.sleep(pace.take(now, waited, count as u64)).await;
+            count = usize::try_from(limiter.per_second(waited) / BATCHES_PER_SECOND).unwrap_or(count).clamp(1, count);
+            self.stop.sleep(limiter.take(now, waited, count as u64)).await;
         }
         let may_go_on =
             !self.stop.is_set() && self.replicator.catalog.generation().await.is_ok_and(|now| now == listed.generation);

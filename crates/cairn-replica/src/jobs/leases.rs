@@ -16,10 +16,10 @@ use parking_lot::Mutex;
 use crate::catalog_port::{BlobCatalog, PortResult};
 
 /// The interval between lease checks, whether or not the lease is held.
-const ASK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a remote gateway leaves a zone's job to local gateways, which avoids traffic between datacentres.
-const NEAR_FIRST: Duration = Duration::from_secs(30);
+const LOCAL_PRIORITY: Duration = Duration::from_secs(30);
 
 /// A background job. A job that works within one zone has one lease per zone, so that a nearby gateway can run it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,7 +68,7 @@ impl Work {
 
 /// The result of the last check of a lease.
 #[derive(Debug, Clone, Copy)]
-struct Asked {
+struct LeaseCheck {
     at: Duration,
     /// When a remote gateway started to wait for the lease.
     since: Duration,
@@ -78,9 +78,9 @@ struct Asked {
 
 /// The last known state of each lease.
 #[derive(Debug, Default)]
-pub(crate) struct Works(Mutex<BTreeMap<Work, Asked>>);
+pub(crate) struct JobLeases(Mutex<BTreeMap<Work, LeaseCheck>>);
 
-impl Works {
+impl JobLeases {
     /// Whether `session` holds the job's lease. Acquires or confirms it if the last check is too old. `home` is the gateway's zone.
     pub(crate) async fn check(
         &self,
@@ -91,28 +91,28 @@ impl Works {
         now: Duration,
     ) -> PortResult<bool> {
         let before = self.0.lock().get(&work).copied();
-        if let Some(asked) = before.filter(|asked| asked.session == session && now.saturating_sub(asked.at) < ASK_EVERY) {
-            return Ok(asked.is_ours);
+        if let Some(last) = before.filter(|last| last.session == session && now.saturating_sub(last.at) < CHECK_INTERVAL) {
+            return Ok(last.is_ours);
         }
-        let since = before.map_or(now, |asked| asked.since);
+        let since = before.map_or(now, |last| last.since);
         // Release the previous session's lease. If that session has expired, another gateway may get the lease first.
-        let replaced = before.filter(|asked| asked.is_ours && asked.session != session);
-        if let Some(Asked { session: Some(old), .. }) = replaced {
+        let replaced = before.filter(|last| last.is_ours && last.session != session);
+        if let Some(LeaseCheck { session: Some(old), .. }) = replaced {
             catalog.leave_work(work.lease(), old).await?;
         }
         let is_home = work.zone().is_none_or(|zone| zone == home);
         // Local gateways get priority at startup and whenever a remote gateway has released the lease.
         let since = if replaced.is_some() && !is_home { now } else { since };
         let is_ours = match session {
-            Some(session) if is_home || now.saturating_sub(since) >= NEAR_FIRST => {
+            Some(session) if is_home || now.saturating_sub(since) >= LOCAL_PRIORITY => {
                 catalog.take_work(work.lease(), session).await?
             }
             _ => false,
         };
-        if before.is_some_and(|asked| asked.is_ours) != is_ours {
+        if before.is_some_and(|last| last.is_ours) != is_ours {
             tracing::info!(lease = work.lease(), is_ours, "the lease of a background job changed owner");
         }
-        self.0.lock().insert(work, Asked { at: now, since, session, is_ours });
+        self.0.lock().insert(work, LeaseCheck { at: now, since, session, is_ours });
         Ok(is_ours)
     }
 }

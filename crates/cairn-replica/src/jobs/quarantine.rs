@@ -50,12 +50,12 @@ use tokio::sync::watch;
 
 use crate::catalog_port::{Blob, PerZone, PortResult};
 use crate::data_path::copy::{self, CopyError};
-use crate::jobs::corruption_queue::DamageReport;
+use crate::jobs::corruption_queue::CorruptionReport;
 use crate::jobs::leases::Work;
-use crate::jobs::rate_limit::Pace;
-use crate::replicator::{LeftOut, Replicator};
+use crate::jobs::rate_limit::RateLimiter;
+use crate::replicator::{DisabledRule, Replicator};
 use crate::tasks::{Pauses, Stop, run_rounds};
-use tracker::{Cases, Rules, Seen};
+use tracker::{ScanLimits, ScanResult, Tracker};
 
 /// Limits and timing of the scans of quarantined volumes.
 #[derive(Debug, Clone)]
@@ -65,11 +65,11 @@ pub struct SuspectsConfig {
     /// Blobs per page.
     pub page: usize,
     /// The maximum number of volumes per scan. With fewer, each is released sooner. With more, fewer scans are needed.
-    pub places_max: usize,
+    pub volumes_max: usize,
     /// The scan pauses while this many corruption reports await repair.
-    pub damage_max: usize,
+    pub reports_max: usize,
     /// How long an unavailable copy is retried before its volume is left to another scan.
-    pub patience: Duration,
+    pub read_timeout: Duration,
     /// The initial backoff before a volume is rescanned after a failed check or release. It doubles each time.
     pub pause_min: Duration,
     /// The maximum backoff.
@@ -83,9 +83,9 @@ impl Default for SuspectsConfig {
         Self {
             bytes_per_second: 16 * 1024 * 1024,
             page: 256,
-            places_max: 8,
-            damage_max: 1_024,
-            patience: Duration::from_secs(300),
+            volumes_max: 8,
+            reports_max: 1_024,
+            read_timeout: Duration::from_secs(300),
             pause_min: Duration::from_secs(60),
             pause_max: Duration::from_secs(24 * 3_600),
             idle_pause: Duration::from_secs(10),
@@ -115,14 +115,14 @@ pub struct SuspectsProgress {
 }
 
 /// The cost of scanning a blob record, in bytes of the rate limit.
-const LOOK_BYTES: u64 = 1024;
+const SCAN_COST_BYTES: u64 = 1024;
 
 /// The job that verifies and releases quarantined volumes.
 pub struct SuspectsWorker {
     replicator: Arc<Replicator>,
     config: SuspectsConfig,
-    cases: PerZone<tokio::sync::Mutex<Cases>>,
-    pace: Mutex<Pace>,
+    tracker: PerZone<tokio::sync::Mutex<Tracker>>,
+    limiter: Mutex<RateLimiter>,
     progress: Mutex<SuspectsProgress>,
     stop: Stop,
 }
@@ -131,12 +131,12 @@ impl SuspectsWorker {
     /// Creates a worker. It reports corrupt copies to the repair worker of the same gateway.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: SuspectsConfig) -> Self {
-        let pace = Pace::new(config.bytes_per_second, config.bytes_per_second);
+        let limiter = RateLimiter::new(config.bytes_per_second, config.bytes_per_second);
         Self {
             replicator,
             config,
-            cases: PerZone::default(),
-            pace: Mutex::new(pace),
+            tracker: PerZone::default(),
+            limiter: Mutex::new(limiter),
             progress: Mutex::default(),
             stop: Stop::default(),
         }
@@ -152,111 +152,119 @@ impl SuspectsWorker {
 
     /// Runs until shutdown, independently for each zone.
     pub async fn run(&self, shutdown: watch::Receiver<bool>) {
-        self.stop.heed(shutdown.clone());
+        self.stop.watch(shutdown.clone());
         let pauses = Pauses { busy: Duration::ZERO, idle: self.config.idle_pause };
         let waits = "the check of quarantined volumes is paused until the catalog is available";
         join_all(ZoneIndex::ALL.map(|zone| run_rounds(shutdown.clone(), pauses, waits, move || self.tick(zone)))).await;
     }
 
-    fn rules(&self) -> Rules {
-        let SuspectsConfig { places_max, patience, pause_min, pause_max, .. } = self.config;
-        Rules { places_max, patience, pause_min, pause_max }
+    fn limits(&self) -> ScanLimits {
+        let SuspectsConfig { volumes_max, read_timeout, pause_min, pause_max, .. } = self.config;
+        ScanLimits { volumes_max, read_timeout, pause_min, pause_max }
     }
 
-    async fn keep_pace(&self, bytes: u64) {
-        let pause = self.pace.lock().take(self.replicator.zones.now(), bytes);
+    async fn throttle(&self, bytes: u64) {
+        let pause = self.limiter.lock().take(self.replicator.zones.now(), bytes);
         self.stop.sleep(pause).await;
     }
 
     /// Scans one page of blobs for the zone's quarantined volumes, and releases those that a full scan has cleared. Returns
     /// whether the scan continues.
     pub async fn tick(&self, zone: ZoneIndex) -> PortResult<bool> {
-        let Some(cases) = self.cases.get(zone.get()) else { return Ok(false) };
-        let mut cases = cases.lock().await;
+        let Some(tracker) = self.tracker.get(zone.get()) else { return Ok(false) };
+        let mut tracker = tracker.lock().await;
         let zones = &self.replicator.zones;
         let suspects = zones.suspects(zone);
         if suspects.is_empty() || !self.replicator.does(Work::Suspects(zone)).await? {
-            *cases = Cases::default();
+            *tracker = Tracker::default();
             return Ok(false);
         }
         let incarnations = self.replicator.refresh_incarnations().await?;
         // No record references an incarnation that the catalog does not know yet.
-        let Some(life) = zones.incarnation(zone).filter(|life| incarnations.get(zone.get()) == Some(life)) else {
+        let Some(incarnation) = zones.incarnation(zone).filter(|incarnation| incarnations.get(zone.get()) == Some(incarnation))
+        else {
             return Ok(false);
         };
-        cases.keep(life, &suspects);
-        if cases.ask_for_sessions(&suspects, zones.now()) {
+        tracker.keep(incarnation, &suspects);
+        if tracker.needs_sessions(&suspects, zones.now()) {
             let mut view = self.replicator.catalog.close_dead_sessions().await?;
-            if self.replicator.leaves_out(LeftOut::OpenWriters) {
+            if self.replicator.disables(DisabledRule::OpenWriters) {
                 view.open.clear();
             }
-            cases.begin(&suspects, &view, zones.now(), &self.rules());
+            tracker.begin(&suspects, &view, zones.now(), &self.limits());
         }
-        Ok(cases.is_walking() && self.walk(&mut cases, zone, life).await?)
+        Ok(tracker.is_scanning() && self.scan(&mut tracker, zone, incarnation).await?)
     }
 
     /// Scans one page. Returns whether more pages remain.
-    async fn walk(&self, cases: &mut Cases, zone: ZoneIndex, life: Incarnation) -> PortResult<bool> {
-        if self.replicator.damage.lock().len() >= self.config.damage_max {
+    async fn scan(&self, tracker: &mut Tracker, zone: ZoneIndex, incarnation: Incarnation) -> PortResult<bool> {
+        if self.replicator.corruption.lock().len() >= self.config.reports_max {
             return Ok(false);
         }
-        let page = self.replicator.catalog.blobs(cases.after(), self.config.page).await?;
-        self.keep_pace(LOOK_BYTES * page.blobs.len() as u64).await;
-        let Some(named) = self.named_there(cases, zone, life, &page.blobs) else { return Ok(false) };
-        for (blob, named) in page.blobs.iter().zip(named) {
-            for (ordinal, place) in named {
-                if cases.reads(place) && !self.look_at(cases, zone, place, blob, ordinal).await? {
+        let page = self.replicator.catalog.blobs(tracker.after(), self.config.page).await?;
+        self.throttle(SCAN_COST_BYTES * page.blobs.len() as u64).await;
+        let Some(referenced) = self.copies_in_volumes(tracker, zone, incarnation, &page.blobs) else { return Ok(false) };
+        for (blob, referenced) in page.blobs.iter().zip(referenced) {
+            for (ordinal, volume) in referenced {
+                if tracker.reads(volume) && !self.verify_copy(tracker, zone, volume, blob, ordinal).await? {
                     return Ok(false);
                 }
             }
-            cases.passed(blob.id);
+            tracker.passed(blob.id);
             self.progress.lock().blobs += 1;
         }
         let is_last = page.next.is_none() || page.blobs.is_empty();
-        if !is_last && cases.reads_any() {
+        if !is_last && tracker.reads_any() {
             return Ok(true);
         }
         // Generations only increase. If this one matches after the last page, it matched for all pages.
         let generation = self.replicator.catalog.generation().await?;
         self.progress.lock().walks += u64::from(is_last);
-        for place in cases.end(generation, self.replicator.zones.now(), &self.rules()) {
-            self.acquit(cases, zone, place).await;
+        for volume in tracker.end(generation, self.replicator.zones.now(), &self.limits()) {
+            self.acquit(tracker, zone, volume).await;
         }
         Ok(false)
     }
 
     /// For each blob, the ordinals and volumes of its copies in the scanned volumes. Returns `None` if the zone may have been
     /// offline, because it then reports no quarantine.
-    fn named_there(
+    fn copies_in_volumes(
         &self,
-        cases: &Cases,
+        tracker: &Tracker,
         zone: ZoneIndex,
-        life: Incarnation,
+        incarnation: Incarnation,
         blobs: &[Arc<Blob>],
     ) -> Option<Vec<Vec<(u32, u32)>>> {
         let zones = &self.replicator.zones;
         let of_blob = |blob: &Arc<Blob>| {
-            let named = blob.numbered_chunks().filter_map(|(ordinal, chunk)| {
+            let referenced = blob.numbered_chunks().filter_map(|(ordinal, chunk)| {
                 let replica = chunk.replicas.get(zone.get())?.as_ref()?;
-                let place = zones.suspect_of(zone, &replica.locator)?;
-                cases.reads(place).then_some((ordinal, place))
+                let volume = zones.suspect_of(zone, &replica.locator)?;
+                tracker.reads(volume).then_some((ordinal, volume))
             });
-            named.collect()
+            referenced.collect()
         };
-        let named = blobs.iter().map(of_blob).collect();
-        (zones.incarnation(zone) == Some(life) && cases.are_among(&zones.suspects(zone))).then_some(named)
+        let referenced = blobs.iter().map(of_blob).collect();
+        (zones.incarnation(zone) == Some(incarnation) && tracker.are_among(&zones.suspects(zone))).then_some(referenced)
     }
 
     /// Verifies one copy. Returns `false` if it must be retried later.
-    async fn look_at(&self, cases: &mut Cases, zone: ZoneIndex, place: u32, blob: &Blob, ordinal: u32) -> PortResult<bool> {
+    async fn verify_copy(
+        &self,
+        tracker: &mut Tracker,
+        zone: ZoneIndex,
+        volume: u32,
+        blob: &Blob,
+        ordinal: u32,
+    ) -> PortResult<bool> {
         let zones = &self.replicator.zones;
         let Some(chunk) = blob.chunk(ordinal) else { return Ok(true) };
         let Some(replica) = chunk.replicas.get(zone.get()).and_then(Option::as_ref) else { return Ok(true) };
-        if self.replicator.leaves_out(LeftOut::Looking) {
+        if self.replicator.disables(DisabledRule::QuarantineScan) {
             return Ok(true);
         }
         let bytes = blob.shape(chunk).map_or(0, ChunkShape::stored_length);
-        self.keep_pace(bytes).await;
+        self.throttle(bytes).await;
         if self.stop.is_set() {
             return Ok(false);
         }
@@ -266,38 +274,40 @@ impl SuspectsWorker {
                 progress.copies_good += 1;
                 progress.bytes += bytes;
             }
-            Err(CopyError::Damaged(_)) => {
+            Err(CopyError::Corrupt(_)) => {
                 let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
-                let report = DamageReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
+                let report = CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
                 // The page may be minutes old. If the catalog is unavailable, the copy counts as unchecked.
                 let fresh = self.replicator.catalog.blob(blob.id).await?;
-                if self.replicator.report_if_named(fresh.as_deref(), vec![report]) {
+                if self.replicator.report_if_referenced(fresh.as_deref(), vec![report]) {
                     self.progress.lock().copies_damaged += 1;
-                    cases.found(place, Seen::Damaged);
+                    tracker.found(volume, ScanResult::Corrupt);
                 }
             }
-            Err(_) if self.replicator.leaves_out(LeftOut::Unread) => {}
-            Err(CopyError::Away(_)) if cases.unanswered(place, zones.now(), &self.rules()) => return Ok(false),
+            Err(_) if self.replicator.disables(DisabledRule::Unread) => {}
+            Err(CopyError::Unavailable(_)) if tracker.timed_out_should_retry(volume, zones.now(), &self.limits()) => {
+                return Ok(false);
+            }
             Err(error) => {
-                tracing::debug!(%zone, place, %error, "cannot read a copy in a quarantined volume");
+                tracing::debug!(%zone, volume, %error, "cannot read a copy in a quarantined volume");
                 self.progress.lock().copies_unread += 1;
-                cases.found(place, Seen::Unread);
+                tracker.found(volume, ScanResult::Unread);
             }
         }
         Ok(true)
     }
 
-    async fn acquit(&self, cases: &mut Cases, zone: ZoneIndex, place: u32) {
-        match self.replicator.zones.acquit(zone, place).await {
+    async fn acquit(&self, tracker: &mut Tracker, zone: ZoneIndex, volume: u32) {
+        match self.replicator.zones.acquit(zone, volume).await {
             Ok(()) => {
-                tracing::info!(%zone, place, "verified a quarantined volume; it accepts writes again");
+                tracing::info!(%zone, volume, "verified a quarantined volume; it accepts writes again");
                 self.progress.lock().acquitted += 1;
-                cases.acquitted(place);
+                tracker.acquitted(volume);
             }
             Err(error) => {
                 // The release may have succeeded, and the volume may lose data again before a retry. Only a new scan is safe.
-                tracing::warn!(%zone, place, %error, "cannot release a verified volume from quarantine; it will be scanned again");
-                cases.put_off(place, self.replicator.zones.now(), &self.rules());
+                tracing::warn!(%zone, volume, %error, "cannot release a verified volume from quarantine; it will be scanned again");
+                tracker.back_off(volume, self.replicator.zones.now(), &self.limits());
             }
         }
     }

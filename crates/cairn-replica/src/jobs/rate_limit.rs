@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Enforces an average rate and allows a burst.
 #[derive(Debug, Clone)]
-pub struct Pace {
+pub struct RateLimiter {
     rate_per_second: u64,
     burst: u64,
     /// May be negative, which admits an operation that is larger than the burst.
@@ -12,7 +12,7 @@ pub struct Pace {
     updated: Duration,
 }
 
-impl Pace {
+impl RateLimiter {
     /// Creates a limiter that gains `rate_per_second` tokens per second (at least 1) and stores up to `burst`.
     #[must_use]
     pub fn new(rate_per_second: u64, burst: u64) -> Self {
@@ -52,26 +52,26 @@ impl Pace {
 
 /// A rate limiter for a queue that clients fill. The rate rises with the age of the backlog, so no load can outrun it (ADR 22).
 #[derive(Debug, Clone)]
-pub(crate) struct RisingPace {
-    at_first_per_second: u64,
+pub(crate) struct RisingRateLimiter {
+    initial_per_second: u64,
     /// Its tokens are nanoseconds. An item costs fewer of them as the rate rises.
-    time: Pace,
+    time: RateLimiter,
 }
 
-impl RisingPace {
+impl RisingRateLimiter {
     const DOUBLING_SECONDS: u64 = 7 * 60;
     const SECOND_NANOSECONDS: u64 = 1_000_000_000;
 
     /// Starts at this many items per second (at least 1), with a burst of one second.
-    pub(crate) fn new(at_first_per_second: u64) -> Self {
-        let time = Pace::new(Self::SECOND_NANOSECONDS, Self::SECOND_NANOSECONDS);
-        Self { at_first_per_second: at_first_per_second.max(1), time }
+    pub(crate) fn new(initial_per_second: u64) -> Self {
+        let time = RateLimiter::new(Self::SECOND_NANOSECONDS, Self::SECOND_NANOSECONDS);
+        Self { initial_per_second: initial_per_second.max(1), time }
     }
 
     /// The rate for a backlog of this age. It doubles every seven minutes and rises linearly in between.
     pub(crate) fn per_second(&self, waited: Duration) -> u64 {
         let doublings = u32::try_from(waited.as_secs() / Self::DOUBLING_SECONDS).unwrap_or(u32::MAX);
-        let doubled = self.at_first_per_second.saturating_mul(2_u64.saturating_pow(doublings));
+        let doubled = self.initial_per_second.saturating_mul(2_u64.saturating_pow(doublings));
         doubled.saturating_add(doubled.saturating_mul(waited.as_secs() % Self::DOUBLING_SECONDS) / Self::DOUBLING_SECONDS)
     }
 
@@ -87,45 +87,48 @@ mod tests {
 
     #[test]
     fn a_burst_passes_and_the_rate_holds() {
-        let mut pace = Pace::new(100, 50);
-        assert_eq!(pace.take(Duration::ZERO, 50), Duration::ZERO);
-        assert_eq!(pace.take(Duration::ZERO, 100), Duration::from_secs(1));
-        assert_eq!(pace.take(Duration::from_secs(1), 100), Duration::from_secs(1));
-        assert!(!pace.try_take(Duration::from_secs(2), 1));
-        assert!(pace.try_take(Duration::from_millis(2_010), 1));
+        let mut limiter = RateLimiter::new(100, 50);
+        assert_eq!(limiter.take(Duration::ZERO, 50), Duration::ZERO);
+        assert_eq!(limiter.take(Duration::ZERO, 100), Duration::from_secs(1));
+        assert_eq!(limiter.take(Duration::from_secs(1), 100), Duration::from_secs(1));
+        assert!(!limiter.try_take(Duration::from_secs(2), 1));
+        assert!(limiter.try_take(Duration::from_millis(2_010), 1));
     }
 
     #[test]
-    fn a_rising_pace_doubles_every_seven_minutes() {
-        let mut pace = RisingPace::new(100);
-        let rates = [0, 210, 420, 840].map(|seconds| pace.per_second(Duration::from_secs(seconds)));
+    fn a_rising_rate_doubles_every_seven_minutes() {
+        let mut limiter = RisingRateLimiter::new(100);
+        let rates = [0, 210, 420, 840].map(|seconds| limiter.per_second(Duration::from_secs(seconds)));
         assert_eq!(rates, [100, 150, 200, 400]);
-        assert_eq!(pace.take(Duration::ZERO, Duration::from_mins(7), 600), Duration::from_secs(2), "a second was saved");
-        assert_eq!(pace.take(Duration::from_secs(2), Duration::MAX, 1_000_000), Duration::ZERO);
+        assert_eq!(limiter.take(Duration::ZERO, Duration::from_mins(7), 600), Duration::from_secs(2), "a second was saved");
+        assert_eq!(limiter.take(Duration::from_secs(2), Duration::MAX, 1_000_000), Duration::ZERO);
     }
 
     #[test]
     fn under_steady_load_the_rate_settles_at_that_of_the_load() {
         const ARRIVING_PER_SECOND: u64 = 3200;
-        let (mut pace, mut now, mut done) = (RisingPace::new(100), Duration::from_secs(1), 0);
+        let (mut limiter, mut now, mut done) = (RisingRateLimiter::new(100), Duration::from_secs(1), 0);
         while now < Duration::from_hours(6) {
             let waited = now.saturating_sub(Duration::from_secs(done / ARRIVING_PER_SECOND));
             // Five doublings take 35 minutes.
             assert!(waited.as_secs() <= 35 * 60 + 2, "it has waited {waited:?} after {now:?}");
-            assert!(now < Duration::from_hours(2) || pace.per_second(waited).abs_diff(ARRIVING_PER_SECOND) < 32, "after {now:?}");
-            now += pace.take(now, waited, 256);
+            assert!(
+                now < Duration::from_hours(2) || limiter.per_second(waited).abs_diff(ARRIVING_PER_SECOND) < 32,
+                "after {now:?}"
+            );
+            now += limiter.take(now, waited, 256);
             done += 256;
         }
     }
 
     #[test]
-    fn savings_are_bounded_and_small_steps_are_not_lost() {
-        let mut pace = Pace::new(100, 50);
-        assert!(!pace.try_take(Duration::from_secs(1_000), 51));
-        assert!(pace.try_take(Duration::from_secs(1_000), 50));
+    fn the_burst_is_bounded_and_small_steps_lose_no_tokens() {
+        let mut limiter = RateLimiter::new(100, 50);
+        assert!(!limiter.try_take(Duration::from_secs(1_000), 51));
+        assert!(limiter.try_take(Duration::from_secs(1_000), 50));
         let mut taken = 0;
         for step in 0..10_000 {
-            taken += u32::from(pace.try_take(Duration::from_secs(1_000) + Duration::from_micros(step * 100), 1));
+            taken += u32::from(limiter.try_take(Duration::from_secs(1_000) + Duration::from_micros(step * 100), 1));
         }
         assert!((99..=100).contains(&taken), "{taken} of 100 in a second of small steps");
     }

@@ -21,9 +21,9 @@ use crate::catalog_port::{
     AddLocators, AddOutcome, Blob, ChunkRecord, ClearLocators, Incarnations, PortResult, Replica, ZoneSet,
 };
 use crate::data_path::copy::{self, CopyError};
-use crate::jobs::corruption_queue::DamageReport;
+use crate::jobs::corruption_queue::CorruptionReport;
 use crate::jobs::leases::Work;
-use crate::jobs::rate_limit::Pace;
+use crate::jobs::rate_limit::RateLimiter;
 use crate::replicator::Replicator;
 use crate::tasks::{Pauses, run_rounds};
 use crate::writer_session::WriterSession;
@@ -38,7 +38,7 @@ pub struct RepairConfig {
     /// Blobs per page.
     pub page: usize,
     /// The number of corruption reports that one tick handles.
-    pub damage_at_once: usize,
+    pub reports_per_tick: usize,
     /// The interval between rechecks of chunks without a good copy. A zone that was offline may have one.
     pub lost_pause: Duration,
     /// How long a blob may be incomplete before it is repaired, so that repair does not race with stragglers.
@@ -55,7 +55,7 @@ impl Default for RepairConfig {
             bytes_per_second: 64 * 1024 * 1024,
             blobs_at_once: 2,
             page: 256,
-            damage_at_once: 64,
+            reports_per_tick: 64,
             lost_pause: Duration::from_secs(60),
             settle: Duration::from_secs(5),
             idle_pause: Duration::from_secs(2),
@@ -93,13 +93,13 @@ struct State {
     from: Option<Bytes>,
     /// When each recent incomplete blob was first seen.
     first_seen: BTreeMap<BlobId, Duration>,
-    seen_in_walk: u64,
+    seen_in_scan: u64,
     /// The time of the last recheck of chunks without a good copy, and its cursor.
-    lost_seen: (Duration, Option<DamageReport>),
+    lost_seen: (Duration, Option<CorruptionReport>),
 }
 
 /// The result of checking a copy that was reported as corrupt.
-enum Seen {
+enum CheckResult {
     /// The copy is good, is no longer referenced, or has been replaced.
     Settled,
     /// Its zone does not respond.
@@ -119,10 +119,10 @@ pub struct RepairWorker {
     replicator: Arc<Replicator>,
     config: RepairConfig,
     state: tokio::sync::Mutex<State>,
-    pace: Mutex<Pace>,
+    limiter: Mutex<RateLimiter>,
     progress: Mutex<RepairProgress>,
     /// Corrupt copies of chunks that have no other readable copy.
-    lost: Mutex<BTreeSet<DamageReport>>,
+    lost: Mutex<BTreeSet<CorruptionReport>>,
 }
 
 /// The available zones that lack a copy of the chunk.
@@ -135,17 +135,17 @@ impl RepairWorker {
     /// Creates a worker. Each gateway needs one, because it handles that gateway's corruption reports.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: RepairConfig) -> Self {
-        let pace = Pace::new(config.bytes_per_second, config.bytes_per_second);
+        let limiter = RateLimiter::new(config.bytes_per_second, config.bytes_per_second);
         Self {
             replicator,
             config,
             state: tokio::sync::Mutex::new(State {
                 from: None,
                 first_seen: BTreeMap::new(),
-                seen_in_walk: 0,
+                seen_in_scan: 0,
                 lost_seen: (Duration::ZERO, None),
             }),
-            pace: Mutex::new(pace),
+            limiter: Mutex::new(limiter),
             progress: Mutex::new(RepairProgress::default()),
             lost: Mutex::default(),
         }
@@ -155,7 +155,7 @@ impl RepairWorker {
     #[must_use]
     pub fn progress(&self) -> RepairProgress {
         let lost: BTreeSet<ChunkId> = self.lost.lock().iter().map(|report| report.id).collect();
-        let damage_waiting = self.replicator.damage.lock().len() as u64;
+        let damage_waiting = self.replicator.corruption.lock().len() as u64;
         RepairProgress { damage_waiting, chunks_without_copy: lost.len() as u64, ..*self.progress.lock() }
     }
 
@@ -173,19 +173,19 @@ impl RepairWorker {
         let Some(session) = self.replicator.session().filter(|session| session.is_open()) else {
             return Ok(false);
         };
-        let more_damage = self.see_to_damage(&session).await?;
-        self.look_at_lost(&mut state, &session).await?;
+        let more_reports = self.handle_reports(&session).await?;
+        self.recheck_lost(&mut state, &session).await?;
         if !self.replicator.does(Work::Repair).await? {
-            return Ok(more_damage);
+            return Ok(more_reports);
         }
         let rebuilding = self.replicator.catalog.advance_rebuilds(self.config.page).await?;
         self.progress.lock().rebuilding = rebuilding;
         let available = self.available(&incarnations);
         if available.is_empty() {
-            return Ok(more_damage || rebuilding);
+            return Ok(more_reports || rebuilding);
         }
         let page = self.replicator.catalog.incomplete(available, state.from.take(), self.config.page).await?;
-        state.seen_in_walk += page.blobs.len() as u64;
+        state.seen_in_scan += page.blobs.len() as u64;
         let now = self.replicator.zones.now();
         let ready: Vec<Arc<Blob>> = page.blobs.into_iter().filter(|blob| self.is_settled(&mut state, blob.id, now)).collect();
         let made: u64 = stream::iter(ready)
@@ -198,13 +198,13 @@ impl RepairWorker {
             .await;
         let more_pages = page.next.is_some();
         if !more_pages {
-            self.progress.lock().incomplete_seen = std::mem::take(&mut state.seen_in_walk);
+            self.progress.lock().incomplete_seen = std::mem::take(&mut state.seen_in_scan);
             // Forget old sightings. Those blobs have usually been repaired, and any others wait once more.
             let forget_before = now.saturating_sub(self.config.settle * 16);
             state.first_seen.retain(|_, seen| *seen >= forget_before);
         }
         state.from = page.next;
-        Ok(more_damage || rebuilding || more_pages || made > 0)
+        Ok(more_reports || rebuilding || more_pages || made > 0)
     }
 
     /// The zones that can accept copies: online, healthy, and in the incarnation that the catalog knows.
@@ -237,7 +237,7 @@ impl RepairWorker {
         available: ZoneSet,
     ) -> u64 {
         let mut made: BTreeMap<ZoneIndex, Vec<(u32, Replica, u64)>> = BTreeMap::new();
-        let mut named = 0;
+        let mut referenced = 0;
         for (ordinal, chunk) in blob.numbered_chunks() {
             let targets = zones_to_fill(chunk, incarnations, available);
             if targets.is_empty() {
@@ -254,14 +254,14 @@ impl RepairWorker {
             }
             for (zone, places) in &mut made {
                 if places.len() >= self.config.additions_max {
-                    named += self.name_copies(session, blob.id, *zone, std::mem::take(places)).await;
+                    referenced += self.register_copies(session, blob.id, *zone, std::mem::take(places)).await;
                 }
             }
         }
         for (zone, places) in made {
-            named += self.name_copies(session, blob.id, zone, places).await;
+            referenced += self.register_copies(session, blob.id, zone, places).await;
         }
-        named
+        referenced
     }
 
     /// Reads a verified copy of a chunk from any zone that has one (B1), and reports corrupt copies.
@@ -274,22 +274,22 @@ impl RepairWorker {
         except: ZoneSet,
     ) -> Option<(ZoneIndex, Vec<Bytes>)> {
         let bytes = blob.shape(chunk).ok()?.stored_length();
-        let pause = self.pace.lock().take(self.replicator.zones.now(), bytes);
+        let pause = self.limiter.lock().take(self.replicator.zones.now(), bytes);
         tokio::time::sleep(pause).await;
         let mut sources: Vec<ZoneIndex> = chunk.present(incarnations).difference(except).iter().collect();
-        sources.sort_by_key(|zone| !self.replicator.zones.answers_reads(*zone));
+        sources.sort_by_key(|zone| !self.replicator.zones.serves_reads(*zone));
         for zone in sources {
             let Some(replica) = chunk.replica(zone, incarnations) else {
                 continue;
             };
             match copy::read_stored(&self.replicator.zones, zone, replica, blob, ordinal, chunk).await {
                 Ok(pieces) => return Some((zone, pieces)),
-                Err(CopyError::Damaged(_)) => {
+                Err(CopyError::Corrupt(_)) => {
                     let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
-                    let report = DamageReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
+                    let report = CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
                     // Otherwise the copies of a chunk that is corrupt in all zones would trigger each other's checks forever.
-                    if except.is_empty() || !self.replicator.damage.lock().knows(&report) {
-                        self.replicator.report_damage_unless_moved(report).await;
+                    if except.is_empty() || !self.replicator.corruption.lock().knows(&report) {
+                        self.replicator.report_corruption_unless_moved(report).await;
                     }
                 }
                 Err(error) => tracing::debug!(?zone, %error, "cannot read a copy for repair"),
@@ -318,7 +318,7 @@ impl RepairWorker {
     }
 
     /// Registers copies under the session that wrote them (B4). Returns the number that were registered.
-    async fn name_copies(
+    async fn register_copies(
         &self,
         session: &Arc<WriterSession>,
         blob: BlobId,
@@ -347,7 +347,7 @@ impl RepairWorker {
                 AddOutcome::Added => added += 1,
                 AddOutcome::Refused => {
                     for (ordinal, replica) in addition.places {
-                        self.replicator.delete_soon(zone, replica, ChunkId { blob, ordinal });
+                        self.replicator.queue_delete(zone, replica, ChunkId { blob, ordinal });
                     }
                 }
             }
@@ -360,11 +360,11 @@ impl RepairWorker {
     }
 
     /// Handles some corruption reports. Returns whether more are queued.
-    async fn see_to_damage(&self, session: &Arc<WriterSession>) -> PortResult<bool> {
-        let queue = &self.replicator.damage;
-        let reports = queue.lock().first(self.config.damage_at_once);
+    async fn handle_reports(&self, session: &Arc<WriterSession>) -> PortResult<bool> {
+        let queue = &self.replicator.corruption;
+        let reports = queue.lock().first(self.config.reports_per_tick);
         for report in reports {
-            let seen = self.see_to_one(&report, session).await;
+            let seen = self.check_reported_copy(&report, session).await;
             // Dequeue it even after an error, so that an unreadable row blocks nothing. The scrub or a read finds the copy again.
             queue.lock().done(&report);
             self.note(report, &seen?);
@@ -373,52 +373,52 @@ impl RepairWorker {
     }
 
     /// Periodically rechecks chunks that had no good copy. The blob may have been deleted, or another zone may be back.
-    async fn look_at_lost(&self, state: &mut State, session: &Arc<WriterSession>) -> PortResult<()> {
+    async fn recheck_lost(&self, state: &mut State, session: &Arc<WriterSession>) -> PortResult<()> {
         let now = self.replicator.zones.now();
         let (seen_at, from) = &state.lost_seen;
         if now.saturating_sub(*seen_at) < self.config.lost_pause && from.is_none() {
             return Ok(());
         }
-        let reports: Vec<DamageReport> = {
+        let reports: Vec<CorruptionReport> = {
             let lost = self.lost.lock();
             let rest = lost.iter().filter(|report| from.as_ref().is_none_or(|from| *report > from));
-            rest.take(self.config.damage_at_once).cloned().collect()
+            rest.take(self.config.reports_per_tick).cloned().collect()
         };
-        let has_more = reports.len() == self.config.damage_at_once;
+        let has_more = reports.len() == self.config.reports_per_tick;
         state.lost_seen = (now, reports.last().filter(|_| has_more).cloned());
         for report in reports {
             // An unreadable row must not block the others.
-            if let Ok(seen) = self.see_to_one(&report, session).await {
+            if let Ok(seen) = self.check_reported_copy(&report, session).await {
                 self.note(report, &seen);
             }
         }
         Ok(())
     }
 
-    fn note(&self, report: DamageReport, seen: &Seen) {
+    fn note(&self, report: CorruptionReport, seen: &CheckResult) {
         let mut lost = self.lost.lock();
         match seen {
-            Seen::Settled => drop(lost.remove(&report)),
-            Seen::Unknown => {}
-            Seen::Lost if lost.contains(&report) || lost.len() >= LOST_MAX => {}
-            Seen::Lost => {
+            CheckResult::Settled => drop(lost.remove(&report)),
+            CheckResult::Unknown => {}
+            CheckResult::Lost if lost.contains(&report) || lost.len() >= LOST_MAX => {}
+            CheckResult::Lost => {
                 tracing::error!(chunk = ?report.id, zone = %report.zone, "a chunk is corrupt and no zone has a readable good copy");
                 lost.insert(report);
             }
         }
     }
 
-    async fn see_to_one(&self, report: &DamageReport, session: &Arc<WriterSession>) -> PortResult<Seen> {
+    async fn check_reported_copy(&self, report: &CorruptionReport, session: &Arc<WriterSession>) -> PortResult<CheckResult> {
         let incarnations = self.replicator.incarnations();
         let Some(blob) = self.replicator.catalog.blob(report.id.blob).await? else {
-            return Ok(Seen::Settled);
+            return Ok(CheckResult::Settled);
         };
         let Some(chunk) = blob.chunk(report.id.ordinal) else {
-            return Ok(Seen::Settled);
+            return Ok(CheckResult::Settled);
         };
         let replica = report.replica();
         if blob.condemned {
-            return Ok(Seen::Settled);
+            return Ok(CheckResult::Settled);
         }
         if chunk.replica(report.zone, &incarnations) != Some(&replica) {
             // The copy is no longer referenced, perhaps because its disk was replaced. If it was the last one, the chunk is still
@@ -426,34 +426,34 @@ impl RepairWorker {
             let was_lost = self.lost.lock().contains(report);
             let is_lost =
                 was_lost && self.good_copy(&blob, report.id.ordinal, chunk, &incarnations, ZoneSet::EMPTY).await.is_none();
-            return Ok(if is_lost { Seen::Lost } else { Seen::Settled });
+            return Ok(if is_lost { CheckResult::Lost } else { CheckResult::Settled });
         }
         // Read it again, because a bit may have flipped in transit.
         let zones = &self.replicator.zones;
         match copy::read_stored(zones, report.zone, &replica, &blob, report.id.ordinal, chunk).await {
             Ok(_) => {
                 self.progress.lock().damage_unconfirmed += 1;
-                return Ok(Seen::Settled);
+                return Ok(CheckResult::Settled);
             }
-            Err(CopyError::Damaged(_)) => {}
+            Err(CopyError::Corrupt(_)) => {}
             // The state is unknown. The scrub or a read finds the copy again.
-            Err(CopyError::Away(_) | CopyError::Record(_)) => return Ok(Seen::Unknown),
+            Err(CopyError::Unavailable(_) | CopyError::Record(_)) => return Ok(CheckResult::Unknown),
         }
         let itself: ZoneSet = [report.zone].into_iter().collect();
         let Some((_, pieces)) = self.good_copy(&blob, report.id.ordinal, chunk, &incarnations, itself).await else {
-            return Ok(Seen::Lost);
+            return Ok(CheckResult::Lost);
         };
         let clearance = ClearLocators { blob: blob.id, zone: report.zone, places: vec![(report.id.ordinal, replica.clone())] };
         // After this commit the missing copy is recorded (invariant 5), even if this gateway crashes.
         let cleared = self.replicator.catalog.clear_locators(vec![clearance]).await?;
         if cleared != [true] {
-            return Ok(Seen::Settled);
+            return Ok(CheckResult::Settled);
         }
         self.progress.lock().damage_cleared += 1;
-        self.replicator.delete_soon(report.zone, replica, report.id);
+        self.replicator.queue_delete(report.zone, replica, report.id);
         if let Some((replica, bytes)) = self.write_copy(session, report.id, report.zone, &pieces).await {
-            self.name_copies(session, blob.id, report.zone, vec![(report.id.ordinal, replica, bytes)]).await;
+            self.register_copies(session, blob.id, report.zone, vec![(report.id.ordinal, replica, bytes)]).await;
         }
-        Ok(Seen::Settled)
+        Ok(CheckResult::Settled)
     }
 }

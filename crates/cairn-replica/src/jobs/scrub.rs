@@ -21,12 +21,12 @@ use tokio::sync::watch;
 
 use crate::catalog_port::{Blob, PortResult, ScrubBookmark, ZoneSet};
 use crate::data_path::copy::{self, CopyError};
-use crate::jobs::corruption_queue::DamageReport;
+use crate::jobs::corruption_queue::CorruptionReport;
 use crate::jobs::leases::Work;
-use crate::jobs::rate_limit::Pace;
+use crate::jobs::rate_limit::RateLimiter;
 use crate::replicator::Replicator;
 use crate::tasks::Stop;
-use skipped::{Skipped, Stretch};
+use skipped::{BlobRange, Skipped};
 
 /// Limits and timing of the scrub.
 #[derive(Debug, Clone)]
@@ -67,30 +67,30 @@ pub struct ScrubProgress {
 /// How long the first scan waits for zones that are still opening.
 const OPENING_MAX: Duration = Duration::from_secs(60);
 /// The polling interval during that wait.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval, between scans, of checks for the return of a zone whose copies were skipped.
-const LOOK_FOR_SKIPPED_EVERY: Duration = Duration::from_secs(10);
+const SKIPPED_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which the position is saved.
-const NOTE_EVERY: Duration = Duration::from_secs(60);
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A running scan.
 #[derive(Clone, Copy)]
-struct Walk {
+struct Scan {
     /// See [`ScrubBookmark::last_session`].
     last_session: SessionId,
     /// The position that is saved in the catalog.
-    noted: Option<ScrubBookmark>,
-    noted_at: Duration,
+    saved: Option<ScrubBookmark>,
+    saved_at: Duration,
 }
 
 /// The scrub job.
 pub struct ScrubWorker {
     replicator: Arc<Replicator>,
     config: ScrubConfig,
-    pace: Mutex<Pace>,
+    limiter: Mutex<RateLimiter>,
     skipped: Mutex<Skipped>,
     /// `None` between scans and while another gateway holds the lease.
-    walk: Mutex<Option<Walk>>,
+    scan: Mutex<Option<Scan>>,
     stop: Stop,
     progress: Mutex<ScrubProgress>,
 }
@@ -99,13 +99,13 @@ impl ScrubWorker {
     /// Creates a worker, which resumes from the saved position.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: ScrubConfig) -> Self {
-        let pace = Pace::new(config.bytes_per_second, config.bytes_per_second);
+        let limiter = RateLimiter::new(config.bytes_per_second, config.bytes_per_second);
         Self {
             replicator,
             config,
-            pace: Mutex::new(pace),
+            limiter: Mutex::new(limiter),
             skipped: Mutex::default(),
-            walk: Mutex::default(),
+            scan: Mutex::default(),
             stop: Stop::default(),
             progress: Mutex::default(),
         }
@@ -119,12 +119,12 @@ impl ScrubWorker {
 
     /// Runs until shutdown.
     pub async fn run(&self, mut shutdown: watch::Receiver<bool>) {
-        self.stop.heed(shutdown.clone());
+        self.stop.watch(shutdown.clone());
         // Startup opens the zones after this worker. An earlier scan would skip everything, and the next one is a day later.
         let zones = &self.replicator.zones;
         let opening = async {
             while !ZoneIndex::ALL.into_iter().all(|zone| zones.incarnation(zone).is_some()) {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         tokio::select! {
@@ -132,22 +132,22 @@ impl ScrubWorker {
             _ = shutdown.wait_for(|stop| *stop) => return,
             _ = tokio::time::timeout(OPENING_MAX, opening) => {}
         }
-        let mut next_walk = Duration::ZERO;
+        let mut next_scan = Duration::ZERO;
         loop {
             let result = match self.tick_skipped().await {
                 Ok(true) => Ok(Duration::ZERO),
-                Ok(false) if zones.now() < next_walk => Ok(LOOK_FOR_SKIPPED_EVERY.min(next_walk.saturating_sub(zones.now()))),
+                Ok(false) if zones.now() < next_scan => Ok(SKIPPED_POLL_INTERVAL.min(next_scan.saturating_sub(zones.now()))),
                 Ok(false) => match self.replicator.does(Work::Scrub).await {
                     Ok(true) => self.tick().await.map(|goes_on| {
                         if !goes_on {
-                            next_walk = zones.now() + self.config.pause;
+                            next_scan = zones.now() + self.config.pause;
                         }
                         Duration::ZERO
                     }),
                     // Another gateway holds the lease. This one takes over if that gateway fails.
                     Ok(false) => {
-                        *self.walk.lock() = None;
-                        Ok(LOOK_FOR_SKIPPED_EVERY)
+                        *self.scan.lock() = None;
+                        Ok(SKIPPED_POLL_INTERVAL)
                     }
                     Err(error) => Err(error),
                 },
@@ -170,13 +170,13 @@ impl ScrubWorker {
         let zones = &self.replicator.zones;
         // Ignore the circuit breaker, because the scrub's own reads may have tripped it.
         let there: ZoneSet = ZoneIndex::ALL.into_iter().filter(|zone| zones.incarnation(*zone).is_some()).collect();
-        let Some((zone, stretch)) = self.skipped.lock().due(there, zones.now()) else {
+        let Some((zone, range)) = self.skipped.lock().due(there, zones.now()) else {
             return Ok(false);
         };
         self.replicator.refresh_incarnations().await?;
-        let page = self.replicator.catalog.blobs(stretch.after, self.config.page).await?;
-        let mut before = stretch.after;
-        for blob in page.blobs.iter().take_while(|blob| blob.id <= stretch.last) {
+        let page = self.replicator.catalog.blobs(range.after, self.config.page).await?;
+        let mut before = range.after;
+        for blob in page.blobs.iter().take_while(|blob| blob.id <= range.last) {
             self.scrub_blob(blob, before, [zone].into_iter().collect()).await;
             if self.stop.is_set() {
                 return Ok(true);
@@ -187,16 +187,16 @@ impl ScrubWorker {
             }
         }
         let reached_end = page.next.is_none() && before == page.blobs.last().map(|blob| blob.id);
-        let goes_on = !reached_end && before > stretch.after && before < Some(stretch.last);
-        let rest = goes_on.then_some(Stretch { after: before, ..stretch });
-        self.skipped.lock().walked(zone, rest, zones.now(), self.config.pause);
+        let goes_on = !reached_end && before > range.after && before < Some(range.last);
+        let rest = goes_on.then_some(BlobRange { after: before, ..range });
+        self.skipped.lock().scanned(zone, rest, zones.now(), self.config.pause);
         Ok(true)
     }
 
     /// Scrubs one page. Returns whether the scan continues.
     pub async fn tick(&self) -> PortResult<bool> {
         self.replicator.refresh_incarnations().await?;
-        let last_session = self.walk().await?.last_session;
+        let last_session = self.scan().await?.last_session;
         let after = self.progress.lock().after;
         let page = self.replicator.catalog.blobs(after, self.config.page).await?;
         let mut before = after;
@@ -213,7 +213,7 @@ impl ScrubWorker {
         if page.next.is_some() && page.blobs.last().is_some_and(|blob| blob.id.session <= last_session) {
             return Ok(true);
         }
-        let from = self.walk.lock().take().and_then(|walk| walk.noted);
+        let from = self.scan.lock().take().and_then(|scan| scan.saved);
         if !self.replicator.catalog.move_scrub_bookmark(from, None).await? {
             return Ok(true);
         }
@@ -231,31 +231,31 @@ impl ScrubWorker {
             progress.after = Some(blob);
         }
         let now = self.replicator.zones.now();
-        let Some(walk) = self.walk.lock().filter(|walk| now >= walk.noted_at + NOTE_EVERY) else { return true };
-        let noted = Some(ScrubBookmark { after: blob, last_session: walk.last_session });
-        let walk = match self.replicator.catalog.move_scrub_bookmark(walk.noted, noted).await {
-            Ok(is_moved) => is_moved.then_some(Walk { noted, noted_at: now, ..walk }),
+        let Some(scan) = self.scan.lock().filter(|scan| now >= scan.saved_at + SAVE_INTERVAL) else { return true };
+        let saved = Some(ScrubBookmark { after: blob, last_session: scan.last_session });
+        let scan = match self.replicator.catalog.move_scrub_bookmark(scan.saved, saved).await {
+            Ok(is_moved) => is_moved.then_some(Scan { saved, saved_at: now, ..scan }),
             Err(error) => {
                 tracing::warn!(%error, "cannot save the scrub position; continuing");
-                Some(Walk { noted_at: now, ..walk })
+                Some(Scan { saved_at: now, ..scan })
             }
         };
-        *self.walk.lock() = walk;
-        walk.is_some()
+        *self.scan.lock() = scan;
+        scan.is_some()
     }
 
     /// The worker's current scan. Without one, it resumes the saved scan or starts a new one.
-    async fn walk(&self) -> PortResult<Walk> {
-        if let Some(walk) = *self.walk.lock() {
-            return Ok(walk);
+    async fn scan(&self) -> PortResult<Scan> {
+        if let Some(scan) = *self.scan.lock() {
+            return Ok(scan);
         }
-        let noted = self.replicator.catalog.scrub_bookmark().await?;
-        let last_session = match noted {
+        let saved = self.replicator.catalog.scrub_bookmark().await?;
+        let last_session = match saved {
             Some(bookmark) => bookmark.last_session,
             None => self.replicator.catalog.newest_session().await?,
         };
-        self.progress.lock().after = noted.map(|bookmark| bookmark.after);
-        Ok(*self.walk.lock().insert(Walk { last_session, noted, noted_at: self.replicator.zones.now() }))
+        self.progress.lock().after = saved.map(|bookmark| bookmark.after);
+        Ok(*self.scan.lock().insert(Scan { last_session, saved, saved_at: self.replicator.zones.now() }))
     }
 
     /// Scrubs a blob's copies in these zones. `before` is the preceding blob.
@@ -267,7 +267,7 @@ impl ScrubWorker {
                     continue;
                 };
                 let bytes = blob.shape(chunk).map_or(0, cairn_types::frame::ChunkShape::stored_length);
-                let pause = self.pace.lock().take(self.replicator.zones.now(), bytes);
+                let pause = self.limiter.lock().take(self.replicator.zones.now(), bytes);
                 self.stop.sleep(pause).await;
                 if self.stop.is_set() {
                     return;
@@ -278,18 +278,18 @@ impl ScrubWorker {
                         progress.copies_good += 1;
                         progress.bytes += bytes;
                     }
-                    Err(CopyError::Damaged(_)) => {
+                    Err(CopyError::Corrupt(_)) => {
                         let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
-                        let report = DamageReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
+                        let report = CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
                         // The page may be minutes old. The repair worker also checks again.
-                        if self.replicator.report_damage_unless_moved(report).await {
+                        if self.replicator.report_corruption_unless_moved(report).await {
                             self.progress.lock().copies_damaged += 1;
                         }
                     }
                     Err(error) => {
                         self.progress.lock().copies_skipped += 1;
                         // An unreadable record is not the zone's fault, so a retry would not help.
-                        if matches!(error, CopyError::Away(_)) {
+                        if matches!(error, CopyError::Unavailable(_)) {
                             self.skipped.lock().skip(zone, before, blob.id);
                         }
                     }

@@ -45,16 +45,16 @@ impl Default for SessionConfig {
     }
 }
 
-struct Kept {
+struct HeldSession {
     session: Arc<WriterSession>,
     opened: Instant,
-    heard: Instant,
+    last_heartbeat: Instant,
 }
 
 #[derive(Default)]
 struct State {
-    current: Option<Kept>,
-    replaced: Vec<Kept>,
+    current: Option<HeldSession>,
+    replaced: Vec<HeldSession>,
     /// The quarantined volumes, and when each was first seen.
     suspects: BTreeMap<(ZoneIndex, u32), Instant>,
 }
@@ -109,9 +109,9 @@ impl SessionKeeper {
             // The response proves only that the session was open when the request was sent.
             let asked = Instant::now();
             // Without a timeout, a hung catalog would leave a session in use that it may have closed.
-            let answer = tokio::time::timeout(self.config.silence_max / 2, self.catalog.heartbeat(session.id()));
-            match answer.await.unwrap_or_else(|_| Err(PortError("the heartbeat timed out".into()))) {
-                Ok(true) => self.heard(&session, asked),
+            let response = tokio::time::timeout(self.config.silence_max / 2, self.catalog.heartbeat(session.id()));
+            match response.await.unwrap_or_else(|_| Err(PortError("the heartbeat timed out".into()))) {
+                Ok(true) => self.last_heartbeat(&session, asked),
                 Ok(false) => self.lost(&session),
                 Err(error) => failed = Err(error),
             }
@@ -132,12 +132,12 @@ impl SessionKeeper {
         }
     }
 
-    fn heard(&self, session: &Arc<WriterSession>, at: Instant) {
+    fn last_heartbeat(&self, session: &Arc<WriterSession>, at: Instant) {
         let mut state = self.state.lock();
         let State { current, replaced, .. } = &mut *state;
         for kept in current.iter_mut().chain(replaced) {
             if Arc::ptr_eq(&kept.session, session) {
-                kept.heard = at;
+                kept.last_heartbeat = at;
             }
         }
     }
@@ -155,7 +155,7 @@ impl SessionKeeper {
     /// Makes the current session available to new writes, unless its last heartbeat is too old.
     fn offer(&self) {
         let state = self.state.lock();
-        let current = state.current.as_ref().filter(|kept| kept.heard.elapsed() < self.config.silence_max);
+        let current = state.current.as_ref().filter(|kept| kept.last_heartbeat.elapsed() < self.config.silence_max);
         self.replicator.set_session(current.map(|kept| Arc::clone(&kept.session)));
     }
 
@@ -181,7 +181,7 @@ impl SessionKeeper {
         let session = WriterSession::new(self.catalog.open_session().await?);
         {
             let mut state = self.state.lock();
-            let replaced = state.current.replace(Kept { session, opened: asked, heard: asked });
+            let replaced = state.current.replace(HeldSession { session, opened: asked, last_heartbeat: asked });
             state.replaced.extend(replaced);
         }
         self.offer();
@@ -197,7 +197,7 @@ impl SessionKeeper {
                 .into_iter()
                 .partition(|kept| Arc::strong_count(&kept.session) == 1 || kept.opened.elapsed() > linger_max);
             state.replaced = held;
-            let idle: Vec<Kept> = idle;
+            let idle: Vec<HeldSession> = idle;
             idle.into_iter().map(|kept| kept.session).collect()
         };
         for session in idle {

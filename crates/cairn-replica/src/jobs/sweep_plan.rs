@@ -22,35 +22,35 @@ use crate::catalog_port::SessionView;
 
 /// A history of session snapshots.
 #[derive(Debug, Default)]
-pub struct Views {
-    young: VecDeque<(Duration, Arc<SessionView>)>,
-    ripe: Arc<SessionView>,
+pub struct ViewHistory {
+    recent: VecDeque<(Duration, Arc<SessionView>)>,
+    aged: Arc<SessionView>,
 }
 
-impl Views {
+impl ViewHistory {
     /// Adds a view that was taken at `now`, after dead sessions were closed. Views must be added in chronological order.
     pub fn seen(&mut self, view: SessionView, now: Duration) {
-        let last = self.young.back().map_or(&self.ripe, |(_, last)| last);
+        let last = self.recent.back().map_or(&self.aged, |(_, last)| last);
         if **last != view {
-            self.young.push_back((now, Arc::new(view)));
+            self.recent.push_back((now, Arc::new(view)));
         }
     }
 
     /// The latest view that is at least `late_after` old. The writes of the sessions that it shows as closed have arrived or
     /// timed out.
-    pub fn ripe(&mut self, now: Duration, late_after: Duration) -> Arc<SessionView> {
-        while self.young.front().is_some_and(|(taken, _)| now.saturating_sub(*taken) >= late_after) {
-            if let Some((_, view)) = self.young.pop_front() {
-                self.ripe = view;
+    pub fn aged(&mut self, now: Duration, late_after: Duration) -> Arc<SessionView> {
+        while self.recent.front().is_some_and(|(taken, _)| now.saturating_sub(*taken) >= late_after) {
+            if let Some((_, view)) = self.recent.pop_front() {
+                self.aged = view;
             }
         }
-        Arc::clone(&self.ripe)
+        Arc::clone(&self.aged)
     }
 }
 
 /// The sessions that a zone has been swept for, and the start of its last full sweep.
 #[derive(Debug, Default)]
-pub struct Swept {
+pub struct SweepHistory {
     settled: Arc<SessionView>,
     whole: Option<Duration>,
 }
@@ -67,34 +67,34 @@ pub struct Scope {
     began: Duration,
 }
 
-impl Swept {
+impl SweepHistory {
     /// The sweep that is due, if any. It is a full sweep if the last one began `whole_after` ago. Otherwise it covers the unswept
-    /// sessions that are closed in `ripe`.
+    /// sessions that are closed in `aged`.
     #[must_use]
-    pub fn scope(&self, ripe: &Arc<SessionView>, now: Duration, whole_after: Duration) -> Option<Scope> {
-        let earliest = self.earliest_unsettled(ripe)?;
+    pub fn scope(&self, aged: &Arc<SessionView>, now: Duration, whole_after: Duration) -> Option<Scope> {
+        let earliest = self.earliest_unsettled(aged)?;
         let whole = self.whole.is_none_or(|began| now.saturating_sub(began) >= whole_after);
         let (since, settled) = match (whole, earliest) {
             (true, _) => (SessionId(0), Arc::default()),
             (false, Some(since)) => (since, Arc::clone(&self.settled)),
             (false, None) => return None,
         };
-        Some(Scope { since, view: Arc::clone(ripe), settled, began: now })
+        Some(Scope { since, view: Arc::clone(aged), settled, began: now })
     }
 
-    /// The earliest session that is closed in `ripe` and not yet swept. The outer `None` means that the view is empty: no session
+    /// The earliest session that is closed in `aged` and not yet swept. The outer `None` means that the view is empty: no session
     /// was ever opened, or no view is old enough.
     #[allow(clippy::option_option, reason = "the only caller distinguishes an empty view from no unswept session")]
-    fn earliest_unsettled(&self, ripe: &SessionView) -> Option<Option<SessionId>> {
-        if ripe.newest == SessionId(0) {
+    fn earliest_unsettled(&self, aged: &SessionView) -> Option<Option<SessionId>> {
+        if aged.newest == SessionId(0) {
             return None;
         }
-        let reopened = self.settled.open.iter().copied().find(|session| ripe.is_closed(*session));
+        let reopened = self.settled.open.iter().copied().find(|session| aged.is_closed(*session));
         let mut new = SessionId(self.settled.newest.0.saturating_add(1));
-        while ripe.open.binary_search(&new).is_ok() {
+        while aged.open.binary_search(&new).is_ok() {
             new.0 += 1;
         }
-        Some(reopened.or_else(|| ripe.is_closed(new).then_some(new)))
+        Some(reopened.or_else(|| aged.is_closed(new).then_some(new)))
     }
 
     /// Records that a sweep has finished and deleted all the garbage that it found.
@@ -136,8 +136,8 @@ mod tests {
     }
 
     /// The state of a zone after a full sweep with this view.
-    fn swept(open: &[u64], newest: u64) -> Swept {
-        let mut swept = Swept::default();
+    fn swept(open: &[u64], newest: u64) -> SweepHistory {
+        let mut swept = SweepHistory::default();
         let scope = swept.scope(&Arc::new(view(open, newest)), at(0), WEEK).unwrap();
         assert!(scope.is_whole(), "the first sweep");
         swept.finished(&scope);
@@ -149,30 +149,30 @@ mod tests {
     }
 
     #[test]
-    fn views_judge_by_their_moment() {
+    fn a_view_treats_later_sessions_as_open() {
         let view = view(&[5, 9], 9);
         assert!(view.is_closed(SessionId(7)) && !view.is_closed(SessionId(9)) && !view.is_closed(SessionId(10)));
         assert!(view.is_closed(SessionId(4)), "below the floor (S1)");
     }
 
     #[test]
-    fn s2_a_session_is_swept_for_once_its_last_write_must_have_landed() {
-        let mut views = Views::default();
+    fn s2_a_session_is_swept_after_the_write_deadline() {
+        let mut views = ViewHistory::default();
         views.seen(view(&[3], 3), at(0));
         views.seen(view(&[4], 4), at(30));
-        assert_eq!(*views.ripe(at(59), LATE), view(&[], 0), "no view is old enough");
-        assert_eq!(*views.ripe(at(60), LATE), view(&[3], 3));
-        assert_eq!(*views.ripe(at(89), LATE), view(&[3], 3), "3 was closed 59 seconds ago at most");
-        assert_eq!(*views.ripe(at(90), LATE), view(&[4], 4));
+        assert_eq!(*views.aged(at(59), LATE), view(&[], 0), "no view is old enough");
+        assert_eq!(*views.aged(at(60), LATE), view(&[3], 3));
+        assert_eq!(*views.aged(at(89), LATE), view(&[3], 3), "3 was closed 59 seconds ago at most");
+        assert_eq!(*views.aged(at(90), LATE), view(&[4], 4));
         // An identical view does not reset the age, because its closed sessions were already closed.
         views.seen(view(&[4], 4), at(100));
-        assert_eq!(*views.ripe(at(100), LATE), view(&[4], 4));
-        assert!(views.young.is_empty());
+        assert_eq!(*views.aged(at(100), LATE), view(&[4], 4));
+        assert!(views.recent.is_empty());
     }
 
     #[test]
-    fn the_first_sweep_is_of_everything_and_there_is_none_without_a_view() {
-        let swept = Swept::default();
+    fn the_first_sweep_is_full_and_needs_a_view() {
+        let swept = SweepHistory::default();
         assert_eq!(swept.scope(&Arc::default(), at(0), WEEK), None);
         let scope = swept.scope(&Arc::new(view(&[5, 9], 9)), at(0), WEEK).unwrap();
         assert_eq!((scope.since, covered(&scope)), (SessionId(0), vec![0, 1, 2, 3, 4, 6, 7, 8]));
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sweep_lists_from_the_earliest_session_that_was_not_swept_for() {
+    fn a_sweep_starts_at_the_earliest_unswept_session() {
         for (settled, now, since) in [
             ((&[5, 9][..], 9), (&[5, 9][..], 9), None),
             ((&[5, 9], 9), (&[5, 9, 10], 10), None),
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_sweep_comes_round_and_a_sweep_that_did_not_finish_settles_nothing() {
+    fn full_sweeps_recur_and_unfinished_sweeps_stay_due() {
         let mut swept = swept(&[9], 9);
         let later = Arc::new(view(&[10], 10));
         let scope = swept.scope(&later, at(5), WEEK).unwrap();

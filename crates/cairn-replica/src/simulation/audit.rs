@@ -7,28 +7,28 @@ use std::time::Duration;
 use cairn_types::{Incarnation, ZoneIndex};
 use cairn_zone::Zone as _;
 
-use super::drivers::Bench;
+use super::drivers::Fixture;
 use super::gateway::configuration;
-use super::zone::Mood;
+use super::zone::Health;
 use crate::catalog_port::{BlobCatalog, PortResult, SessionView};
 use crate::jobs::audit::{Audit, AuditConfig, AuditFindings};
 use crate::jobs::compact::{CompactionConfig, CompactionWorker};
 use crate::jobs::repair::{RepairConfig, RepairWorker};
 
-fn audit(bench: &Bench, config: AuditConfig) -> Audit {
-    Audit::new(Arc::clone(&bench.replicator), config)
+fn audit(fixture: &Fixture, config: AuditConfig) -> Audit {
+    Audit::new(Arc::clone(&fixture.replicator), config)
 }
 
 /// A view of the sessions that closes none of them.
-fn sessions(bench: &Bench) -> Ready<PortResult<SessionView>> {
-    let tables = bench.catalog.0.tables.lock();
+fn sessions(fixture: &Fixture) -> Ready<PortResult<SessionView>> {
+    let tables = fixture.catalog.0.tables.lock();
     ready(Ok(SessionView { open: tables.open.keys().copied().collect(), newest: tables.newest, generation: 0 }))
 }
 
-async fn run(bench: &Bench, audit: &Audit) -> AuditFindings {
+async fn run(fixture: &Fixture, audit: &Audit) -> AuditFindings {
     audit.read_copies().await.unwrap();
     audit.list_zones().await.unwrap();
-    audit.look_again(|| sessions(bench)).await.unwrap();
+    audit.look_again(|| sessions(fixture)).await.unwrap();
     audit.findings()
 }
 
@@ -43,22 +43,22 @@ fn words(findings: &AuditFindings) -> Vec<String> {
     findings.wrong.iter().map(|wrong| wrong.words.clone()).collect()
 }
 
-async fn filled(objects: u64) -> Bench {
-    let bench = Bench::new(configuration()).await;
+async fn filled(objects: u64) -> Fixture {
+    let fixture = Fixture::new(configuration()).await;
     for object in 0..objects {
-        bench.put(object, 1_900).await.unwrap();
+        fixture.put(object, 1_900).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
-    bench
+    fixture
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_whole_is_found_whole_and_needs_no_second_look() {
-    let bench = filled(12).await;
-    let [stored, ..] = bench.stored();
+async fn a_healthy_store_needs_no_recheck() {
+    let fixture = filled(12).await;
+    let [stored, ..] = fixture.stored();
     let began = tokio::time::Instant::now();
     let config = AuditConfig { bytes_per_second: 2_000, ..AuditConfig::default() };
-    let found = run(&bench, &audit(&bench, config.clone())).await;
+    let found = run(&fixture, &audit(&fixture, config.clone())).await;
     assert!(found.is_whole() && found.wrong.is_empty(), "{found:?}");
     assert_eq!((found.blobs, found.chunks, found.without_copy), (12, stored as u64, 0));
     for zone in found.zones {
@@ -72,39 +72,39 @@ async fn what_is_whole_is_found_whole_and_needs_no_second_look() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_lacks_is_damaged_or_not_there_is_told_for_each_zone() {
-    let bench = filled(4).await;
+async fn missing_corrupt_and_unreadable_copies_are_reported_per_zone() {
+    let fixture = filled(4).await;
     let [first, second, third] = ZoneIndex::ALL;
-    let [chunks, ..] = bench.stored();
+    let [chunks, ..] = fixture.stored();
     // One zone has lost its data and has a new incarnation, another is corrupt, and repair is not running.
-    bench.catalog.retire(first, bench.zones[first.get()].lose_memory());
-    bench.rot(second);
-    let found = run(&bench, &audit(&bench, AuditConfig::default())).await;
+    fixture.catalog.retire(first, fixture.zones[first.get()].lose_data());
+    fixture.corrupt_copies(second);
+    let found = run(&fixture, &audit(&fixture, AuditConfig::default())).await;
     assert!(!found.is_whole());
     let of = |zone: ZoneIndex| (found.zones[zone.get()].good, found.zones[zone.get()].absent, found.zones[zone.get()].damaged);
     let chunks = chunks as u64;
     assert_eq!([of(first), of(second), of(third)], [(0, chunks, 0), (0, 0, chunks), (chunks, 0, 0)]);
     assert_eq!((found.without_copy, found.zones[second.get()].replaced), (0, 0));
     // The third zone goes offline, so no good copy is reachable.
-    bench.zones[third.get()].set_mood(Mood::Away);
-    let found = run(&bench, &audit(&bench, AuditConfig { attempts: 2, ..AuditConfig::default() })).await;
+    fixture.zones[third.get()].set_health(Health::Away);
+    let found = run(&fixture, &audit(&fixture, AuditConfig { attempts: 2, ..AuditConfig::default() })).await;
     assert_eq!((found.zones[third.get()].good, found.zones[third.get()].unread + found.zones[third.get()].absent), (0, chunks));
     assert_eq!((found.without_copy, found.zones[third.get()].listed), (chunks, None));
     assert!(words(&found).iter().any(|words| words.contains("NO GOOD COPY")), "{:?}", words(&found));
 }
 
 #[tokio::test(start_paused = true)]
-async fn damage_that_repair_sees_to_meanwhile_is_told_as_replaced() {
-    let bench = filled(4).await;
-    let [chunks, ..] = bench.stored();
+async fn copies_repaired_during_the_audit_count_as_replaced() {
+    let fixture = filled(4).await;
+    let [chunks, ..] = fixture.stored();
     let second = ZoneIndex::ALL[1];
-    bench.rot(second);
-    let repair = RepairWorker::new(Arc::clone(&bench.replicator), RepairConfig::default());
-    let audit = audit(&bench, AuditConfig::default());
+    fixture.corrupt_copies(second);
+    let repair = RepairWorker::new(Arc::clone(&fixture.replicator), RepairConfig::default());
+    let audit = audit(&fixture, AuditConfig::default());
     audit.read_copies().await.unwrap();
     while repair.tick().await.unwrap() {}
     audit.list_zones().await.unwrap();
-    audit.look_again(|| sessions(&bench)).await.unwrap();
+    audit.look_again(|| sessions(&fixture)).await.unwrap();
     let found = audit.findings();
     assert!(found.is_whole(), "{found:?}");
     let zone = found.zones[second.get()];
@@ -112,21 +112,21 @@ async fn damage_that_repair_sees_to_meanwhile_is_told_as_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn copies_without_a_name_wait_while_their_session_is_open_and_are_left_over_after() {
-    let bench = filled(3).await;
-    let [named, ..] = bench.stored();
+async fn unreferenced_copies_are_reported_only_after_their_session_closes() {
+    let fixture = filled(3).await;
+    let [referenced, ..] = fixture.stored();
     // Leaves the copies of a write that is never committed.
-    drop(bench.store(99, 1_900).await.unwrap());
+    drop(fixture.store(99, 1_900).await.unwrap());
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let left = bench.stored().map(|stored| (stored - named) as u64);
+    let left = fixture.stored().map(|stored| (stored - referenced) as u64);
     assert!(left.iter().any(|left| *left > 0), "{left:?}");
-    let found = run(&bench, &audit(&bench, AuditConfig::default())).await;
+    let found = run(&fixture, &audit(&fixture, AuditConfig::default())).await;
     assert!(found.is_whole() && found.wrong.is_empty(), "{found:?}");
     assert_eq!(found.zones.map(|zone| (zone.waiting, zone.left_over)), left.map(|left| (left, 0)));
 
-    let session = bench.replicator.session().unwrap().id();
-    bench.catalog.close_session(session).await.unwrap();
-    let found = run(&bench, &audit(&bench, AuditConfig::default())).await;
+    let session = fixture.replicator.session().unwrap().id();
+    fixture.catalog.close_session(session).await.unwrap();
+    let found = run(&fixture, &audit(&fixture, AuditConfig::default())).await;
     assert!(found.is_whole(), "orphans use space but lose no data");
     assert_eq!(found.zones.map(|zone| (zone.waiting, zone.left_over)), left.map(|left| (0, left)));
     assert_eq!(found.wrong.len() as u64, left.iter().sum::<u64>(), "{:?}", words(&found));
@@ -134,12 +134,12 @@ async fn copies_without_a_name_wait_while_their_session_is_open_and_are_left_ove
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_changes_meanwhile_is_not_taken_for_wrong() {
-    let bench = filled(10).await;
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    let worker = CompactionWorker::new(Arc::clone(&bench.replicator), CompactionConfig::default());
+async fn concurrent_changes_are_not_reported_as_problems() {
+    let fixture = filled(10).await;
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let worker = CompactionWorker::new(Arc::clone(&fixture.replicator), CompactionConfig::default());
     // The rate is so low that all chunks are moved, and some objects are deleted, before most of a page is read.
-    let audit = Arc::new(audit(&bench, AuditConfig { bytes_per_second: 300, ..AuditConfig::default() }));
+    let audit = Arc::new(audit(&fixture, AuditConfig { bytes_per_second: 300, ..AuditConfig::default() }));
     let reading = {
         let audit = Arc::clone(&audit);
         tokio::spawn(async move { audit.read_copies().await })
@@ -147,39 +147,39 @@ async fn what_changes_meanwhile_is_not_taken_for_wrong() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     settle(&worker).await;
     for object in 7..10 {
-        bench.catalog.delete(object).await.unwrap();
+        fixture.catalog.delete(object).await.unwrap();
     }
     tokio::time::sleep(CompactionConfig::default().linger).await;
     settle(&worker).await;
     assert!(worker.progress().deleted > 0 && !reading.is_finished());
     reading.await.unwrap().unwrap();
     audit.list_zones().await.unwrap();
-    assert!(audit.suspects(), "the first check found no anomaly: nothing was tested");
-    audit.look_again(|| sessions(&bench)).await.unwrap();
+    assert!(audit.has_anomalies(), "the first check found no anomaly: nothing was tested");
+    audit.look_again(|| sessions(&fixture)).await.unwrap();
     let found = audit.findings();
     assert!(found.is_whole() && found.wrong.is_empty(), "{found:?}");
     assert!(found.chunks >= 7, "{found:?}");
 
     // Recently moved copies await deletion. They are unreferenced, and their session may be closed.
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
     settle(&worker).await;
-    let audit = self::audit(&bench, AuditConfig::default());
+    let audit = self::audit(&fixture, AuditConfig::default());
     audit.list_zones().await.unwrap();
-    assert!(audit.suspects());
+    assert!(audit.has_anomalies());
     tokio::time::sleep(CompactionConfig::default().linger).await;
     settle(&worker).await;
-    audit.look_again(|| sessions(&bench)).await.unwrap();
+    audit.look_again(|| sessions(&fixture)).await.unwrap();
     assert_eq!(audit.findings().zones.map(|zone| zone.left_over + zone.waiting), [0; 3]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_zone_that_begins_another_life_has_not_listed_everything() {
-    let bench = filled(2).await;
+async fn a_zone_with_a_new_incarnation_is_under_replicated() {
+    let fixture = filled(2).await;
     let third = ZoneIndex::ALL[2];
-    let life = bench.zones[third.get()].lose_memory();
-    assert_eq!(bench.zones[third.get()].incarnation(), Some(life));
-    assert!(life > Incarnation(1));
-    let found = run(&bench, &audit(&bench, AuditConfig::default())).await;
+    let incarnation = fixture.zones[third.get()].lose_data();
+    assert_eq!(fixture.zones[third.get()].incarnation(), Some(incarnation));
+    assert!(incarnation > Incarnation(1));
+    let found = run(&fixture, &audit(&fixture, AuditConfig::default())).await;
     assert_eq!((found.zones[third.get()].good, found.zones[third.get()].listed), (0, Some(0)));
     assert!(!found.is_whole());
 }

@@ -33,7 +33,7 @@ pub(super) enum Rule {
 }
 
 /// The session timeout.
-pub(super) const SILENCE: Duration = Duration::from_secs(5);
+pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a blob that is pending deletion keeps its chunks.
 pub(super) const GRACE: Duration = Duration::from_secs(6);
 
@@ -66,7 +66,7 @@ pub(super) struct Shared {
     pub tables: Mutex<Tables>,
     random: Mutex<ChaCha8Rng>,
     pub faulty: Mutex<bool>,
-    pub left_out: Option<Rule>,
+    pub disabled_rule: Option<Rule>,
     /// Every request fails.
     pub down: Mutex<bool>,
     /// The record of this blob cannot be read.
@@ -74,9 +74,9 @@ pub(super) struct Shared {
     /// Moves fail immediately.
     pub moves_fail: Mutex<bool>,
     /// Moves are applied, but their responses are lost.
-    pub move_answers_lost: Mutex<bool>,
+    pub move_responses_lost: Mutex<bool>,
     /// The number of requests so far.
-    pub questions: AtomicU64,
+    pub requests: AtomicU64,
     /// Whether several gateways use the catalog.
     pub has_gateways: AtomicBool,
 }
@@ -118,48 +118,48 @@ impl Tables {
 }
 
 impl SimCatalog {
-    pub fn new(seed: u64, left_out: Option<Rule>) -> Self {
+    pub fn new(seed: u64, disabled_rule: Option<Rule>) -> Self {
         let tables = Tables { incarnations: [Incarnation(1); 3], ..Tables::default() };
         Self(Arc::new(Shared {
             tables: Mutex::new(tables),
             random: Mutex::new(ChaCha8Rng::seed_from_u64(seed)),
             faulty: Mutex::new(true),
-            left_out,
+            disabled_rule,
             down: Mutex::default(),
             unreadable: Mutex::default(),
             moves_fail: Mutex::default(),
-            move_answers_lost: Mutex::default(),
-            questions: AtomicU64::new(0),
+            move_responses_lost: Mutex::default(),
+            requests: AtomicU64::new(0),
             has_gateways: AtomicBool::new(false),
         }))
     }
 
-    fn leaves_out(&self, rule: Rule) -> bool {
-        self.0.left_out == Some(rule)
+    fn disables(&self, rule: Rule) -> bool {
+        self.0.disabled_rule == Some(rule)
     }
 
     /// Simulates a round trip with random delays. Sometimes the request or the response is lost.
     async fn ask<T>(&self, work: impl FnOnce(&mut Tables) -> T) -> PortResult<T> {
-        let (before, after, luck) = {
+        let (before, after, fault) = {
             let mut random = self.0.random.lock();
             let mut delay = || Duration::from_micros(random.random_range(50..3_000));
             (delay(), delay(), random.random_range(0..1_000))
         };
         let faulty = *self.0.faulty.lock();
-        self.0.questions.fetch_add(1, Ordering::Relaxed);
+        self.0.requests.fetch_add(1, Ordering::Relaxed);
         tokio::time::sleep(before).await;
         if *self.0.down.lock() {
             return Err(PortError("the catalog is offline".into()));
         }
-        if faulty && luck < 8 {
+        if faulty && fault < 8 {
             return Err(PortError("the request was lost".into()));
         }
-        let answer = work(&mut self.0.tables.lock());
+        let response = work(&mut self.0.tables.lock());
         tokio::time::sleep(after).await;
-        if faulty && luck >= 992 {
+        if faulty && fault >= 992 {
             return Err(PortError("the response was lost".into()));
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Commits a new object under a session (S2, B3).
@@ -175,13 +175,13 @@ impl SimCatalog {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         self.ask(|tables| {
-            if !tables.open.contains_key(&session) && !self.leaves_out(Rule::S2Commit) {
+            if !tables.open.contains_key(&session) && !self.disables(Rule::S2Commit) {
                 return Commit::Refused;
             }
             let incarnations = tables.incarnations;
             for (_, content) in &blobs {
                 for chunk in &content.chunks {
-                    let count = if self.leaves_out(Rule::B3Incarnations) {
+                    let count = if self.disables(Rule::B3Incarnations) {
                         chunk.replicas.iter().flatten().count()
                     } else {
                         chunk.present(&incarnations).len()
@@ -197,7 +197,7 @@ impl SimCatalog {
                     for (replica, current) in chunk.replicas.iter_mut().zip(incarnations) {
                         *replica = replica
                             .take()
-                            .filter(|replica| replica.incarnation == current || self.leaves_out(Rule::B3Incarnations));
+                            .filter(|replica| replica.incarnation == current || self.disables(Rule::B3Incarnations));
                     }
                 }
                 let row = Row { content, references: 1, condemned: None, indexed_missing: ZoneSet::EMPTY };
@@ -244,7 +244,7 @@ impl SimCatalog {
         self.ask(|tables| {
             let may = source_blobs
                 .iter()
-                .all(|id| tables.blobs.get(id).is_some_and(|row| row.condemned.is_none() || self.leaves_out(Rule::B5Copy)));
+                .all(|id| tables.blobs.get(id).is_some_and(|row| row.condemned.is_none() || self.disables(Rule::B5Copy)));
             if !may {
                 return Commit::Refused;
             }
@@ -321,8 +321,8 @@ impl BlobCatalog for SimCatalog {
 
     fn heartbeat(&self, session: SessionId) -> BoxFuture<'_, PortResult<bool>> {
         Box::pin(self.ask(move |tables| match tables.open.get_mut(&session) {
-            Some(heard) => {
-                *heard = Instant::now();
+            Some(last_heartbeat) => {
+                *last_heartbeat = Instant::now();
                 true
             }
             None => false,
@@ -345,8 +345,10 @@ impl BlobCatalog for SimCatalog {
 
     fn take_work(&self, lease: String, session: SessionId) -> BoxFuture<'_, PortResult<bool>> {
         Box::pin(self.ask(move |tables| {
-            let is_heard = |holder: SessionId| tables.open.get(&holder).is_some_and(|heard| heard.elapsed() < SILENCE);
-            let is_free = tables.leases.get(&lease).is_none_or(|holder| *holder == session || !is_heard(*holder));
+            let is_alive = |holder: SessionId| {
+                tables.open.get(&holder).is_some_and(|last_heartbeat| last_heartbeat.elapsed() < SESSION_TIMEOUT)
+            };
+            let is_free = tables.leases.get(&lease).is_none_or(|holder| *holder == session || !is_alive(*holder));
             if is_free && tables.open.contains_key(&session) {
                 tables.leases.insert(lease.clone(), session);
             }
@@ -364,7 +366,7 @@ impl BlobCatalog for SimCatalog {
 
     fn close_dead_sessions(&self) -> BoxFuture<'_, PortResult<SessionView>> {
         Box::pin(self.ask(|tables| {
-            tables.open.retain(|_, heard| heard.elapsed() < SILENCE);
+            tables.open.retain(|_, last_heartbeat| last_heartbeat.elapsed() < SESSION_TIMEOUT);
             let newest = if tables.may_lack { SessionId(0) } else { tables.newest };
             SessionView { open: tables.open.keys().copied().collect(), newest, generation: tables.generation }
         }))
@@ -400,7 +402,7 @@ impl BlobCatalog for SimCatalog {
 
     fn add_locators(&self, session: SessionId, additions: Vec<AddLocators>) -> BoxFuture<'_, PortResult<Vec<AddOutcome>>> {
         Box::pin(self.ask(move |tables| {
-            let may = tables.open.contains_key(&session) || self.leaves_out(Rule::B4Session);
+            let may = tables.open.contains_key(&session) || self.disables(Rule::B4Session);
             additions
                 .into_iter()
                 .map(|addition| {
@@ -459,7 +461,7 @@ impl BlobCatalog for SimCatalog {
             return Box::pin(std::future::ready(Err(PortError("moves fail".into()))));
         }
         let moved = self.ask(move |tables| {
-            let may = tables.open.contains_key(&session) || self.leaves_out(Rule::B4Session);
+            let may = tables.open.contains_key(&session) || self.disables(Rule::B4Session);
             let incarnations = tables.incarnations;
             moves
                 .into_iter()
@@ -481,8 +483,8 @@ impl BlobCatalog for SimCatalog {
                 .collect()
         });
         Box::pin(async move {
-            let answers = moved.await;
-            if *self.0.move_answers_lost.lock() { Err(PortError("the response was lost".into())) } else { answers }
+            let responses = moved.await;
+            if *self.0.move_responses_lost.lock() { Err(PortError("the response was lost".into())) } else { responses }
         })
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_types::ZoneIndex;
 
-use super::drivers::Bench;
+use super::drivers::Fixture;
 use super::gateway::configuration;
 use crate::catalog_port::BlobCatalog;
 use crate::jobs::collector::{Collector, CollectorConfig};
@@ -16,93 +16,93 @@ use crate::writer_session::WriterSession;
 const OBJECTS: u64 = 12;
 
 /// Stores objects and closes their session. The rollback later removes them from the catalog.
-async fn stored(bench: &Bench) {
+async fn stored(fixture: &Fixture) {
     for object in 0..OBJECTS {
-        bench.put(object, 1_900).await.unwrap();
+        fixture.put(object, 1_900).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let closed = bench.replicator.session().unwrap().id();
-    bench.replicator.set_session(Some(WriterSession::new(bench.catalog.open_session().await.unwrap())));
-    bench.catalog.close_session(closed).await.unwrap();
+    let closed = fixture.replicator.session().unwrap().id();
+    fixture.replicator.set_session(Some(WriterSession::new(fixture.catalog.open_session().await.unwrap())));
+    fixture.catalog.close_session(closed).await.unwrap();
 }
 
-fn forget_objects(bench: &Bench) {
-    let mut tables = bench.catalog.0.tables.lock();
+fn forget_objects(fixture: &Fixture) {
+    let mut tables = fixture.catalog.0.tables.lock();
     tables.blobs.clear();
     tables.objects.clear();
     tables.generation += 1;
     tables.may_lack = true;
 }
 
-async fn tick(bench: &Bench, collector: &Collector, seconds: u64) {
+async fn tick(fixture: &Fixture, collector: &Collector, seconds: u64) {
     for _ in 0..seconds {
         collector.tick().await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert!(bench.catalog.heartbeat(bench.replicator.session().unwrap().id()).await.unwrap());
+        assert!(fixture.catalog.heartbeat(fixture.replicator.session().unwrap().id()).await.unwrap());
     }
 }
 
 /// A collector that has started to sweep the session of the stored objects.
-async fn sweeping() -> (Bench, Collector) {
-    let bench = Bench::new(configuration()).await;
-    stored(&bench).await;
+async fn sweeping() -> (Fixture, Collector) {
+    let fixture = Fixture::new(configuration()).await;
+    stored(&fixture).await;
     let config = CollectorConfig { late_after: Duration::from_secs(10), page: 2, ..CollectorConfig::default() };
-    let collector = Collector::new(Arc::clone(&bench.replicator), config);
+    let collector = Collector::new(Arc::clone(&fixture.replicator), config);
     while collector.progress().listed == 0 {
-        tick(&bench, &collector, 1).await;
+        tick(&fixture, &collector, 1).await;
     }
-    (bench, collector)
+    (fixture, collector)
 }
 
 /// The catalog is rolled back in the middle of a sweep. No sweep deletes anything before an administrator has reviewed the
 /// catalog. After the review, only views of the new generation are used.
 #[tokio::test(start_paused = true)]
-async fn p5_a_sweep_under_way_deletes_nothing_that_was_forgotten() {
-    let (bench, collector) = sweeping().await;
+async fn p5_a_running_sweep_deletes_nothing_after_a_rollback() {
+    let (fixture, collector) = sweeping().await;
     let whole = usize::try_from(OBJECTS).unwrap();
     assert!(collector.progress().listed < 3 * OBJECTS, "the sweep is not over");
-    forget_objects(&bench);
-    tick(&bench, &collector, 60).await;
-    assert_eq!((bench.stored(), collector.progress().deleted), ([whole; 3], 0), "the catalog is not reviewed yet");
-    bench.catalog.0.tables.lock().may_lack = false;
-    tick(&bench, &collector, 9).await;
-    assert_eq!(bench.stored(), [whole; 3], "an old view must not be used");
-    tick(&bench, &collector, 60).await;
-    assert_eq!(bench.stored(), [0; 3], "after the review it is garbage");
+    forget_objects(&fixture);
+    tick(&fixture, &collector, 60).await;
+    assert_eq!((fixture.stored(), collector.progress().deleted), ([whole; 3], 0), "the catalog is not reviewed yet");
+    fixture.catalog.0.tables.lock().may_lack = false;
+    tick(&fixture, &collector, 9).await;
+    assert_eq!(fixture.stored(), [whole; 3], "an old view must not be used");
+    tick(&fixture, &collector, 60).await;
+    assert_eq!(fixture.stored(), [0; 3], "after the review it is garbage");
 }
 
 /// The same, but the review happens within one page of the sweep. A session that is closed in the sweep's view may be open in the
 /// reviewed catalog.
 #[tokio::test(start_paused = true)]
-async fn p5_a_sweep_of_an_earlier_generation_is_given_up() {
-    let (bench, collector) = sweeping().await;
-    forget_objects(&bench);
-    bench.catalog.0.tables.lock().may_lack = false;
-    tick(&bench, &collector, 9).await;
+async fn p5_a_sweep_of_an_earlier_generation_is_abandoned() {
+    let (fixture, collector) = sweeping().await;
+    forget_objects(&fixture);
+    fixture.catalog.0.tables.lock().may_lack = false;
+    tick(&fixture, &collector, 9).await;
     assert_eq!(collector.progress().deleted, 0, "a view of an earlier generation must not be used");
-    tick(&bench, &collector, 60).await;
-    assert_eq!(bench.stored(), [0; 3]);
+    tick(&fixture, &collector, 60).await;
+    assert_eq!(fixture.stored(), [0; 3]);
 }
 
 /// The catalog is rolled back after a move and before the old copy is deleted. The old copy stays, whether or not the rollback
 /// has been detected.
 #[tokio::test(start_paused = true)]
-async fn p5_an_old_copy_stays_that_is_named_again() {
+async fn p5_an_old_copy_stays_after_a_rollback() {
     for is_noticed in [false, true] {
-        let bench = Bench::new(configuration()).await;
+        let fixture = Fixture::new(configuration()).await;
         for object in 0..OBJECTS {
-            bench.put(object, 1_900).await.unwrap();
+            fixture.put(object, 1_900).await.unwrap();
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
-        bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-        let before = bench.catalog.0.tables.lock().blobs.clone();
-        let worker = CompactionWorker::new(Arc::clone(&bench.replicator), CompactionConfig::default());
+        fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+        let before = fixture.catalog.0.tables.lock().blobs.clone();
+        let worker = CompactionWorker::new(Arc::clone(&fixture.replicator), CompactionConfig::default());
         for zone in ZoneIndex::ALL {
             while worker.tick(zone).await.unwrap() {}
         }
         assert_eq!((worker.progress().moved, worker.progress().deleted), (3 * OBJECTS, 0));
         {
-            let mut tables = bench.catalog.0.tables.lock();
+            let mut tables = fixture.catalog.0.tables.lock();
             if is_noticed {
                 // The records look unchanged, but the rollback may have undone some of the moves.
                 tables.generation += 1;
@@ -117,7 +117,7 @@ async fn p5_an_old_copy_stays_that_is_named_again() {
         }
         assert_eq!(worker.progress().deleted, 0);
         for object in 0..OBJECTS {
-            let blobs = bench.catalog.get(object).await.unwrap().unwrap();
+            let blobs = fixture.catalog.get(object).await.unwrap().unwrap();
             assert!(blobs.iter().all(|blob| blob.content.chunks.iter().all(|chunk| chunk.replicas.iter().all(Option::is_some))));
         }
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cairn_types::{BlobId, Locator, ZoneIndex};
 
 use super::catalog::{Row, SimCatalog, Tables};
-use super::zone::{SimZone, parse, place_of};
+use super::zone::{SimZone, parse, volume_of};
 
 /// Whether an object must exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,28 +52,28 @@ impl Ledger {
 }
 
 /// Whether the locator belongs to the zone's current incarnation.
-fn is_present_life(zone: &SimZone, locator: &Locator) -> bool {
-    parse(locator).0 == zone.inside.lock().life
+fn is_current_incarnation(zone: &SimZone, locator: &Locator) -> bool {
+    parse(locator).0 == zone.state.lock().incarnation
 }
 
 /// Whether the zone holds a good copy at the locator.
 fn is_intact(zone: &SimZone, locator: &Locator) -> bool {
-    let (life, serial) = parse(locator);
-    let inside = zone.inside.lock();
-    life == inside.life && inside.chunks.get(&serial).is_some_and(|stored| !stored.rotten)
+    let (incarnation, serial) = parse(locator);
+    let state = zone.state.lock();
+    incarnation == state.incarnation && state.chunks.get(&serial).is_some_and(|stored| !stored.corrupt)
 }
 
 /// Whether an injected fault has corrupted the copy.
-fn is_rotten(zone: &SimZone, locator: &Locator) -> bool {
+fn is_corrupt(zone: &SimZone, locator: &Locator) -> bool {
     let (_, serial) = parse(locator);
-    zone.inside.lock().chunks.get(&serial).is_some_and(|stored| stored.rotten)
+    zone.state.lock().chunks.get(&serial).is_some_and(|stored| stored.corrupt)
 }
 
 /// Whether the copy was lost by a volume that is still quarantined.
-fn is_forgotten(zone: &SimZone, locator: &Locator) -> bool {
+fn is_lost_in_quarantine(zone: &SimZone, locator: &Locator) -> bool {
     let (_, serial) = parse(locator);
-    let inside = zone.inside.lock();
-    inside.forgotten.contains(&serial) && inside.suspects.contains(&place_of(serial))
+    let state = zone.state.lock();
+    state.forgotten.contains(&serial) && state.suspects.contains(&volume_of(serial))
 }
 
 /// The lowest number of good copies of any of the blob's chunks, ignoring the zone `except`.
@@ -101,7 +101,7 @@ pub(super) fn may_lose(zones: &[SimZone; 3], catalog: &SimCatalog, zone: ZoneInd
 }
 
 /// Whether a fault may corrupt this blob's copy in this zone.
-pub(super) fn may_rot(zones: &[SimZone; 3], catalog: &SimCatalog, zone: ZoneIndex, blob: BlobId) -> bool {
+pub(super) fn may_corrupt(zones: &[SimZone; 3], catalog: &SimCatalog, zone: ZoneIndex, blob: BlobId) -> bool {
     let tables = catalog.0.tables.lock();
     tables.blobs.get(&blob).is_none_or(|row| least_copies(zones, row, Some(zone)) >= 1)
 }
@@ -115,12 +115,12 @@ pub(super) fn check_commit(zones: &[SimZone; 3], tables: &Tables, ledger: &mut L
                 .into_iter()
                 .filter(|zone| {
                     chunk.replicas[zone.get()].as_ref().is_some_and(|replica| {
-                        let zone_is_reborn = replica.incarnation.0 < zones[zone.get()].inside.lock().life;
+                        let zone_is_reborn = replica.incarnation.0 < zones[zone.get()].state.lock().incarnation;
                         // A zone that was just lost, before the catalog knows of it, is the one loss that is allowed.
                         let unknown_loss = zone_is_reborn && tables.incarnations[zone.get()] == replica.incarnation;
                         is_intact(&zones[zone.get()], &replica.locator)
-                            || is_rotten(&zones[zone.get()], &replica.locator)
-                            || is_forgotten(&zones[zone.get()], &replica.locator)
+                            || is_corrupt(&zones[zone.get()], &replica.locator)
+                            || is_lost_in_quarantine(&zones[zone.get()], &replica.locator)
                             || unknown_loss
                     })
                 })
@@ -148,9 +148,9 @@ pub(super) fn check(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &mut Led
             for (zone, replica) in ZoneIndex::ALL.into_iter().zip(&chunk.replicas) {
                 let Some(replica) = replica else { continue };
                 let zone = &zones[zone.get()];
-                let excused = !is_present_life(zone, &replica.locator)
-                    || is_rotten(zone, &replica.locator)
-                    || is_forgotten(zone, &replica.locator);
+                let excused = !is_current_incarnation(zone, &replica.locator)
+                    || is_corrupt(zone, &replica.locator)
+                    || is_lost_in_quarantine(zone, &replica.locator);
                 if !excused && !is_intact(zone, &replica.locator) {
                     ledger.problem(format!("chunk {id:?}.{ordinal} is referenced at {replica:?} but missing"));
                 }
@@ -165,7 +165,7 @@ pub(super) fn check(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &mut Led
 /// Checks the state after a quiet period: every chunk has three copies, and the zones hold nothing else.
 pub(super) fn check_quiet(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &mut Ledger) {
     let tables = catalog.0.tables.lock();
-    let mut named: [BTreeSet<u64>; 3] = Default::default();
+    let mut referenced: [BTreeSet<u64>; 3] = Default::default();
     for (id, row) in &tables.blobs {
         if row.condemned.is_some() {
             ledger.problem(format!("blob {id:?} is still pending deletion"));
@@ -174,17 +174,17 @@ pub(super) fn check_quiet(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &m
             ledger.problem(format!("blob {id:?} was not brought back to three zones"));
         }
         for chunk in &row.content.chunks {
-            for (replica, named) in chunk.replicas.iter().zip(&mut named) {
-                named.extend(replica.as_ref().map(|replica| parse(&replica.locator).1));
+            for (replica, referenced) in chunk.replicas.iter().zip(&mut referenced) {
+                referenced.extend(replica.as_ref().map(|replica| parse(&replica.locator).1));
             }
         }
     }
-    for (index, (zone, named)) in zones.iter().zip(&named).enumerate() {
-        let stored: BTreeSet<u64> = zone.inside.lock().chunks.keys().copied().collect();
-        if !zone.inside.lock().suspects.is_empty() {
+    for (index, (zone, referenced)) in zones.iter().zip(&referenced).enumerate() {
+        let stored: BTreeSet<u64> = zone.state.lock().chunks.keys().copied().collect();
+        if !zone.state.lock().suspects.is_empty() {
             ledger.problem(format!("volumes of zone {index} are still quarantined"));
         }
-        let garbage = stored.difference(named).count();
+        let garbage = stored.difference(referenced).count();
         if garbage > 0 {
             ledger.problem(format!("zone {index} holds {garbage} unreferenced chunks"));
         }

@@ -9,9 +9,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::checker::body;
-use super::drivers::Bench;
+use super::drivers::Fixture;
 use super::gateway::configuration;
-use super::zone::Mood;
+use super::zone::Health;
 use crate::catalog_port::{Blob, BlobCatalog};
 use crate::data_path::read::{ReadError, ReadRequest};
 use crate::jobs::compact::{CompactionConfig, CompactionWorker};
@@ -19,8 +19,8 @@ use crate::jobs::deletion::{CondemnedConfig, CondemnedWorker};
 use crate::jobs::repair::{RepairConfig, RepairWorker};
 use crate::jobs::scrub::{ScrubConfig, ScrubWorker};
 
-fn worker(bench: &Bench, config: CompactionConfig) -> CompactionWorker {
-    CompactionWorker::new(Arc::clone(&bench.replicator), config)
+fn worker(fixture: &Fixture, config: CompactionConfig) -> CompactionWorker {
+    CompactionWorker::new(Arc::clone(&fixture.replicator), config)
 }
 
 /// Compacts each zone until no more work is ready.
@@ -41,12 +41,12 @@ async fn run(worker: &CompactionWorker, seconds: u64) {
 }
 
 /// Reads through these records, which may be outdated.
-async fn read(bench: &Bench, blobs: &[Arc<Blob>]) -> Vec<u8> {
+async fn read(fixture: &Fixture, blobs: &[Arc<Blob>]) -> Vec<u8> {
     let mut all = Vec::new();
     for blob in blobs {
         let range = 0..blob.content.length();
         let request = ReadRequest { blob: Arc::clone(blob), range, began: Instant::now(), recheck: None };
-        let mut reader = bench.replicator.read(request).unwrap();
+        let mut reader = fixture.replicator.read(request).unwrap();
         while let Some(bytes) = reader.next().await {
             all.extend_from_slice(&bytes.unwrap());
         }
@@ -55,113 +55,113 @@ async fn read(bench: &Bench, blobs: &[Arc<Blob>]) -> Vec<u8> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_holds_an_old_record_reads_on_and_takes_nothing_for_damage() {
-    let bench = Bench::new(configuration()).await;
-    bench.put(1, 9_000).await.unwrap();
+async fn a_reader_with_an_old_record_succeeds_and_reports_no_corruption() {
+    let fixture = Fixture::new(configuration()).await;
+    fixture.put(1, 9_000).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let stored = bench.stored();
-    let old = bench.catalog.get(1).await.unwrap().unwrap();
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    let worker = worker(&bench, CompactionConfig::default());
+    let stored = fixture.stored();
+    let old = fixture.catalog.get(1).await.unwrap().unwrap();
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let worker = worker(&fixture, CompactionConfig::default());
     settle(&worker).await;
     let chunks: usize = stored.iter().sum();
     assert_eq!(worker.progress().moved, chunks as u64, "each chunk in each zone");
-    assert_eq!(bench.stored(), stored.map(|count| 2 * count), "old copies are there for a while");
-    let new = bench.catalog.get(1).await.unwrap().unwrap();
+    assert_eq!(fixture.stored(), stored.map(|count| 2 * count), "old copies are there for a while");
+    let new = fixture.catalog.get(1).await.unwrap().unwrap();
     for (old, new) in old.iter().zip(&new) {
         let places = |blob: &Blob| blob.content.chunks.iter().flat_map(|chunk| chunk.replicas.clone()).collect::<Vec<_>>();
         assert!(places(old).iter().zip(places(new)).all(|(old, new)| old.is_some() && new.is_some() && *old != new));
     }
     settle(&worker).await;
     assert_eq!(worker.progress().moved, chunks as u64, "once");
-    assert_eq!(read(&bench, &old).await, body(1, 9_000));
+    assert_eq!(read(&fixture, &old).await, body(1, 9_000));
 
     tokio::time::sleep(CompactionConfig::default().linger).await;
     settle(&worker).await;
-    assert_eq!((bench.stored(), worker.progress().deleted), (stored, chunks as u64));
+    assert_eq!((fixture.stored(), worker.progress().deleted), (stored, chunks as u64));
     let began = Instant::now();
-    assert_eq!(read(&bench, &old).await, body(1, 9_000));
+    assert_eq!(read(&fixture, &old).await, body(1, 9_000));
     // If the reader did not reload the record immediately, each piece would add 100 ms of backoff.
     assert!(began.elapsed() < Duration::from_millis(600), "{:?} for an old record", began.elapsed());
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(bench.replicator.counters().damage_found.load(Ordering::Relaxed), 0);
-    assert_eq!(bench.missing(), 0);
+    assert_eq!(fixture.replicator.counters().damage_found.load(Ordering::Relaxed), 0);
+    assert_eq!(fixture.missing(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_scrub_with_an_old_page_takes_nothing_for_damage() {
-    let bench = Arc::new(Bench::new(configuration()).await);
+async fn a_scrub_with_an_old_page_reports_no_corruption() {
+    let fixture = Arc::new(Fixture::new(configuration()).await);
     for object in 0..4 {
-        bench.put(object, 1_900).await.unwrap();
+        fixture.put(object, 1_900).await.unwrap();
     }
     // At this rate, all four blobs of the page are moved and their old copies deleted before the scrub reaches the second.
     let config = ScrubConfig { bytes_per_second: 100, page: 8, pause: Duration::from_secs(3) };
-    let scrub = Arc::new(ScrubWorker::new(Arc::clone(&bench.replicator), config));
-    let walk = {
+    let scrub = Arc::new(ScrubWorker::new(Arc::clone(&fixture.replicator), config));
+    let scan = {
         let scrub = Arc::clone(&scrub);
         tokio::spawn(async move { while scrub.tick().await.unwrap() {} })
     };
     tokio::time::sleep(Duration::from_secs(1)).await;
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    let worker = worker(&bench, CompactionConfig { linger: Duration::from_secs(1), ..CompactionConfig::default() });
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let worker = worker(&fixture, CompactionConfig { linger: Duration::from_secs(1), ..CompactionConfig::default() });
     settle(&worker).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     settle(&worker).await;
     assert_eq!((worker.progress().moved, worker.progress().deleted), (12, 12));
-    assert!(!walk.is_finished());
-    walk.await.unwrap();
+    assert!(!scan.is_finished());
+    scan.await.unwrap();
     assert_eq!(scrub.progress().copies_damaged, 0);
-    assert_eq!(bench.replicator.counters().damage_found.load(Ordering::Relaxed), 0);
+    assert_eq!(fixture.replicator.counters().damage_found.load(Ordering::Relaxed), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_keeps_its_pace_and_leaves_garbage_and_ill_zones_alone() {
-    let bench = Bench::new(configuration()).await;
+async fn compaction_is_rate_limited_and_skips_garbage_and_offline_zones() {
+    let fixture = Fixture::new(configuration()).await;
     for object in 0..20 {
-        bench.put(object, 1_900).await.unwrap();
+        fixture.put(object, 1_900).await.unwrap();
     }
     // A blob that is pending deletion must not be moved, because the deletion job uses its locators.
-    bench.catalog.delete(0).await.unwrap();
+    fixture.catalog.delete(0).await.unwrap();
     // These copies are orphans and must never be registered.
-    drop(bench.store(99, 1_900).await.unwrap());
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    bench.zones[2].set_mood(Mood::Away);
+    drop(fixture.store(99, 1_900).await.unwrap());
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    fixture.zones[2].set_health(Health::Away);
     let began = Instant::now();
     let config = CompactionConfig { bytes_per_second: 10_000, moved_bytes_max: 2_000, ..CompactionConfig::default() };
-    let worker = worker(&bench, config);
+    let worker = worker(&fixture, config);
     settle(&worker).await;
     assert_eq!((worker.progress().moved, worker.progress().failed), (38, 0), "19 objects in two zones");
     let (bytes, seconds) = (worker.progress().bytes_moved, began.elapsed().as_secs());
     assert!(bytes > 70_000 && seconds + 1 >= bytes / 10_000, "{bytes} bytes in {seconds} s");
     for zone in ZoneIndex::ALL {
-        let serials = bench.zones[zone.get()].inside.lock().chunks.len();
+        let serials = fixture.zones[zone.get()].state.lock().chunks.len();
         assert_eq!(serials, if zone.get() == 2 { 21 } else { 40 }, "{zone}");
     }
-    let named = bench.catalog.blobs(None, 100).await.unwrap();
-    assert!(!named.blobs.is_empty());
+    let referenced = fixture.catalog.blobs(None, 100).await.unwrap();
+    assert!(!referenced.blobs.is_empty());
 }
 
 /// Chunks that cannot be moved are listed once per polling interval in each zone.
 #[tokio::test(start_paused = true)]
-async fn it_rests_while_there_is_nothing_to_move() {
-    let bench = Bench::new(configuration()).await;
+async fn compaction_idles_while_there_is_nothing_to_move() {
+    let fixture = Fixture::new(configuration()).await;
     // These copies are orphans, which compaction ignores.
     for object in 0..30 {
         if object == 20 {
-            bench.zones[0].set_mood(Mood::Away);
+            fixture.zones[0].set_health(Health::Away);
         }
-        drop(bench.store(object, 1_900).await.unwrap());
+        drop(fixture.store(object, 1_900).await.unwrap());
     }
-    bench.zones[0].set_mood(Mood::Well);
+    fixture.zones[0].set_health(Health::Healthy);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    let operations = || [0, 1, 2].map(|zone| bench.zones[zone].inside.lock().operations);
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let operations = || [0, 1, 2].map(|zone| fixture.zones[zone].state.lock().operations);
     let before = operations();
-    let worker = worker(&bench, CompactionConfig { page: 2, ..CompactionConfig::default() });
+    let worker = worker(&fixture, CompactionConfig { page: 2, ..CompactionConfig::default() });
     run(&worker, 105).await;
     for ((zone, after), before) in (0..).zip(operations()).zip(before) {
-        let (pages, walk) = (after - before, if zone == 0 { 10 } else { 15 });
-        assert!(pages >= 9 * walk && pages <= 11 * walk, "{pages} pages in zone {zone}");
+        let (pages, scan) = (after - before, if zone == 0 { 10 } else { 15 });
+        assert!(pages >= 9 * scan && pages <= 11 * scan, "{pages} pages in zone {zone}");
     }
     assert_eq!(worker.progress().moved, 0);
 }
@@ -169,43 +169,43 @@ async fn it_rests_while_there_is_nothing_to_move() {
 /// A record whose copies are all missing may just be outdated. While the catalog is unavailable, the read reports neither loss
 /// nor corruption.
 #[tokio::test(start_paused = true)]
-async fn a_long_read_outlives_a_catalog_that_does_not_answer() {
-    let bench = Bench::new(configuration()).await;
-    bench.put(1, 9_000).await.unwrap();
+async fn a_long_read_is_retryable_while_the_catalog_is_unavailable() {
+    let fixture = Fixture::new(configuration()).await;
+    fixture.put(1, 9_000).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let old = bench.catalog.get(1).await.unwrap().unwrap();
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    let worker = worker(&bench, CompactionConfig::default());
+    let old = fixture.catalog.get(1).await.unwrap().unwrap();
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let worker = worker(&fixture, CompactionConfig::default());
     settle(&worker).await;
     tokio::time::sleep(CompactionConfig::default().linger).await;
     settle(&worker).await;
     assert!(worker.progress().deleted > 0 && worker.progress().waiting == 0, "{:?}", worker.progress());
-    *bench.catalog.0.down.lock() = true;
+    *fixture.catalog.0.down.lock() = true;
     let range = 0..old[0].content.length();
     let request = ReadRequest { blob: Arc::clone(&old[0]), range, began: Instant::now(), recheck: None };
-    let got = bench.replicator.read(request).unwrap().next().await;
+    let got = fixture.replicator.read(request).unwrap().next().await;
     assert_eq!(got, Some(Err(ReadError::Unavailable)), "the error must be retryable");
     tokio::time::sleep(Duration::from_secs(1)).await;
-    *bench.catalog.0.down.lock() = false;
-    assert_eq!(read(&bench, &old).await, body(1, 9_000));
-    assert_eq!(bench.replicator.counters().damage_found.load(Ordering::Relaxed), 0);
+    *fixture.catalog.0.down.lock() = false;
+    assert_eq!(read(&fixture, &old).await, body(1, 9_000));
+    assert_eq!(fixture.replicator.counters().damage_found.load(Ordering::Relaxed), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_record_that_cannot_be_read_keeps_only_its_own_chunks() {
-    let bench = Bench::new(configuration()).await;
+async fn an_unreadable_record_blocks_only_its_own_chunks() {
+    let fixture = Fixture::new(configuration()).await;
     for object in 0..100 {
-        bench.put(object, 1_900).await.unwrap();
+        fixture.put(object, 1_900).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let all = bench.catalog.blobs(None, 5).await.unwrap();
-    *bench.catalog.0.unreadable.lock() = Some(all.blobs[0].id);
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    let worker = worker(&bench, CompactionConfig::default());
+    let all = fixture.catalog.blobs(None, 5).await.unwrap();
+    *fixture.catalog.0.unreadable.lock() = Some(all.blobs[0].id);
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let worker = worker(&fixture, CompactionConfig::default());
     run(&worker, 300).await;
     let progress = worker.progress();
     assert!(progress.moved == 297 && progress.failed > 0, "{progress:?}: one chunk in each zone cannot be moved");
-    *bench.catalog.0.unreadable.lock() = None;
+    *fixture.catalog.0.unreadable.lock() = None;
     run(&worker, 60).await;
     assert_eq!(worker.progress().moved, 300);
 }
@@ -213,84 +213,84 @@ async fn one_record_that_cannot_be_read_keeps_only_its_own_chunks() {
 /// Failing commits do not make new copies accumulate, and moves with an unknown outcome are retried.
 #[tokio::test(start_paused = true)]
 async fn copies_do_not_pile_up_while_moves_fail() {
-    let bench = Bench::new(configuration()).await;
+    let fixture = Fixture::new(configuration()).await;
     for object in 0..200 {
-        bench.put(object, 1_900).await.unwrap();
+        fixture.put(object, 1_900).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    *bench.catalog.0.moves_fail.lock() = true;
-    let worker = worker(&bench, CompactionConfig::default());
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    *fixture.catalog.0.moves_fail.lock() = true;
+    let worker = worker(&fixture, CompactionConfig::default());
     run(&worker, 200).await;
-    let stored = bench.stored();
+    let stored = fixture.stored();
     assert!(stored.iter().all(|count| *count > 200 && *count <= 232), "{stored:?}: one commit's chunks in each zone");
-    *bench.catalog.0.moves_fail.lock() = false;
+    *fixture.catalog.0.moves_fail.lock() = false;
     run(&worker, 200).await;
     let progress = worker.progress();
     assert_eq!((progress.moved, progress.deleted, progress.failed), (600, 600, 0));
-    assert_eq!(bench.stored(), [200; 3], "no unreferenced copy is left");
+    assert_eq!(fixture.stored(), [200; 3], "no unreferenced copy is left");
     // A commit that never gets a response does not block compaction forever.
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    *bench.catalog.0.moves_fail.lock() = true;
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    *fixture.catalog.0.moves_fail.lock() = true;
     run(&worker, 500).await;
-    let stored = bench.stored();
+    let stored = fixture.stored();
     assert!(stored.iter().all(|count| *count > 207 && *count <= 200 + 2 * 32), "{stored:?}");
 }
 
 /// A hung zone, or an offline zone with a full queue of old copies, does not delay the other zones.
 #[tokio::test(start_paused = true)]
-async fn a_zone_that_hangs_holds_no_other_up() {
-    for mood in [Mood::Hung, Mood::Away] {
-        let bench = Bench::new(configuration()).await;
+async fn a_hung_zone_does_not_delay_the_others() {
+    for health in [Health::Hung, Health::Away] {
+        let fixture = Fixture::new(configuration()).await;
         for object in 0..400 {
-            bench.put(object, 1_900).await.unwrap();
+            fixture.put(object, 1_900).await.unwrap();
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
         let worker =
-            worker(&bench, CompactionConfig { waiting_max: 400, moves_per_second: 1_000, ..CompactionConfig::default() });
-        bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
+            worker(&fixture, CompactionConfig { waiting_max: 400, moves_per_second: 1_000, ..CompactionConfig::default() });
+        fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
         settle(&worker).await;
         assert_eq!((worker.progress().moved, worker.progress().waiting), (1_200, 1_200));
-        bench.zones[0].set_mood(mood);
+        fixture.zones[0].set_health(health);
         tokio::time::sleep(CompactionConfig::default().linger).await;
-        bench.zones[1].become_sparse();
-        bench.zones[2].become_sparse();
+        fixture.zones[1].become_sparse();
+        fixture.zones[2].become_sparse();
         run(&worker, 60).await;
         let progress = worker.progress();
-        assert_eq!((progress.moved, progress.deleted), (2_000, 1_600), "{mood:?}: {progress:?}");
-        bench.zones[0].set_mood(Mood::Well);
+        assert_eq!((progress.moved, progress.deleted), (2_000, 1_600), "{health:?}: {progress:?}");
+        fixture.zones[0].set_health(Health::Healthy);
         run(&worker, 300).await;
-        assert_eq!((bench.stored(), worker.progress().waiting), ([400; 3], 0), "{mood:?}");
+        assert_eq!((fixture.stored(), worker.progress().waiting), ([400; 3], 0), "{health:?}");
     }
 }
 
 /// A full zone keeps rejecting client writes, and only compaction can free its space.
 #[tokio::test(start_paused = true)]
 async fn a_zone_that_is_full_is_compacted() {
-    let bench = Bench::new(configuration()).await;
+    let fixture = Fixture::new(configuration()).await;
     for object in 0..20 {
-        bench.put(object, 1_900).await.unwrap();
+        fixture.put(object, 1_900).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
-    bench.zones[0].set_mood(Mood::Full);
-    let worker = worker(&bench, CompactionConfig::default());
+    fixture.zones[0].set_health(Health::Full);
+    let worker = worker(&fixture, CompactionConfig::default());
     let (zone, mut next) = (ZoneIndex::ALL[0], 20);
-    while bench.replicator.zones().takes_writes(zone) {
-        bench.put(next, 1_900).await.unwrap();
+    while fixture.replicator.zones().takes_writes(zone) {
+        fixture.put(next, 1_900).await.unwrap();
         next += 1;
         assert!(next < 100, "the circuit breaker does not trip: nothing was tested");
     }
-    bench.zones[0].become_sparse();
-    bench.zones[0].set_mood(Mood::Well);
+    fixture.zones[0].become_sparse();
+    fixture.zones[0].set_health(Health::Healthy);
     worker.tick(zone).await.unwrap();
     assert!(worker.progress().moved > 0, "{:?}", worker.progress());
-    let health = bench.replicator.zones().health(zone);
+    let health = fixture.replicator.zones().health(zone);
     assert!(health.is_full && !health.writes_pass, "space reserved for compaction is not available to clients");
 }
 
 /// Corrupts the stored copies whose serial number matches.
-fn damage(bench: &Bench, zone: usize, is_meant: impl Fn(u64) -> bool) {
-    for (_, stored) in bench.zones[zone].inside.lock().chunks.iter_mut().filter(|(serial, _)| is_meant(**serial)) {
+fn corrupt(fixture: &Fixture, zone: usize, is_meant: impl Fn(u64) -> bool) {
+    for (_, stored) in fixture.zones[zone].state.lock().chunks.iter_mut().filter(|(serial, _)| is_meant(**serial)) {
         let mut bytes = stored.bytes.to_vec();
         bytes[3] ^= 1;
         stored.bytes = bytes.into();
@@ -299,16 +299,16 @@ fn damage(bench: &Bench, zone: usize, is_meant: impl Fn(u64) -> bool) {
 
 /// A chunk that is corrupt in all zones is reported and checked once per copy, not in every scan.
 #[tokio::test(start_paused = true)]
-async fn a_chunk_that_is_damaged_everywhere_is_reported_once() {
-    let bench = Bench::new(configuration()).await;
-    bench.put(1, 1_900).await.unwrap();
+async fn a_chunk_that_is_corrupt_everywhere_is_reported_once() {
+    let fixture = Fixture::new(configuration()).await;
+    fixture.put(1, 1_900).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     for zone in 0..3 {
-        damage(&bench, zone, |_| true);
+        corrupt(&fixture, zone, |_| true);
     }
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    let worker = worker(&bench, CompactionConfig::default());
-    let repair = RepairWorker::new(Arc::clone(&bench.replicator), RepairConfig::default());
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let worker = worker(&fixture, CompactionConfig::default());
+    let repair = RepairWorker::new(Arc::clone(&fixture.replicator), RepairConfig::default());
     let (_go_on, stop) = watch::channel(false);
     let _ =
         tokio::time::timeout(Duration::from_secs(3_600), futures::future::join(worker.run(stop.clone()), repair.run(stop))).await;
@@ -317,39 +317,39 @@ async fn a_chunk_that_is_damaged_everywhere_is_reported_once() {
 
 /// The new copy is verified before the old one is deleted. If it is corrupt, the old copy stays until repair has replaced it.
 #[tokio::test(start_paused = true)]
-async fn an_old_copy_goes_only_when_the_new_one_was_read() {
-    let bench = Bench::new(configuration()).await;
-    bench.put(1, 1_900).await.unwrap();
+async fn an_old_copy_is_deleted_only_after_the_new_one_is_verified() {
+    let fixture = Fixture::new(configuration()).await;
+    fixture.put(1, 1_900).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    let worker = worker(&bench, CompactionConfig::default());
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let worker = worker(&fixture, CompactionConfig::default());
     settle(&worker).await;
     assert_eq!(worker.progress().moved, 3);
     // Corrupt the new copy in zone 1.
-    let last = *bench.zones[1].inside.lock().chunks.last_key_value().unwrap().0;
-    damage(&bench, 1, |serial| serial == last);
+    let last = *fixture.zones[1].state.lock().chunks.last_key_value().unwrap().0;
+    corrupt(&fixture, 1, |serial| serial == last);
     run(&worker, 100).await;
-    assert_eq!((bench.stored(), worker.progress().deleted), ([1, 2, 1], 2));
-    assert_eq!(bench.replicator.counters().damage_found.load(Ordering::Relaxed), 1);
-    let repair = RepairWorker::new(Arc::clone(&bench.replicator), RepairConfig::default());
+    assert_eq!((fixture.stored(), worker.progress().deleted), ([1, 2, 1], 2));
+    assert_eq!(fixture.replicator.counters().damage_found.load(Ordering::Relaxed), 1);
+    let repair = RepairWorker::new(Arc::clone(&fixture.replicator), RepairConfig::default());
     for _ in 0..3 {
         repair.tick().await.unwrap();
     }
     run(&worker, 100).await;
-    assert_eq!((bench.stored(), worker.progress().deleted), ([1; 3], 3));
-    assert_eq!((repair.progress().damage_cleared, bench.missing()), (1, 0));
+    assert_eq!((fixture.stored(), worker.progress().deleted), ([1; 3], 3));
+    assert_eq!((repair.progress().damage_cleared, fixture.missing()), (1, 0));
 }
 
 /// At a low rate a page takes long. Shutdown does not wait for it.
 #[tokio::test(start_paused = true)]
 async fn it_stops_within_a_page() {
-    let bench = Bench::new(configuration()).await;
+    let fixture = Fixture::new(configuration()).await;
     for object in 0..20 {
-        bench.put(object, 1_900).await.unwrap();
+        fixture.put(object, 1_900).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    let worker = worker(&bench, CompactionConfig { bytes_per_second: 100, ..CompactionConfig::default() });
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let worker = worker(&fixture, CompactionConfig { bytes_per_second: 100, ..CompactionConfig::default() });
     let (stopper, stop) = watch::channel(false);
     let stopping = async {
         tokio::time::sleep(Duration::from_secs(25)).await;
@@ -358,7 +358,7 @@ async fn it_stops_within_a_page() {
     };
     let ((), stopped) = futures::future::join(worker.run(stop), stopping).await;
     assert!(stopped.elapsed() < Duration::from_secs(1), "{:?}", stopped.elapsed());
-    let stored: usize = bench.stored().iter().sum();
+    let stored: usize = fixture.stored().iter().sum();
     assert_eq!(stored as u64, 60 + worker.progress().moved, "every new copy is registered");
     let moved = worker.progress().moved;
     assert!(moved > 0 && moved <= 9, "{moved} were moved: expected at most two per zone and the one in flight");
@@ -366,21 +366,21 @@ async fn it_stops_within_a_page() {
 
 /// A reader with an old record switches to the new locators after one miss, even while another zone serves the data.
 #[tokio::test(start_paused = true)]
-async fn a_reader_whose_zone_has_moved_its_chunks_asks_there_in_vain_once() {
-    let bench = Bench::new(configuration()).await;
-    bench.put(1, 60_000).await.unwrap();
+async fn a_reader_misses_moved_chunks_only_once() {
+    let fixture = Fixture::new(configuration()).await;
+    fixture.put(1, 60_000).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let old = bench.catalog.get(1).await.unwrap().unwrap();
+    let old = fixture.catalog.get(1).await.unwrap().unwrap();
     // Only one zone is compacted, so the others can serve the read.
-    bench.zones[0].become_sparse();
-    let worker = worker(&bench, CompactionConfig::default());
+    fixture.zones[0].become_sparse();
+    let worker = worker(&fixture, CompactionConfig::default());
     settle(&worker).await;
     tokio::time::sleep(CompactionConfig::default().linger).await;
     settle(&worker).await;
     assert_eq!(worker.progress().moved, worker.progress().deleted);
-    let operations = || bench.zones.iter().map(|zone| zone.inside.lock().operations).sum::<u64>();
+    let operations = || fixture.zones.iter().map(|zone| zone.state.lock().operations).sum::<u64>();
     let before = operations();
-    assert_eq!(read(&bench, &old).await, body(1, 60_000));
+    assert_eq!(read(&fixture, &old).await, body(1, 60_000));
     let pieces = old.iter().map(|blob| blob.content.chunks.len() as u64).sum::<u64>();
     let reads = operations() - before;
     // One miss for the current piece and one for the read-ahead.
@@ -391,44 +391,44 @@ async fn a_reader_whose_zone_has_moved_its_chunks_asks_there_in_vain_once() {
 /// A zone with an unreadable file cannot confirm that a copy is gone. Readers with old records must not report corruption, and
 /// deletes must not be retried forever.
 #[tokio::test(start_paused = true)]
-async fn a_zone_that_cannot_tell_what_is_gone_is_not_damaged() {
-    let bench = Bench::new(configuration()).await;
-    bench.put(1, 9_000).await.unwrap();
+async fn a_zone_with_an_unreadable_file_causes_no_false_reports() {
+    let fixture = Fixture::new(configuration()).await;
+    fixture.put(1, 9_000).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let stored = bench.stored();
-    let old = bench.catalog.get(1).await.unwrap().unwrap();
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    let worker = worker(&bench, CompactionConfig::default());
+    let stored = fixture.stored();
+    let old = fixture.catalog.get(1).await.unwrap().unwrap();
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let worker = worker(&fixture, CompactionConfig::default());
     settle(&worker).await;
     let moved = worker.progress().moved;
     // The old copies were in the unreadable file.
-    for zone in &bench.zones {
-        let mut inside = zone.inside.lock();
-        let half = inside.chunks.len() / 2;
-        inside.chunks = inside.chunks.split_off(&(half as u64 + 1));
-        inside.cannot_tell = true;
+    for zone in &fixture.zones {
+        let mut state = zone.state.lock();
+        let half = state.chunks.len() / 2;
+        state.chunks = state.chunks.split_off(&(half as u64 + 1));
+        state.has_unreadable_file = true;
     }
-    assert_eq!((bench.stored(), worker.progress().waiting), (stored, moved));
-    assert_eq!(read(&bench, &old).await, body(1, 9_000));
+    assert_eq!((fixture.stored(), worker.progress().waiting), (stored, moved));
+    assert_eq!(read(&fixture, &old).await, body(1, 9_000));
     run(&worker, 600).await;
     assert_eq!((worker.progress().waiting, worker.progress().deleted), (0, 0), "left to the sweep");
-    assert_eq!(bench.replicator.counters().damage_found.load(Ordering::Relaxed), 0);
-    assert_eq!((bench.missing(), bench.stored()), (0, stored));
+    assert_eq!(fixture.replicator.counters().damage_found.load(Ordering::Relaxed), 0);
+    assert_eq!((fixture.missing(), fixture.stored()), (0, stored));
 }
 
 /// Shutdown waits for only one delete of the deletion job, and the deleted blobs are confirmed.
 #[tokio::test(start_paused = true)]
-async fn removing_condemned_blobs_stops_within_a_page() {
-    let bench = Bench::new(configuration()).await;
+async fn the_deletion_job_stops_within_a_page() {
+    let fixture = Fixture::new(configuration()).await;
     for object in 0..20 {
-        bench.put(object, 1_900).await.unwrap();
+        fixture.put(object, 1_900).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        bench.catalog.delete(object).await.unwrap();
+        fixture.catalog.delete(object).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(20)).await;
-    bench.zones.iter().for_each(|zone| zone.set_mood(Mood::Slow));
+    fixture.zones.iter().for_each(|zone| zone.set_health(Health::Slow));
     let config = CondemnedConfig { deletes_max: 2, ..CondemnedConfig::default() };
-    let worker = CondemnedWorker::new(Arc::clone(&bench.replicator), config);
+    let worker = CondemnedWorker::new(Arc::clone(&fixture.replicator), config);
     let (stopper, stop) = watch::channel(false);
     let stopping = async {
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -445,41 +445,41 @@ async fn removing_condemned_blobs_stops_within_a_page() {
 
 /// A retry detects a move whose response was lost, so the old copy is not left to a sweep.
 #[tokio::test(start_paused = true)]
-async fn a_move_whose_answer_was_lost_is_asked_for_again() {
-    let bench = Bench::new(configuration()).await;
+async fn a_move_with_a_lost_response_is_retried() {
+    let fixture = Fixture::new(configuration()).await;
     for object in 0..40 {
-        bench.put(object, 1_900).await.unwrap();
+        fixture.put(object, 1_900).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    *bench.catalog.0.move_answers_lost.lock() = true;
-    let worker = worker(&bench, CompactionConfig::default());
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    *fixture.catalog.0.move_responses_lost.lock() = true;
+    let worker = worker(&fixture, CompactionConfig::default());
     run(&worker, 60).await;
-    assert!(worker.progress().moved == 0 && bench.stored()[0] > 40, "{:?}", bench.stored());
-    *bench.catalog.0.move_answers_lost.lock() = false;
+    assert!(worker.progress().moved == 0 && fixture.stored()[0] > 40, "{:?}", fixture.stored());
+    *fixture.catalog.0.move_responses_lost.lock() = false;
     run(&worker, 120).await;
     let progress = worker.progress();
     assert_eq!((progress.moved, progress.deleted, progress.failed, progress.refused), (120, 120, 0, 0));
-    assert_eq!((bench.stored(), bench.missing()), ([40; 3], 0));
+    assert_eq!((fixture.stored(), fixture.missing()), ([40; 3], 0));
 }
 
 /// The records of a page are read in one request, and chunks that cannot be moved also count against the rate limit.
 #[tokio::test(start_paused = true)]
-async fn it_asks_for_records_a_page_at_a_time_and_at_a_pace() {
-    let bench = Bench::new(configuration()).await;
+async fn records_are_read_by_page_and_rate_limited() {
+    let fixture = Fixture::new(configuration()).await;
     for object in 0..70 {
-        bench.put(object, 1_900).await.unwrap();
+        fixture.put(object, 1_900).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
     for object in 0..70 {
-        bench.catalog.delete(object).await.unwrap();
+        fixture.catalog.delete(object).await.unwrap();
     }
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
-    let worker = worker(&bench, CompactionConfig { bytes_per_second: 10 * 4096, ..CompactionConfig::default() });
-    let (began, questions) = (Instant::now(), bench.catalog.0.questions.load(Ordering::Relaxed));
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let worker = worker(&fixture, CompactionConfig { bytes_per_second: 10 * 4096, ..CompactionConfig::default() });
+    let (began, requests) = (Instant::now(), fixture.catalog.0.requests.load(Ordering::Relaxed));
     settle(&worker).await;
-    let questions = bench.catalog.0.questions.load(Ordering::Relaxed) - questions;
+    let requests = fixture.catalog.0.requests.load(Ordering::Relaxed) - requests;
     // Three zones with ten pages of seven chunks. Each page needs two requests: the incarnations and the records.
-    assert_eq!(questions, 60);
+    assert_eq!(requests, 60);
     assert!(began.elapsed() >= Duration::from_secs(19), "{:?} for 210 chunks", began.elapsed());
 }

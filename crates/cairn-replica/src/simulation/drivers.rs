@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::catalog::{Commit, SimCatalog};
 use super::checker::body;
 use super::gateway::{configuration, zones_configuration};
-use super::zone::{Mood, SimZone};
+use super::zone::{Health, SimZone};
 use crate::catalog_port::{AddLocators, AddOutcome, BlobCatalog, ClearLocators, Replica, ZoneSet};
 use crate::data_path::read::{ReadError, ReadRequest};
 use crate::data_path::write::{FinishedWrite, WriteError};
@@ -20,23 +20,23 @@ use crate::jobs::collector::{Collector, CollectorConfig};
 use crate::jobs::deletion::{CondemnedConfig, CondemnedWorker};
 use crate::jobs::repair::{RepairConfig, RepairWorker};
 use crate::jobs::scrub::{ScrubConfig, ScrubWorker};
-use crate::replicator::{LeftOut, Replicator, ReplicatorConfig};
+use crate::replicator::{DisabledRule, Replicator, ReplicatorConfig};
 use crate::writer_session::WriterSession;
 use crate::zones::Zones;
 
-pub(super) struct Bench {
+pub(super) struct Fixture {
     pub zones: [SimZone; 3],
     pub catalog: SimCatalog,
     pub replicator: Arc<Replicator>,
 }
 
-impl Bench {
+impl Fixture {
     pub async fn new(config: ReplicatorConfig) -> Self {
         let zones = [1, 2, 3].map(SimZone::new);
         let catalog = SimCatalog::new(5, None);
         *catalog.0.faulty.lock() = false;
         for zone in &zones {
-            zone.inside.lock().faulty = false;
+            zone.state.lock().faulty = false;
         }
         let far = zones.clone().map(|zone| Arc::new(zone) as Arc<dyn Zone>);
         let port: Arc<dyn BlobCatalog> = Arc::new(catalog.clone());
@@ -76,84 +76,84 @@ impl Bench {
     }
 
     pub fn stored(&self) -> [usize; 3] {
-        [0, 1, 2].map(|zone| self.zones[zone].inside.lock().chunks.len())
+        [0, 1, 2].map(|zone| self.zones[zone].state.lock().chunks.len())
     }
 
     pub fn missing(&self) -> usize {
         self.catalog.0.tables.lock().blobs.values().filter(|row| !row.indexed_missing.is_empty()).count()
     }
 
-    pub fn rot(&self, zone: ZoneIndex) {
-        for stored in self.zones[zone.get()].inside.lock().chunks.values_mut() {
+    pub fn corrupt_copies(&self, zone: ZoneIndex) {
+        for stored in self.zones[zone.get()].state.lock().chunks.values_mut() {
             let mut bytes = stored.bytes.to_vec();
             bytes[3] ^= 4;
             stored.bytes = bytes.into();
-            stored.rotten = true;
+            stored.corrupt = true;
         }
     }
 
-    fn rotten(&self) -> usize {
-        self.zones.iter().map(|zone| zone.inside.lock().chunks.values().filter(|stored| stored.rotten).count()).sum()
+    fn corrupt(&self) -> usize {
+        self.zones.iter().map(|zone| zone.state.lock().chunks.values().filter(|stored| stored.corrupt).count()).sum()
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn commits_carry_a_full_mask_when_all_is_well() {
-    let bench = Bench::new(configuration()).await;
+async fn commits_carry_a_full_mask_when_all_zones_are_healthy() {
+    let fixture = Fixture::new(configuration()).await;
     for object in 0..100 {
-        bench.put(object, 5_000).await.unwrap();
+        fixture.put(object, 5_000).await.unwrap();
     }
-    let commits_without = bench.replicator.counters().stragglers_folded.load(Ordering::Relaxed);
+    let commits_without = fixture.replicator.counters().stragglers_folded.load(Ordering::Relaxed);
     assert!(commits_without <= 20, "{commits_without} chunks of 300 came too late for their commit");
 }
 
 #[tokio::test(start_paused = true)]
-async fn b4_a_late_copy_is_folded_in_without_repair() {
-    let bench = Bench::new(configuration()).await;
-    bench.zones[1].set_mood(Mood::Slow);
+async fn b4_a_straggler_is_registered_without_repair() {
+    let fixture = Fixture::new(configuration()).await;
+    fixture.zones[1].set_health(Health::Slow);
     for object in 0..3 {
-        bench.put(object, 3_000).await.unwrap();
+        fixture.put(object, 3_000).await.unwrap();
     }
-    assert!(bench.missing() > 0, "a slow zone was waited for");
+    assert!(fixture.missing() > 0, "a slow zone was waited for");
     tokio::time::sleep(Duration::from_secs(3)).await;
-    assert_eq!(bench.missing(), 0);
-    assert!(bench.replicator.counters().stragglers_folded.load(Ordering::Relaxed) > 0);
+    assert_eq!(fixture.missing(), 0);
+    assert!(fixture.replicator.counters().stragglers_folded.load(Ordering::Relaxed) > 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn b4_a_late_copy_of_a_deleted_blob_is_deleted() {
-    let bench = Bench::new(configuration()).await;
-    bench.zones[1].set_mood(Mood::Hung);
-    bench.put(1, 1_500).await.unwrap();
-    bench.catalog.delete(1).await.unwrap();
-    bench.zones[1].set_mood(Mood::Well);
+    let fixture = Fixture::new(configuration()).await;
+    fixture.zones[1].set_health(Health::Hung);
+    fixture.put(1, 1_500).await.unwrap();
+    fixture.catalog.delete(1).await.unwrap();
+    fixture.zones[1].set_health(Health::Healthy);
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!(bench.stored(), [1, 0, 1], "the committed copies are left to the deletion job");
-    assert_eq!(bench.replicator.counters().stragglers_refused.load(Ordering::Relaxed), 1);
+    assert_eq!(fixture.stored(), [1, 0, 1], "the committed copies are left to the deletion job");
+    assert_eq!(fixture.replicator.counters().stragglers_refused.load(Ordering::Relaxed), 1);
 }
 
 /// Whatever one zone does, 64 uploads run at the speed of the other two.
 #[tokio::test(start_paused = true)]
-async fn an_ill_zone_slows_nobody_and_pins_no_memory() {
-    for mood in [Mood::Hung, Mood::Away, Mood::Slow, Mood::Full] {
-        let bench = Arc::new(Bench::new(configuration()).await);
-        bench.zones[0].set_mood(mood);
+async fn an_unhealthy_zone_slows_no_upload_and_pins_no_memory() {
+    for health in [Health::Hung, Health::Away, Health::Slow, Health::Full] {
+        let fixture = Arc::new(Fixture::new(configuration()).await);
+        fixture.zones[0].set_health(health);
         let began = Instant::now();
         let uploads: Vec<_> = (0..64)
             .map(|object| {
-                let bench = Arc::clone(&bench);
-                tokio::spawn(async move { bench.put(object, 20_000).await })
+                let fixture = Arc::clone(&fixture);
+                tokio::spawn(async move { fixture.put(object, 20_000).await })
             })
             .collect();
         for upload in uploads {
             assert_eq!(upload.await.unwrap(), Ok(()));
         }
-        assert!(began.elapsed() < Duration::from_secs(4), "{mood:?}: {:?}", began.elapsed());
-        let pinned = bench.replicator.budget().size() - bench.replicator.budget().free();
-        assert!(pinned <= zones_configuration().straggler_bytes_max, "{mood:?} pins {pinned} bytes");
+        assert!(began.elapsed() < Duration::from_secs(4), "{health:?}: {:?}", began.elapsed());
+        let pinned = fixture.replicator.budget().size() - fixture.replicator.budget().free();
+        assert!(pinned <= zones_configuration().straggler_bytes_max, "{health:?} pins {pinned} bytes");
         tokio::time::sleep(Duration::from_secs(7)).await;
-        let budget = bench.replicator.budget();
-        assert_eq!(budget.free(), budget.size(), "{mood:?}: past the write deadline nothing is held");
+        let budget = fixture.replicator.budget();
+        assert_eq!(budget.free(), budget.size(), "{health:?}: past the write deadline nothing is held");
     }
 }
 
@@ -186,9 +186,9 @@ async fn bodies_stay_within_the_budget() {
     // The pieces are large enough not to be coalesced, and chunks have their production size.
     const PIECE: usize = 8 * 1024;
     let zones = [1, 2, 3].map(|seed| SimZone::new(seed).with_chunk_bytes_max(8 << 20));
-    for (zone, mood) in zones.iter().zip([Mood::Slow, Mood::Slow, Mood::Hung]) {
-        zone.inside.lock().faulty = false;
-        zone.set_mood(mood);
+    for (zone, health) in zones.iter().zip([Health::Slow, Health::Slow, Health::Hung]) {
+        zone.state.lock().faulty = false;
+        zone.set_health(health);
     }
     let catalog = SimCatalog::new(5, None);
     *catalog.0.faulty.lock() = false;
@@ -226,12 +226,12 @@ async fn bodies_stay_within_the_budget() {
 #[tokio::test(start_paused = true)]
 async fn a_waiting_client_gives_its_memory_to_others() {
     let config = ReplicatorConfig { write_memory: 1_900, ..configuration() };
-    let bench = Arc::new(Bench::new(config).await);
-    let mut slow = bench.replicator.writer(None).unwrap();
+    let fixture = Arc::new(Fixture::new(config).await);
+    let mut slow = fixture.replicator.writer(None).unwrap();
     slow.push(body(1, 1_500)).await.unwrap();
     let other = {
-        let bench = Arc::clone(&bench);
-        tokio::spawn(async move { bench.put(2, 5_000).await })
+        let fixture = Arc::clone(&fixture);
+        tokio::spawn(async move { fixture.put(2, 5_000).await })
     };
     tokio::time::timeout(Duration::from_secs(1), slow.pressed()).await.unwrap();
     assert!(!other.is_finished());
@@ -250,12 +250,12 @@ async fn short_memory_does_not_make_more_chunks_than_a_commit_takes() {
     // The first budget holds fewer than three minimum shares for 40 uploads, and the second less than one.
     for write_memory in [2_000, 500] {
         let config = ReplicatorConfig { write_memory, content_chunks_max: CHUNKS_MAX, ..configuration() };
-        let bench = Arc::new(Bench::new(config).await);
+        let fixture = Arc::new(Fixture::new(config).await);
         let uploads: Vec<_> = (0..40)
             .map(|number| {
-                let bench = Arc::clone(&bench);
+                let fixture = Arc::clone(&fixture);
                 tokio::spawn(async move {
-                    let mut writer = bench.replicator.writer(Some(LENGTH as u64)).unwrap();
+                    let mut writer = fixture.replicator.writer(Some(LENGTH as u64)).unwrap();
                     for piece in body(number, LENGTH).chunks(70) {
                         // The client is slow, and other uploads need the memory.
                         tokio::select! {
@@ -280,59 +280,59 @@ async fn short_memory_does_not_make_more_chunks_than_a_commit_takes() {
         }
         assert!(most <= CHUNKS_MAX, "{most} chunks");
         assert!(most > 4, "{most} chunks: memory was not short");
-        bench.replicator.drain(Duration::from_secs(60)).await;
-        assert_eq!(bench.replicator.budget().free(), write_memory);
+        fixture.replicator.drain(Duration::from_secs(60)).await;
+        assert_eq!(fixture.replicator.budget().free(), write_memory);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_two_zones_a_write_fails_in_words_and_leaves_nothing() {
-    let bench = Bench::new(configuration()).await;
-    bench.zones[0].set_mood(Mood::Full);
-    bench.zones[2].set_mood(Mood::Full);
+async fn without_two_zones_a_write_fails_and_cleans_up() {
+    let fixture = Fixture::new(configuration()).await;
+    fixture.zones[0].set_health(Health::Full);
+    fixture.zones[2].set_health(Health::Full);
     let began = Instant::now();
-    assert_eq!(bench.put(1, 9_000).await, Err(WriteError::NoSpace));
+    assert_eq!(fixture.put(1, 9_000).await, Err(WriteError::NoSpace));
     assert!(began.elapsed() < Duration::from_secs(1));
-    bench.zones[0].set_mood(Mood::Away);
-    bench.zones[2].set_mood(Mood::Hung);
-    assert_eq!(bench.put(1, 9_000).await, Err(WriteError::Unavailable));
-    bench.zones[2].set_mood(Mood::Well);
+    fixture.zones[0].set_health(Health::Away);
+    fixture.zones[2].set_health(Health::Hung);
+    assert_eq!(fixture.put(1, 9_000).await, Err(WriteError::Unavailable));
+    fixture.zones[2].set_health(Health::Healthy);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(bench.stored()[1], 0, "only the hung zone is left with orphans");
-    bench.replicator.set_session(None);
-    assert_eq!(bench.put(1, 9_000).await, Err(WriteError::NoSession), "S1");
+    assert_eq!(fixture.stored()[1], 0, "only the hung zone is left with orphans");
+    fixture.replicator.set_session(None);
+    assert_eq!(fixture.put(1, 9_000).await, Err(WriteError::NoSession), "S1");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_committed_is_deleted_and_what_may_be_is_not() {
-    let bench = Bench::new(configuration()).await;
-    let mut writer = bench.replicator.writer(None).unwrap();
+async fn rejected_writes_are_deleted_and_unknown_outcomes_are_kept() {
+    let fixture = Fixture::new(configuration()).await;
+    let mut writer = fixture.replicator.writer(None).unwrap();
     writer.push(body(1, 7_000)).await.unwrap();
     drop(writer);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(bench.stored(), [0; 3], "a client that disconnects");
+    assert_eq!(fixture.stored(), [0; 3], "a client that disconnects");
 
-    bench.store(1, 7_000).await.unwrap().discard();
+    fixture.store(1, 7_000).await.unwrap().discard();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(bench.stored(), [0; 3], "a commit that was refused");
+    assert_eq!(fixture.stored(), [0; 3], "a commit that was refused");
 
-    drop(bench.store(1, 7_000).await.unwrap());
+    drop(fixture.store(1, 7_000).await.unwrap());
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert!(bench.stored().iter().sum::<usize>() >= 8, "a commit whose outcome is not known");
+    assert!(fixture.stored().iter().sum::<usize>() >= 8, "a commit whose outcome is not known");
 }
 
 #[tokio::test(start_paused = true)]
 async fn long_bodies_become_several_blobs_and_ranges_read_back() {
-    let bench = Bench::new(configuration()).await;
-    bench.put(1, 19_000).await.unwrap();
-    let blobs = bench.catalog.get(1).await.unwrap().unwrap();
+    let fixture = Fixture::new(configuration()).await;
+    fixture.put(1, 19_000).await.unwrap();
+    let blobs = fixture.catalog.get(1).await.unwrap().unwrap();
     assert!(blobs.len() > 1 && blobs.iter().all(|blob| blob.content.chunks.len() <= 4));
-    assert_eq!(bench.get(1).await.unwrap(), body(1, 19_000));
+    assert_eq!(fixture.get(1).await.unwrap(), body(1, 19_000));
     let blob = Arc::clone(&blobs[0]);
     let length = blob.content.length();
     for (start, end) in [(0, 1), (1_990, 2_010), (length - 1, length), (17, length - 17), (5, 5)] {
         let request = ReadRequest { blob: Arc::clone(&blob), range: start..end, began: Instant::now(), recheck: None };
-        let mut reader = bench.replicator.read(request).unwrap();
+        let mut reader = fixture.replicator.read(request).unwrap();
         let mut all = Vec::new();
         while let Some(bytes) = reader.next().await {
             all.extend_from_slice(&bytes.unwrap());
@@ -340,67 +340,67 @@ async fn long_bodies_become_several_blobs_and_ranges_read_back() {
         assert_eq!(all, body(1, 19_000)[start as usize..end as usize]);
     }
     let beyond = ReadRequest { blob, range: 0..length + 1, began: Instant::now(), recheck: None };
-    assert_eq!(bench.replicator.read(beyond).err(), Some(ReadError::Range));
+    assert_eq!(fixture.replicator.read(beyond).err(), Some(ReadError::Range));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_or_hung_zone_does_not_slow_reads() {
-    for mood in [Mood::Slow, Mood::Hung] {
-        let bench = Bench::new(configuration()).await;
-        bench.put(1, 1_500).await.unwrap();
+    for health in [Health::Slow, Health::Hung] {
+        let fixture = Fixture::new(configuration()).await;
+        fixture.put(1, 1_500).await.unwrap();
         for _ in 0..100 {
-            bench.get(1).await.unwrap();
+            fixture.get(1).await.unwrap();
         }
-        bench.zones[0].set_mood(mood);
+        fixture.zones[0].set_health(health);
         let mut took = Vec::new();
         for _ in 0..100 {
             let began = Instant::now();
-            bench.get(1).await.unwrap();
+            fixture.get(1).await.unwrap();
             took.push(began.elapsed());
         }
         took.sort();
-        assert!(took[50] < Duration::from_millis(30), "{mood:?}: median {:?}", took[50]);
-        assert!(took[99] < Duration::from_millis(1_100), "{mood:?}: worst {:?}", took[99]);
-        assert!(bench.replicator.counters().reads_hedged.load(Ordering::Relaxed) > 0);
+        assert!(took[50] < Duration::from_millis(30), "{health:?}: median {:?}", took[50]);
+        assert!(took[99] < Duration::from_millis(1_100), "{health:?}: worst {:?}", took[99]);
+        assert!(fixture.replicator.counters().reads_hedged.load(Ordering::Relaxed) > 0);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn b1_a_client_never_sees_damage_and_it_is_repaired() {
-    let bench = Bench::new(configuration()).await;
-    bench.put(1, 7_000).await.unwrap();
+async fn b1_corruption_never_reaches_a_client_and_is_repaired() {
+    let fixture = Fixture::new(configuration()).await;
+    fixture.put(1, 7_000).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    bench.rot(ZoneIndex(0));
-    assert!(bench.rotten() >= 4);
-    assert_eq!(bench.get(1).await.unwrap(), body(1, 7_000));
+    fixture.corrupt_copies(ZoneIndex(0));
+    assert!(fixture.corrupt() >= 4);
+    assert_eq!(fixture.get(1).await.unwrap(), body(1, 7_000));
     let repair =
-        RepairWorker::new(Arc::clone(&bench.replicator), RepairConfig { settle: Duration::ZERO, ..RepairConfig::default() });
+        RepairWorker::new(Arc::clone(&fixture.replicator), RepairConfig { settle: Duration::ZERO, ..RepairConfig::default() });
     for _ in 0..10 {
         repair.tick().await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert_eq!((bench.rotten(), bench.missing()), (0, 0));
+    assert_eq!((fixture.corrupt(), fixture.missing()), (0, 0));
     assert!(repair.progress().damage_cleared >= 4);
 }
 
 #[tokio::test(start_paused = true)]
-async fn scrub_finds_what_nobody_reads_and_a_lost_chunk_is_left_as_it_is() {
-    let bench = Bench::new(configuration()).await;
-    bench.put(1, 7_000).await.unwrap();
+async fn scrub_finds_unread_corruption_and_repair_keeps_a_lost_chunk() {
+    let fixture = Fixture::new(configuration()).await;
+    fixture.put(1, 7_000).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let named = bench.catalog.get(1).await.unwrap();
+    let referenced = fixture.catalog.get(1).await.unwrap();
     for zone in ZoneIndex::ALL {
-        bench.rot(zone);
+        fixture.corrupt_copies(zone);
     }
-    let scrub = ScrubWorker::new(Arc::clone(&bench.replicator), ScrubConfig::default());
+    let scrub = ScrubWorker::new(Arc::clone(&fixture.replicator), ScrubConfig::default());
     while scrub.tick().await.unwrap() {}
     let damaged = scrub.progress().copies_damaged;
     assert!(damaged >= 12);
     while scrub.tick().await.unwrap() {}
-    let found = || bench.replicator.counters().damage_found.load(Ordering::Relaxed);
+    let found = || fixture.replicator.counters().damage_found.load(Ordering::Relaxed);
     assert_eq!(found(), damaged, "a copy is counted once, however often it is found");
     assert_eq!((scrub.progress().walks, scrub.progress().copies_good), (2, 0));
-    let repair = RepairWorker::new(Arc::clone(&bench.replicator), RepairConfig::default());
+    let repair = RepairWorker::new(Arc::clone(&fixture.replicator), RepairConfig::default());
     assert_eq!(repair.progress().damage_waiting, damaged);
     for _ in 0..5 {
         repair.tick().await.unwrap();
@@ -408,24 +408,24 @@ async fn scrub_finds_what_nobody_reads_and_a_lost_chunk_is_left_as_it_is() {
     assert_eq!((repair.progress().damage_waiting, found()), (0, damaged));
     assert_eq!(repair.progress().chunks_without_copy, damaged / 3, "each chunk once");
     assert_eq!(repair.progress().damage_cleared, 0, "no locator is cleared without another good copy");
-    assert_eq!(bench.catalog.get(1).await.unwrap(), named);
-    assert_eq!(bench.get(1).await, Err(ReadError::Lost(0)));
+    assert_eq!(fixture.catalog.get(1).await.unwrap(), referenced);
+    assert_eq!(fixture.get(1).await, Err(ReadError::Lost(0)));
     // One zone's copies turn out to be good. The others are repaired from it, and nothing is lost.
-    bench.rot(ZoneIndex(2));
-    bench.zones[2].inside.lock().chunks.values_mut().for_each(|stored| stored.rotten = false);
+    fixture.corrupt_copies(ZoneIndex(2));
+    fixture.zones[2].state.lock().chunks.values_mut().for_each(|stored| stored.corrupt = false);
     for _ in 0..5 {
         tokio::time::sleep(RepairConfig::default().lost_pause).await;
         repair.tick().await.unwrap();
     }
-    assert_eq!((repair.progress().chunks_without_copy, bench.rotten(), bench.missing()), (0, 0, 0));
-    assert_eq!(bench.get(1).await.unwrap(), body(1, 7_000));
+    assert_eq!((repair.progress().chunks_without_copy, fixture.corrupt(), fixture.missing()), (0, 0, 0));
+    assert_eq!(fixture.get(1).await.unwrap(), body(1, 7_000));
 }
 
 /// Starts a scrub and returns it with its shutdown channel.
-fn start_scrub(bench: &Bench) -> (Arc<ScrubWorker>, tokio::sync::watch::Sender<bool>) {
+fn start_scrub(fixture: &Fixture) -> (Arc<ScrubWorker>, tokio::sync::watch::Sender<bool>) {
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let config = ScrubConfig { page: 2, ..ScrubConfig::default() };
-    let scrub = Arc::new(ScrubWorker::new(Arc::clone(&bench.replicator), config));
+    let scrub = Arc::new(ScrubWorker::new(Arc::clone(&fixture.replicator), config));
     let running = Arc::clone(&scrub);
     tokio::spawn(async move { running.run(stopped).await });
     (scrub, stop)
@@ -433,64 +433,67 @@ fn start_scrub(bench: &Bench) -> (Arc<ScrubWorker>, tokio::sync::watch::Sender<b
 
 #[tokio::test(start_paused = true)]
 async fn scrub_waits_for_zones_that_are_being_opened() {
-    let bench = Bench::new(configuration()).await;
-    bench.put(1, 7_000).await.unwrap();
+    let fixture = Fixture::new(configuration()).await;
+    fixture.put(1, 7_000).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    bench.zones[1].set_mood(Mood::Away);
-    let (scrub, _stop) = start_scrub(&bench);
+    fixture.zones[1].set_health(Health::Away);
+    let (scrub, _stop) = start_scrub(&fixture);
     tokio::time::sleep(Duration::from_secs(50)).await;
     assert_eq!((scrub.progress().walks, scrub.progress().blobs), (0, 0), "a zone is still being opened");
-    bench.zones[1].set_mood(Mood::Well);
+    fixture.zones[1].set_health(Health::Healthy);
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!((scrub.progress().walks, scrub.progress().copies_skipped), (1, 0));
 }
 
 /// A scan takes ten minutes, each worker runs for four, and clients write faster than the scrub reads.
 #[tokio::test(start_paused = true)]
-async fn scrub_comes_to_its_end_however_often_it_is_started() {
-    let bench = Bench::new(configuration()).await;
+async fn scrub_finishes_despite_restarts() {
+    let fixture = Fixture::new(configuration()).await;
     for object in 0..30 {
-        bench.put(object, 7_000).await.unwrap();
+        fixture.put(object, 7_000).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
     let live = async |minutes: u64| {
         let config = ScrubConfig { bytes_per_second: 1_050, ..ScrubConfig::default() };
-        let scrub = ScrubWorker::new(Arc::clone(&bench.replicator), config);
+        let scrub = ScrubWorker::new(Arc::clone(&fixture.replicator), config);
         let (_stop, stopped) = tokio::sync::watch::channel(false);
         let _ = tokio::time::timeout(Duration::from_secs(60 * minutes), scrub.run(stopped)).await;
         scrub.progress()
     };
-    let blobs = || bench.catalog.0.tables.lock().blobs.len() as u64;
+    let blobs = || fixture.catalog.0.tables.lock().blobs.len() as u64;
     let at_first = blobs();
-    let mut lives = vec![live(4).await];
-    while lives.iter().all(|life| life.walks == 0) {
-        assert!(lives.len() < 5, "{lives:?}");
-        bench.replicator.set_session(Some(WriterSession::new(bench.catalog.open_session().await.unwrap())));
+    let mut incarnations = vec![live(4).await];
+    while incarnations.iter().all(|incarnation| incarnation.walks == 0) {
+        assert!(incarnations.len() < 5, "{incarnations:?}");
+        fixture.replicator.set_session(Some(WriterSession::new(fixture.catalog.open_session().await.unwrap())));
         for object in 0..20 {
-            bench.put(100 * lives.len() as u64 + object, 7_000).await.unwrap();
+            fixture.put(100 * incarnations.len() as u64 + object, 7_000).await.unwrap();
         }
-        lives.push(live(4).await);
+        incarnations.push(live(4).await);
     }
     let whole = live(60).await;
     assert!(whole.walks == 1 && whole.blobs == blobs(), "the next scan covers everything: {whole:?}");
-    assert!(lives.len() > 1 && lives.iter().map(|life| life.blobs).sum::<u64>() >= at_first, "{lives:?}");
+    assert!(
+        incarnations.len() > 1 && incarnations.iter().map(|incarnation| incarnation.blobs).sum::<u64>() >= at_first,
+        "{incarnations:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_scrub_skipped_is_looked_at_when_its_zone_is_back() {
-    let bench = Bench::new(configuration()).await;
+async fn skipped_copies_are_scrubbed_when_their_zone_returns() {
+    let fixture = Fixture::new(configuration()).await;
     for object in 0..5 {
-        bench.put(object, 7_000).await.unwrap();
+        fixture.put(object, 7_000).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
-    bench.rot(ZoneIndex::ALL[1]);
-    let copies = bench.stored()[1] as u64;
-    bench.zones[1].set_mood(Mood::Away);
-    let (scrub, _stop) = start_scrub(&bench);
+    fixture.corrupt_copies(ZoneIndex::ALL[1]);
+    let copies = fixture.stored()[1] as u64;
+    fixture.zones[1].set_health(Health::Away);
+    let (scrub, _stop) = start_scrub(&fixture);
     tokio::time::sleep(Duration::from_secs(3_600)).await;
     let without = scrub.progress();
     assert_eq!((without.walks, without.copies_damaged, without.copies_skipped), (1, 0, copies), "it is not waited for longer");
-    bench.zones[1].set_mood(Mood::Well);
+    fixture.zones[1].set_health(Health::Healthy);
     tokio::time::sleep(Duration::from_secs(120)).await;
     let with = scrub.progress();
     assert_eq!((with.walks, with.copies_damaged), (1, copies));
@@ -507,9 +510,9 @@ async fn what_scrub_skipped_is_looked_at_when_its_zone_is_back() {
 
 #[tokio::test(start_paused = true)]
 async fn s4_an_old_read_rechecks_its_version_before_each_piece() {
-    let bench = Bench::new(configuration()).await;
-    bench.put(1, 7_000).await.unwrap();
-    let blob = bench.catalog.get(1).await.unwrap().unwrap().remove(0);
+    let fixture = Fixture::new(configuration()).await;
+    fixture.put(1, 7_000).await.unwrap();
+    let blob = fixture.catalog.get(1).await.unwrap().unwrap().remove(0);
     let asked = Arc::new(AtomicUsize::new(0));
     let recheck: crate::data_path::read::Recheck = {
         let asked = Arc::clone(&asked);
@@ -519,7 +522,7 @@ async fn s4_an_old_read_rechecks_its_version_before_each_piece() {
         })
     };
     let request = ReadRequest { range: 0..blob.content.length(), blob, began: Instant::now(), recheck: Some(recheck) };
-    let mut reader = bench.replicator.read(request).unwrap();
+    let mut reader = fixture.replicator.read(request).unwrap();
     assert!(reader.next().await.unwrap().is_ok());
     tokio::time::sleep(configuration().garbage_grace / 2).await;
     // The second piece was read ahead in time. The recheck passes for the third and fails for the fourth.
@@ -531,77 +534,77 @@ async fn s4_an_old_read_rechecks_its_version_before_each_piece() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn b5_a_condemned_blob_waits_for_a_zone_that_is_away() {
-    let bench = Bench::new(configuration()).await;
-    bench.put(1, 3_000).await.unwrap();
+async fn b5_a_pending_deletion_waits_for_an_offline_zone() {
+    let fixture = Fixture::new(configuration()).await;
+    fixture.put(1, 3_000).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    bench.catalog.delete(1).await.unwrap();
-    let worker = CondemnedWorker::new(Arc::clone(&bench.replicator), CondemnedConfig::default());
+    fixture.catalog.delete(1).await.unwrap();
+    let worker = CondemnedWorker::new(Arc::clone(&fixture.replicator), CondemnedConfig::default());
     worker.tick().await.unwrap();
-    assert_eq!(bench.stored(), [2, 2, 2], "the grace is not over");
-    bench.zones[2].set_mood(Mood::Away);
+    assert_eq!(fixture.stored(), [2, 2, 2], "the grace is not over");
+    fixture.zones[2].set_health(Health::Away);
     tokio::time::sleep(super::catalog::GRACE).await;
     for _ in 0..5 {
         worker.tick().await.unwrap();
     }
-    assert_eq!(bench.stored(), [0, 0, 2]);
-    let remaining = |bench: &Bench| bench.catalog.0.tables.lock().blobs.values().next().map(|row| row.condemned.unwrap().1);
-    assert_eq!(remaining(&bench), Some(ZoneSet::EMPTY.with(ZoneIndex(2))));
+    assert_eq!(fixture.stored(), [0, 0, 2]);
+    let remaining = |fixture: &Fixture| fixture.catalog.0.tables.lock().blobs.values().next().map(|row| row.condemned.unwrap().1);
+    assert_eq!(remaining(&fixture), Some(ZoneSet::EMPTY.with(ZoneIndex(2))));
     tokio::time::sleep(Duration::from_secs(30 * 24 * 3_600)).await;
-    bench.zones[2].set_mood(Mood::Well);
+    fixture.zones[2].set_health(Health::Healthy);
     worker.tick().await.unwrap();
-    assert_eq!((bench.stored(), remaining(&bench)), ([0, 0, 0], None));
+    assert_eq!((fixture.stored(), remaining(&fixture)), ([0, 0, 0], None));
     assert_eq!(worker.progress().confirmed, [1, 1, 1]);
 }
 
 /// Deletes of separate blobs are batched. Each delete is a sync, and a million syncs would take hours.
 #[tokio::test(start_paused = true)]
-async fn b5_many_condemned_blobs_go_in_few_deletes_and_a_zone_that_hangs_holds_no_other_up() {
+async fn b5_deletes_are_batched_and_a_hung_zone_delays_no_other() {
     const OBJECTS: u64 = 300;
     /// The page size of the simulated catalog.
     const PAGE: u64 = 5;
-    let bench = Bench::new(configuration()).await;
+    let fixture = Fixture::new(configuration()).await;
     for object in 0..OBJECTS {
-        bench.put(object, 1_000).await.unwrap();
+        fixture.put(object, 1_000).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(bench.stored(), [300; 3]);
+    assert_eq!(fixture.stored(), [300; 3]);
     for object in 0..OBJECTS {
-        bench.catalog.delete(object).await.unwrap();
+        fixture.catalog.delete(object).await.unwrap();
     }
     tokio::time::sleep(super::catalog::GRACE).await;
-    bench.zones[1].set_mood(Mood::Hung);
-    let worker = Arc::new(CondemnedWorker::new(Arc::clone(&bench.replicator), CondemnedConfig::default()));
+    fixture.zones[1].set_health(Health::Hung);
+    let worker = Arc::new(CondemnedWorker::new(Arc::clone(&fixture.replicator), CondemnedConfig::default()));
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let running = tokio::spawn({
         let worker = Arc::clone(&worker);
         async move { worker.run(stopped).await }
     });
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert_eq!(bench.stored(), [0, 300, 0]);
-    assert_eq!([0, 2].map(|zone: usize| bench.zones[zone].inside.lock().deletes), [OBJECTS / PAGE; 2]);
-    bench.zones[1].set_mood(Mood::Well);
+    assert_eq!(fixture.stored(), [0, 300, 0]);
+    assert_eq!([0, 2].map(|zone: usize| fixture.zones[zone].state.lock().deletes), [OBJECTS / PAGE; 2]);
+    fixture.zones[1].set_health(Health::Healthy);
     tokio::time::sleep(Duration::from_secs(120)).await;
-    assert_eq!((bench.stored(), worker.progress().confirmed), ([0; 3], [OBJECTS; 3]));
+    assert_eq!((fixture.stored(), worker.progress().confirmed), ([0; 3], [OBJECTS; 3]));
     stop.send_replace(true);
     running.await.unwrap();
 }
 
 /// Runs the collector for this many seconds, with one session check per second.
-async fn collect(bench: &Bench, collector: &Collector, seconds: u64) {
+async fn collect(fixture: &Fixture, collector: &Collector, seconds: u64) {
     for _ in 0..seconds {
         while collector.tick().await.unwrap() {}
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert!(bench.catalog.heartbeat(bench.replicator.session().unwrap().id()).await.unwrap());
+        assert!(fixture.catalog.heartbeat(fixture.replicator.session().unwrap().id()).await.unwrap());
     }
 }
 
-fn collector(bench: &Bench) -> Collector {
+fn collector(fixture: &Fixture) -> Collector {
     let config = CollectorConfig { late_after: Duration::from_secs(10), ..CollectorConfig::default() };
-    Collector::new(Arc::clone(&bench.replicator), config)
+    Collector::new(Arc::clone(&fixture.replicator), config)
 }
 
-impl Bench {
+impl Fixture {
     /// Closes the current session and opens another.
     async fn replace_session(&self) -> SessionId {
         let closed = self.replicator.session().unwrap().id();
@@ -613,45 +616,45 @@ impl Bench {
 
 /// A session's sweep waits for the longest write deadline, so it finds a write that arrives after the session closed.
 #[tokio::test(start_paused = true)]
-async fn s2_a_write_that_lands_late_is_swept_and_what_is_committed_stays() {
-    let bench = Bench::new(configuration()).await;
-    let collector = collector(&bench);
-    bench.put(1, 3_000).await.unwrap();
-    drop(bench.store(2, 3_000).await.unwrap());
-    bench.zones[2].set_mood(Mood::Hung);
-    let (zone, session) = (bench.zones[2].clone(), bench.replicator.session().unwrap().id());
+async fn s2_a_late_write_is_collected_and_committed_data_stays() {
+    let fixture = Fixture::new(configuration()).await;
+    let collector = collector(&fixture);
+    fixture.put(1, 3_000).await.unwrap();
+    drop(fixture.store(2, 3_000).await.unwrap());
+    fixture.zones[2].set_health(Health::Hung);
+    let (zone, session) = (fixture.zones[2].clone(), fixture.replicator.session().unwrap().id());
     let id = ChunkId { blob: BlobId { session, counter: 99 }, ordinal: 0 };
     tokio::spawn(async move { zone.write(session, id, vec![body(3, 500)]).await });
-    bench.replace_session().await;
-    collect(&bench, &collector, 3).await;
-    assert_eq!((bench.stored(), collector.progress().listed), ([4, 4, 4], 0), "nothing is listed yet");
-    bench.zones[2].set_mood(Mood::Well);
-    collect(&bench, &collector, 5).await;
-    assert_eq!(bench.stored(), [4, 4, 5], "the write arrived after its session closed");
-    collect(&bench, &collector, 10).await;
-    assert_eq!(bench.stored(), [2, 2, 2]);
-    assert_eq!(bench.get(1).await.unwrap(), body(1, 3_000));
+    fixture.replace_session().await;
+    collect(&fixture, &collector, 3).await;
+    assert_eq!((fixture.stored(), collector.progress().listed), ([4, 4, 4], 0), "nothing is listed yet");
+    fixture.zones[2].set_health(Health::Healthy);
+    collect(&fixture, &collector, 5).await;
+    assert_eq!(fixture.stored(), [4, 4, 5], "the write arrived after its session closed");
+    collect(&fixture, &collector, 10).await;
+    assert_eq!(fixture.stored(), [2, 2, 2]);
+    assert_eq!(fixture.get(1).await.unwrap(), body(1, 3_000));
     assert_eq!((collector.progress().deleted, collector.progress().whole_sweeps), (7, [1, 1, 1]));
 }
 
 /// The cost of a sweep depends on what its sessions wrote, not on the size of the store.
 #[tokio::test(start_paused = true)]
 async fn a_sweep_lists_what_recent_sessions_wrote() {
-    let bench = Bench::new(configuration()).await;
-    let collector = collector(&bench);
+    let fixture = Fixture::new(configuration()).await;
+    let collector = collector(&fixture);
     for object in 0..50 {
-        bench.put(object, 6_000).await.unwrap();
+        fixture.put(object, 6_000).await.unwrap();
     }
-    bench.replace_session().await;
-    collect(&bench, &collector, 12).await;
+    fixture.replace_session().await;
+    collect(&fixture, &collector, 12).await;
     let first = collector.progress();
     assert!(first.listed >= 600 && first.asked >= 600, "{first:?}: all of it once");
-    collect(&bench, &collector, 30).await;
+    collect(&fixture, &collector, 30).await;
     assert_eq!(collector.progress(), first, "no session was closed: nothing is due");
-    drop(bench.store(50, 1_000).await.unwrap());
-    let closed = bench.replace_session().await;
-    bench.put(51, 1_000).await.unwrap();
-    collect(&bench, &collector, 12).await;
+    drop(fixture.store(50, 1_000).await.unwrap());
+    let closed = fixture.replace_session().await;
+    fixture.put(51, 1_000).await.unwrap();
+    collect(&fixture, &collector, 12).await;
     let second = collector.progress();
     assert_eq!((second.deleted, second.sweeps, second.whole_sweeps), (3, [2; 3], [1; 3]), "{closed:?}");
     assert!(second.listed - first.listed <= 6, "{second:?}: what two sessions wrote");
@@ -664,79 +667,79 @@ async fn a_sweep_lists_what_recent_sessions_wrote() {
 
 /// A repaired copy belongs to the repairing session (B4). The blob's own session was closed and swept long before.
 #[tokio::test(start_paused = true)]
-async fn b4_a_copy_stays_while_its_copier_may_name_it_and_goes_when_nobody_can() {
-    let bench = Bench::new(configuration()).await;
-    let collector = collector(&bench);
-    bench.put(1, 1_000).await.unwrap();
-    bench.replace_session().await;
-    collect(&bench, &collector, 12).await;
+async fn b4_a_repaired_copy_is_collected_only_after_its_session_closes() {
+    let fixture = Fixture::new(configuration()).await;
+    let collector = collector(&fixture);
+    fixture.put(1, 1_000).await.unwrap();
+    fixture.replace_session().await;
+    collect(&fixture, &collector, 12).await;
     // Closing session 3 triggers a sweep that lists the copy of session 2.
-    let copier = bench.replicator.session().unwrap().id();
-    let third = bench.catalog.open_session().await.unwrap();
-    let id = bench.catalog.get(1).await.unwrap().unwrap()[0].chunk_id(0);
-    bench.replicator.zones.write(ZoneIndex(1), copier, id, vec![body(1, 500)]).await.unwrap();
-    bench.catalog.close_session(third).await.unwrap();
-    collect(&bench, &collector, 40).await;
+    let copier = fixture.replicator.session().unwrap().id();
+    let third = fixture.catalog.open_session().await.unwrap();
+    let id = fixture.catalog.get(1).await.unwrap().unwrap()[0].chunk_id(0);
+    fixture.replicator.zones.write(ZoneIndex(1), copier, id, vec![body(1, 500)]).await.unwrap();
+    fixture.catalog.close_session(third).await.unwrap();
+    collect(&fixture, &collector, 40).await;
     assert_eq!(collector.progress().sweeps, [2; 3]);
-    assert_eq!(bench.stored(), [1, 2, 1], "its session can still register it");
-    bench.replace_session().await;
-    collect(&bench, &collector, 12).await;
-    assert_eq!(bench.stored(), [1, 1, 1]);
-    assert_eq!(bench.get(1).await.unwrap(), body(1, 1_000));
+    assert_eq!(fixture.stored(), [1, 2, 1], "its session can still register it");
+    fixture.replace_session().await;
+    collect(&fixture, &collector, 12).await;
+    assert_eq!(fixture.stored(), [1, 1, 1]);
+    assert_eq!(fixture.get(1).await.unwrap(), body(1, 1_000));
 }
 
 /// A sweep stays due while its zone is offline.
 #[tokio::test(start_paused = true)]
-async fn s2_a_sweep_that_could_not_do_its_work_is_made_again() {
-    let bench = Bench::new(configuration()).await;
-    let collector = collector(&bench);
-    drop(bench.store(1, 3_000).await.unwrap());
-    bench.replace_session().await;
-    bench.zones[0].set_mood(Mood::Away);
-    collect(&bench, &collector, 20).await;
-    assert_eq!((bench.stored(), collector.progress().sweeps), ([2, 0, 0], [0, 1, 1]));
-    bench.zones[0].set_mood(Mood::Well);
-    collect(&bench, &collector, 2).await;
-    assert_eq!((bench.stored(), collector.progress().sweeps), ([0; 3], [1; 3]));
+async fn s2_an_unfinished_sweep_is_repeated() {
+    let fixture = Fixture::new(configuration()).await;
+    let collector = collector(&fixture);
+    drop(fixture.store(1, 3_000).await.unwrap());
+    fixture.replace_session().await;
+    fixture.zones[0].set_health(Health::Away);
+    collect(&fixture, &collector, 20).await;
+    assert_eq!((fixture.stored(), collector.progress().sweeps), ([2, 0, 0], [0, 1, 1]));
+    fixture.zones[0].set_health(Health::Healthy);
+    collect(&fixture, &collector, 2).await;
+    assert_eq!((fixture.stored(), collector.progress().sweeps), ([0; 3], [1; 3]));
 }
 
 /// A repair registers its copy and closes its session during a sweep, once at each point in time. Returns how often the
 /// referenced copy was deleted.
-async fn copies_lost_to_a_sweep(left_out: Option<LeftOut>) -> usize {
+async fn copies_lost_to_a_sweep(disabled_rule: Option<DisabledRule>) -> usize {
     let mut lost = 0;
     for step in 0..200 {
-        let bench = Bench::new(configuration()).await;
-        *bench.replicator.left_out.lock() = left_out;
+        let fixture = Fixture::new(configuration()).await;
+        *fixture.replicator.disabled_rule.lock() = disabled_rule;
         let config = CollectorConfig { late_after: Duration::ZERO, ..CollectorConfig::default() };
-        let collector = Collector::new(Arc::clone(&bench.replicator), config);
-        bench.put(1, 1_000).await.unwrap();
+        let collector = Collector::new(Arc::clone(&fixture.replicator), config);
+        fixture.put(1, 1_000).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
         // The second zone lacks its copy, and a repair has just written one.
-        let blob = Arc::clone(&bench.catalog.get(1).await.unwrap().unwrap()[0]);
+        let blob = Arc::clone(&fixture.catalog.get(1).await.unwrap().unwrap()[0]);
         let damaged = blob.content.chunks[0].replicas[1].clone().unwrap();
         let clearance = ClearLocators { blob: blob.id, zone: ZoneIndex(1), places: vec![(0, damaged)] };
-        assert_eq!(bench.catalog.clear_locators(vec![clearance]).await, Ok(vec![true]));
-        bench.zones[1].inside.lock().chunks.clear();
-        let copier = bench.catalog.open_session().await.unwrap();
-        let placed = bench.replicator.zones.write(ZoneIndex(1), copier, blob.chunk_id(0), vec![body(1, 500)]).await.unwrap();
+        assert_eq!(fixture.catalog.clear_locators(vec![clearance]).await, Ok(vec![true]));
+        fixture.zones[1].state.lock().chunks.clear();
+        let copier = fixture.catalog.open_session().await.unwrap();
+        let placed = fixture.replicator.zones.write(ZoneIndex(1), copier, blob.chunk_id(0), vec![body(1, 500)]).await.unwrap();
         let replica = Replica { incarnation: placed.incarnation, locator: placed.locator };
         let naming = async {
             tokio::time::sleep(Duration::from_micros(250 * step)).await;
             let addition = AddLocators { blob: blob.id, zone: ZoneIndex(1), places: vec![(0, replica)] };
-            let added = bench.catalog.add_locators(copier, vec![addition]).await;
-            bench.catalog.close_session(copier).await.unwrap();
+            let added = fixture.catalog.add_locators(copier, vec![addition]).await;
+            fixture.catalog.close_session(copier).await.unwrap();
             assert_eq!(added, Ok(vec![AddOutcome::Added]));
         };
         let sweeping = async { while collector.tick().await.unwrap() {} };
         futures::join!(naming, sweeping);
         assert_eq!(collector.progress().whole_sweeps, [1; 3]);
-        lost += usize::from(bench.stored()[1] == 0);
+        lost += usize::from(fixture.stored()[1] == 0);
     }
     lost
 }
 
 #[tokio::test(start_paused = true)]
-async fn s2_sessions_are_closed_and_looked_at_before_names_are_asked_for() {
+async fn s2_sessions_are_checked_before_references() {
     assert_eq!(copies_lost_to_a_sweep(None).await, 0);
-    assert!(copies_lost_to_a_sweep(Some(LeftOut::ClosingFirst)).await > 0, "the test would not notice the other order");
+    assert!(copies_lost_to_a_sweep(Some(DisabledRule::ClosingFirst)).await > 0, "the test would not notice the other order");
 }

@@ -29,12 +29,12 @@ use crate::jobs::scrub::{ScrubConfig, ScrubWorker};
 use crate::jobs::session::{SessionConfig, SessionKeeper};
 use crate::replicator::{Replicator, ReplicatorConfig};
 use crate::tasks::TaskGroup;
-use crate::zones::circuit_breaker::GateConfig;
+use crate::zones::circuit_breaker::CircuitBreakerConfig;
 use crate::zones::{Zones, ZonesConfig};
 
 /// A network link that can be paused, so that nothing is sent or received. From outside, this is the same as a stopped process.
 #[derive(Clone, Default)]
-pub(super) struct Cable(Arc<Ends>);
+pub(super) struct Link(Arc<Ends>);
 
 #[derive(Default)]
 struct Ends {
@@ -42,7 +42,7 @@ struct Ends {
     changed: Notify,
 }
 
-impl Cable {
+impl Link {
     pub fn set_paused(&self, paused: bool) {
         self.0.paused.store(paused, Ordering::Relaxed);
         self.0.changed.notify_waiters();
@@ -62,7 +62,7 @@ impl Cable {
     }
 }
 
-struct FarZone(SimZone, Cable);
+struct FarZone(SimZone, Link);
 
 impl Zone for FarZone {
     fn capabilities(&self) -> Capabilities {
@@ -101,7 +101,7 @@ impl Zone for FarZone {
 }
 
 /// The second link delays the registration of locators for all gateways together.
-struct FarCatalog(SimCatalog, Cable, Cable);
+struct FarCatalog(SimCatalog, Link, Link);
 
 impl BlobCatalog for FarCatalog {
     fn incarnations(&self) -> BoxFuture<'_, PortResult<Incarnations>> {
@@ -177,7 +177,7 @@ impl BlobCatalog for FarCatalog {
 
 pub(super) struct Gateway {
     pub replicator: Arc<Replicator>,
-    pub cable: Cable,
+    pub link: Link,
     /// Its client requests and background jobs.
     pub tasks: TaskGroup,
 }
@@ -195,7 +195,7 @@ pub(super) fn configuration() -> ReplicatorConfig {
 
 pub(super) fn zones_configuration() -> ZonesConfig {
     ZonesConfig {
-        gate: GateConfig { probe_after_max: Duration::from_secs(2), ..GateConfig::default() },
+        breaker: CircuitBreakerConfig { probe_after_max: Duration::from_secs(2), ..CircuitBreakerConfig::default() },
         write_deadline: Duration::from_secs(6),
         read_deadline: Duration::from_secs(3),
         batch_deadline: Duration::from_secs(8),
@@ -205,18 +205,18 @@ pub(super) fn zones_configuration() -> ZonesConfig {
 }
 
 impl Gateway {
-    pub fn start(zones: &[SimZone; 3], catalog: &SimCatalog, commits: &Cable, setup: &Setup) -> Self {
-        let cable = Cable::default();
-        let far = zones.clone().map(|zone| Arc::new(FarZone(zone, cable.clone())) as Arc<dyn Zone>);
+    pub fn start(zones: &[SimZone; 3], catalog: &SimCatalog, commits: &Link, setup: &Setup) -> Self {
+        let link = Link::default();
+        let far = zones.clone().map(|zone| Arc::new(FarZone(zone, link.clone())) as Arc<dyn Zone>);
         let zones = Zones::new(far, zones_configuration());
-        let catalog = Arc::new(FarCatalog(catalog.clone(), cable.clone(), commits.clone()));
+        let catalog = Arc::new(FarCatalog(catalog.clone(), link.clone(), commits.clone()));
         let replicator = Replicator::start(zones, catalog, ReplicatorConfig { chunk_cache_memory: 400_000, ..configuration() });
-        *replicator.left_out.lock() = setup.left_out;
+        *replicator.disabled_rule.lock() = setup.disabled_rule;
         let tasks = TaskGroup::new();
         let (shutdown, stop) = watch::channel(false);
         // The gateway never shuts down cleanly. It crashes, or the simulation ends.
         std::mem::forget(shutdown);
-        let keeper = SessionKeeper::new(
+        let supervisor = SessionKeeper::new(
             Arc::clone(&replicator),
             SessionConfig {
                 heartbeat_interval: Duration::from_millis(500),
@@ -264,20 +264,20 @@ impl Gateway {
         );
         let stops = [stop.clone(), stop.clone(), stop.clone(), stop.clone(), stop.clone(), stop.clone(), stop];
         let [first, second, third, fourth, fifth, sixth, seventh] = stops;
-        tasks.spawn(async move { keeper.run(first).await });
+        tasks.spawn(async move { supervisor.run(first).await });
         tasks.spawn(async move { repair.run(second).await });
         tasks.spawn(async move { scrub.run(third).await });
         tasks.spawn(async move { collector.run(fourth).await });
         tasks.spawn(async move { condemned.run(fifth).await });
         tasks.spawn(async move { compaction.run(sixth).await });
-        if setup.places_forget {
+        if setup.volumes_lose_data {
             let suspects = SuspectsWorker::new(
                 Arc::clone(&replicator),
                 SuspectsConfig {
                     bytes_per_second: 400_000,
                     page: 8,
-                    places_max: 2,
-                    patience: Duration::from_secs(2),
+                    volumes_max: 2,
+                    read_timeout: Duration::from_secs(2),
                     pause_min: Duration::from_millis(500),
                     pause_max: Duration::from_secs(4),
                     idle_pause: Duration::from_millis(300),
@@ -286,7 +286,7 @@ impl Gateway {
             );
             tasks.spawn(async move { suspects.run(seventh).await });
         }
-        Self { replicator, cable, tasks }
+        Self { replicator, link, tasks }
     }
 
     /// Stops the gateway like `kill -9`.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_types::{SessionId, ZoneIndex};
 use cairn_zone::Zone;
 
-use super::drivers::Bench;
+use super::drivers::Fixture;
 use super::gateway::{configuration, zones_configuration};
 use crate::catalog_port::BlobCatalog;
 use crate::jobs::collector::{Collector, CollectorConfig};
@@ -18,29 +18,29 @@ use crate::writer_session::WriterSession;
 use crate::zones::Zones;
 
 /// Starts another gateway on the same catalog and zones, local to the zone `near`.
-async fn another(bench: &Bench, near: ZoneIndex) -> Arc<Replicator> {
-    let zones = bench.zones.clone().map(|zone| Arc::new(zone) as Arc<dyn Zone>);
+async fn another(fixture: &Fixture, near: ZoneIndex) -> Arc<Replicator> {
+    let zones = fixture.zones.clone().map(|zone| Arc::new(zone) as Arc<dyn Zone>);
     let mut preference = ZoneIndex::ALL;
     preference.sort_unstable_by_key(|zone| *zone != near);
-    let port: Arc<dyn BlobCatalog> = Arc::new(bench.catalog.clone());
+    let port: Arc<dyn BlobCatalog> = Arc::new(fixture.catalog.clone());
     let config = ReplicatorConfig { preference, ..configuration() };
     let replicator = Replicator::start(Zones::new(zones, zones_configuration()), port, config);
-    replace_session(bench, &replicator).await;
+    replace_session(fixture, &replicator).await;
     replicator
 }
 
 /// Opens a new session and leaves the previous one open, as in-flight writes would.
-async fn replace_session(bench: &Bench, replicator: &Replicator) -> SessionId {
-    let session = bench.catalog.open_session().await.unwrap();
+async fn replace_session(fixture: &Fixture, replicator: &Replicator) -> SessionId {
+    let session = fixture.catalog.open_session().await.unwrap();
     replicator.set_session(Some(WriterSession::new(session)));
     session
 }
 
 /// Lets time pass while these sessions send heartbeats.
-async fn pass(bench: &Bench, seconds: u64, living: &[SessionId]) {
+async fn pass(fixture: &Fixture, seconds: u64, living: &[SessionId]) {
     for _ in 0..seconds {
         for session in living {
-            bench.catalog.heartbeat(*session).await.unwrap();
+            fixture.catalog.heartbeat(*session).await.unwrap();
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
@@ -52,31 +52,31 @@ fn id(replicator: &Replicator) -> SessionId {
 
 /// One of two gateways runs a job. It keeps the lease when its session is rotated, and the other takes over when it fails.
 #[tokio::test(start_paused = true)]
-async fn one_of_two_gateways_does_the_work_and_the_other_takes_over() {
-    let bench = Bench::new(configuration()).await;
-    assert!(bench.replicator.does(Work::Collect).await.unwrap(), "a single gateway runs every job");
-    assert!(bench.catalog.0.tables.lock().leases.is_empty(), "and needs no lease");
-    bench.catalog.0.has_gateways.store(true, Ordering::Relaxed);
-    let other = another(&bench, ZoneIndex::ALL[0]).await;
-    let one = &bench.replicator;
+async fn one_gateway_holds_a_lease_and_another_takes_over() {
+    let fixture = Fixture::new(configuration()).await;
+    assert!(fixture.replicator.does(Work::Collect).await.unwrap(), "a single gateway runs every job");
+    assert!(fixture.catalog.0.tables.lock().leases.is_empty(), "and needs no lease");
+    fixture.catalog.0.has_gateways.store(true, Ordering::Relaxed);
+    let other = another(&fixture, ZoneIndex::ALL[0]).await;
+    let one = &fixture.replicator;
     for work in [Work::Collect, Work::Repair, Work::Scrub] {
         assert!(one.does(work).await.unwrap() && !other.does(work).await.unwrap(), "{work:?}");
     }
     for _ in 0..6 {
-        pass(&bench, 3, &[id(one), id(&other)]).await;
+        pass(&fixture, 3, &[id(one), id(&other)]).await;
         assert!(one.does(Work::Collect).await.unwrap() && !other.does(Work::Collect).await.unwrap());
     }
     let before = id(one);
-    replace_session(&bench, one).await;
+    replace_session(&fixture, one).await;
     assert!(one.does(Work::Collect).await.unwrap(), "it goes on under its next session");
-    pass(&bench, 10, &[before, id(one), id(&other)]).await;
+    pass(&fixture, 10, &[before, id(one), id(&other)]).await;
     assert!(one.does(Work::Collect).await.unwrap() && !other.does(Work::Collect).await.unwrap());
     // The holder is dead, but its session is still open, because only the garbage collector closes sessions.
-    pass(&bench, 11, &[id(&other)]).await;
+    pass(&fixture, 11, &[id(&other)]).await;
     assert!(other.does(Work::Collect).await.unwrap(), "no gateway collects garbage");
     // A holder that was only paused finds that it has lost the lease, also under a new session.
     assert!(!one.does(Work::Collect).await.unwrap());
-    replace_session(&bench, one).await;
+    replace_session(&fixture, one).await;
     assert!(!one.does(Work::Collect).await.unwrap());
     // A gateway without a session runs no job.
     other.set_session(None);
@@ -86,25 +86,25 @@ async fn one_of_two_gateways_does_the_work_and_the_other_takes_over() {
 
 /// A zone's jobs run on a local gateway if there is one.
 #[tokio::test(start_paused = true)]
-async fn work_in_a_zone_is_done_by_a_gateway_near_it() {
-    let bench = Bench::new(configuration()).await;
-    bench.catalog.0.has_gateways.store(true, Ordering::Relaxed);
+async fn a_zones_job_runs_on_a_local_gateway() {
+    let fixture = Fixture::new(configuration()).await;
+    fixture.catalog.0.has_gateways.store(true, Ordering::Relaxed);
     let (home, far) = (ZoneIndex::ALL[1], ZoneIndex::ALL[2]);
-    let (near, other) = (another(&bench, home).await, another(&bench, far).await);
+    let (near, other) = (another(&fixture, home).await, another(&fixture, far).await);
     let work = Work::Condemned(home);
     assert!(!other.does(work).await.unwrap(), "a remote gateway waits for a local one");
-    pass(&bench, 20, &[id(&near), id(&other)]).await;
+    pass(&fixture, 20, &[id(&near), id(&other)]).await;
     assert!(!other.does(work).await.unwrap());
     assert!(near.does(work).await.unwrap());
-    pass(&bench, 60, &[id(&near), id(&other)]).await;
+    pass(&fixture, 60, &[id(&near), id(&other)]).await;
     assert!(near.does(work).await.unwrap() && !other.does(work).await.unwrap());
     // The local gateway fails.
-    pass(&bench, 60, &[id(&other)]).await;
+    pass(&fixture, 60, &[id(&other)]).await;
     assert!(other.does(work).await.unwrap(), "no gateway runs the job");
     // A local gateway gets the lease back when the remote gateway rotates its session.
-    replace_session(&bench, &near).await;
+    replace_session(&fixture, &near).await;
     let before = id(&other);
-    replace_session(&bench, &other).await;
+    replace_session(&fixture, &other).await;
     assert!(!other.does(work).await.unwrap());
     assert!(near.does(work).await.unwrap());
     let _ = before;
@@ -112,21 +112,21 @@ async fn work_in_a_zone_is_done_by_a_gateway_near_it() {
 
 /// The workers respect the leases: only one of two collectors and one of two compaction workers is active.
 #[tokio::test(start_paused = true)]
-async fn those_who_have_no_work_ask_the_zones_for_nothing() {
-    let bench = Bench::new(configuration()).await;
+async fn a_gateway_without_the_lease_sends_no_zone_requests() {
+    let fixture = Fixture::new(configuration()).await;
     for object in 0..6 {
-        bench.put(object, 1_900).await.unwrap();
-        drop(bench.store(100 + object, 1_900).await.unwrap());
+        fixture.put(object, 1_900).await.unwrap();
+        drop(fixture.store(100 + object, 1_900).await.unwrap());
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let closed = id(&bench.replicator);
-    replace_session(&bench, &bench.replicator).await;
-    bench.catalog.close_session(closed).await.unwrap();
-    bench.catalog.0.has_gateways.store(true, Ordering::Relaxed);
-    let other = another(&bench, ZoneIndex::ALL[0]).await;
-    bench.zones.iter().for_each(super::zone::SimZone::become_sparse);
+    let closed = id(&fixture.replicator);
+    replace_session(&fixture, &fixture.replicator).await;
+    fixture.catalog.close_session(closed).await.unwrap();
+    fixture.catalog.0.has_gateways.store(true, Ordering::Relaxed);
+    let other = another(&fixture, ZoneIndex::ALL[0]).await;
+    fixture.zones.iter().for_each(super::zone::SimZone::become_sparse);
     let config = || CollectorConfig { late_after: Duration::from_secs(5), ..CollectorConfig::default() };
-    let gateways = [&bench.replicator, &other];
+    let gateways = [&fixture.replicator, &other];
     let collectors = gateways.map(|gateway| Collector::new(Arc::clone(gateway), config()));
     let compactors = gateways.map(|gateway| CompactionWorker::new(Arc::clone(gateway), CompactionConfig::default()));
     for _ in 0..60 {
@@ -136,10 +136,10 @@ async fn those_who_have_no_work_ask_the_zones_for_nothing() {
                 compactor.tick(zone).await.unwrap();
             }
         }
-        pass(&bench, 1, &[id(&bench.replicator), id(&other)]).await;
+        pass(&fixture, 1, &[id(&fixture.replicator), id(&other)]).await;
     }
     let (collected, moved) = (collectors.map(|collector| collector.progress().listed), compactors.map(|it| it.progress().moved));
     assert!(collected[0] >= 36 && collected[1] == 0, "{collected:?} were listed");
     assert_eq!(moved, [18, 0]);
-    assert!(bench.stored().into_iter().all(|stored| stored <= 12), "{:?}", bench.stored());
+    assert!(fixture.stored().into_iter().all(|stored| stored <= 12), "{:?}", fixture.stored());
 }

@@ -7,7 +7,7 @@ use cairn_zone::Usage;
 use tokio::sync::watch;
 
 use super::catalog::GRACE;
-use super::drivers::Bench;
+use super::drivers::Fixture;
 use super::gateway::configuration;
 use super::zone::SimZone;
 use crate::jobs::compact::{CompactionConfig, CompactionWorker};
@@ -16,106 +16,106 @@ use crate::jobs::deletion::{CondemnedConfig, CondemnedProgress, CondemnedWorker}
 const GIB: u64 = 1 << 30;
 
 /// Stores objects of one chunk each.
-async fn stored(objects: u64) -> Bench {
-    let bench = Bench::new(configuration()).await;
+async fn stored(objects: u64) -> Fixture {
+    let fixture = Fixture::new(configuration()).await;
     for object in 0..objects {
-        bench.put(object, 1_900).await.unwrap();
+        fixture.put(object, 1_900).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
-    bench
+    fixture
 }
 
 /// Stores and deletes objects, and waits until their grace period has just ended.
-async fn due(objects: u64) -> Bench {
-    let bench = stored(objects).await;
+async fn due(objects: u64) -> Fixture {
+    let fixture = stored(objects).await;
     for object in 0..objects {
-        bench.catalog.delete(object).await.unwrap();
+        fixture.catalog.delete(object).await.unwrap();
     }
     tokio::time::sleep(GRACE).await;
-    bench
+    fixture
 }
 
 /// Runs a new deletion worker with this initial rate, kills it after `time`, and returns its counters.
-async fn delete_for(bench: &Bench, deletes_per_second: u64, time: Duration) -> CondemnedProgress {
+async fn delete_for(fixture: &Fixture, deletes_per_second: u64, time: Duration) -> CondemnedProgress {
     let config = CondemnedConfig { deletes_per_second, ..CondemnedConfig::default() };
-    let worker = CondemnedWorker::new(Arc::clone(&bench.replicator), config);
+    let worker = CondemnedWorker::new(Arc::clone(&fixture.replicator), config);
     let (_stopper, stop) = watch::channel(false);
     tokio::time::timeout(time, worker.run(stop)).await.unwrap_err();
     worker.progress()
 }
 
 /// Runs compaction for `time` and returns the number of moved chunks in each zone.
-async fn move_for(bench: &Bench, moves_per_second: u64, time: Duration) -> [usize; 3] {
-    bench.zones.iter().for_each(SimZone::become_sparse);
-    let before = bench.stored();
+async fn move_for(fixture: &Fixture, moves_per_second: u64, time: Duration) -> [usize; 3] {
+    fixture.zones.iter().for_each(SimZone::become_sparse);
+    let before = fixture.stored();
     // Keep the old copies, so that the stored count shows the number of moves.
     let config = CompactionConfig { moves_per_second, linger: 2 * time, ..CompactionConfig::default() };
-    let worker = CompactionWorker::new(Arc::clone(&bench.replicator), config);
+    let worker = CompactionWorker::new(Arc::clone(&fixture.replicator), config);
     let (_stopper, stop) = watch::channel(false);
     tokio::time::timeout(time, worker.run(stop)).await.unwrap_err();
-    [0, 1, 2].map(|zone| bench.stored()[zone] - before[zone])
+    [0, 1, 2].map(|zone| fixture.stored()[zone] - before[zone])
 }
 
-fn set_space(bench: &Bench, stored_and_free_bytes: [(u64, Option<u64>); 3]) {
-    for (zone, (bytes, free_bytes)) in bench.zones.iter().zip(stored_and_free_bytes) {
-        zone.inside.lock().usage = Usage { chunks: 0, bytes, free_bytes };
+fn set_space(fixture: &Fixture, stored_and_free_bytes: [(u64, Option<u64>); 3]) {
+    for (zone, (bytes, free_bytes)) in fixture.zones.iter().zip(stored_and_free_bytes) {
+        zone.state.lock().usage = Usage { chunks: 0, bytes, free_bytes };
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn garbage_is_deleted_at_a_pace_unless_space_is_short() {
-    let bench = due(60).await;
-    set_space(&bench, [(0, Some(GIB - 1)), (80 * GIB, Some(10 * GIB - 1)), (80 * GIB, Some(10 * GIB))]);
+async fn deletion_is_rate_limited_unless_space_is_short() {
+    let fixture = due(60).await;
+    set_space(&fixture, [(0, Some(GIB - 1)), (80 * GIB, Some(10 * GIB - 1)), (80 * GIB, Some(10 * GIB))]);
     // Ten seconds at the rate limit, plus a burst of one second.
-    assert_eq!(delete_for(&bench, 2, Duration::from_millis(10_250)).await.chunks_deleted, [60, 60, 22]);
+    assert_eq!(delete_for(&fixture, 2, Duration::from_millis(10_250)).await.chunks_deleted, [60, 60, 22]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn space_that_becomes_short_is_noticed_within_seconds() {
-    let bench = due(60).await;
+    let fixture = due(60).await;
     let filling = async {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        set_space(&bench, [(0, Some(0)), (0, None), (0, Some(GIB))]);
+        set_space(&fixture, [(0, Some(0)), (0, None), (0, Some(GIB))]);
     };
-    let (progress, ()) = futures::future::join(delete_for(&bench, 1, Duration::from_millis(15_500)), filling).await;
+    let (progress, ()) = futures::future::join(delete_for(&fixture, 1, Duration::from_millis(15_500)), filling).await;
     assert_eq!(progress.chunks_deleted, [60, 60, 16]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn garbage_that_has_waited_goes_faster_also_after_a_restart() {
-    let bench = due(120).await;
+async fn overdue_garbage_is_deleted_faster_even_after_a_restart() {
+    let fixture = due(120).await;
     tokio::time::sleep(Duration::from_mins(14)).await;
-    let progress = delete_for(&bench, 2, Duration::from_millis(10_100)).await;
+    let progress = delete_for(&fixture, 2, Duration::from_millis(10_100)).await;
     assert_eq!(progress.chunks_deleted, [88; 3], "four times as fast");
     assert!(progress.overdue.iter().all(|overdue| overdue.as_secs() / 60 == 14), "{progress:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn p5_a_page_of_an_earlier_generation_is_given_up() {
-    let bench = due(5).await;
+async fn p5_a_page_of_an_earlier_generation_is_abandoned() {
+    let fixture = due(5).await;
     let restoring = async {
         tokio::time::sleep(Duration::from_millis(1_500)).await;
-        let mut tables = bench.catalog.0.tables.lock();
+        let mut tables = fixture.catalog.0.tables.lock();
         tables.blobs.values_mut().for_each(|row| row.condemned = None);
         tables.generation += 1;
     };
-    futures::future::join(delete_for(&bench, 1, Duration::from_mins(1)), restoring).await;
-    assert_eq!(bench.stored(), [3; 3], "two were deleted before the rollback");
+    futures::future::join(delete_for(&fixture, 1, Duration::from_mins(1)), restoring).await;
+    assert_eq!(fixture.stored(), [3; 3], "two were deleted before the rollback");
 }
 
 #[tokio::test(start_paused = true)]
-async fn small_chunks_are_moved_at_a_pace_unless_space_is_short() {
-    let bench = stored(60).await;
-    set_space(&bench, [(0, Some(0)), (0, Some(GIB)), (0, Some(GIB))]);
-    let [short, others @ ..] = move_for(&bench, 2, Duration::from_secs(10)).await;
+async fn moves_are_rate_limited_unless_space_is_short() {
+    let fixture = stored(60).await;
+    set_space(&fixture, [(0, Some(0)), (0, Some(GIB)), (0, Some(GIB))]);
+    let [short, others @ ..] = move_for(&fixture, 2, Duration::from_secs(10)).await;
     assert!(short == 60 && others.iter().all(|moved| (20..=24).contains(moved)), "{short} and {others:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_walk_moves_faster_and_faster() {
-    let bench = stored(700).await;
+async fn the_move_rate_rises_during_a_long_scan() {
+    let fixture = stored(700).await;
     // Time before the scan does not raise the rate.
     tokio::time::sleep(Duration::from_mins(7)).await;
-    let moved = move_for(&bench, 1, Duration::from_mins(8)).await;
+    let moved = move_for(&fixture, 1, Duration::from_mins(8)).await;
     assert!(moved.iter().all(|moved| (530..=550).contains(moved)), "{moved:?}: one a second for seven minutes, then two");
 }

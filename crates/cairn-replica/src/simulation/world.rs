@@ -12,18 +12,18 @@ use tokio::time::Instant;
 
 use super::catalog::{Commit, Rule, SimCatalog};
 use super::checker::{self, Expected, Ledger, body};
-use super::gateway::{Cable, Gateway};
-use super::zone::{Mood, PLACES, SimZone};
+use super::gateway::{Gateway, Link};
+use super::zone::{Health, SimZone, VOLUMES};
 use crate::catalog_port::BlobCatalog;
 use crate::data_path::read::{ReadError, ReadRequest};
-use crate::replicator::{LeftOut, Replicator};
+use crate::replicator::{DisabledRule, Replicator};
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Setup {
-    pub left_out: Option<LeftOut>,
-    pub rule_left_out: Option<Rule>,
+    pub disabled_rule: Option<DisabledRule>,
+    pub disabled_catalog_rule: Option<Rule>,
     /// Also rolls volumes back and runs the quarantine worker. It is a separate option so that the other runs keep their seeds.
-    pub places_forget: bool,
+    pub volumes_lose_data: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(super) struct Outcome {
     pub steps: u64,
     pub folded: u64,
     pub hedged: u64,
-    pub damage: u64,
+    pub corruption: u64,
     pub emptied: u64,
     pub forgotten: usize,
     pub crashes: u64,
@@ -54,10 +54,10 @@ pub(super) struct World {
     steps: u64,
     has_held: bool,
     /// Delays the commits of all gateways.
-    commits: Cable,
+    commits: Link,
 }
 
-const TROUBLE: Duration = Duration::from_secs(30);
+const FAULT_PERIOD: Duration = Duration::from_secs(30);
 const QUIET: Duration = Duration::from_secs(130);
 const STEP: Duration = Duration::from_millis(40);
 
@@ -65,8 +65,8 @@ const STEP: Duration = Duration::from_millis(40);
 #[derive(Clone)]
 struct Client {
     replicator: Arc<Replicator>,
-    cable: Cable,
-    commits: Cable,
+    link: Link,
+    commits: Link,
     catalog: SimCatalog,
     ledger: Arc<Mutex<Ledger>>,
     zones: [SimZone; 3],
@@ -74,7 +74,7 @@ struct Client {
 
 impl World {
     pub async fn run(seed: u64, setup: Setup) -> Outcome {
-        let catalog = SimCatalog::new(seed ^ 0xCA7A, setup.rule_left_out);
+        let catalog = SimCatalog::new(seed ^ 0xCA7A, setup.disabled_catalog_rule);
         let zones = [1, 2, 3].map(|zone| SimZone::new(seed.wrapping_mul(31).wrapping_add(zone)));
         let mut world = Self {
             zones,
@@ -89,12 +89,12 @@ impl World {
             crashes: 0,
             steps: 0,
             has_held: false,
-            commits: Cable::default(),
+            commits: Link::default(),
         };
         for _ in 0..2 {
             world.start_gateway();
         }
-        let end = Instant::now() + TROUBLE;
+        let end = Instant::now() + FAULT_PERIOD;
         while Instant::now() < end && world.ledger.lock().problems.is_empty() {
             tokio::time::sleep(STEP).await;
             world.act();
@@ -105,7 +105,7 @@ impl World {
             }
             checker::check(&world.zones, &world.catalog, &mut world.ledger.lock());
         }
-        world.quieten().await;
+        world.settle_and_check().await;
         world.outcome()
     }
 
@@ -122,10 +122,10 @@ impl World {
             problems: ledger.problems.clone(),
             acknowledged: ledger.acknowledged,
             read: ledger.read,
-            steps: self.zones.iter().map(|zone| zone.inside.lock().operations).sum(),
+            steps: self.zones.iter().map(|zone| zone.state.lock().operations).sum(),
             folded: count(|replicator| &replicator.counters().stragglers_folded),
             hedged: count(|replicator| &replicator.counters().reads_hedged),
-            damage: count(|replicator| &replicator.counters().damage_found),
+            corruption: count(|replicator| &replicator.counters().damage_found),
             emptied: self.emptied,
             forgotten: self.forgotten,
             crashes: self.crashes,
@@ -141,7 +141,7 @@ impl World {
         let gateway = &self.gateways[index];
         let client = Client {
             replicator: Arc::clone(&gateway.replicator),
-            cable: gateway.cable.clone(),
+            link: gateway.link.clone(),
             commits: self.commits.clone(),
             catalog: self.catalog.clone(),
             ledger: Arc::clone(&self.ledger),
@@ -158,7 +158,7 @@ impl World {
             ledger.objects.iter().filter(|(_, (_, _, expected))| *expected == Expected::There).map(|(id, _)| *id).collect()
         };
         let pick = |random: &mut ChaCha8Rng| known[random.random_range(0..known.len())];
-        let patience = self.random.random_bool(0.1).then(|| Duration::from_millis(self.random.random_range(1..60)));
+        let timeout = self.random.random_bool(0.1).then(|| Duration::from_millis(self.random.random_range(1..60)));
         let tasks = &self.gateways[gateway].tasks;
         match self.random.random_range(0..10) {
             0..4 => {
@@ -169,8 +169,8 @@ impl World {
                 self.ledger.lock().objects.insert(object, (object, length, Expected::Maybe));
                 tasks.spawn(async move {
                     let put = client.put(object, length, pieces);
-                    match patience {
-                        Some(patience) => drop(tokio::time::timeout(patience, put).await),
+                    match timeout {
+                        Some(timeout) => drop(tokio::time::timeout(timeout, put).await),
                         None => put.await,
                     }
                 });
@@ -192,7 +192,7 @@ impl World {
                     *expected = Expected::Going;
                 }
                 tasks.spawn(async move {
-                    let _ = client.cable.through(client.catalog.delete(object)).await;
+                    let _ = client.link.through(client.catalog.delete(object)).await;
                 });
             }
             _ => {}
@@ -206,17 +206,17 @@ impl World {
             ZoneIndex::ALL
                 .into_iter()
                 .filter(|other| *other != zone)
-                .all(|other| world.zones[other.get()].inside.lock().mood == Mood::Well)
+                .all(|other| world.zones[other.get()].state.lock().health == Health::Healthy)
         };
         match self.random.random_range(0..270) {
             // Usually only one zone is unhealthy. Sometimes two are, which stops writes but must lose no data.
             0..8 if others_well(self) || self.random.random_bool(0.05) => {
-                let mood = [Mood::Away, Mood::Hung, Mood::Slow, Mood::Full][self.random.random_range(0..4)];
-                self.zones[zone.get()].set_mood(mood);
+                let health = [Health::Away, Health::Hung, Health::Slow, Health::Full][self.random.random_range(0..4)];
+                self.zones[zone.get()].set_health(health);
             }
-            8..26 => self.zones[zone.get()].set_mood(Mood::Well),
-            26..30 if self.remembers_all() && checker::may_lose(&self.zones, &self.catalog, zone) => {
-                let incarnation = self.zones[zone.get()].lose_memory();
+            8..26 => self.zones[zone.get()].set_health(Health::Healthy),
+            26..30 if self.has_no_quarantine() && checker::may_lose(&self.zones, &self.catalog, zone) => {
+                let incarnation = self.zones[zone.get()].lose_data();
                 self.emptied += 1;
                 let catalog = self.catalog.clone();
                 let delay = Duration::from_millis(self.random.random_range(0..300));
@@ -225,7 +225,7 @@ impl World {
                     catalog.retire(zone, incarnation);
                 });
             }
-            30..40 => self.rot(zone),
+            30..40 => self.corrupt_copies(zone),
             40..44 => {
                 self.crashes += 1;
                 let gateway = self.random.random_range(0..self.gateways.len());
@@ -235,12 +235,12 @@ impl World {
             }
             44..48 => {
                 let gateway = self.random.random_range(0..self.gateways.len());
-                let cable = self.gateways[gateway].cable.clone();
+                let link = self.gateways[gateway].link.clone();
                 let pause = Duration::from_millis(self.random.random_range(100..16_000));
-                cable.set_paused(true);
+                link.set_paused(true);
                 tokio::spawn(async move {
                     tokio::time::sleep(pause).await;
-                    cable.set_paused(false);
+                    link.set_paused(false);
                 });
             }
             // Some runs delay all commits once, for up to several session lifetimes.
@@ -257,59 +257,61 @@ impl World {
             260..270 => self.zones[zone.get()].become_sparse(),
             _ => {}
         }
-        if self.setup.places_forget && self.random.random_bool(0.03) {
-            self.put_back(zone);
+        if self.setup.volumes_lose_data && self.random.random_bool(0.03) {
+            self.roll_back(zone);
         }
     }
 
     /// Whether no volume is quarantined. Cairn promises to survive only one loss at a time, and in-flight uploads depend on that.
-    fn remembers_all(&self) -> bool {
-        self.zones.iter().all(|zone| zone.inside.lock().suspects.is_empty())
+    fn has_no_quarantine(&self) -> bool {
+        self.zones.iter().all(|zone| zone.state.lock().suspects.is_empty())
     }
 
     /// Rolls one of a zone's volumes back, if Cairn promises to survive that.
-    fn put_back(&mut self, zone: ZoneIndex) {
+    fn roll_back(&mut self, zone: ZoneIndex) {
         let incarnations = self.catalog.0.tables.lock().incarnations;
-        let is_known = |(zone, known): (&SimZone, Incarnation)| zone.inside.lock().life == known.0;
-        let lives_are_known = self.zones.iter().zip(incarnations).all(is_known);
-        if lives_are_known && self.remembers_all() && checker::may_lose(&self.zones, &self.catalog, zone) {
-            let newest = self.zones[zone.get()].inside.lock().chunks.keys().next_back().copied().unwrap_or(0);
+        let is_known = |(zone, known): (&SimZone, Incarnation)| zone.state.lock().incarnation == known.0;
+        let incarnations_are_known = self.zones.iter().zip(incarnations).all(is_known);
+        if incarnations_are_known && self.has_no_quarantine() && checker::may_lose(&self.zones, &self.catalog, zone) {
+            let newest = self.zones[zone.get()].state.lock().chunks.keys().next_back().copied().unwrap_or(0);
             let before = newest.saturating_sub(self.random.random_range(0..200));
-            self.forgotten += self.zones[zone.get()].put_back(self.random.random_range(0..PLACES), before);
+            self.forgotten += self.zones[zone.get()].roll_back(self.random.random_range(0..VOLUMES), before);
         }
     }
 
     /// Corrupts one stored copy, if Cairn promises to survive that.
-    fn rot(&mut self, zone: ZoneIndex) {
-        let serials: Vec<u64> = self.zones[zone.get()].inside.lock().chunks.keys().copied().collect();
+    fn corrupt_copies(&mut self, zone: ZoneIndex) {
+        let serials: Vec<u64> = self.zones[zone.get()].state.lock().chunks.keys().copied().collect();
         if serials.is_empty() {
             return;
         }
         let serial = serials[self.random.random_range(0..serials.len())];
-        let blob = self.zones[zone.get()].inside.lock().chunks[&serial].id.blob;
-        if !self.catalog.0.tables.lock().blobs.contains_key(&blob) || !checker::may_rot(&self.zones, &self.catalog, zone, blob) {
+        let blob = self.zones[zone.get()].state.lock().chunks[&serial].id.blob;
+        if !self.catalog.0.tables.lock().blobs.contains_key(&blob)
+            || !checker::may_corrupt(&self.zones, &self.catalog, zone, blob)
+        {
             return;
         }
         let place = self.random.random_range(0..1_000);
-        let mut inside = self.zones[zone.get()].inside.lock();
-        if let Some(stored) = inside.chunks.get_mut(&serial) {
+        let mut state = self.zones[zone.get()].state.lock();
+        if let Some(stored) = state.chunks.get_mut(&serial) {
             let mut bytes = stored.bytes.to_vec();
             let place = place % bytes.len();
             bytes[place] ^= 0x10;
             stored.bytes = bytes.into();
-            stored.rotten = true;
+            stored.corrupt = true;
         }
     }
 
     /// Stops faults and clients, waits for the background jobs, and checks the final state.
-    async fn quieten(&mut self) {
+    async fn settle_and_check(&mut self) {
         for zone in &self.zones {
-            zone.inside.lock().faulty = false;
-            zone.set_mood(Mood::Well);
+            zone.state.lock().faulty = false;
+            zone.set_health(Health::Healthy);
         }
         *self.catalog.0.faulty.lock() = false;
         for gateway in &self.gateways {
-            gateway.cable.set_paused(false);
+            gateway.link.set_paused(false);
         }
         let end = Instant::now() + QUIET;
         while Instant::now() < end && self.ledger.lock().problems.is_empty() {
@@ -326,14 +328,14 @@ impl World {
             ledger.objects.iter().filter(|(_, (_, _, expected))| *expected == Expected::There).map(|(id, _)| *id).collect()
         };
         for gone in ZoneIndex::ALL {
-            self.zones[gone.get()].set_mood(Mood::Away);
+            self.zones[gone.get()].set_health(Health::Away);
             let (client, _) = self.client();
             for object in &acknowledged {
                 if let Err(error) = client.read(*object, Duration::ZERO).await {
                     self.ledger.lock().problem(format!("object {object} is not readable without zone {gone}: {error:?}"));
                 }
             }
-            self.zones[gone.get()].set_mood(Mood::Well);
+            self.zones[gone.get()].set_health(Health::Healthy);
         }
     }
 }
@@ -361,7 +363,7 @@ impl Client {
         let check = |tables: &super::catalog::Tables| checker::check_commit(&self.zones, tables, &mut self.ledger.lock(), object);
         let commit = self.catalog.commit(finished.session(), object, finished.contents().to_vec(), check);
         self.commits.until_clear().await;
-        match self.cable.through(commit).await {
+        match self.link.through(commit).await {
             Ok(Commit::Done) => {
                 {
                     let mut ledger = self.ledger.lock();
@@ -393,7 +395,7 @@ impl Client {
 
     async fn read(&self, object: u64, pause: Duration) -> Result<(), Failed> {
         let began = Instant::now();
-        let blobs = self.cable.through(self.catalog.get(object)).await.map_err(|_| Failed::Catalog)?;
+        let blobs = self.link.through(self.catalog.get(object)).await.map_err(|_| Failed::Catalog)?;
         let blobs = blobs.ok_or(Failed::NotThere)?;
         let (content, length) =
             self.ledger.lock().objects.get(&object).map_or((0, 0), |(content, length, _)| (*content, *length));
@@ -426,7 +428,7 @@ impl Client {
     }
 
     async fn copy(&self, source: u64, target: u64, pause: Duration) {
-        let Ok(Some(blobs)) = self.cable.through(self.catalog.get(source)).await else {
+        let Ok(Some(blobs)) = self.link.through(self.catalog.get(source)).await else {
             return;
         };
         let (content, length) = match self.ledger.lock().objects.get(&source) {
@@ -436,7 +438,7 @@ impl Client {
         tokio::time::sleep(pause).await;
         self.ledger.lock().objects.insert(target, (content, length, Expected::Maybe));
         let ids = blobs.iter().map(|blob| blob.id).collect();
-        if self.cable.through(self.catalog.copy(ids, target)).await == Ok(Commit::Done) {
+        if self.link.through(self.catalog.copy(ids, target)).await == Ok(Commit::Done) {
             let mut ledger = self.ledger.lock();
             ledger.acknowledged += 1;
             ledger.objects.insert(target, (content, length, Expected::There));

@@ -16,11 +16,11 @@ use tokio::sync::{Notify, oneshot};
 /// The maximum chunk size. It is small, so that small bodies have many chunks.
 const CHUNK_BYTES_MAX: usize = 2_000;
 /// The number of volumes, which receive chunks in turn.
-pub(super) const PLACES: u32 = 4;
+pub(super) const VOLUMES: u32 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mood {
-    Well,
+pub(super) enum Health {
+    Healthy,
     Away,
     Hung,
     Slow,
@@ -32,12 +32,12 @@ pub(super) struct Stored {
     pub id: ChunkId,
     pub bytes: Bytes,
     /// Whether an injected fault has corrupted it.
-    pub rotten: bool,
+    pub corrupt: bool,
 }
 
-pub(super) struct Inside {
-    pub life: u64,
-    pub mood: Mood,
+pub(super) struct ZoneState {
+    pub incarnation: u64,
+    pub health: Health,
     /// Whether random faults are enabled.
     pub faulty: bool,
     pub chunks: BTreeMap<u64, Stored>,
@@ -51,9 +51,9 @@ pub(super) struct Inside {
     /// The acknowledged copies that they lost.
     pub forgotten: BTreeSet<u64>,
     /// Volumes whose servers are offline while the zone is online.
-    pub places_away: BTreeSet<u32>,
+    pub offline_volumes: BTreeSet<u32>,
     /// The zone has an unreadable file, so it cannot confirm that any copy is missing.
-    pub cannot_tell: bool,
+    pub has_unreadable_file: bool,
     random: ChaCha8Rng,
     pub operations: u64,
     /// The number of delete requests, whatever their size.
@@ -64,42 +64,42 @@ pub(super) struct Inside {
 
 #[derive(Clone)]
 pub(super) struct SimZone {
-    pub inside: Arc<Mutex<Inside>>,
-    mood_changed: Arc<Notify>,
+    pub state: Arc<Mutex<ZoneState>>,
+    health_changed: Arc<Notify>,
     chunk_bytes_max: usize,
 }
 
-enum Luck {
+enum Fault {
     Good,
     /// The operation is not applied and returns an error.
     Error,
     /// The operation is applied but returns an error.
-    AnswerLost,
+    ResponseLost,
     /// The operation never returns, and is applied much later or not at all.
     Hang,
 }
 
-impl Inside {
+impl ZoneState {
     /// The next serial number outside the quarantined volumes.
     fn serial(&mut self) -> Option<u64> {
-        let serial = (self.next..).take(PLACES as usize).find(|serial| !self.suspects.contains(&place_of(*serial)))?;
+        let serial = (self.next..).take(VOLUMES as usize).find(|serial| !self.suspects.contains(&volume_of(*serial)))?;
         self.next = serial + 1;
         Some(serial)
     }
 }
 
 /// The volume that stores this chunk.
-pub(super) fn place_of(serial: u64) -> u32 {
-    (serial % u64::from(PLACES)) as u32
+pub(super) fn volume_of(serial: u64) -> u32 {
+    (serial % u64::from(VOLUMES)) as u32
 }
 
-fn cannot_tell() -> ZoneError {
+fn has_unreadable_file() -> ZoneError {
     ZoneError::Damaged("it may be in what cannot be read".into())
 }
 
-pub(super) fn locator(life: u64, serial: u64) -> Locator {
+pub(super) fn locator(incarnation: u64, serial: u64) -> Locator {
     let mut bytes = BytesMut::new();
-    bytes.put_u64(life);
+    bytes.put_u64(incarnation);
     bytes.put_u64(serial);
     Locator::new(bytes.freeze()).unwrap()
 }
@@ -112,9 +112,9 @@ pub(super) fn parse(locator: &Locator) -> (u64, u64) {
 impl SimZone {
     pub fn new(seed: u64) -> Self {
         Self {
-            inside: Arc::new(Mutex::new(Inside {
-                life: 1,
-                mood: Mood::Well,
+            state: Arc::new(Mutex::new(ZoneState {
+                incarnation: 1,
+                health: Health::Healthy,
                 faulty: true,
                 chunks: BTreeMap::new(),
                 promised: BTreeSet::new(),
@@ -122,14 +122,14 @@ impl SimZone {
                 sparse_below: 0,
                 suspects: BTreeSet::new(),
                 forgotten: BTreeSet::new(),
-                places_away: BTreeSet::new(),
-                cannot_tell: false,
+                offline_volumes: BTreeSet::new(),
+                has_unreadable_file: false,
                 random: ChaCha8Rng::seed_from_u64(seed),
                 operations: 0,
                 deletes: 0,
                 usage: Usage { free_bytes: Some(1 << 40), ..Usage::default() },
             })),
-            mood_changed: Arc::default(),
+            health_changed: Arc::default(),
             chunk_bytes_max: CHUNK_BYTES_MAX,
         }
     }
@@ -138,100 +138,100 @@ impl SimZone {
         Self { chunk_bytes_max, ..self }
     }
 
-    pub fn set_mood(&self, mood: Mood) {
-        self.inside.lock().mood = mood;
-        self.mood_changed.notify_waiters();
+    pub fn set_health(&self, health: Health) {
+        self.state.lock().health = health;
+        self.health_changed.notify_waiters();
     }
 
     /// Loses all data and starts a new incarnation.
-    pub fn lose_memory(&self) -> Incarnation {
-        let mut inside = self.inside.lock();
-        inside.life += 1;
-        inside.chunks.clear();
-        inside.promised.clear();
-        inside.suspects.clear();
-        Incarnation(inside.life)
+    pub fn lose_data(&self) -> Incarnation {
+        let mut state = self.state.lock();
+        state.incarnation += 1;
+        state.chunks.clear();
+        state.promised.clear();
+        state.suspects.clear();
+        Incarnation(state.incarnation)
     }
 
     /// Rolls a volume back to before this serial number and quarantines it. Returns the number of lost copies.
-    pub fn put_back(&self, place: u32, before: u64) -> usize {
-        let mut inside = self.inside.lock();
+    pub fn roll_back(&self, place: u32, before: u64) -> usize {
+        let mut state = self.state.lock();
         let lost: Vec<u64> =
-            inside.chunks.range(before..).map(|(serial, _)| *serial).filter(|it| place_of(*it) == place).collect();
+            state.chunks.range(before..).map(|(serial, _)| *serial).filter(|it| volume_of(*it) == place).collect();
         for serial in &lost {
-            inside.chunks.remove(serial);
-            inside.promised.remove(serial);
+            state.chunks.remove(serial);
+            state.promised.remove(serial);
         }
-        inside.forgotten.extend(&lost);
-        inside.suspects.insert(place);
+        state.forgotten.extend(&lost);
+        state.suspects.insert(place);
         lost.len()
     }
 
     /// Lists every chunk that is stored now for compaction.
     pub fn become_sparse(&self) {
-        let mut inside = self.inside.lock();
-        inside.sparse_below = inside.next;
+        let mut state = self.state.lock();
+        state.sparse_below = state.next;
     }
 
-    fn luck(&self) -> (Luck, Duration) {
-        let mut inside = self.inside.lock();
-        inside.operations += 1;
-        let slow = if inside.mood == Mood::Slow { 40 } else { 1 };
-        let delay = Duration::from_micros(inside.random.random_range(100..8_000) * slow);
-        if !inside.faulty {
-            return (Luck::Good, delay);
+    fn fault(&self) -> (Fault, Duration) {
+        let mut state = self.state.lock();
+        state.operations += 1;
+        let slow = if state.health == Health::Slow { 40 } else { 1 };
+        let delay = Duration::from_micros(state.random.random_range(100..8_000) * slow);
+        if !state.faulty {
+            return (Fault::Good, delay);
         }
-        let luck = match inside.random.random_range(0..1_000) {
-            0..20 => Luck::Error,
-            20..35 => Luck::AnswerLost,
-            35..40 => Luck::Hang,
-            _ => Luck::Good,
+        let fault = match state.random.random_range(0..1_000) {
+            0..20 => Fault::Error,
+            20..35 => Fault::ResponseLost,
+            35..40 => Fault::Hang,
+            _ => Fault::Good,
         };
-        (luck, delay)
+        (fault, delay)
     }
 
-    async fn until_not(&self, mood: Mood) {
+    async fn until_not(&self, health: Health) {
         // A `watch` channel wakes tasks in random order, which would break determinism. The runtime has one thread, so no
         // notification is lost between the check and the wait.
-        while self.inside.lock().mood == mood {
-            self.mood_changed.notified().await;
+        while self.state.lock().health == health {
+            self.health_changed.notified().await;
         }
     }
 
     /// Applies `work` after a delay, in a separate task so that it also happens if the caller is cancelled.
     async fn perform<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Inside) -> Result<T, ZoneError> + Send + 'static,
+        work: impl FnOnce(&mut ZoneState) -> Result<T, ZoneError> + Send + 'static,
     ) -> Result<T, ZoneError> {
-        let (luck, delay) = self.luck();
-        let (answer, answered) = oneshot::channel();
+        let (fault, delay) = self.fault();
+        let (response, receiver) = oneshot::channel();
         let zone = self.clone();
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
-            let late = matches!(luck, Luck::Hang);
+            let late = matches!(fault, Fault::Hang);
             if late {
-                let seconds = zone.inside.lock().random.random_range(1..40);
+                let seconds = zone.state.lock().random.random_range(1..40);
                 tokio::time::sleep(Duration::from_secs(seconds)).await;
             }
-            zone.until_not(Mood::Hung).await;
+            zone.until_not(Health::Hung).await;
             let result = {
-                let mut inside = zone.inside.lock();
-                match (&luck, inside.mood) {
-                    (_, Mood::Away) => Err(ZoneError::Away("away".into())),
-                    (Luck::Error, _) => Err(ZoneError::Away("an error".into())),
-                    _ => work(&mut inside),
+                let mut state = zone.state.lock();
+                match (&fault, state.health) {
+                    (_, Health::Away) => Err(ZoneError::Away("away".into())),
+                    (Fault::Error, _) => Err(ZoneError::Away("an error".into())),
+                    _ => work(&mut state),
                 }
             };
             let result =
-                if matches!(luck, Luck::AnswerLost) { Err(ZoneError::Away("the response was lost".into())) } else { result };
+                if matches!(fault, Fault::ResponseLost) { Err(ZoneError::Away("the response was lost".into())) } else { result };
             if late {
                 // The caller never gets a response.
-                std::mem::forget(answer);
+                std::mem::forget(response);
             } else {
-                let _ = answer.send(result);
+                let _ = response.send(result);
             }
         });
-        answered.await.unwrap_or(Err(ZoneError::Away("no response".into())))
+        receiver.await.unwrap_or(Err(ZoneError::Away("no response".into())))
     }
 }
 
@@ -248,22 +248,22 @@ impl Zone for SimZone {
     }
 
     fn incarnation(&self) -> Option<Incarnation> {
-        let inside = self.inside.lock();
-        (inside.mood != Mood::Away).then_some(Incarnation(inside.life))
+        let state = self.state.lock();
+        (state.health != Health::Away).then_some(Incarnation(state.incarnation))
     }
 
     fn write(&self, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> BoxFuture<'_, Result<Placed, ZoneError>> {
         Box::pin(async move {
             let bytes: Bytes = pieces.concat().into();
             assert!(bytes.len() <= self.chunk_bytes_max);
-            self.perform(move |inside| {
-                if inside.mood == Mood::Full {
+            self.perform(move |state| {
+                if state.health == Health::Full {
                     return Err(ZoneError::Full("full".into()));
                 }
-                let serial = inside.serial().ok_or_else(|| ZoneError::Away("all volumes are quarantined".into()))?;
-                inside.chunks.insert(serial, Stored { session, id, bytes, rotten: false });
-                inside.promised.insert(serial);
-                Ok(Placed { locator: locator(inside.life, serial), incarnation: Incarnation(inside.life) })
+                let serial = state.serial().ok_or_else(|| ZoneError::Away("all volumes are quarantined".into()))?;
+                state.chunks.insert(serial, Stored { session, id, bytes, corrupt: false });
+                state.promised.insert(serial);
+                Ok(Placed { locator: locator(state.incarnation, serial), incarnation: Incarnation(state.incarnation) })
             })
             .await
         })
@@ -277,13 +277,13 @@ impl Zone for SimZone {
         length: usize,
     ) -> BoxFuture<'a, Result<Bytes, ZoneError>> {
         Box::pin(async move {
-            let (life, serial) = parse(locator);
-            self.perform(move |inside| {
-                if inside.places_away.contains(&place_of(serial)) {
+            let (incarnation, serial) = parse(locator);
+            self.perform(move |state| {
+                if state.offline_volumes.contains(&volume_of(serial)) {
                     return Err(ZoneError::PlaceAway("a server is off".into()));
                 }
-                let absent = if inside.cannot_tell { cannot_tell() } else { ZoneError::NotFound };
-                let stored = inside.chunks.get(&serial).filter(|_| life == inside.life).ok_or(absent)?;
+                let absent = if state.has_unreadable_file { has_unreadable_file() } else { ZoneError::NotFound };
+                let stored = state.chunks.get(&serial).filter(|_| incarnation == state.incarnation).ok_or(absent)?;
                 if stored.id != id {
                     return Err(ZoneError::Mismatch("another chunk".into()));
                 }
@@ -292,7 +292,7 @@ impl Zone for SimZone {
                     return Err(ZoneError::Refused("past the end".into()));
                 }
                 let bytes = stored.bytes.slice(start..start + length);
-                if inside.faulty && inside.random.random_bool(0.002) {
+                if state.faulty && state.random.random_bool(0.002) {
                     let mut flipped = bytes.to_vec();
                     flipped[0] ^= 1;
                     return Ok(flipped.into());
@@ -305,44 +305,44 @@ impl Zone for SimZone {
 
     fn delete<'a>(&'a self, chunks: &'a [(Locator, ChunkId)]) -> BoxFuture<'a, Vec<Result<(), ZoneError>>> {
         Box::pin(async move {
-            self.inside.lock().deletes += 1;
-            let mut answers = Vec::new();
+            self.state.lock().deletes += 1;
+            let mut responses = Vec::new();
             for (locator, id) in chunks {
-                let ((life, serial), id) = (parse(locator), *id);
-                let answer = self
-                    .perform(move |inside| {
-                        if life != inside.life {
+                let ((incarnation, serial), id) = (parse(locator), *id);
+                let response = self
+                    .perform(move |state| {
+                        if incarnation != state.incarnation {
                             return Ok(());
                         }
-                        match inside.chunks.get(&serial) {
+                        match state.chunks.get(&serial) {
                             Some(stored) if stored.id != id => Err(ZoneError::Mismatch("another chunk".into())),
-                            None if inside.cannot_tell => Err(cannot_tell()),
+                            None if state.has_unreadable_file => Err(has_unreadable_file()),
                             _ => {
-                                inside.chunks.remove(&serial);
-                                inside.promised.remove(&serial);
+                                state.chunks.remove(&serial);
+                                state.promised.remove(&serial);
                                 Ok(())
                             }
                         }
                     })
                     .await;
-                answers.push(answer);
+                responses.push(response);
             }
-            answers
+            responses
         })
     }
 
     fn enumerate(&self, since: SessionId, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, Result<Page, ZoneError>> {
         Box::pin(async move {
             let from = from.map_or(0, |from| u64::from_be_bytes(from.as_ref().try_into().unwrap()));
-            self.perform(move |inside| {
+            self.perform(move |state| {
                 let mut found = Vec::new();
                 let mut next = None;
-                for (serial, stored) in inside.chunks.range(from..).filter(|(_, stored)| stored.session >= since) {
+                for (serial, stored) in state.chunks.range(from..).filter(|(_, stored)| stored.session >= since) {
                     if found.len() == count_max.min(7) {
                         next = Some(Bytes::copy_from_slice(&serial.to_be_bytes()));
                         break;
                     }
-                    let locator = locator(inside.life, *serial);
+                    let locator = locator(state.incarnation, *serial);
                     found.push(Found { session: stored.session, id: stored.id, locator, length: stored.bytes.len() as u64 });
                 }
                 Ok(Page { found, next })
@@ -354,33 +354,33 @@ impl Zone for SimZone {
     fn sparse(&self, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, Result<Page, ZoneError>> {
         Box::pin(async move {
             let mut page = self.enumerate(SessionId(0), from, count_max).await?;
-            let sparse_below = self.inside.lock().sparse_below;
+            let sparse_below = self.state.lock().sparse_below;
             page.found.retain(|found| parse(&found.locator).1 < sparse_below);
             Ok(page)
         })
     }
 
     fn usage(&self) -> BoxFuture<'_, Result<Usage, ZoneError>> {
-        let usage = self.inside.lock().usage;
+        let usage = self.state.lock().usage;
         Box::pin(async move { Ok(usage) })
     }
 
     fn suspects(&self) -> BTreeSet<u32> {
         // Like a real zone, it reports no quarantine while it is offline.
-        let inside = self.inside.lock();
-        if inside.mood == Mood::Away { BTreeSet::new() } else { inside.suspects.clone() }
+        let state = self.state.lock();
+        if state.health == Health::Away { BTreeSet::new() } else { state.suspects.clone() }
     }
 
     fn suspect_of(&self, locator: &Locator) -> Option<u32> {
-        let (life, serial) = parse(locator);
-        let inside = self.inside.lock();
-        let place = Some(place_of(serial)).filter(|place| life == inside.life && inside.suspects.contains(place));
-        place.filter(|_| inside.mood != Mood::Away)
+        let (incarnation, serial) = parse(locator);
+        let state = self.state.lock();
+        let place = Some(volume_of(serial)).filter(|place| incarnation == state.incarnation && state.suspects.contains(place));
+        place.filter(|_| state.health != Health::Away)
     }
 
     fn acquit(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
-        Box::pin(self.perform(move |inside| {
-            if inside.suspects.remove(&place) { Ok(()) } else { Err(ZoneError::Refused("not quarantined".into())) }
+        Box::pin(self.perform(move |state| {
+            if state.suspects.remove(&place) { Ok(()) } else { Err(ZoneError::Refused("not quarantined".into())) }
         }))
     }
 }

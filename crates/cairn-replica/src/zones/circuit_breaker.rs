@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// When a circuit breaker trips and how often it probes.
 #[derive(Debug, Clone)]
-pub struct GateConfig {
+pub struct CircuitBreakerConfig {
     /// The number of consecutive failures that trips it.
     pub failures_max: u32,
     /// The age of the oldest pending operation that trips it.
@@ -22,7 +22,7 @@ pub struct GateConfig {
     pub probe_after_max: Duration,
 }
 
-impl Default for GateConfig {
+impl Default for CircuitBreakerConfig {
     fn default() -> Self {
         Self {
             failures_max: 3,
@@ -46,76 +46,76 @@ pub enum Admission {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    Open,
-    Shut { probe_at: Duration, pause: Duration },
+    Closed,
+    Tripped { probe_at: Duration, pause: Duration },
     Probing { since: Duration, pause: Duration },
 }
 
 /// The circuit breaker for one kind of operation in one zone.
 #[derive(Debug, Clone)]
-pub struct Gate {
-    config: GateConfig,
+pub struct CircuitBreaker {
+    config: CircuitBreakerConfig,
     failures: u32,
     state: State,
 }
 
-impl Gate {
+impl CircuitBreaker {
     /// Creates a closed breaker, which admits all operations.
     #[must_use]
-    pub fn new(config: GateConfig) -> Self {
-        Self { config, failures: 0, state: State::Open }
+    pub fn new(config: CircuitBreakerConfig) -> Self {
+        Self { config, failures: 0, state: State::Closed }
     }
 
     /// Whether the breaker is closed, so that all operations pass.
     #[must_use]
-    pub fn is_open(&self) -> bool {
-        self.state == State::Open
+    pub fn is_closed(&self) -> bool {
+        self.state == State::Closed
     }
 
-    /// Whether [`Gate::admit`] would let an operation through. Changes no state.
+    /// Whether [`CircuitBreaker::admit`] would let an operation through. Changes no state.
     #[must_use]
     pub fn would_admit(&self, now: Duration) -> bool {
         match self.state {
-            State::Open => true,
-            State::Shut { probe_at, .. } => now >= probe_at,
+            State::Closed => true,
+            State::Tripped { probe_at, .. } => now >= probe_at,
             State::Probing { .. } => false,
         }
     }
 
-    /// Requests admission for one operation. `oldest_unanswered` is the start time of the oldest pending operation.
-    pub fn admit(&mut self, now: Duration, oldest_unanswered: Option<Duration>) -> Admission {
-        let stalled = oldest_unanswered.is_some_and(|sent| now.saturating_sub(sent) > self.config.stall_after);
+    /// Requests admission for one operation. `oldest_pending` is the start time of the oldest pending operation.
+    pub fn admit(&mut self, now: Duration, oldest_pending: Option<Duration>) -> Admission {
+        let stalled = oldest_pending.is_some_and(|sent| now.saturating_sub(sent) > self.config.stall_after);
         match self.state {
-            State::Open if stalled => {
-                self.shut(now, self.config.probe_after_min);
+            State::Closed if stalled => {
+                self.trip(now, self.config.probe_after_min);
                 Admission::Skip
             }
-            State::Open => Admission::Send,
-            State::Shut { probe_at, pause } if now >= probe_at => {
+            State::Closed => Admission::Send,
+            State::Tripped { probe_at, pause } if now >= probe_at => {
                 self.state = State::Probing { since: now, pause };
                 Admission::Probe
             }
             State::Probing { since, pause } if now.saturating_sub(since) > self.config.stall_after => {
-                self.shut(now, self.longer(pause));
+                self.trip(now, self.longer(pause));
                 Admission::Skip
             }
-            State::Shut { .. } | State::Probing { .. } => Admission::Skip,
+            State::Tripped { .. } | State::Probing { .. } => Admission::Skip,
         }
     }
 
     /// Records a success. Even a late response shows that the zone works.
     pub fn succeeded(&mut self) {
         self.failures = 0;
-        self.state = State::Open;
+        self.state = State::Closed;
     }
 
     /// Records a failure that is attributable to the zone.
     pub fn failed(&mut self, now: Duration) {
         self.failures = self.failures.saturating_add(1);
         match self.state {
-            State::Open if self.failures >= self.config.failures_max => self.shut(now, self.config.probe_after_min),
-            State::Probing { pause, .. } => self.shut(now, self.longer(pause)),
-            State::Open | State::Shut { .. } => {}
+            State::Closed if self.failures >= self.config.failures_max => self.trip(now, self.config.probe_after_min),
+            State::Probing { pause, .. } => self.trip(now, self.longer(pause)),
+            State::Closed | State::Tripped { .. } => {}
         }
     }
 
@@ -125,7 +125,7 @@ impl Gate {
             self.failed(now);
         } else if let State::Probing { pause, .. } = self.state {
             // The probe was inconclusive, so the next operation is a probe again.
-            self.state = State::Shut { probe_at: now, pause };
+            self.state = State::Tripped { probe_at: now, pause };
         }
     }
 
@@ -133,8 +133,8 @@ impl Gate {
         (pause * 2).min(self.config.probe_after_max)
     }
 
-    fn shut(&mut self, now: Duration, pause: Duration) {
-        self.state = State::Shut { probe_at: now + pause, pause };
+    fn trip(&mut self, now: Duration, pause: Duration) {
+        self.state = State::Tripped { probe_at: now + pause, pause };
     }
 }
 
@@ -146,74 +146,74 @@ mod tests {
         Duration::from_millis(milliseconds)
     }
 
-    fn gate() -> Gate {
-        Gate::new(GateConfig::default())
+    fn breaker() -> CircuitBreaker {
+        CircuitBreaker::new(CircuitBreakerConfig::default())
     }
 
     #[test]
-    fn shuts_after_failures_in_a_row_only() {
-        let mut gate = gate();
+    fn trips_only_after_consecutive_failures() {
+        let mut breaker = breaker();
         for _ in 0..10 {
-            gate.failed(at(0));
-            gate.failed(at(0));
-            gate.succeeded();
+            breaker.failed(at(0));
+            breaker.failed(at(0));
+            breaker.succeeded();
         }
-        assert_eq!(gate.admit(at(0), None), Admission::Send);
+        assert_eq!(breaker.admit(at(0), None), Admission::Send);
         for _ in 0..3 {
-            gate.failed(at(0));
+            breaker.failed(at(0));
         }
-        assert_eq!(gate.admit(at(0), None), Admission::Skip);
+        assert_eq!(breaker.admit(at(0), None), Admission::Skip);
     }
 
     #[test]
-    fn one_probe_at_a_time_with_longer_pauses() {
-        let mut gate = gate();
+    fn probes_one_at_a_time_with_backoff() {
+        let mut breaker = breaker();
         for _ in 0..3 {
-            gate.failed(at(0));
+            breaker.failed(at(0));
         }
-        assert_eq!(gate.admit(at(249), None), Admission::Skip);
-        assert_eq!(gate.admit(at(250), None), Admission::Probe);
-        assert_eq!(gate.admit(at(251), None), Admission::Skip);
-        gate.failed(at(260));
-        assert_eq!(gate.admit(at(759), None), Admission::Skip);
-        assert_eq!(gate.admit(at(760), None), Admission::Probe);
-        gate.succeeded();
-        assert_eq!(gate.admit(at(761), None), Admission::Send);
+        assert_eq!(breaker.admit(at(249), None), Admission::Skip);
+        assert_eq!(breaker.admit(at(250), None), Admission::Probe);
+        assert_eq!(breaker.admit(at(251), None), Admission::Skip);
+        breaker.failed(at(260));
+        assert_eq!(breaker.admit(at(759), None), Admission::Skip);
+        assert_eq!(breaker.admit(at(760), None), Admission::Probe);
+        breaker.succeeded();
+        assert_eq!(breaker.admit(at(761), None), Admission::Send);
     }
 
     #[test]
-    fn a_hung_zone_shuts_it_without_any_answer_and_a_hung_probe_does_too() {
-        let mut gate = gate();
-        assert_eq!(gate.admit(at(1_500), Some(at(0))), Admission::Send);
-        assert_eq!(gate.admit(at(1_501), Some(at(0))), Admission::Skip);
-        assert_eq!(gate.admit(at(1_751), Some(at(0))), Admission::Probe);
-        assert_eq!(gate.admit(at(3_251), Some(at(0))), Admission::Skip);
-        assert_eq!(gate.admit(at(3_252), Some(at(0))), Admission::Skip);
-        assert_eq!(gate.admit(at(3_752), Some(at(0))), Admission::Probe);
+    fn a_hung_operation_or_probe_trips_it() {
+        let mut breaker = breaker();
+        assert_eq!(breaker.admit(at(1_500), Some(at(0))), Admission::Send);
+        assert_eq!(breaker.admit(at(1_501), Some(at(0))), Admission::Skip);
+        assert_eq!(breaker.admit(at(1_751), Some(at(0))), Admission::Probe);
+        assert_eq!(breaker.admit(at(3_251), Some(at(0))), Admission::Skip);
+        assert_eq!(breaker.admit(at(3_252), Some(at(0))), Admission::Skip);
+        assert_eq!(breaker.admit(at(3_752), Some(at(0))), Admission::Probe);
     }
 
     #[test]
-    fn pauses_are_bounded() {
-        let mut gate = gate();
+    fn backoff_is_bounded() {
+        let mut breaker = breaker();
         for _ in 0..3 {
-            gate.failed(at(0));
+            breaker.failed(at(0));
         }
         let mut now = at(0);
         for _ in 0..20 {
-            now += GateConfig::default().probe_after_max;
-            assert_eq!(gate.admit(now, None), Admission::Probe);
-            gate.failed(now);
+            now += CircuitBreakerConfig::default().probe_after_max;
+            assert_eq!(breaker.admit(now, None), Admission::Probe);
+            breaker.failed(now);
         }
     }
 
     #[test]
     fn an_abandoned_probe_does_not_wedge_it() {
-        let mut gate = gate();
+        let mut breaker = breaker();
         for _ in 0..3 {
-            gate.failed(at(0));
+            breaker.failed(at(0));
         }
-        assert_eq!(gate.admit(at(250), None), Admission::Probe);
-        gate.abandoned(at(251), at(1));
-        assert_eq!(gate.admit(at(252), None), Admission::Probe);
+        assert_eq!(breaker.admit(at(250), None), Admission::Probe);
+        breaker.abandoned(at(251), at(1));
+        assert_eq!(breaker.admit(at(252), None), Admission::Probe);
     }
 }

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_typical_follows_a_change_and_not_an_outlier() {
+    fn typical_latency_follows_changes_and_resists_outliers() {
         let at = Duration::from_millis;
         let mut latency = Latency::default();
         for _ in 0..1_000 {

@@ -41,7 +41,7 @@ impl Zone for Failing {
 /// One offline volume server must not trip the zone's circuit breaker, but an offline zone does. Unlike a missing copy, neither
 /// indicates corruption.
 #[tokio::test]
-async fn a_place_that_is_away_does_not_shut_its_zone() {
+async fn an_offline_volume_does_not_trip_the_zones_breaker() {
     let failing = |error| Arc::new(Failing(MemoryZone::new(Incarnation(1)), error)) as Arc<dyn Zone>;
     let zones = [failing(ZoneError::PlaceAway), failing(ZoneError::Away), failing(|_| ZoneError::NotFound)];
     let zones = Zones::new(zones, ZonesConfig::default());
@@ -51,7 +51,7 @@ async fn a_place_that_is_away_does_not_shut_its_zone() {
         let replica = Replica { locator: placed.locator, incarnation: placed.incarnation };
         for _ in 0..10 {
             let error = zones.read(zone, &replica, id, 0, 1).await.unwrap_err();
-            assert_eq!(crate::data_path::copy::speaks_against_copy(&error), zone.get() == 2, "{error}");
+            assert_eq!(crate::data_path::copy::indicates_bad_copy(&error), zone.get() == 2, "{error}");
         }
     }
     let passes = ZoneIndex::ALL.map(|zone| zones.health(zone).reads_pass);

@@ -97,7 +97,7 @@ pub fn store() -> StoreConfig {
     config.zones.write_deadline = Duration::from_secs(6);
     config.zones.read_deadline = Duration::from_secs(3);
     config.zones.batch_deadline = Duration::from_secs(6);
-    config.zones.gate.probe_after_max = Duration::from_secs(2);
+    config.zones.breaker.probe_after_max = Duration::from_secs(2);
     config.replicator.placement.deadline = Duration::from_secs(6);
     config.repair.settle = Duration::from_secs(1);
     config.repair.idle_pause = Duration::from_secs(1);

@@ -3,8 +3,8 @@ use cairn_types::{Incarnation, Locator};
 
 use super::*;
 
-fn placed() -> Answer {
-    Answer::Placed(Placed { locator: Locator::new(Bytes::from_static(b"x")).unwrap(), incarnation: Incarnation(1) })
+fn placed() -> Response {
+    Response::Placed(Placed { locator: Locator::new(Bytes::from_static(b"x")).unwrap(), incarnation: Incarnation(1) })
 }
 
 fn at(milliseconds: u64) -> Duration {
@@ -17,30 +17,30 @@ fn start(admissions: [Admission; 3]) -> (Placement, Step) {
     (placement, step)
 }
 
-const ALL_WELL: [Admission; 3] = [Admission::Send; 3];
+const ALL_HEALTHY: [Admission; 3] = [Admission::Send; 3];
 
 #[test]
-fn asks_all_and_is_safe_with_any_two() {
+fn sends_to_all_zones_and_is_safe_with_any_two() {
     for missing in ZoneIndex::ALL {
-        let (mut placement, step) = start(ALL_WELL);
+        let (mut placement, step) = start(ALL_HEALTHY);
         assert_eq!(step.send, ZoneIndex::ALL);
         let mut verdicts = Vec::new();
         for zone in ZoneIndex::ALL.into_iter().filter(|zone| *zone != missing) {
-            placement.answered(zone, placed(), at(1));
+            placement.responded(zone, placed(), at(1));
             verdicts.push(placement.step(at(1)).verdict);
         }
         assert_eq!(verdicts, [Verdict::Open, Verdict::Safe]);
-        assert_eq!(placement.unanswered().collect::<Vec<_>>(), [missing]);
+        assert_eq!(placement.pending().collect::<Vec<_>>(), [missing]);
     }
 }
 
 #[test]
-fn a_spared_zone_is_asked_when_it_is_needed_only() {
+fn a_skipped_zone_is_used_only_when_needed() {
     let admissions = [Admission::Send, Admission::Send, Admission::Skip];
     let (mut placement, step) = start(admissions);
     assert_eq!(step.send, [ZoneIndex(0), ZoneIndex(1)]);
     assert_eq!(step.wake_at, Some(at(1_000)));
-    placement.answered(ZoneIndex(0), Answer::Failed, at(5));
+    placement.responded(ZoneIndex(0), Response::Failed, at(5));
     assert_eq!(placement.step(at(5)).send, [ZoneIndex(2)], "the last resort, at once");
 
     let (mut placement, _) = start(admissions);
@@ -52,9 +52,9 @@ fn a_spared_zone_is_asked_when_it_is_needed_only() {
 }
 
 #[test]
-fn failed_zones_are_tried_again_with_pauses_until_the_deadline() {
-    let (mut placement, _) = start(ALL_WELL);
-    placement.answered(ZoneIndex(0), placed(), at(0));
+fn failed_zones_are_retried_with_backoff_until_the_deadline() {
+    let (mut placement, _) = start(ALL_HEALTHY);
+    placement.responded(ZoneIndex(0), placed(), at(0));
     let mut now = at(0);
     let mut attempts = 0;
     loop {
@@ -64,10 +64,10 @@ fn failed_zones_are_tried_again_with_pauses_until_the_deadline() {
         }
         for zone in step.send {
             attempts += 1;
-            placement.answered(zone, Answer::Failed, now);
+            placement.responded(zone, Response::Failed, now);
         }
-        for zone in placement.unanswered().collect::<Vec<_>>() {
-            placement.answered(zone, Answer::Failed, now);
+        for zone in placement.pending().collect::<Vec<_>>() {
+            placement.responded(zone, Response::Failed, now);
         }
         now = placement.step(now).wake_at.unwrap_or(now);
     }
@@ -76,24 +76,24 @@ fn failed_zones_are_tried_again_with_pauses_until_the_deadline() {
 }
 
 #[test]
-fn no_space_is_said_at_once() {
-    let (mut placement, _) = start(ALL_WELL);
-    placement.answered(ZoneIndex(0), Answer::Full, at(1));
+fn no_space_is_reported_immediately() {
+    let (mut placement, _) = start(ALL_HEALTHY);
+    placement.responded(ZoneIndex(0), Response::Full, at(1));
     assert_eq!(placement.step(at(1)).verdict, Verdict::Open);
-    placement.answered(ZoneIndex(1), Answer::Refused, at(1));
+    placement.responded(ZoneIndex(1), Response::Refused, at(1));
     assert_eq!(placement.step(at(1)).verdict, Verdict::NoSpace);
 }
 
 /// With one zone offline and one full, the write fails after seconds and not after the full deadline.
 #[test]
-fn where_one_is_full_and_one_fails_it_is_given_up_soon() {
-    let (mut placement, _) = start(ALL_WELL);
-    placement.answered(ZoneIndex(0), placed(), at(0));
-    placement.answered(ZoneIndex(1), Answer::Full, at(0));
+fn one_full_and_one_failing_zone_time_out_early() {
+    let (mut placement, _) = start(ALL_HEALTHY);
+    placement.responded(ZoneIndex(0), placed(), at(0));
+    placement.responded(ZoneIndex(1), Response::Full, at(0));
     let mut now = at(0);
     loop {
-        for zone in placement.unanswered().collect::<Vec<_>>() {
-            placement.answered(zone, Answer::Failed, now);
+        for zone in placement.pending().collect::<Vec<_>>() {
+            placement.responded(zone, Response::Failed, now);
         }
         let step = placement.step(now);
         if step.verdict != Verdict::Open {
@@ -106,17 +106,17 @@ fn where_one_is_full_and_one_fails_it_is_given_up_soon() {
     }
     assert_eq!(now, at(5_000));
 
-    let (mut placement, _) = start(ALL_WELL);
-    placement.answered(ZoneIndex(0), placed(), at(0));
-    placement.answered(ZoneIndex(1), Answer::Full, at(0));
+    let (mut placement, _) = start(ALL_HEALTHY);
+    placement.responded(ZoneIndex(0), placed(), at(0));
+    placement.responded(ZoneIndex(1), Response::Full, at(0));
     assert_eq!(placement.step(at(29_999)).verdict, Verdict::Open, "a slow pending write gets the full deadline");
 }
 
 /// For every combination and order of responses, the chunk is safe exactly when two zones have stored it, and nothing is sent
 /// afterwards.
 #[test]
-fn exhaustive_over_answers_and_admissions() {
-    let answers = [placed(), Answer::Failed, Answer::Full, Answer::Refused];
+fn exhaustive_over_responses_and_admissions() {
+    let responses = [placed(), Response::Failed, Response::Full, Response::Refused];
     let admissions = [Admission::Send, Admission::Probe, Admission::Skip];
     let mut cases = 0;
     for code in 0..(3 * 3 * 3 * 4 * 4 * 4 * 6) {
@@ -127,7 +127,7 @@ fn exhaustive_over_answers_and_admissions() {
             digit
         };
         let admitted = [(); 3].map(|()| admissions[digit(3)]);
-        let answered = [(); 3].map(|()| answers[digit(4)].clone());
+        let responded = [(); 3].map(|()| responses[digit(4)].clone());
         let order = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]][digit(6)];
         let (mut placement, mut step) = start(admitted);
         let mut asked: Vec<ZoneIndex> = step.send.clone();
@@ -136,8 +136,8 @@ fn exhaustive_over_answers_and_admissions() {
             if !asked.contains(&zone) {
                 continue;
             }
-            placed_count += usize::from(matches!(answered[zone.get()], Answer::Placed(_)));
-            placement.answered(zone, answered[zone.get()].clone(), at(1));
+            placed_count += usize::from(matches!(responded[zone.get()], Response::Placed(_)));
+            placement.responded(zone, responded[zone.get()].clone(), at(1));
             step = placement.step(at(1));
             assert_eq!(step.verdict == Verdict::Safe, placed_count >= 2);
             if step.verdict != Verdict::Open {

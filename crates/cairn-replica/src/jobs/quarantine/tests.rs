@@ -7,9 +7,9 @@ use cairn_types::{BlobId, SessionId};
 use super::*;
 use crate::catalog_port::SessionView;
 
-const RULES: Rules = Rules {
-    places_max: 2,
-    patience: Duration::from_secs(30),
+const LIMITS: ScanLimits = ScanLimits {
+    volumes_max: 2,
+    read_timeout: Duration::from_secs(30),
     pause_min: Duration::from_secs(60),
     pause_max: Duration::from_secs(200),
 };
@@ -19,11 +19,11 @@ fn view(open: &[u64], newest: u64) -> SessionView {
 }
 
 /// Updates the quarantined volumes and the sessions. Returns whether a scan is running.
-fn look(cases: &mut Cases, places: &[u32], view: &SessionView, seconds: u64) -> bool {
+fn update(tracker: &mut Tracker, places: &[u32], view: &SessionView, seconds: u64) -> bool {
     let places = places.iter().copied().collect();
-    cases.keep(Incarnation(1), &places);
-    cases.begin(&places, view, at(seconds), &RULES);
-    cases.is_walking()
+    tracker.keep(Incarnation(1), &places);
+    tracker.begin(&places, view, at(seconds), &LIMITS);
+    tracker.is_scanning()
 }
 
 fn at(seconds: u64) -> Duration {
@@ -31,75 +31,77 @@ fn at(seconds: u64) -> Duration {
 }
 
 #[test]
-fn a_place_is_cleared_by_a_walk_that_began_after_all_its_writers_were_closed() {
-    let mut cases = Cases::default();
-    assert!(look(&mut cases, &[7], &view(&[3, 5], 5), 0), "immediately, so that repair can start");
-    assert!(cases.reads(7) && !cases.reads(8));
-    assert_eq!(cases.end(1, at(1), &RULES), [0; 0]);
-    assert!(!look(&mut cases, &[7], &view(&[5, 6], 6), 2), "all was read, and session 5 can still register a copy");
-    assert!(look(&mut cases, &[7], &view(&[6, 8], 8), 3), "later ones have never written there");
-    assert_eq!(cases.end(1, at(4), &RULES), [7]);
+fn a_volume_is_cleared_by_a_scan_that_began_after_its_writers_closed() {
+    let mut tracker = Tracker::default();
+    assert!(update(&mut tracker, &[7], &view(&[3, 5], 5), 0), "immediately, so that repair can start");
+    assert!(tracker.reads(7) && !tracker.reads(8));
+    assert_eq!(tracker.end(1, at(1), &LIMITS), [0; 0]);
+    assert!(!update(&mut tracker, &[7], &view(&[5, 6], 6), 2), "all was read, and session 5 can still register a copy");
+    assert!(update(&mut tracker, &[7], &view(&[6, 8], 8), 3), "later ones have never written there");
+    assert_eq!(tracker.end(1, at(4), &LIMITS), [7]);
     // The release failed.
-    cases.put_off(7, at(4), &RULES);
-    assert!(!look(&mut cases, &[7], &view(&[8], 8), 63));
-    assert!(look(&mut cases, &[7], &view(&[8], 8), 64));
+    tracker.back_off(7, at(4), &LIMITS);
+    assert!(!update(&mut tracker, &[7], &view(&[8], 8), 63));
+    assert!(update(&mut tracker, &[7], &view(&[8], 8), 64));
 }
 
 #[test]
-fn what_was_not_good_is_looked_through_again_after_pauses_that_double() {
-    let mut cases = Cases::default();
+fn a_failed_scan_is_repeated_with_backoff() {
+    let mut tracker = Tracker::default();
     let mut now = 0;
-    for (found, pause) in [(Seen::Unread, 60), (Seen::Damaged, 120), (Seen::Unread, 200), (Seen::Damaged, 200)] {
-        assert!(look(&mut cases, &[7], &view(&[], 5), now));
-        cases.found(7, found);
-        cases.found(7, Seen::Good);
-        assert_eq!(cases.end(1, at(now), &RULES), [0; 0], "{found:?}");
-        assert!(!cases.ask_for_sessions(&BTreeSet::from([7]), at(now + pause - 1)));
-        assert!(!look(&mut cases, &[7], &view(&[], 5), now + pause - 1));
+    for (found, pause) in
+        [(ScanResult::Unread, 60), (ScanResult::Corrupt, 120), (ScanResult::Unread, 200), (ScanResult::Corrupt, 200)]
+    {
+        assert!(update(&mut tracker, &[7], &view(&[], 5), now));
+        tracker.found(7, found);
+        tracker.found(7, ScanResult::Good);
+        assert_eq!(tracker.end(1, at(now), &LIMITS), [0; 0], "{found:?}");
+        assert!(!tracker.needs_sessions(&BTreeSet::from([7]), at(now + pause - 1)));
+        assert!(!update(&mut tracker, &[7], &view(&[], 5), now + pause - 1));
         now += pause;
     }
-    assert!(look(&mut cases, &[7], &view(&[], 5), now));
-    assert_eq!(cases.end(1, at(now), &RULES), [7]);
+    assert!(update(&mut tracker, &[7], &view(&[], 5), now));
+    assert_eq!(tracker.end(1, at(now), &LIMITS), [7]);
 }
 
 #[test]
-fn a_copy_is_asked_for_in_vain_for_so_long_and_others_do_not_wait_for_its_place() {
-    let mut cases = Cases::default();
-    assert!(look(&mut cases, &[7, 8, 9], &view(&[], 5), 0));
-    assert!(cases.reads(7) && cases.reads(8) && !cases.reads(9), "two at a time");
-    assert!(cases.unanswered(7, at(10), &RULES) && cases.unanswered(7, at(39), &RULES));
-    cases.passed(BlobId { session: SessionId(1), counter: 1 });
-    assert!(cases.unanswered(7, at(50), &RULES), "each blob has its own timeout");
-    assert!(!cases.unanswered(7, at(80), &RULES));
-    assert!(!cases.reads(7) && cases.reads(8) && cases.reads_any());
-    assert_eq!(cases.end(1, at(81), &RULES), [8]);
-    cases.acquitted(8);
-    assert!(look(&mut cases, &[7, 9], &view(&[], 5), 82));
-    assert!(cases.reads(9) && !cases.reads(7));
+fn an_unreadable_volume_times_out_and_blocks_no_other() {
+    let mut tracker = Tracker::default();
+    assert!(update(&mut tracker, &[7, 8, 9], &view(&[], 5), 0));
+    assert!(tracker.reads(7) && tracker.reads(8) && !tracker.reads(9), "two at a time");
+    assert!(tracker.timed_out_should_retry(7, at(10), &LIMITS) && tracker.timed_out_should_retry(7, at(39), &LIMITS));
+    tracker.passed(BlobId { session: SessionId(1), counter: 1 });
+    assert!(tracker.timed_out_should_retry(7, at(50), &LIMITS), "each blob has its own timeout");
+    assert!(!tracker.timed_out_should_retry(7, at(80), &LIMITS));
+    assert!(!tracker.reads(7) && tracker.reads(8) && tracker.reads_any());
+    assert_eq!(tracker.end(1, at(81), &LIMITS), [8]);
+    tracker.acquitted(8);
+    assert!(update(&mut tracker, &[7, 9], &view(&[], 5), 82));
+    assert!(tracker.reads(9) && !tracker.reads(7));
 }
 
 #[test]
-fn what_was_learnt_counts_for_one_suspicion_one_life_and_one_generation_of_the_catalog() {
+fn state_is_reset_by_a_new_quarantine_incarnation_or_generation() {
     let begun = || {
-        let mut cases = Cases::default();
-        assert!(look(&mut cases, &[7], &view(&[], 5), 0));
-        cases
+        let mut tracker = Tracker::default();
+        assert!(update(&mut tracker, &[7], &view(&[], 5), 0));
+        tracker
     };
-    assert_eq!(begun().end(2, at(1), &RULES), [0; 0], "the catalog was rolled back during the scan");
-    let mut cases = begun();
-    cases.keep(Incarnation(1), &BTreeSet::from([8]));
-    assert!(!cases.is_walking() && !cases.are_among(&BTreeSet::from([7])));
-    cases.keep(Incarnation(1), &BTreeSet::from([7]));
-    assert_eq!(cases.end(1, at(1), &RULES), [0; 0], "it was quarantined again");
-    let mut cases = begun();
-    cases.keep(Incarnation(2), &BTreeSet::from([7]));
-    assert!(!cases.is_walking());
+    assert_eq!(begun().end(2, at(1), &LIMITS), [0; 0], "the catalog was rolled back during the scan");
+    let mut tracker = begun();
+    tracker.keep(Incarnation(1), &BTreeSet::from([8]));
+    assert!(!tracker.is_scanning() && !tracker.are_among(&BTreeSet::from([7])));
+    tracker.keep(Incarnation(1), &BTreeSet::from([7]));
+    assert_eq!(tracker.end(1, at(1), &LIMITS), [0; 0], "it was quarantined again");
+    let mut tracker = begun();
+    tracker.keep(Incarnation(2), &BTreeSet::from([7]));
+    assert!(!tracker.is_scanning());
     // An unreviewed catalog that may have lost commits reports no newest session (P5).
-    let mut cases = Cases::default();
-    assert!(look(&mut cases, &[7], &view(&[], 0), 0));
-    assert_eq!(cases.end(1, at(1), &RULES), [0; 0]);
-    assert!(!look(&mut cases, &[7], &view(&[], 0), 2));
-    assert!(!look(&mut cases, &[7], &view(&[5], 5), 3), "session 5 may have written there");
-    assert!(look(&mut cases, &[7], &view(&[6], 6), 4));
-    assert_eq!(cases.end(1, at(5), &RULES), [7]);
+    let mut tracker = Tracker::default();
+    assert!(update(&mut tracker, &[7], &view(&[], 0), 0));
+    assert_eq!(tracker.end(1, at(1), &LIMITS), [0; 0]);
+    assert!(!update(&mut tracker, &[7], &view(&[], 0), 2));
+    assert!(!update(&mut tracker, &[7], &view(&[5], 5), 3), "session 5 may have written there");
+    assert!(update(&mut tracker, &[7], &view(&[6], 6), 4));
+    assert_eq!(tracker.end(1, at(5), &LIMITS), [7]);
 }

@@ -9,27 +9,27 @@ use crate::catalog_port::SessionView;
 
 /// The result of scanning a volume, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Seen {
+pub(super) enum ScanResult {
     /// Every copy that was read is good or no longer referenced.
     Good,
     /// A copy was corrupt or missing, and was reported.
-    Damaged,
+    Corrupt,
     /// A copy could not be read.
     Unread,
 }
 
 /// The limits of a scan. See [`super::SuspectsConfig`].
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Rules {
-    pub(super) places_max: usize,
-    pub(super) patience: Duration,
+pub(super) struct ScanLimits {
+    pub(super) volumes_max: usize,
+    pub(super) read_timeout: Duration,
     pub(super) pause_min: Duration,
     pub(super) pause_max: Duration,
 }
 
 /// The state of one quarantined volume.
 #[derive(Debug, Default)]
-struct Case {
+struct VolumeState {
     /// The newest session when the quarantine was first seen, or `None` while the catalog cannot report it (P5). Every lost copy
     /// was written under this session or an earlier one.
     newest: Option<SessionId>,
@@ -42,155 +42,155 @@ struct Case {
 }
 
 #[derive(Debug)]
-struct Walk {
+struct Scan {
     /// The last blob that was checked.
     after: Option<BlobId>,
     /// When the current blob first failed to be read.
-    silent_since: Option<Duration>,
+    failing_since: Option<Duration>,
     /// For each volume: whether all its writers' sessions were closed when the scan began, and the result so far.
-    places: BTreeMap<u32, (bool, Seen)>,
+    places: BTreeMap<u32, (bool, ScanResult)>,
 }
 
 /// The quarantine state of one zone.
 #[derive(Debug, Default)]
-pub(super) struct Cases {
-    life: Incarnation,
+pub(super) struct Tracker {
+    incarnation: Incarnation,
     /// The catalog generation that this state is based on.
     generation: u64,
-    known: BTreeMap<u32, Case>,
-    walk: Option<Walk>,
+    known: BTreeMap<u32, VolumeState>,
+    scan: Option<Scan>,
 }
 
-impl Cases {
+impl Tracker {
     /// Updates the set of quarantined volumes. A volume that leaves the set, or a new incarnation, loses its state.
-    pub(super) fn keep(&mut self, life: Incarnation, suspects: &BTreeSet<u32>) {
-        if self.life != life {
-            *self = Self { life, ..Self::default() };
+    pub(super) fn keep(&mut self, incarnation: Incarnation, suspects: &BTreeSet<u32>) {
+        if self.incarnation != incarnation {
+            *self = Self { incarnation, ..Self::default() };
         }
-        self.known.retain(|place, _| suspects.contains(place));
-        if let Some(walk) = &mut self.walk {
-            walk.places.retain(|place, _| suspects.contains(place));
+        self.known.retain(|volume, _| suspects.contains(volume));
+        if let Some(scan) = &mut self.scan {
+            scan.places.retain(|volume, _| suspects.contains(volume));
         }
-        self.walk.take_if(|walk| walk.places.is_empty());
+        self.scan.take_if(|scan| scan.places.is_empty());
     }
 
     /// Whether a view of the sessions is needed, for a newly quarantined volume or to start a scan.
-    pub(super) fn ask_for_sessions(&self, suspects: &BTreeSet<u32>, now: Duration) -> bool {
-        let is_due = self.known.values().any(|case| now >= case.not_before);
-        suspects.iter().any(|place| !self.known.contains_key(place)) || self.walk.is_none() && is_due
+    pub(super) fn needs_sessions(&self, suspects: &BTreeSet<u32>, now: Duration) -> bool {
+        let is_due = self.known.values().any(|state| now >= state.not_before);
+        suspects.iter().any(|volume| !self.known.contains_key(volume)) || self.scan.is_none() && is_due
     }
 
     /// Adds newly quarantined volumes and starts a scan if one is due. `view` must have been taken after they were quarantined.
-    pub(super) fn begin(&mut self, suspects: &BTreeSet<u32>, view: &SessionView, now: Duration, rules: &Rules) {
+    pub(super) fn begin(&mut self, suspects: &BTreeSet<u32>, view: &SessionView, now: Duration, limits: &ScanLimits) {
         if self.generation != view.generation {
-            *self = Self { life: self.life, generation: view.generation, ..Self::default() };
+            *self = Self { incarnation: self.incarnation, generation: view.generation, ..Self::default() };
         }
-        for place in suspects {
-            let case = self.known.entry(*place).or_default();
-            if case.newest.is_none() && view.newest > SessionId(0) {
-                case.newest = Some(view.newest);
+        for volume in suspects {
+            let state = self.known.entry(*volume).or_default();
+            if state.newest.is_none() && view.newest > SessionId(0) {
+                state.newest = Some(view.newest);
             }
         }
-        if self.walk.is_some() {
+        if self.scan.is_some() {
             return;
         }
-        let due = self.known.iter().filter(|(_, case)| now >= case.not_before).filter_map(|(place, case)| {
-            let is_over = case.newest.is_some_and(|newest| are_over(view, newest));
+        let due = self.known.iter().filter(|(_, state)| now >= state.not_before).filter_map(|(volume, state)| {
+            let writers_closed = state.newest.is_some_and(|newest| are_closed(view, newest));
             // After a complete read, another one is useless until all sessions that could register a lost copy are closed.
-            (is_over || !case.is_read).then_some((*place, (is_over, Seen::Good)))
+            (writers_closed || !state.is_read).then_some((*volume, (writers_closed, ScanResult::Good)))
         });
-        let places: BTreeMap<u32, (bool, Seen)> = due.take(rules.places_max.max(1)).collect();
+        let places: BTreeMap<u32, (bool, ScanResult)> = due.take(limits.volumes_max.max(1)).collect();
         if !places.is_empty() {
-            self.walk = Some(Walk { after: None, silent_since: None, places });
+            self.scan = Some(Scan { after: None, failing_since: None, places });
         }
     }
 
-    pub(super) fn is_walking(&self) -> bool {
-        self.walk.is_some()
+    pub(super) fn is_scanning(&self) -> bool {
+        self.scan.is_some()
     }
 
     /// The last blob that the scan has checked.
     pub(super) fn after(&self) -> Option<BlobId> {
-        self.walk.as_ref()?.after
+        self.scan.as_ref()?.after
     }
 
     /// Whether the scan reads this volume. After a failed read it stops, because the volume needs another scan anyway.
-    pub(super) fn reads(&self, place: u32) -> bool {
-        let found = self.walk.as_ref().and_then(|walk| walk.places.get(&place));
-        found.is_some_and(|(_, seen)| *seen != Seen::Unread)
+    pub(super) fn reads(&self, volume: u32) -> bool {
+        let found = self.scan.as_ref().and_then(|scan| scan.places.get(&volume));
+        found.is_some_and(|(_, seen)| *seen != ScanResult::Unread)
     }
 
     /// Whether the scan still reads any volume.
     pub(super) fn reads_any(&self) -> bool {
-        self.walk.as_ref().is_some_and(|walk| walk.places.values().any(|(_, seen)| *seen != Seen::Unread))
+        self.scan.as_ref().is_some_and(|scan| scan.places.values().any(|(_, seen)| *seen != ScanResult::Unread))
     }
 
     /// Whether all scanned volumes are in this set.
     pub(super) fn are_among(&self, suspects: &BTreeSet<u32>) -> bool {
-        self.walk.as_ref().is_some_and(|walk| walk.places.keys().all(|place| suspects.contains(place)))
+        self.scan.as_ref().is_some_and(|scan| scan.places.keys().all(|volume| suspects.contains(volume)))
     }
 
     /// Records a result for a volume. The worst result is kept.
-    pub(super) fn found(&mut self, place: u32, what: Seen) {
-        if let Some((_, seen)) = self.walk.as_mut().and_then(|walk| walk.places.get_mut(&place)) {
+    pub(super) fn found(&mut self, volume: u32, what: ScanResult) {
+        if let Some((_, seen)) = self.scan.as_mut().and_then(|scan| scan.places.get_mut(&volume)) {
             *seen = what.max(*seen);
         }
     }
 
     /// Records a read without a response. Returns whether to retry it.
-    pub(super) fn unanswered(&mut self, place: u32, now: Duration, rules: &Rules) -> bool {
-        let Some(walk) = &mut self.walk else { return true };
-        let since = *walk.silent_since.get_or_insert(now);
-        if now.saturating_sub(since) < rules.patience {
+    pub(super) fn timed_out_should_retry(&mut self, volume: u32, now: Duration, limits: &ScanLimits) -> bool {
+        let Some(scan) = &mut self.scan else { return true };
+        let since = *scan.failing_since.get_or_insert(now);
+        if now.saturating_sub(since) < limits.read_timeout {
             return true;
         }
-        self.found(place, Seen::Unread);
+        self.found(volume, ScanResult::Unread);
         false
     }
 
     /// Advances the scan past a blob.
     pub(super) fn passed(&mut self, blob: BlobId) {
-        if let Some(walk) = &mut self.walk {
-            (walk.after, walk.silent_since) = (Some(blob), None);
+        if let Some(scan) = &mut self.scan {
+            (scan.after, scan.failing_since) = (Some(blob), None);
         }
     }
 
     /// Ends the scan and returns the cleared volumes. `generation` is the catalog's current generation.
-    pub(super) fn end(&mut self, generation: u64, now: Duration, rules: &Rules) -> Vec<u32> {
+    pub(super) fn end(&mut self, generation: u64, now: Duration, limits: &ScanLimits) -> Vec<u32> {
         if self.generation != generation {
             // The catalog has lost commits and may reference missing copies again (P5).
             *self = Self::default();
         }
         let mut cleared = Vec::new();
-        for (place, (is_over, seen)) in self.walk.take().map(|walk| walk.places).unwrap_or_default() {
-            if let Some(case) = self.known.get_mut(&place) {
-                case.is_read = seen != Seen::Unread;
+        for (volume, (writers_closed, seen)) in self.scan.take().map(|scan| scan.places).unwrap_or_default() {
+            if let Some(state) = self.known.get_mut(&volume) {
+                state.is_read = seen != ScanResult::Unread;
             }
             match seen {
-                Seen::Good if is_over => cleared.push(place),
+                ScanResult::Good if writers_closed => cleared.push(volume),
                 // It is scanned again after the sessions have closed.
-                Seen::Good => {}
-                Seen::Damaged | Seen::Unread => self.put_off(place, now, rules),
+                ScanResult::Good => {}
+                ScanResult::Corrupt | ScanResult::Unread => self.back_off(volume, now, limits),
             }
         }
         cleared
     }
 
     /// Schedules another scan of a volume, with backoff.
-    pub(super) fn put_off(&mut self, place: u32, now: Duration, rules: &Rules) {
-        if let Some(case) = self.known.get_mut(&place) {
-            case.pause = (case.pause * 2).clamp(rules.pause_min.min(rules.pause_max), rules.pause_max);
-            case.not_before = now + case.pause;
+    pub(super) fn back_off(&mut self, volume: u32, now: Duration, limits: &ScanLimits) {
+        if let Some(state) = self.known.get_mut(&volume) {
+            state.pause = (state.pause * 2).clamp(limits.pause_min.min(limits.pause_max), limits.pause_max);
+            state.not_before = now + state.pause;
         }
     }
 
     /// Forgets a released volume. A later quarantine starts with new state.
-    pub(super) fn acquitted(&mut self, place: u32) {
-        self.known.remove(&place);
+    pub(super) fn acquitted(&mut self, volume: u32) {
+        self.known.remove(&volume);
     }
 }
 
 /// Whether this session and all earlier ones are closed.
-fn are_over(view: &SessionView, newest: SessionId) -> bool {
+fn are_closed(view: &SessionView, newest: SessionId) -> bool {
     view.newest >= newest && view.open.first().is_none_or(|oldest| *oldest > newest)
 }

@@ -15,13 +15,13 @@ const PAUSE_MIN: Duration = Duration::from_secs(60);
 
 /// The blobs in `(after, last]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stretch {
+pub(super) struct BlobRange {
     /// `None` means from the first blob.
     pub(super) after: Option<BlobId>,
     pub(super) last: BlobId,
 }
 
-impl Stretch {
+impl BlobRange {
     fn with(self, other: Option<Self>) -> Self {
         other.map_or(self, |other| Self { after: self.after.min(other.after), last: self.last.max(other.last) })
     }
@@ -30,9 +30,9 @@ impl Stretch {
 #[derive(Debug, Default, Clone, Copy)]
 struct OfZone {
     /// The range to scan.
-    stretch: Option<Stretch>,
-    /// Blobs that were skipped since the scan of `stretch` began.
-    again: Option<Stretch>,
+    range: Option<BlobRange>,
+    /// Blobs that were skipped since the scan of `range` began.
+    again: Option<BlobRange>,
     /// The earliest time of the next retry.
     not_before: Duration,
     /// The current backoff.
@@ -48,7 +48,7 @@ impl Skipped {
     /// Records a skipped copy. `before` is the blob that precedes `blob`.
     pub(super) fn skip(&mut self, zone: ZoneIndex, before: Option<BlobId>, blob: BlobId) {
         if let Some(of_zone) = self.zones.get_mut(zone.get()) {
-            of_zone.again = Some(Stretch { after: before, last: blob }.with(of_zone.again));
+            of_zone.again = Some(BlobRange { after: before, last: blob }.with(of_zone.again));
         }
     }
 
@@ -58,26 +58,26 @@ impl Skipped {
     }
 
     /// The next range to scan in one of the available zones.
-    pub(super) fn due(&mut self, answering: ZoneSet, now: Duration) -> Option<(ZoneIndex, Stretch)> {
-        answering.iter().find_map(|zone| {
+    pub(super) fn due(&mut self, available: ZoneSet, now: Duration) -> Option<(ZoneIndex, BlobRange)> {
+        available.iter().find_map(|zone| {
             let of_zone = self.zones.get_mut(zone.get())?;
             if now < of_zone.not_before {
                 return None;
             }
             if let Some(again) = of_zone.again.take() {
-                of_zone.stretch = Some(again.with(of_zone.stretch));
+                of_zone.range = Some(again.with(of_zone.range));
             }
-            of_zone.stretch.map(|stretch| (zone, stretch))
+            of_zone.range.map(|range| (zone, range))
         })
     }
 
     /// Records that part of the range was scanned and `rest` remains.
-    pub(super) fn walked(&mut self, zone: ZoneIndex, rest: Option<Stretch>, now: Duration, pause_max: Duration) {
+    pub(super) fn scanned(&mut self, zone: ZoneIndex, rest: Option<BlobRange>, now: Duration, pause_max: Duration) {
         let Some(of_zone) = self.zones.get_mut(zone.get()) else { return };
-        of_zone.stretch = rest;
+        of_zone.range = rest;
         if let Some(again) = of_zone.again.take() {
             // The zone has failed again, so merge the ranges and back off.
-            of_zone.stretch = Some(again.with(rest));
+            of_zone.range = Some(again.with(rest));
             of_zone.pause = (of_zone.pause * 2).clamp(PAUSE_MIN.min(pause_max), pause_max);
             of_zone.not_before = now + of_zone.pause;
         } else if rest.is_none() {

@@ -7,7 +7,7 @@ fn blob(counter: u64) -> BlobId {
 }
 
 #[test]
-fn what_was_skipped_is_due_when_its_zone_answers_and_not_over_and_over() {
+fn skipped_blobs_are_retried_with_backoff_when_the_zone_returns() {
     let [one, two, _] = ZoneIndex::ALL;
     let only = |zone: ZoneIndex| [zone].into_iter().collect::<ZoneSet>();
     let at = Duration::from_secs;
@@ -16,20 +16,20 @@ fn what_was_skipped_is_due_when_its_zone_answers_and_not_over_and_over() {
     skipped.skip(one, Some(blob(4)), blob(5));
     skipped.skip(one, Some(blob(8)), blob(9));
     assert_eq!(skipped.due(only(two), at(0)), None);
-    let all = Stretch { after: Some(blob(4)), last: blob(9) };
+    let all = BlobRange { after: Some(blob(4)), last: blob(9) };
     assert_eq!(skipped.due(only(one), at(0)), Some((one, all)));
-    let rest = Stretch { after: Some(blob(6)), last: blob(9) };
-    skipped.walked(one, Some(rest), at(1), day);
+    let rest = BlobRange { after: Some(blob(6)), last: blob(9) };
+    skipped.scanned(one, Some(rest), at(1), day);
     assert_eq!(skipped.due(only(one), at(1)), Some((one, rest)));
     // The zone goes offline again.
     skipped.skip(one, Some(blob(6)), blob(7));
-    skipped.walked(one, Some(Stretch { after: Some(blob(7)), last: blob(9) }), at(2), day);
+    skipped.scanned(one, Some(BlobRange { after: Some(blob(7)), last: blob(9) }), at(2), day);
     assert_eq!(skipped.due(only(one), at(61)), None);
     assert_eq!(skipped.due(only(one), at(62)), Some((one, rest)));
     skipped.skip(one, None, blob(1));
-    skipped.walked(one, None, at(62), day);
+    skipped.scanned(one, None, at(62), day);
     assert_eq!(skipped.due(only(one), at(181)), None, "the backoff doubles");
-    assert_eq!(skipped.due(only(one), at(182)), Some((one, Stretch { after: None, last: blob(1) })));
-    skipped.walked(one, None, at(183), day);
+    assert_eq!(skipped.due(only(one), at(182)), Some((one, BlobRange { after: None, last: blob(1) })));
+    skipped.scanned(one, None, at(183), day);
     assert_eq!(skipped.due(only(one), at(999)), None, "all is done");
 }
