@@ -1,10 +1,10 @@
-//! `cargo xtask bench`: Cairn and its peers side by side on the same disk, measured in turns, so that whatever else the machine does hits
-//! both. Every figure is the median of the rounds, every ratio the median of the rounds' ratios.
+//! `cargo xtask bench`: measures Cairn and its peers on the same disk. They take turns, so background noise affects all of them.
+//! Each figure is the median of the rounds, and each ratio is the median of the rounds' ratios.
 //!
-//! Small objects and listings are measured with all services running on what they were given at the beginning, one under load at a time;
-//! large objects with one service at a time, started afresh for each measurement, so that at most some gigabytes are held on the disk.
-//! Before each measurement everything unwritten is written out and the service is idle, and its processor time is counted until it is idle
-//! again, so neither pays for the other's work nor hides its own.
+//! For small objects and listings, all services keep running on their initial data and one at a time is under load. For large
+//! objects, one service at a time starts on an empty directory for each measurement, which limits disk use to a few gigabytes.
+//! Before each measurement, dirty pages are flushed and the service is idle. Its CPU time is counted until it is idle again, so
+//! no service pays for another's work or hides its own.
 
 mod cases;
 mod clusters;
@@ -27,72 +27,69 @@ use cases::{COPIED_OBJECTS, Case, Load, Operation, SMALL_OBJECTS};
 use peers::{Peer, Service};
 use report::{Measurement, Results};
 
-/// How long the bench may take, in hours: past that something hangs.
+/// The time limit of a benchmark run.
 const HOURS_MAX: u64 = 3;
-/// How often the start of a service is tried, so that one port that is taken does not end an hour's bench.
+/// The number of attempts to start a service, so that one port conflict does not end a long run.
 const STARTS_MAX: usize = 3;
 
-/// What to measure, and where to put it.
-#[allow(clippy::struct_excessive_bools, reason = "each is a switch on the command line")]
+/// The options of `cargo xtask bench`.
+#[allow(clippy::struct_excessive_bools, reason = "command-line flags")]
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Measure only these operations: put-4k, get-4k, list, put-10m, get-10m.
     #[arg(long, value_name = "OPERATION", value_delimiter = ',')]
     only: Vec<String>,
-    /// How many connections.
+    /// The numbers of concurrent connections to measure.
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,16,64")]
     connections: Vec<usize>,
-    /// Which services, of cairn, seaweedfs and garage (which is built first, and that takes long).
+    /// The services to measure: cairn, seaweedfs, garage. Garage is built from source first, which takes long.
     #[arg(long, value_name = "PEER", value_delimiter = ',', default_value = "cairn,seaweedfs")]
     peers: Vec<String>,
-    /// Measure beside all peers, Garage too: the program that `CAIRN_BENCH_GARAGE` names, or else one that is built first.
+    /// Measure all peers, including Garage. Set `CAIRN_BENCH_GARAGE` to a Garage binary to skip building it.
     #[arg(long, conflicts_with_all = ["peers", "size", "compaction", "clusters"])]
     long: bool,
-    /// How long one measurement begins new requests, seconds.
+    /// The duration of one measurement, in seconds.
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
-    /// How many rounds.
+    /// The number of rounds.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Send bodies without a signed hash (`UNSIGNED-PAYLOAD`, as tools do over HTTPS) in place of a signed one (as they do over HTTP).
+    /// Send unsigned bodies (`UNSIGNED-PAYLOAD`), as clients do over HTTPS. By default bodies are signed, as over HTTP.
     #[arg(long)]
     unsigned: bool,
-    /// Use the binaries that are built already.
+    /// Use the existing release binaries.
     #[arg(long)]
     no_build: bool,
-    /// Write the results as JSON to this file too.
+    /// Also write the results to this file as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Measure in place of the peers what the size of a bucket costs: with so many objects in it, beside the first of these sizes.
+    /// Measure how request costs grow with these bucket sizes, relative to the first. No peer is measured.
     #[arg(long, value_name = "OBJECTS", value_delimiter = ',', conflicts_with = "compaction")]
     size: Vec<u64>,
-    /// Measure in place of the peers what PUT and GET take while segments are compacted.
+    /// Measure PUT and GET during segment compaction. No peer is measured.
     #[arg(long)]
     compaction: bool,
-    /// Measure in three datacentres of a lab, on SeaweedFS and PostgreSQL, beside SeaweedFS's own gateways there. Needs root.
+    /// Measure clustered mode in the three-datacentre lab, against SeaweedFS's own S3 gateways. Needs root.
     #[arg(long, conflicts_with_all = ["size", "compaction", "write"])]
     clusters: bool,
-    /// Put the table and the machine's description between the markers in docs/reference/performance.md.
+    /// Write the table and the machine description between the markers in docs/reference/performance.md.
     #[arg(long)]
     write: bool,
 }
 
-/// Runs it. The exit code says whether every request of Cairn was answered as it should be.
-///
-/// # Errors
-/// Where a service cannot be had or does not come up, or a file cannot be written.
+/// Runs the benchmark. The exit code is a failure if any request to Cairn failed.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let cases = cases::select(&arguments.only, &arguments.connections)?;
     let mut peers = arguments.peers.iter().map(|name| Peer::named(name)).collect::<anyhow::Result<Vec<_>>>()?;
     peers.extend(arguments.long.then_some(Peer::Garage));
     ensure!(!peers.is_empty() && arguments.rounds > 0, "nothing to measure");
     let (mut context, log_path) = Context::of_command("bench", workspace, HOURS_MAX * 60)?;
-    println!("building, and providing the peer; its output is in {}", log_path.display());
-    // One after the other, so that the service is built with the features that it is released with.
+    println!("building and installing the peers; the output is in {}", log_path.display());
+    // Build them separately, so that Cairn has exactly the features of a release.
     let packages: &[&str] = if arguments.no_build { &[] } else { &["cairn", "cairn-load"] };
     for package in packages {
         let mut build = workspace.cargo(&["build", "--locked", "--release", "--package", package]);
-        context.run(&mut build).with_context(|| format!("{package} cannot be built"))?;
+        context.run(&mut build).with_context(|| format!("cannot build {package}"))?;
     }
     if !arguments.size.is_empty() {
         return size::run(context, arguments);
@@ -104,10 +101,10 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
         return clusters::run(context, arguments);
     }
     if peers.contains(&Peer::SeaweedFs) {
-        provision::SEAWEEDFS_LARGE_DISK.provide(&mut context).context("SeaweedFS cannot be had")?;
+        provision::SEAWEEDFS_LARGE_DISK.provide(&mut context).context("cannot install SeaweedFS")?;
     }
     if peers.contains(&Peer::Garage) {
-        peers::garage::provide(&mut context).context("Garage cannot be had")?;
+        peers::garage::provide(&mut context).context("cannot install Garage")?;
     }
     let scratch = workspace.target().join("bench");
     crate::e2e::fresh_directory(&scratch)?;
@@ -115,15 +112,14 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     println!("{machine}");
     let mut bench = Bench { context, arguments, scratch: scratch.clone(), results: Results::new(machine, peers.clone()) };
     if let Err(error) = bench.small(&peers, &cases).and_then(|()| bench.large(&peers, &cases)) {
-        println!("\nnot all was measured; what was:\n\n{}", bench.results.markdown());
+        println!("\nthe benchmark did not finish; partial results:\n\n{}", bench.results.markdown());
         return Err(error);
     }
-    std::fs::remove_dir_all(&scratch).with_context(|| format!("{} cannot be removed", scratch.display()))?;
+    std::fs::remove_dir_all(&scratch).with_context(|| format!("cannot remove {}", scratch.display()))?;
     let results = bench.results;
     println!("\n{}", results.markdown());
     if let Some(path) = &arguments.json {
-        std::fs::write(path, format!("{:#}\n", results.json()))
-            .with_context(|| format!("{} cannot be written", path.display()))?;
+        std::fs::write(path, format!("{:#}\n", results.json())).with_context(|| format!("cannot write {}", path.display()))?;
     }
     if arguments.write {
         report::write_between_markers(&workspace.root().join("docs/reference/performance.md"), &results.markdown())?;
@@ -139,14 +135,14 @@ struct Bench<'run> {
 }
 
 impl Bench<'_> {
-    /// The cases whose objects are small: all services run, and take turns.
+    /// Measures the small-object cases. All services run and take turns.
     fn small(&mut self, peers: &[Peer], cases: &[Case]) -> anyhow::Result<()> {
         let cases: Vec<Case> = cases.iter().copied().filter(|case| case.operation.is_small()).collect();
         if cases.is_empty() {
             return Ok(());
         }
         let mut services = peers.iter().map(|peer| self.start(*peer)).collect::<anyhow::Result<Vec<_>>>()?;
-        // What the reads read and the listings list; whoever only writes needs just as much as shows that there are three copies.
+        // Reads and listings need the full data set. Writes need only enough objects to verify that there are three copies.
         let is_read = cases.iter().any(|case| matches!(case.operation, Operation::Get4K | Operation::List));
         let objects = if is_read { SMALL_OBJECTS } else { COPIED_OBJECTS };
         self.store(&services, &Load::prepare(Operation::Get4K, objects))?;
@@ -156,13 +152,13 @@ impl Bench<'_> {
             for case in &cases {
                 services.iter().try_for_each(|service| self.measure(service, *case, round))?;
             }
-            // The other way round every other time: who comes second may find the disk busier or the processor warmer.
+            // Alternate the order, because the second service may find a busier disk or a warmer CPU.
             services.reverse();
         }
         services.into_iter().try_for_each(Service::remove)
     }
 
-    /// The cases whose objects are large: one service at a time, on an empty directory.
+    /// Measures the large-object cases, with one service at a time on an empty directory.
     fn large(&mut self, peers: &[Peer], cases: &[Case]) -> anyhow::Result<()> {
         let cases: Vec<Case> = cases.iter().copied().filter(|case| !case.operation.is_small()).collect();
         let mut order = peers.to_vec();
@@ -174,7 +170,7 @@ impl Bench<'_> {
                     if case.operation == Operation::Get10M {
                         self.load(&service, &Load::prepare(case.operation, case.operation.objects(case.connections)))?;
                     } else {
-                        // Whatever a service does at the first object only, such as making room for many more.
+                        // Exclude one-time work, such as preallocation at the first write.
                         self.load(&service, &Load::warm_up())?;
                     }
                     self.measure(&service, *case, round)?;
@@ -191,14 +187,14 @@ impl Bench<'_> {
         let mut tries = 1;
         let service = loop {
             match Service::start(&mut self.context, peer, &directory) {
-                // A port that was free may have become that of a connection of another process meanwhile.
-                Err(error) if tries < STARTS_MAX => self.context.say(&format!("tried again: {error:#}"))?,
+                // Another process may have taken the port in the meantime.
+                Err(error) if tries < STARTS_MAX => self.context.say(&format!("retrying: {error:#}"))?,
                 service => break service?,
             }
             tries += 1;
         };
         let made = self.load(&service, &Load::create_bucket())?;
-        ensure!(made["requests"] == 1, "the bucket cannot be created: {made}");
+        ensure!(made["requests"] == 1, "cannot create the bucket: {made}");
         Ok(service)
     }
 
@@ -206,28 +202,28 @@ impl Bench<'_> {
         rustix::fs::sync();
         let before = service.cpu_when_idle()?;
         let load = Load::measured(case, self.arguments.seconds, round);
-        let said = self.load(service, &load)?;
+        let output = self.load(service, &load)?;
         let cpu = service.cpu_when_idle()?.saturating_sub(before);
-        let measurement = Measurement::read(&said, cpu)?;
+        let measurement = Measurement::read(&output, cpu)?;
         println!("  {:<10} {:<9} {}", service.peer().name(), case.to_string(), measurement.line());
         self.results.add(service.peer(), case, measurement);
         Ok(())
     }
 
-    /// Stores the same in all services at once: nothing is measured, and each waits for its disk much of the time.
+    /// Loads the same data into all services concurrently. Nothing is measured, and each mostly waits for the disk.
     fn store(&mut self, services: &[Service], load: &Load) -> anyhow::Result<()> {
         let commands: Vec<_> = services.iter().map(|service| self.command(service, load)).collect();
         for command in &commands {
             self.context.say(&format!("$ {}", process::shown(command)))?;
         }
-        let said = std::thread::scope(|scope| {
+        let output = std::thread::scope(|scope| {
             let running: Vec<_> =
                 commands.into_iter().map(|mut command| scope.spawn(move || process::capture(&mut command))).collect();
             running.into_iter().map(std::thread::ScopedJoinHandle::join).collect::<Vec<_>>()
         });
-        for (service, said) in services.iter().zip(said) {
-            let Ok(said) = said else { bail!("a thread panicked") };
-            self.judge(service, load, &said?)?;
+        for (service, output) in services.iter().zip(output) {
+            let Ok(output) = output else { bail!("a thread panicked") };
+            self.validate(service, load, &output?)?;
         }
         Ok(())
     }
@@ -241,25 +237,25 @@ impl Bench<'_> {
         command
     }
 
-    /// Runs the load generator and gives what it says. A load that prepares something must succeed as a whole.
+    /// Runs the load generator and returns its report. A preparatory load fails if any request fails.
     fn load(&mut self, service: &Service, load: &Load) -> anyhow::Result<serde_json::Value> {
         let mut command = self.command(service, load);
         self.context.say(&format!("$ {}", process::shown(&command)))?;
         let text = process::capture(&mut command)?;
-        self.judge(service, load, &text)
+        self.validate(service, load, &text)
     }
 
-    fn judge(&mut self, service: &Service, load: &Load, text: &str) -> anyhow::Result<serde_json::Value> {
+    fn validate(&mut self, service: &Service, load: &Load, text: &str) -> anyhow::Result<serde_json::Value> {
         self.context.say(text.trim())?;
-        let said: serde_json::Value = serde_json::from_str(text).context("the load generator said something that is not JSON")?;
-        if load.must_succeed() && said["failed"] != 0 {
-            bail!("{}: {} requests failed; the first: {}", service.peer().name(), said["failed"], said["first_failure"]);
+        let output: serde_json::Value = serde_json::from_str(text).context("the load generator's report is not JSON")?;
+        if load.must_succeed() && output["failed"] != 0 {
+            bail!("{}: {} requests failed; the first: {}", service.peer().name(), output["failed"], output["first_failure"]);
         }
-        Ok(said)
+        Ok(output)
     }
 }
 
-/// The load generator on a service.
+/// A load generator command for a service.
 fn load_command(context: &Context<'_>, service: &Service, arguments: &[&str]) -> Command {
     let mut command = Command::new(context.workspace.target().join("release").join("cairn-load"));
     command
@@ -270,16 +266,16 @@ fn load_command(context: &Context<'_>, service: &Service, arguments: &[&str]) ->
     command
 }
 
-/// Runs the load generator and gives what it says.
-fn ask_load(context: &mut Context<'_>, service: &Service, arguments: &[&str]) -> anyhow::Result<serde_json::Value> {
+/// Runs the load generator and returns its report.
+fn run_load(context: &mut Context<'_>, service: &Service, arguments: &[&str]) -> anyhow::Result<serde_json::Value> {
     let mut command = load_command(context, service, arguments);
     context.say(&format!("$ {}", process::shown(&command)))?;
     let text = process::capture(&mut command)?;
     context.say(text.trim())?;
-    serde_json::from_str(&text).context("the load generator said something that is not JSON")
+    serde_json::from_str(&text).context("the load generator's report is not JSON")
 }
 
-/// Bytes of the files in a directory and below it.
+/// The total size of the files below a directory.
 fn bytes_below(directory: &Path) -> anyhow::Result<u64> {
     Ok(crate::e2e::tree::files(directory)?.values().sum())
 }

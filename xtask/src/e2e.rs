@@ -1,7 +1,8 @@
-//! Real tools against the real service, over HTTP and HTTPS, with the tools' stock defaults: what they store comes back byte for byte.
+//! End-to-end tests: real client tools with their default settings against the real binary. Stored data must come back unchanged.
 //!
-//! Each part starts `cairn serve` on a directory of its own, once for each scheme, runs its scenarios in order, and stops it. To see what a scenario expects of some other S3 service, `CAIRN_TEST_ENDPOINT=http://…` names one that runs already (over HTTPS its
-//! certificate authority in `CAIRN_TEST_CA`); its key must be the one that [`service::Keys`] names.
+//! For each scheme (HTTP, HTTPS), a suite starts `cairn serve` on an empty directory, runs its scenarios in order and stops it.
+//! To run the scenarios against another S3 service, set `CAIRN_TEST_ENDPOINT`, and for HTTPS `CAIRN_TEST_CA`. That service must
+//! accept the key in [`service::Keys`].
 
 mod aws;
 mod boto3;
@@ -41,19 +42,19 @@ use crate::process::{self, Streams};
 use crate::steps::{Context, Counts};
 use service::{Scheme, Service};
 
-/// How much data scenarios move.
+/// The amount of test data.
 #[derive(Clone, Copy)]
 pub struct Size {
-    /// Files of a tree, besides those with odd names.
+    /// The number of small files, in addition to those with odd names.
     files: u32,
-    /// Bytes of the tree's one big file, which goes up and comes back once.
+    /// The size of the big file, which is uploaded and downloaded once.
     big_bytes: u64,
-    /// Bytes of the file that is stored in several ways, each of which leaves three copies on the disk.
+    /// The size of the file that is uploaded in several ways. Each upload leaves three copies on the disk.
     medium_bytes: u64,
 }
 
 impl Size {
-    /// Some hundred files, and one of several parts: for a tree that moves while something else is looked at.
+    /// A small tree with one multipart file, as background load for another test.
     pub const SMALL: Self = Self { files: 200, big_bytes: 24 << 20, medium_bytes: (17 << 20) + 1 };
 
     /// The size for this run. At full size the big file does not fit a 32-bit length.
@@ -71,7 +72,7 @@ impl Size {
     }
 }
 
-/// Scenarios that run one after another against one service.
+/// Scenarios that run in order against one server.
 struct Suite<'suite, 'run> {
     context: &'suite mut Context<'run>,
     service: &'suite mut Service,
@@ -81,10 +82,8 @@ struct Suite<'suite, 'run> {
 }
 
 impl Suite<'_, '_> {
-    /// Runs a scenario and counts it. Those after a failed one run all the same.
-    ///
-    /// # Errors
-    /// Where the service is no longer there: nothing more can be learnt from it.
+    /// Runs a scenario and counts it as a test. A failed scenario does not stop the later ones. Returns an error only if the
+    /// server is down.
     fn check(&mut self, what: &str, scenario: impl FnOnce(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
         let started = clock::now();
         let result = scenario(self);
@@ -103,14 +102,14 @@ impl Suite<'_, '_> {
         }
     }
 
-    /// A directory of the suite's own; what was in it is gone.
+    /// Creates an empty scratch directory.
     fn directory(&self, name: &str) -> anyhow::Result<PathBuf> {
         let path = self.scratch.join(name);
         fresh_directory(&path)?;
         Ok(path)
     }
 
-    /// A program as it starts on a machine where nothing is set up: no configuration, no variable but the plainest.
+    /// A command with a minimal environment and no user configuration.
     fn command(&self, program: &Path) -> Command {
         let mut command = Command::new(program);
         command
@@ -119,11 +118,12 @@ impl Suite<'_, '_> {
             .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
             .env("HOME", self.scratch.join("home"))
             .env("TMPDIR", self.scratch.join("tmp"))
-            .env("LC_ALL", "C.UTF-8");
+            .env("LC_ALL", "C.UTF-8")
+            .env("AWS_EC2_METADATA_DISABLED", "true");
         command
     }
 
-    /// Runs a program to its end and gives what it wrote to standard output; the log gets both outputs.
+    /// Runs a program and returns its standard output. The log receives both outputs.
     fn output(&mut self, command: &mut Command) -> anyhow::Result<String> {
         let path = self.scratch.join("output");
         let (ended, text) = {
@@ -139,13 +139,13 @@ impl Suite<'_, '_> {
         ended.map(|()| text)
     }
 
-    /// Runs a program to its end, with files for its standard input and outputs.
+    /// Runs a program with its standard streams connected to files.
     fn stream(&mut self, command: &mut Command, streams: Streams) -> anyhow::Result<()> {
         self.context.say(&format!("$ {}", process::shown(command)))?;
         process::run_with(command, streams, self.context.deadline)
     }
 
-    /// The program must fail, and say this.
+    /// Runs a program that must fail with this text in its standard error.
     fn fails_with(&mut self, command: &mut Command, words: &str) -> anyhow::Result<()> {
         let path = self.scratch.join("errors");
         let streams = Streams { input: None, output: self.context.log.try_clone()?, errors: File::create(&path)? };
@@ -155,12 +155,12 @@ impl Suite<'_, '_> {
         match ended {
             Ok(()) => bail!("it should have failed"),
             Err(_) if errors.contains(words) => Ok(()),
-            Err(_) => bail!("it failed without saying {words:?}"),
+            Err(_) => bail!("its error output does not contain {words:?}"),
         }
     }
 }
 
-/// Starts the service for one scheme after the other, runs the scenarios against it, and stops it.
+/// For each scheme, starts the server, runs the scenarios and stops the server.
 fn with_each_scheme(
     context: &mut Context<'_>,
     scenarios: fn(&mut Suite<'_, '_>) -> anyhow::Result<()>,
@@ -168,7 +168,7 @@ fn with_each_scheme(
     with_schemes(context, &service::schemes_to_test(), scenarios)
 }
 
-/// The same with one scheme, for a tool whose sibling takes the other; at full size with both.
+/// Like [`with_each_scheme`], but uses only `scheme` except with `--long`.
 fn with_one_scheme(
     context: &mut Context<'_>,
     scheme: Scheme,
@@ -200,21 +200,21 @@ fn with_schemes(
         scenarios(&mut suite)?;
         let of_scenarios = suite.counts;
         counts = counts.and(of_scenarios).and(service.stop(context)?);
-        // Kept only where somebody will want to look; at full size it is some 30 GiB, and the next scheme needs the room.
+        // Keep the files after a failure, except at full size, where the next scheme needs their 30 GiB.
         if of_scenarios.failed == 0 || context.long {
-            std::fs::remove_dir_all(&scratch).with_context(|| format!("{} cannot be removed", scratch.display()))?;
+            std::fs::remove_dir_all(&scratch).with_context(|| format!("cannot remove {}", scratch.display()))?;
         }
     }
     Ok(counts)
 }
 
-/// Makes a directory; what was in it is gone.
+/// Creates an empty directory, and removes any previous contents.
 pub fn fresh_directory(path: &Path) -> anyhow::Result<()> {
     match std::fs::remove_dir_all(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            return Err(error).with_context(|| format!("{} cannot be removed", path.display()));
+            return Err(error).with_context(|| format!("cannot remove {}", path.display()));
         }
         _ => {}
     }
-    std::fs::create_dir_all(path).with_context(|| format!("{} cannot be made", path.display()))
+    std::fs::create_dir_all(path).with_context(|| format!("cannot create {}", path.display()))
 }

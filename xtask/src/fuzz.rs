@@ -1,5 +1,5 @@
-//! `cargo xtask fuzz`: fuzzing guided by coverage that adds up. Targets take turns, and after each turn what it has found and how long it took are in
-//! the tree, so that it can be interrupted at any time and goes on from there in any checkout.
+//! `cargo xtask fuzz`: resumable coverage-guided fuzzing. Targets take turns. After each turn the corpus and the elapsed time are
+//! saved in the repository, so the run can be interrupted and resumed in any checkout.
 
 mod fuzzer;
 mod ledger;
@@ -17,22 +17,22 @@ use self::ledger::Ledger;
 use crate::steps::Context;
 use crate::workspace::Workspace;
 
-/// How long the build may take, in minutes.
+/// The time limit of the build.
 const BUILD_MINUTES_MAX: u64 = 120;
 
-/// What to fuzz, and how long.
+/// The options of `cargo xtask fuzz`.
 #[derive(Args)]
 pub struct Arguments {
-    /// The processor time that each target is to have had in the end, with what fuzz/ledger.json says that it has, seconds.
+    /// The total CPU time for each target, including the time recorded in fuzz/ledger.json.
     #[arg(long, default_value_t = 3600)]
     seconds: u64,
-    /// The processor time of one turn, seconds: no more than this is lost by an interruption.
+    /// The CPU time of one turn. An interruption loses at most this much.
     #[arg(long, value_name = "SECONDS", default_value = "300")]
     turn_seconds: NonZero<u32>,
-    /// How many targets run at one time. Default: as many as there are processors.
+    /// The number of targets that run concurrently. Defaults to the number of cores.
     #[arg(long)]
     jobs: Option<NonZero<usize>>,
-    /// Only these targets.
+    /// Fuzz only these targets.
     #[arg(long, value_name = "TARGET", value_delimiter = ',')]
     only: Vec<String>,
 }
@@ -41,21 +41,18 @@ struct Campaign<'run> {
     arguments: &'run Arguments,
     fuzzer: Fuzzer,
     ledger_path: PathBuf,
-    /// With the targets that wait for a turn: one that failed gets no other.
+    /// The ledger and the targets that wait for a turn. A failed target gets no further turn.
     state: Mutex<(Ledger, Vec<&'run str>)>,
 }
 
-/// Fuzzes until each target has had its time, or has failed.
-///
-/// # Errors
-/// Where the fuzzer cannot be built, or a target is named that there is not.
+/// Fuzzes until each target has had its time or has failed.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let (mut context, log) = Context::of_command("fuzz-build", workspace, BUILD_MINUTES_MAX)?;
     println!("building; the output is in {}", log.display());
     let fuzzer = Fuzzer::build(&mut context)?;
     let mut names = fuzzer.targets()?;
     for name in &arguments.only {
-        ensure!(names.contains(name), "there is no target {name}; there are {}", names.join(", "));
+        ensure!(names.contains(name), "unknown target {name}; choose from {}", names.join(", "));
     }
     names.retain(|name| arguments.only.is_empty() || arguments.only.contains(name));
     let ledger_path = workspace.root().join("fuzz").join("ledger.json");
@@ -87,9 +84,9 @@ impl<'run> Campaign<'run> {
 
     fn next(&self) -> Option<(&'run str, u32)> {
         let (ledger, waiting) = &mut *self.state();
-        let (name, lacking) = ledger.neediest(waiting, self.arguments.seconds)?;
+        let (name, remaining) = ledger.least_fuzzed(waiting, self.arguments.seconds)?;
         waiting.retain(|other| *other != name);
-        Some((name, self.arguments.turn_seconds.get().min(lacking.try_into().unwrap_or(u32::MAX))))
+        Some((name, self.arguments.turn_seconds.get().min(remaining.try_into().unwrap_or(u32::MAX))))
     }
 
     fn turn(&self, name: &'run str, cpu_seconds: u32) -> anyhow::Result<()> {

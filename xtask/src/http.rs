@@ -1,18 +1,18 @@
-//! What a service here says of itself, over plain HTTP.
+//! A minimal HTTP client for the health and metrics endpoints of local services.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// How long it may take to begin, and between two pieces.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The timeout for connecting and for each read.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The whole answer to a GET on loopback, head and body; `None` where nobody answers.
+/// Sends a GET on loopback and returns the raw response with its headers, or `None` on any error.
 pub fn ask(port: u16, path: &str) -> Option<String> {
-    let mut stream = TcpStream::connect_timeout(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)), PATIENCE).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).ok()?;
+    let mut stream = TcpStream::connect_timeout(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)), TIMEOUT).ok()?;
+    stream.set_read_timeout(Some(TIMEOUT)).ok()?;
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").as_bytes()).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    Some(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    Some(response)
 }

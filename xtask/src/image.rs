@@ -1,4 +1,4 @@
-//! `cargo xtask image`: the service as one static program, and a container image of it alone.
+//! `cargo xtask image`: builds Cairn as a static binary, and a container image that holds only that binary and CA certificates.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -12,33 +12,30 @@ use crate::provision::BUILDAH;
 use crate::steps::{Context, Counts};
 use crate::workspace::Workspace;
 
-/// How long it may take, in hours.
+/// The time limit of the build.
 const HOURS_MAX: u64 = 2;
-/// The user of the image.
+/// The user ID in the image.
 const USER: u32 = 65532;
-/// Whom the machine trusts, as Debian and many others have it.
+/// The system's CA bundle, at the path that Debian and many other distributions use.
 const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
-/// What the image is called in the archive.
+/// The image's name in the archive.
 const NAME: &str = concat!("cairn:", env!("CARGO_PKG_VERSION"));
 
-/// Makes the image, and says where it is.
-///
-/// # Errors
-/// Where it cannot be built.
+/// Builds the image and prints its path.
 pub fn run(workspace: &Workspace) -> anyhow::Result<ExitCode> {
     let (mut context, path) = Context::of_command("image", workspace, HOURS_MAX * 60)?;
     println!("building; the output is in {}", path.display());
-    BUILDAH.provide(&mut context).context("buildah makes the image")?;
+    BUILDAH.provide(&mut context).context("cannot install buildah")?;
     let image = build(&mut context)?;
     println!("{NAME} is in {}", image.display());
     Ok(ExitCode::SUCCESS)
 }
 
-/// buildah with what it keeps below `target`.
+/// A buildah command that keeps its storage below `target`.
 fn buildah(context: &Context<'_>) -> Command {
     let kept = context.workspace.target().join("image").join("buildah");
     let mut command = Command::new(BUILDAH.program(&context.workspace.tools()));
-    // As it works in any directory, and without a runtime.
+    // The vfs driver works on any file system, and chroot isolation needs no container runtime.
     command.args(["--storage-driver", "vfs", "--root"]).arg(kept.join("root")).arg("--runroot").arg(kept.join("run"));
     command.env("BUILDAH_ISOLATION", "chroot");
     command
@@ -52,9 +49,9 @@ fn build(context: &mut Context<'_>) -> anyhow::Result<PathBuf> {
     let copied = directory.join("copied");
     fresh_directory(&copied)?;
     let program = context.workspace.target().join(target).join("release").join("cairn");
-    std::fs::copy(&program, copied.join("cairn")).with_context(|| format!("{} cannot be copied", program.display()))?;
+    std::fs::copy(&program, copied.join("cairn")).with_context(|| format!("cannot copy {}", program.display()))?;
     std::fs::copy(AUTHORITIES, copied.join("ca-certificates.crt"))
-        .with_context(|| format!("{AUTHORITIES}, by which this machine trusts others, cannot be copied"))?;
+        .with_context(|| format!("cannot copy the CA bundle {AUTHORITIES}"))?;
     let archive = directory.join("cairn.tar");
     if archive.exists() {
         std::fs::remove_file(&archive)?;
@@ -68,17 +65,14 @@ fn build(context: &mut Context<'_>) -> anyhow::Result<PathBuf> {
     Ok(archive)
 }
 
-/// Makes it, and has the service run in it as it would in a pod: by its own user, with nothing but the image and a volume.
-///
-/// # Errors
-/// Where the image cannot be made, or the service does not serve.
+/// Builds the image and runs Cairn in it as in a pod: as its own user, with only the image and a volume.
 pub fn check(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     build(context)?;
     let mut from = buildah(context);
     let container = capture(from.args(["from", NAME]))?.trim().to_owned();
     let volume = context.workspace.target().join("image").join("volume");
     fresh_directory(&volume)?;
-    std::os::unix::fs::chown(&volume, Some(USER), Some(USER)).context("the volume is to be the image's user's")?;
+    std::os::unix::fs::chown(&volume, Some(USER), Some(USER)).context("cannot give the volume to the image's user")?;
     let served = serves(context, &container, &volume);
     let mut remove = buildah(context);
     context.run(remove.args(["rm", &container]))?;
@@ -95,18 +89,19 @@ fn serves(context: &mut Context<'_>, container: &str, volume: &Path) -> anyhow::
     wait_until_ready(&mut running, health)?;
     let owner = std::os::unix::fs::MetadataExt::uid(&std::fs::metadata(volume.join("cairn"))?);
     ensure!(owner == USER, "it runs as the user {owner}");
-    // A name is looked up without the libraries of a system: nobody listens there, and that is what it is to say.
+    // Name resolution must work without system libraries. Nothing listens on this port, so the error must be a refused
+    // connection.
     let mut asks = buildah(context);
     asks.args(["run", "--env", &format!("CAIRN_ADMIN_TOKEN={}", random_token()), container, "--"]);
     let output = asks.args(["/usr/bin/cairn", "admin", "--admin-endpoint", "https://localhost:1", "zone", "status"]).output()?;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    context.say(&said)?;
-    ensure!(said.contains("refused"), "it does not reach localhost: {said}");
+    let output = String::from_utf8_lossy(&output.stderr).into_owned();
+    context.say(&output)?;
+    ensure!(output.contains("refused"), "it does not reach localhost: {output}");
     running.stop()?;
-    // In a pod of the chart its root is read-only.
+    // The chart mounts the root file system read-only.
     let mut mount = buildah(context);
     let root = capture(mount.args(["mount", container]))?;
     let written = capture(Command::new("find").args([root.trim(), "-uid", &USER.to_string()]))?;
-    ensure!(written.is_empty(), "it has written elsewhere than in its volume: {written}");
+    ensure!(written.is_empty(), "it wrote outside its volume: {written}");
     Ok(())
 }

@@ -1,41 +1,37 @@
-//! The pages of `docs/tools` and the tests behind them are one source: a page's command lines are read from it and run, and its excerpts
-//! of programs are held to be the programs' own text. So no page shows a line that was not tried.
+//! Parses the pages of `docs/tools`. Tests run their shell blocks, and their code examples must match the test programs, so no
+//! page shows untested code.
 //!
-//! A fenced block says what it is in a comment on the line above it:
+//! The comment on the line above each fenced block declares its kind:
 //!
-//! - `<!-- run: NAME -->`: shell lines that the tool's end-to-end part runs, by this name;
-//! - `<!-- from: PATH NAME -->`: the lines of a file of the tree between `page: NAME` and `page end`;
-//! - `<!-- not run: WHY -->`: lines that no test can run, and why.
+//! - `<!-- run: NAME -->`: shell code that the tool's end-to-end suite runs under this name.
+//! - `<!-- from: PATH NAME -->`: the lines of a file between the comments `page: NAME` and `page end`.
+//! - `<!-- not run: REASON -->`: code that no test can run.
 
-/// Where the pages are, below the root.
+/// The directory of the pages, relative to the root.
 pub const DIRECTORY: &str = "docs/tools/";
 
-/// What a block of a page is.
+/// The kind of a fenced block.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// Shell lines that a test runs, by their name.
+    /// Shell code that a test runs, with its name.
     Run(String),
-    /// An excerpt: the file's path below the root, and the name of its lines there.
+    /// An excerpt, with the path of its file and its name there.
     From(String, String),
-    /// Not run, and the reason.
+    /// Untested code, with the reason.
     NotRun(String),
 }
 
 /// A fenced block.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Block {
-    /// What it is.
     pub kind: Kind,
-    /// The lines between the fences, each with its end.
+    /// The lines between the fences, with their line ends.
     pub text: String,
-    /// The number of the line where it opens, from 1.
+    /// The line number of the opening fence, from 1.
     pub line: usize,
 }
 
-/// The blocks of a page, in their order.
-///
-/// # Errors
-/// Where a block does not say what it is, or does not end; with the number of its line.
+/// The blocks of a page, in order. Fails, with the line number, at a block that has no kind or no closing fence.
 pub fn blocks(page: &str) -> Result<Vec<Block>, (usize, String)> {
     let mut blocks = Vec::new();
     let mut before = "";
@@ -43,11 +39,11 @@ pub fn blocks(page: &str) -> Result<Vec<Block>, (usize, String)> {
     while let Some((number, line)) = lines.next() {
         if line.starts_with("```") {
             let number = number + 1;
-            let kind = kind(before).ok_or((number, "the block does not say what it is".to_owned()))?;
+            let kind = kind(before).ok_or((number, "the block has no comment that declares its kind".to_owned()))?;
             let mut text = String::new();
             loop {
                 match lines.next() {
-                    None => return Err((number, "the block does not end".to_owned())),
+                    None => return Err((number, "the block has no closing fence".to_owned())),
                     Some((_, "```")) => break,
                     Some((_, line)) => text.extend([line, "\n"]),
                 }
@@ -59,10 +55,10 @@ pub fn blocks(page: &str) -> Result<Vec<Block>, (usize, String)> {
     Ok(blocks)
 }
 
-/// What the comment above a block says of it.
+/// Parses the comment above a block.
 fn kind(comment: &str) -> Option<Kind> {
-    let said = comment.strip_prefix("<!-- ")?.strip_suffix(" -->")?;
-    let (what, of) = said.split_once(": ")?;
+    let output = comment.strip_prefix("<!-- ")?.strip_suffix(" -->")?;
+    let (what, of) = output.split_once(": ")?;
     match what {
         "run" => Some(Kind::Run(of.to_owned())),
         "from" => of.split_once(' ').map(|(path, name)| Kind::From(path.to_owned(), name.to_owned())),
@@ -71,8 +67,7 @@ fn kind(comment: &str) -> Option<Kind> {
     }
 }
 
-/// The lines of a program that a page may show: those between a comment that ends in `page: NAME` and one that ends in `page end`, moved to
-/// the left as far as they go together.
+/// The dedented lines between the comments `page: NAME` and `page end` of a program.
 pub fn excerpt(program: &str, name: &str) -> Option<String> {
     let opening = format!("page: {name}");
     let mut lines = program.lines().skip_while(|line| comment(line) != Some(opening.as_str())).skip(1).peekable();
@@ -90,12 +85,12 @@ pub fn excerpt(program: &str, name: &str) -> Option<String> {
     Some(found.iter().flat_map(|line| [line.get(shift..).unwrap_or("").trim_end(), "\n"]).collect())
 }
 
-/// The names of the lines of a program that are marked for a page, with the numbers of the lines that open them, from 1.
+/// The line numbers, from 1, and the names of a program's excerpts.
 pub fn excerpts(program: &str) -> impl Iterator<Item = (usize, &str)> {
     program.lines().enumerate().filter_map(|(number, line)| Some((number + 1, comment(line)?.strip_prefix("page: ")?)))
 }
 
-/// The words of a line that is a comment and nothing else, in the languages of our programs.
+/// The text of a line that holds only a `//` or `#` comment.
 fn comment(line: &str) -> Option<&str> {
     let line = line.trim();
     line.strip_prefix("// ").or_else(|| line.strip_prefix("# "))

@@ -1,5 +1,5 @@
-//! Running other programs. Each runs in a process group of its own without standard input, and none outlives this tool when it is
-//! interrupted or when a time limit ends the part that started it: the whole group is stopped, children's children too.
+//! Runs other programs. Each gets its own process group. An interrupt or a time limit stops the whole group, so no descendant
+//! outlives this tool.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -15,22 +15,19 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::clock;
 
-/// How long a program may take to stop once asked, before it is killed.
+/// The time between SIGTERM and SIGKILL.
 const STOPPING_SECONDS_MAX: u64 = 10;
-/// How often a running program is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// The interval between checks for a program's exit.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The groups that run now, by the process id of their first process.
+/// The IDs of the running process groups.
 static GROUPS: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 
 fn groups() -> MutexGuard<'static, BTreeSet<u32>> {
     GROUPS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Makes an interrupt (or a request to terminate) of this tool stop what it started.
-///
-/// # Errors
-/// Where the handler cannot be installed.
+/// Installs a handler that kills all started programs on SIGINT or SIGTERM.
 pub fn stop_children_with_us() -> anyhow::Result<()> {
     ctrlc::set_handler(|| {
         for &group in groups().iter() {
@@ -39,43 +36,38 @@ pub fn stop_children_with_us() -> anyhow::Result<()> {
         eprintln!("\ninterrupted");
         std::process::exit(130);
     })
-    .context("the interrupt handler cannot be installed")
+    .context("cannot install the interrupt handler")
 }
 
-/// Sends a signal to a process group; one that has ended takes none.
+/// Sends a signal to a process group, if it still exists.
 pub fn signal(group: u32, signal: Signal) {
     if let Some(pid) = i32::try_from(group).ok().and_then(Pid::from_raw) {
-        // The group may have ended between the look and the signal.
+        // The group may have exited already.
         let _ = kill_process_group(pid, signal);
     }
 }
 
-/// The path of this program, to start it again while it runs: it leads there also where another was built in its place meanwhile.
+/// A path for starting this program again. It stays valid while this process runs, even if the binary is rebuilt.
 pub fn own_program() -> PathBuf {
     PathBuf::from(format!("/proc/{}/exe", std::process::id()))
 }
 
-/// A program that runs in a process group of its own; dropping it kills the group.
+/// A program in its own process group, which is killed on drop.
 pub struct Running {
     child: Child,
     name: String,
 }
 
-/// A program's standard input and outputs.
+/// A program's standard streams.
 pub struct Streams {
-    /// What it reads; nothing at all where there is none.
+    /// `None` means no input.
     pub input: Option<File>,
-    /// Its standard output.
     pub output: File,
-    /// Its standard error.
     pub errors: File,
 }
 
 impl Streams {
-    /// No input, and both outputs to a log.
-    ///
-    /// # Errors
-    /// Where the log cannot be shared.
+    /// No input, and both outputs appended to a log.
     pub fn to_log(log: &File) -> anyhow::Result<Self> {
         Ok(Self { input: None, output: log.try_clone()?, errors: log.try_clone()? })
     }
@@ -83,9 +75,6 @@ impl Streams {
 
 impl Running {
     /// Starts a program.
-    ///
-    /// # Errors
-    /// Where it cannot be started.
     pub fn start(command: &mut Command, streams: Streams) -> anyhow::Result<Self> {
         let name = command.get_program().to_string_lossy().into_owned();
         let mut running = groups();
@@ -95,28 +84,22 @@ impl Running {
             .stdout(streams.output)
             .stderr(streams.errors)
             .spawn()
-            .with_context(|| format!("{name} cannot be started"))?;
+            .with_context(|| format!("cannot start {name}"))?;
         running.insert(child.id());
         Ok(Self { child, name })
     }
 
-    /// Its process id.
+    /// The process ID.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// Whether it has ended, and how.
-    ///
-    /// # Errors
-    /// Where the system does not tell.
+    /// The exit status, if the program has exited.
     pub fn ended(&mut self) -> anyhow::Result<Option<ExitStatus>> {
-        self.child.try_wait().with_context(|| format!("{} cannot be waited for", self.name))
+        self.child.try_wait().with_context(|| format!("cannot wait for {}", self.name))
     }
 
-    /// Waits for its end.
-    ///
-    /// # Errors
-    /// Where it has not ended by `deadline`: it is stopped then.
+    /// Waits for the exit. At `deadline` it stops the program and fails.
     pub fn wait(&mut self, deadline: Instant) -> anyhow::Result<ExitStatus> {
         loop {
             if let Some(status) = self.ended()? {
@@ -124,22 +107,19 @@ impl Running {
             }
             if clock::now() >= deadline {
                 self.stop()?;
-                bail!("{} did not end in the time it has; it was stopped", self.name);
+                bail!("{} timed out and was stopped", self.name);
             }
-            sleep(LOOK_EVERY);
+            sleep(POLL_INTERVAL);
         }
     }
 
-    /// Asks it to stop (SIGTERM), kills what is left of it after a while. Gives how it ended, or nothing where it had to be killed.
-    ///
-    /// # Errors
-    /// Where the system does not tell whether it has ended.
+    /// Sends SIGTERM, and SIGKILL after a timeout. Returns the exit status, or `None` if the program had to be killed.
     pub fn stop(&mut self) -> anyhow::Result<Option<ExitStatus>> {
         signal(self.child.id(), Signal::TERM);
-        let patience = clock::now() + Duration::from_secs(STOPPING_SECONDS_MAX);
+        let deadline = clock::now() + Duration::from_secs(STOPPING_SECONDS_MAX);
         let mut ended = self.ended()?;
-        while ended.is_none() && clock::now() < patience {
-            sleep(LOOK_EVERY);
+        while ended.is_none() && clock::now() < deadline {
+            sleep(POLL_INTERVAL);
             ended = self.ended()?;
         }
         signal(self.child.id(), Signal::KILL);
@@ -148,10 +128,10 @@ impl Running {
 }
 
 impl Running {
-    /// Ends it at once (SIGKILL), and waits until it is gone.
+    /// Sends SIGKILL and waits for the exit.
     pub fn kill(&mut self) {
         signal(self.child.id(), Signal::KILL);
-        // A killed child must be reaped; its status no longer matters to anyone.
+        // Reap the child. Its status is irrelevant.
         let _ = self.child.wait();
     }
 }
@@ -163,39 +143,30 @@ impl Drop for Running {
     }
 }
 
-/// Runs a program to its end, both its outputs going to `log`.
-///
-/// # Errors
-/// Where it cannot be started, does not end by `deadline`, or ends with a status that is not 0.
+/// Runs a program with both outputs in `log`. Fails on a non-zero exit status and at `deadline`.
 pub fn run(command: &mut Command, log: &File, deadline: Instant) -> anyhow::Result<()> {
     run_with(command, Streams::to_log(log)?, deadline)
 }
 
-/// Runs a program to its end with these streams.
-///
-/// # Errors
-/// Where it cannot be started, does not end by `deadline`, or ends with a status that is not 0.
+/// Like [`run`], with these streams.
 pub fn run_with(command: &mut Command, streams: Streams, deadline: Instant) -> anyhow::Result<()> {
     let status = Running::start(command, streams)?.wait(deadline)?;
     if !status.success() {
-        bail!("{} ended with {status}", shown(command));
+        bail!("{} exited with {status}", shown(command));
     }
     Ok(())
 }
 
-/// Runs a program to its end and gives what it wrote to standard output.
-///
-/// # Errors
-/// Where it cannot be started, ends with a status that is not 0, or writes what is not UTF-8; with what it wrote to standard error.
+/// Runs a program and returns its standard output. The error for a non-zero exit status includes its standard error.
 pub fn capture(command: &mut Command) -> anyhow::Result<String> {
-    let output = command.stdin(Stdio::null()).output().with_context(|| format!("{} cannot be started", shown(command)))?;
+    let output = command.stdin(Stdio::null()).output().with_context(|| format!("cannot start {}", shown(command)))?;
     if !output.status.success() {
-        bail!("{} ended with {}: {}", shown(command), output.status, String::from_utf8_lossy(&output.stderr).trim());
+        bail!("{} exited with {}: {}", shown(command), output.status, String::from_utf8_lossy(&output.stderr).trim());
     }
-    String::from_utf8(output.stdout).with_context(|| format!("{} wrote what is not UTF-8", shown(command)))
+    String::from_utf8(output.stdout).with_context(|| format!("the output of {} is not UTF-8", shown(command)))
 }
 
-/// A command as a person would type it, near enough to find it again. Environment variables, which may be secret, are left out.
+/// Formats a command for logs, without quoting. Environment variables are omitted because they may hold secrets.
 pub fn shown(command: &Command) -> String {
     let program = Path::new(command.get_program());
     let mut words = vec![program.file_name().unwrap_or(command.get_program()).to_string_lossy()];

@@ -1,4 +1,4 @@
-//! The project's own rules of style, checked by a test and not by a reviewer's memory.
+//! Automated checks of the project's own style rules.
 
 mod layers;
 mod pages;
@@ -14,36 +14,33 @@ use serde_json::Value;
 use crate::steps::{Context, Counts};
 use sources::Sources;
 
-/// What the checks look at.
+/// The input of the checks.
 struct Tree {
     sources: Sources,
-    /// What `cargo metadata --no-deps` says of the workspace.
+    /// The output of `cargo metadata --no-deps`.
     metadata: Value,
 }
 
-/// A check: its name and what it finds wrong, one line a finding.
+/// A check's name, and a function that returns one line per violation.
 type Check = (&'static str, fn(&Tree) -> Vec<String>);
 
 const CHECKS: &[Check] = &[
     ("a Rust file has at most 800 lines", |tree| rust::long_files(&tree.sources)),
-    ("a module opens with what it guarantees", |tree| rust::modules_without_docs(&tree.sources)),
+    ("a module starts with a doc comment", |tree| rust::modules_without_docs(&tree.sources)),
     ("dependencies between crates point downwards", |tree| layers::upward_dependencies(&tree.metadata)),
-    ("every crate takes the workspace's lints, and these forbid unsafe code", lints_not_taken),
+    ("every crate inherits the workspace's lints, which forbid unsafe code", missing_lints),
     ("a cited rule exists", |tree| rules::unknown(&tree.sources)),
-    ("every rule is cited by a test or waits for one", |tree| rules::forgotten(&tree.sources)),
-    ("a page of docs/tools shows what tests run, and nothing else", |tree| pages::drifted(&tree.sources)),
-    ("what a test marks for a page stands on one", |tree| pages::shown_nowhere(&tree.sources)),
-    ("a page names the version that the tests drive", |tree| pages::versions_not_named(&tree.sources)),
+    ("every rule is cited by a test or listed as untested", |tree| rules::untested(&tree.sources)),
+    ("the pages of docs/tools show only tested code", |tree| pages::drifted(&tree.sources)),
+    ("every excerpt that a test marks appears on a page", |tree| pages::unused_excerpts(&tree.sources)),
+    ("a page names the tested version of its tool", |tree| pages::versions_not_named(&tree.sources)),
     ("no unfinished work", |tree| words::unfinished(&tree.sources)),
-    ("no path of one machine", |tree| words::machine_paths(&tree.sources)),
+    ("no machine-specific path", |tree| words::machine_paths(&tree.sources)),
     ("no registry host", |tree| words::registry_hosts(&tree.sources)),
-    ("no reference to what is not in the checkout", |tree| words::outside(&tree.sources)),
+    ("no reference to files outside the repository", |tree| words::outside(&tree.sources)),
 ];
 
-/// Runs every check over the files of the checkout.
-///
-/// # Errors
-/// Where files cannot be read.
+/// Runs every check on the files of the checkout.
 pub fn check(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let sources = Sources::read(context.workspace.root())?;
     let tree = Tree { sources, metadata: context.workspace.metadata(&["--no-deps"])? };
@@ -59,8 +56,8 @@ pub fn check(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     Ok(counts)
 }
 
-/// Crates whose manifest does not say `lints.workspace = true`, and a workspace that does not forbid unsafe code: no crate needs any.
-fn lints_not_taken(tree: &Tree) -> Vec<String> {
+/// Reports crates without `lints.workspace = true`, and a workspace that does not forbid unsafe code.
+fn missing_lints(tree: &Tree) -> Vec<String> {
     let takes_lints =
         |manifest: &str| std::fs::read_to_string(manifest).is_ok_and(|text| text.contains("[lints]\nworkspace = true\n"));
     let mut findings: Vec<String> = layers::manifests(&tree.metadata)

@@ -1,4 +1,4 @@
-//! Where things are in the checkout. Everything this tool writes goes below `target`.
+//! Paths in the checkout. This tool writes its output below `target`.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -13,12 +13,9 @@ pub struct Workspace {
 }
 
 impl Workspace {
-    /// The checkout that holds the current directory: the nearest parent whose `Cargo.toml` declares a workspace.
-    ///
-    /// # Errors
-    /// Where no parent does.
+    /// Finds the nearest ancestor of the current directory whose `Cargo.toml` declares a workspace.
     pub fn find() -> anyhow::Result<Self> {
-        let start = std::env::current_dir().context("the current directory cannot be read")?;
+        let start = std::env::current_dir().context("cannot read the current directory")?;
         let root = start
             .ancestors()
             .find(|directory| {
@@ -36,32 +33,32 @@ impl Workspace {
         &self.root
     }
 
-    /// Where cargo and this tool put what they make.
+    /// Cargo's target directory.
     pub fn target(&self) -> &Path {
         &self.target
     }
 
-    /// Where tools that tests drive are kept.
+    /// The directory of the external tools.
     pub fn tools(&self) -> PathBuf {
         self.target.join("tools")
     }
 
-    /// Where the parts' output is kept, one file a part.
+    /// The directory of the steps' logs.
     pub fn logs(&self) -> PathBuf {
         self.target.join("xtask").join("logs")
     }
 
-    /// A `cargo` command at the root of the workspace, free of what the `cargo` that started this tool told it about its own package:
-    /// build scripts that look at such variables would otherwise rebuild for nothing.
+    /// A `cargo` command in the workspace root. It omits the package variables that `cargo run` set for this tool, because build
+    /// scripts that read them would trigger needless rebuilds.
     pub fn cargo(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo")));
         for (name, _) in std::env::vars_os() {
-            let told_by_cargo = name.to_str().is_some_and(|name| {
+            let set_by_cargo = name.to_str().is_some_and(|name| {
                 name.starts_with("CARGO_PKG_")
                     || name.starts_with("CARGO_MANIFEST_")
                     || matches!(name, "CARGO_BIN_NAME" | "CARGO_CRATE_NAME" | "CARGO_PRIMARY_PACKAGE")
             });
-            if told_by_cargo {
+            if set_by_cargo {
                 command.env_remove(name);
             }
         }
@@ -69,12 +66,9 @@ impl Workspace {
         command
     }
 
-    /// What `cargo metadata` says of the workspace.
-    ///
-    /// # Errors
-    /// Where cargo fails or answers something that is not JSON.
+    /// The output of `cargo metadata`.
     pub fn metadata(&self, arguments: &[&str]) -> anyhow::Result<serde_json::Value> {
         let text = crate::process::capture(self.cargo(&["metadata", "--format-version=1", "--locked"]).args(arguments))?;
-        serde_json::from_str(&text).context("cargo metadata answered something that is not JSON")
+        serde_json::from_str(&text).context("the output of cargo metadata is not JSON")
     }
 }

@@ -1,4 +1,4 @@
-//! What is measured: each operation at each number of connections, and how the load generator is told.
+//! The benchmark's cases, one for each operation and number of connections, and their load generator arguments.
 
 use std::fmt;
 
@@ -6,16 +6,15 @@ use anyhow::bail;
 
 /// Every operation, in the order of the table.
 const CASES: &[Operation] = &[Operation::Put4K, Operation::Get4K, Operation::List, Operation::Put10M, Operation::Get10M];
-/// How many objects reads read and listings list.
+/// The number of objects for reads and listings.
 pub const SMALL_OBJECTS: u64 = 200_000;
-/// How many are stored to see that each stands three times, where none is read.
+/// The number of objects that verify three-way replication when no case reads.
 pub const COPIED_OBJECTS: u64 = 2000;
-/// Bytes of a large object.
 const LARGE_BYTES: u64 = 10 << 20;
-/// Most large objects that one measurement stores.
+/// The maximum number of large objects that one measurement writes.
 const LARGE_WRITTEN_MAX: u64 = 128;
 
-/// What a client asks for.
+/// A measured request type.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Operation {
     /// `PutObject` of 4 KiB under a new key.
@@ -41,7 +40,7 @@ impl Operation {
         }
     }
 
-    /// What the table calls it.
+    /// The name in the result tables.
     pub fn title(self) -> &'static str {
         match self {
             Self::Put4K => "PUT 4 KiB",
@@ -52,7 +51,6 @@ impl Operation {
         }
     }
 
-    /// Whether its objects are small.
     pub fn is_small(self) -> bool {
         self.bytes() < LARGE_BYTES
     }
@@ -61,7 +59,7 @@ impl Operation {
         if matches!(self, Self::Put10M | Self::Get10M) { LARGE_BYTES } else { 4096 }
     }
 
-    /// How many objects there are to read, or may be stored at most: that bounds the disk that is held.
+    /// The number of objects to read, or the maximum to write, which limits disk use.
     pub fn objects(self, connections: usize) -> u64 {
         match self {
             Self::Put4K => u64::MAX,
@@ -75,9 +73,7 @@ impl Operation {
 /// An operation at a number of connections.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Case {
-    /// What is asked for.
     pub operation: Operation,
-    /// By how many connections at once.
     pub connections: usize,
 }
 
@@ -87,14 +83,11 @@ impl fmt::Display for Case {
     }
 }
 
-/// The cases that are asked for; all operations where none is named.
-///
-/// # Errors
-/// Where an operation is named that does not exist.
+/// The cases for the operations in `only`, or for all operations if it is empty.
 pub fn select(only: &[String], connections: &[usize]) -> anyhow::Result<Vec<Case>> {
     for name in only {
         if !CASES.iter().any(|operation| operation.name() == name) {
-            bail!("there is no operation {name:?}; there are {}", names());
+            bail!("unknown operation {name:?}; choose from {}", names());
         }
     }
     let wanted = CASES.iter().filter(|operation| only.is_empty() || only.iter().any(|name| name == operation.name()));
@@ -107,7 +100,7 @@ fn names() -> String {
     CASES.iter().map(|operation| operation.name()).collect::<Vec<_>>().join(", ")
 }
 
-/// What the load generator is told to do.
+/// One run of the load generator.
 pub struct Load {
     arguments: Vec<String>,
     must_succeed: bool,
@@ -128,7 +121,7 @@ impl Load {
         Self::new("create-bucket", false)
     }
 
-    /// Stores what this operation reads: small objects by many connections, because there are many.
+    /// Writes the objects that this operation reads. The many small objects use more connections.
     pub fn prepare(operation: Operation, objects: u64) -> Self {
         Self::new("put", true)
             .with("prefix", "read/")
@@ -137,18 +130,18 @@ impl Load {
             .with("connections", if operation.is_small() { 64 } else { 8 })
     }
 
-    /// Stores a few large objects that nobody reads, with other bodies than those that are measured.
+    /// Writes a few large objects whose bodies differ from the measured ones.
     pub fn warm_up() -> Self {
         let load = Self::new("put", true).with("prefix", "warm/").with("first", LARGE_WRITTEN_MAX);
         load.with("bytes", LARGE_BYTES).with("objects", 4).with("connections", 2)
     }
 
-    /// What a case measures. New keys are new in every round, and what is read at random is not what was read in the rounds before.
+    /// The measured load of a case. Each round writes new keys and uses a new seed for random reads.
     pub fn measured(case: Case, seconds: f64, round: usize) -> Self {
         Self::measured_over(case, seconds, round, SMALL_OBJECTS)
     }
 
-    /// The same where so many small objects were stored to be read.
+    /// Like [`Load::measured`], for a data set of `small_objects`.
     pub fn measured_over(case: Case, seconds: f64, round: usize, small_objects: u64) -> Self {
         let Case { operation, connections } = case;
         let objects = match operation {
@@ -166,12 +159,12 @@ impl Load {
         load.with("connections", connections).with("seconds", seconds).with("seed", round + 1)
     }
 
-    /// The load generator's arguments, without the service.
+    /// The load generator's arguments, without the endpoint.
     pub fn arguments(&self) -> &[String] {
         &self.arguments
     }
 
-    /// Whether every request must succeed for the bench to go on.
+    /// Whether a failed request ends the benchmark.
     pub fn must_succeed(&self) -> bool {
         self.must_succeed
     }

@@ -1,7 +1,7 @@
-//! `cargo xtask bench --clusters`: Cairn on three SeaweedFS clusters and PostgreSQL beside SeaweedFS's own S3 gateways with replication 200 and their filers on
-//! PostgreSQL, both in three datacentres of a lab, under load in turns.
+//! `cargo xtask bench --clusters`: compares two three-datacentre labs, which take turns under load. One runs Cairn on three
+//! SeaweedFS clusters and PostgreSQL. The other runs SeaweedFS's own S3 gateways with replication 200 and filers on PostgreSQL.
 //!
-//! Processor time is that of all processes in the datacentres together: gateways, SeaweedFS, PostgreSQL, Patroni, etcd. What they use while nobody asks for anything is in it.
+//! CPU time covers all processes in the datacentres, including their idle use: gateways, SeaweedFS, PostgreSQL, Patroni and etcd.
 
 use std::process::{Command, ExitCode};
 use std::thread::sleep;
@@ -22,11 +22,11 @@ use crate::lab::{database, namespaces};
 use crate::process;
 use crate::steps::Context;
 
-/// Between datacentres, milliseconds.
+/// The round-trip time between datacentres.
 const ROUND_TRIP_MS: u64 = 5;
-/// Small objects that are read and listed.
+/// The number of small objects for reads and listings.
 const SMALL_OBJECTS: u64 = 10_000;
-/// How long a service may go on with what it was given before it is somebody else's turn.
+/// The time that a service gets to finish background work before the next one's turn.
 const SETTLE: Duration = Duration::from_secs(1);
 
 /// A service in a lab.
@@ -35,14 +35,11 @@ struct Subject {
     lab: Lab,
 }
 
-/// Runs it.
-///
-/// # Errors
-/// Where a lab does not come up, or a load that prepares something fails.
+/// Runs the benchmark.
 pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let cases = cases::select(&arguments.only, &arguments.connections)?;
     for tool in Programs::TOOLS {
-        tool.provide(&mut context).with_context(|| format!("{} cannot be had", tool.name))?;
+        tool.provide(&mut context).with_context(|| format!("cannot install {}", tool.name))?;
     }
     let names: Vec<Name> = ["benchcairn", "benchstock"].into_iter().map(str::parse).collect::<anyhow::Result<_>>()?;
     for name in &names {
@@ -79,7 +76,7 @@ fn bring_up(context: &Context<'_>, peer: Peer, name: &Name) -> anyhow::Result<La
     let mut say = |line: &str| println!("{line}");
     let lab = Lab::up(name, shape, &programs, &context.workspace.logs().join("bench-lab"), &mut say)?;
     if peer == Peer::SeaweedFs {
-        // It knows one server, and takes no other when that is replaced.
+        // The filer connects to one PostgreSQL server and does not follow a failover.
         let primary = database::primary(name)?;
         for zone in Zone::ALL {
             let directory = component::directory(name, Home::Zone(zone), seaweedfs::FILER);
@@ -90,7 +87,7 @@ fn bring_up(context: &Context<'_>, peer: Peer, name: &Name) -> anyhow::Result<La
     Ok(lab)
 }
 
-/// As SeaweedFS's own `weed scaffold -config=filer` has it.
+/// The settings from `weed scaffold -config=filer`.
 fn filer_configuration(primary: Zone) -> String {
     format!(
         r#"[postgres2]
@@ -139,7 +136,7 @@ fn measure_all(
     results: &mut Results,
 ) -> anyhow::Result<()> {
     for subject in &*subjects {
-        println!("{}: storing what is read", subject.peer.title());
+        println!("{}: writing the data set", subject.peer.title());
         for (operation, objects) in [(Operation::Get4K, SMALL_OBJECTS), (Operation::Get10M, Operation::Get10M.objects(1))] {
             subject.load(context, operation, &Load::create_bucket())?;
             let is_read = |case: &Case| matches!(case.operation, Operation::Get4K | Operation::List | Operation::Get10M);
@@ -154,13 +151,13 @@ fn measure_all(
             for subject in &*subjects {
                 rustix::fs::sync();
                 let before = subject.cpu()?;
-                let said = subject.load(
+                let output = subject.load(
                     context,
                     case.operation,
                     &Load::measured_over(*case, arguments.seconds, round, SMALL_OBJECTS),
                 )?;
                 sleep(SETTLE);
-                let measurement = Measurement::read(&said, subject.cpu()?.saturating_sub(before))?;
+                let measurement = Measurement::read(&output, subject.cpu()?.saturating_sub(before))?;
                 println!("  {:<10} {:<9} {}", subject.peer.name(), case.to_string(), measurement.line());
                 results.add(subject.peer, *case, measurement);
             }
@@ -171,10 +168,10 @@ fn measure_all(
 }
 
 impl Subject {
-    /// Small and large objects have the same names, and buckets of their own.
+    /// Runs the load generator. Small and large objects share keys, so they use separate buckets.
     fn load(&self, context: &mut Context<'_>, operation: Operation, load: &Load) -> anyhow::Result<serde_json::Value> {
         let bucket = if operation.is_small() { "small" } else { "large" };
-        // One gateway of each, without the balancer: what that takes is the same for both.
+        // Use one gateway directly. The load balancer would add the same cost to both.
         let port = if self.peer == Peer::Cairn { ports::S3 } else { ports::SEAWEEDFS_S3 };
         let mut command = Command::new("nsenter");
         command
@@ -188,43 +185,42 @@ impl Subject {
         context.say(&format!("$ {}", process::shown(&command)))?;
         let text = process::capture(&mut command)?;
         context.say(text.trim())?;
-        let said: serde_json::Value =
-            serde_json::from_str(&text).context("the load generator said something that is not JSON")?;
-        if load.must_succeed() && said["failed"] != 0 {
-            bail!("{}: {} requests failed; the first: {}", self.peer.title(), said["failed"], said["first_failure"]);
+        let output: serde_json::Value = serde_json::from_str(&text).context("the load generator's report is not JSON")?;
+        if load.must_succeed() && output["failed"] != 0 {
+            bail!("{}: {} requests failed; the first: {}", self.peer.title(), output["failed"], output["first_failure"]);
         }
-        Ok(said)
+        Ok(output)
     }
 
-    /// Processor time of everything in the datacentres, and of what has ended there.
+    /// The CPU time of all processes in the datacentres, including those that have exited.
     fn cpu(&self) -> anyhow::Result<Duration> {
         let mut ticks = 0;
         for zone in Zone::ALL {
             let processes = namespaces::processes(&self.lab.name().namespace(Place::Zone(zone)))?;
             ensure!(!processes.is_empty(), "nothing runs in {}", zone.name());
             for process in processes {
-                // One that has ended meanwhile is counted with its parent.
+                // A process that has just exited is counted with its parent.
                 let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
-                ticks += of_process_and_its_dead(&stat).unwrap_or_default();
+                ticks += cpu_ticks_with_children(&stat).unwrap_or_default();
             }
         }
         Ok(Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second()))
     }
 }
 
-/// In ticks: user and system time of a process, and of its children that have ended.
-fn of_process_and_its_dead(stat: &str) -> Option<u64> {
+/// The user and system time of a process and its exited children, in clock ticks.
+fn cpu_ticks_with_children(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(") ")?;
     fields.split(' ').skip(11).take(4).map(|field| field.parse::<u64>().ok()).sum()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::of_process_and_its_dead;
+    use super::cpu_ticks_with_children;
 
     #[test]
-    fn time_of_children_that_have_ended_is_counted() {
-        assert_eq!(of_process_and_its_dead("7 (a b) c) S 1 7 7 0 -1 4 9 9 9 9 10 20 300 4000 20 0"), Some(4330));
-        assert_eq!(of_process_and_its_dead("7 (a) S 1"), Some(0));
+    fn cpu_time_includes_exited_children() {
+        assert_eq!(cpu_ticks_with_children("7 (a b) c) S 1 7 7 0 -1 4 9 9 9 9 10 20 300 4000 20 0"), Some(4330));
+        assert_eq!(cpu_ticks_with_children("7 (a) S 1"), Some(0));
     }
 }

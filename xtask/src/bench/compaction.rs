@@ -1,9 +1,9 @@
-//! `cargo xtask bench --compaction`: what PUT and GET take while segments are compacted, beside what they take while nothing is.
+//! `cargo xtask bench --compaction`: compares PUT and GET with and without running compaction.
 //!
-//! Small chunks are what makes compaction necessary, because a deleted chunk gives all back but one block: so objects of 20 KiB are stored, and three
-//! of four deleted. The grace after which what was deleted goes is cut to seconds, everything else is as it comes. Rounds are measured before the deletion, while chunks are moved, and after all has
-//! been moved: the quiet ones on both sides, so that what the disk does over time falls on neither. A measurement during which no chunk was moved, or,
-//! in the quiet ones, one was, is not taken for what it should be: the bench fails.
+//! Small chunks cause the need for compaction, because deleting a chunk frees all but one block of it. The benchmark therefore
+//! writes objects of 20 KiB and deletes three in four. The garbage grace period is shortened to seconds, and all other settings
+//! are the defaults. The baseline rounds run both before the deletion and after compaction has finished, which cancels drift in
+//! the disk's speed. The benchmark fails if no chunk moves during a compaction round, or if any moves during a baseline round.
 
 use std::fmt::Write as _;
 use std::process::ExitCode;
@@ -20,30 +20,28 @@ use crate::clock;
 use crate::ports;
 use crate::steps::Context;
 
-/// Objects of 20 KiB, a chunk each: just above what stands in the catalog.
+/// The number of 20 KiB objects. They are just too large to be stored inline, so each is one chunk.
 const MOVED_OBJECTS: u64 = 80_000;
-/// One of so many of them stays.
+/// One in this many is kept.
 const STRIDE: u64 = 4;
-/// Objects of 4 KiB, which stand in the catalog.
+/// The number of 4 KiB objects, which are stored inline in the catalog.
 const SMALL_OBJECTS: u64 = 5000;
-/// Objects of 1 MiB.
+/// The number of 1 MiB objects.
 const LARGE_OBJECTS: u64 = 200;
-/// How long what was deleted stays, seconds.
+/// The garbage grace period.
 const GRACE_SECONDS: u64 = 10;
-/// How long to wait until compaction begins, or ends.
-const PATIENCE: Duration = Duration::from_secs(900);
-/// Before each measurement, for what the last one has put off. A service that compacts is never idle, so this is not waited for in the quiet rounds
-/// either: the others alone would pay for the writes before them.
+/// The timeout for compaction to start or to finish.
+const TIMEOUT: Duration = Duration::from_secs(900);
+/// The delay before each measurement, for deferred work of the previous one. A compacting service is never idle, so the baseline
+/// rounds do not wait for idleness either. Otherwise only the compaction rounds would pay for earlier writes.
 const PAUSE: Duration = Duration::from_secs(3);
-/// Most that the 99th percentile may be above that without compaction.
+/// A p99 ratio above this is highlighted.
 const RATIO_MAX: f64 = 2.0;
 
-/// The metric that says how much was moved.
 const MOVED: &str = "cairn_compaction_moved_bytes_total";
-/// And the one that says what is to be deleted yet.
 const WAITING: &str = "cairn_compaction_waiting";
 
-/// What is measured, how the load generator is told, and how many objects there are of which stride.
+/// Each case's name, load generator arguments, number of objects and stride.
 const CASES: [(&str, &str, u64, u64); 5] = [
     ("PUT 4 KiB", "put --prefix new-small/ --bytes 4096", u64::MAX, 1),
     ("GET 4 KiB", "get --prefix small/ --bytes 4096", SMALL_OBJECTS, 1),
@@ -51,10 +49,10 @@ const CASES: [(&str, &str, u64, u64); 5] = [
     ("PUT 1 MiB", "put --prefix new-large/ --bytes 1048576", u64::MAX, 1),
     ("GET 1 MiB", "get --prefix large/ --bytes 1048576", LARGE_OBJECTS, 1),
 ];
-/// Connections where none are asked for.
+/// The default number of connections.
 const CONNECTIONS: usize = 8;
 
-/// What is measured.
+/// The result of one measurement.
 #[derive(Clone, Copy)]
 struct Cost {
     requests_per_second: f64,
@@ -62,7 +60,7 @@ struct Cost {
     p99_ms: f64,
 }
 
-/// A figure of it.
+/// Selects one figure of a result.
 type Figure = fn(&Cost) -> f64;
 
 struct Bench<'run, 'context> {
@@ -71,14 +69,11 @@ struct Bench<'run, 'context> {
     service: Service,
     metrics_port: u16,
     connections: String,
-    /// The number of the next round, which its new keys begin with.
+    /// The number of the next round, which makes its keys unique.
     round: u64,
 }
 
-/// Measures it.
-///
-/// # Errors
-/// Where the service does not come up, a request is not answered as it should be, or compaction does not do what it is measured for.
+/// Runs the benchmark. Fails if a request fails or compaction does not run when it should.
 pub(super) fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let scratch = context.workspace.target().join("bench");
     crate::e2e::fresh_directory(&scratch)?;
@@ -101,8 +96,8 @@ pub(super) fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Re
         [("moved/", 20_480, MOVED_OBJECTS, 64), ("small/", 4096, SMALL_OBJECTS, 16), ("large/", 1 << 20, LARGE_OBJECTS, 8)]
     {
         let [bytes, objects, connections] = [bytes, objects, connections].map(|number: u64| number.to_string());
-        let words = ["put", "--prefix", prefix, "--bytes", &bytes, "--objects", &objects, "--connections", &connections];
-        bench.ask(&words)?;
+        let arguments = ["put", "--prefix", prefix, "--bytes", &bytes, "--objects", &objects, "--connections", &connections];
+        bench.ask(&arguments)?;
     }
 
     let mut quiet = bench.rounds("before", arguments.rounds.div_ceil(2), false)?;
@@ -113,7 +108,7 @@ pub(super) fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Re
     let (began, at_first) = (clock::now(), bench.metric(MOVED)?);
     bench.wait("compaction does not end", |bench| {
         let before = bench.metric(MOVED)?;
-        // It looks for more every ten seconds.
+        // Compaction polls for work every ten seconds.
         sleep(Duration::from_secs(15));
         Ok(bench.metric(MOVED)? <= before && bench.metric(WAITING)? <= 0.0)
     })?;
@@ -129,11 +124,11 @@ pub(super) fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Re
     }
     let connections = bench.connections.clone();
     bench.service.remove()?;
-    std::fs::remove_dir_all(&scratch).with_context(|| format!("{} cannot be removed", scratch.display()))?;
+    std::fs::remove_dir_all(&scratch).with_context(|| format!("cannot remove {}", scratch.display()))?;
     println!("\nMedians of {} rounds, {connections} connections. {machine}.\n\n{}", arguments.rounds, markdown(&quiet, &busy));
     if let Some(path) = &arguments.json {
         let text = format!("{:#}\n", as_json(&quiet, &busy));
-        std::fs::write(path, text).with_context(|| format!("{} cannot be written", path.display()))?;
+        std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -144,50 +139,50 @@ fn mebibytes(bytes: f64) -> f64 {
 
 impl Bench<'_, '_> {
     fn ask(&mut self, arguments: &[&str]) -> anyhow::Result<serde_json::Value> {
-        let said = super::ask_load(self.context, &self.service, &[arguments, &["--bucket", "bench"]].concat())?;
-        ensure!(said["failed"] == 0, "{} requests failed; the first: {}", said["failed"], said["first_failure"]);
-        Ok(said)
+        let output = super::run_load(self.context, &self.service, &[arguments, &["--bucket", "bench"]].concat())?;
+        ensure!(output["failed"] == 0, "{} requests failed; the first: {}", output["failed"], output["first_failure"]);
+        Ok(output)
     }
 
     fn metric(&self, name: &str) -> anyhow::Result<f64> {
-        let text = crate::http::ask(self.metrics_port, "/metrics").context("the service does not tell its metrics")?;
+        let text = crate::http::ask(self.metrics_port, "/metrics").context("cannot read the metrics")?;
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         line.and_then(|value| value.trim().parse().ok()).with_context(|| format!("there is no metric {name}"))
     }
 
     fn wait(&self, complaint: &str, done: impl Fn(&Self) -> anyhow::Result<bool>) -> anyhow::Result<()> {
-        let patience = clock::now() + PATIENCE;
+        let deadline = clock::now() + TIMEOUT;
         while !done(self)? {
-            ensure!(clock::now() < patience, "{complaint} in {} s", PATIENCE.as_secs());
+            ensure!(clock::now() < deadline, "{complaint} in {} s", TIMEOUT.as_secs());
             sleep(Duration::from_millis(200));
         }
         Ok(())
     }
 
-    /// Measures every case so many times; gives what each took, by case.
+    /// Measures every case `rounds` times and returns the results by case.
     fn rounds(&mut self, when: &str, rounds: usize, compacting: bool) -> anyhow::Result<Vec<Vec<Cost>>> {
         let seconds = self.arguments.seconds.to_string();
         let mut costs = vec![Vec::new(); CASES.len()];
         for _ in 0..rounds {
             let first = (self.round * 10_000_000).to_string();
             self.round += 1;
-            for (place, (name, words, objects, stride)) in CASES.into_iter().enumerate() {
+            for (index, (name, arguments, objects, stride)) in CASES.into_iter().enumerate() {
                 rustix::fs::sync();
                 sleep(PAUSE);
-                let mut words: Vec<&str> = words.split(' ').collect();
+                let mut arguments: Vec<&str> = arguments.split(' ').collect();
                 let (objects, stride) = (objects.to_string(), stride.to_string());
-                if words.first() == Some(&"get") {
-                    words.extend(["--objects", &objects, "--stride", &stride]);
+                if arguments.first() == Some(&"get") {
+                    arguments.extend(["--objects", &objects, "--stride", &stride]);
                 } else {
-                    words.extend(["--first", &first]);
+                    arguments.extend(["--first", &first]);
                 }
                 let connections = self.connections.clone();
-                words.extend(["--connections", &connections, "--seconds", &seconds]);
+                arguments.extend(["--connections", &connections, "--seconds", &seconds]);
                 let before = self.metric(MOVED)?;
-                let said = self.ask(&words)?;
+                let output = self.ask(&arguments)?;
                 let moved = self.metric(MOVED)? - before;
                 ensure!((moved > 0.0) == compacting, "{moved} bytes were moved during {name}, {when}");
-                let number = |name: &str| said[name].as_f64().unwrap_or(0.0);
+                let number = |name: &str| output[name].as_f64().unwrap_or(0.0);
                 let cost = Cost {
                     requests_per_second: number("requests") / number("seconds").max(1e-9),
                     p50_ms: number("p50_us") / 1e3,
@@ -200,7 +195,7 @@ impl Bench<'_, '_> {
                     cost.p99_ms,
                     mebibytes(moved)
                 );
-                costs[place].push(cost);
+                costs[index].push(cost);
             }
         }
         Ok(costs)

@@ -1,4 +1,4 @@
-//! The machine in neutral words: processors, kind of disk, and what the disk takes for the one thing that durability costs.
+//! Describes the machine without identifying it: cores, disk type and fsync latency.
 
 use std::fmt;
 use std::fs::File;
@@ -9,14 +9,14 @@ use anyhow::Context as _;
 
 use crate::clock;
 
-/// How often a sync is timed.
+/// The number of timed syncs.
 const SYNCS: usize = 300;
-/// Bytes that each sync writes out.
+/// The bytes written before each sync.
 const BLOCK_BYTES: usize = 4096;
 
-/// What figures were measured on.
+/// The machine that a benchmark ran on.
 pub struct Machine {
-    processors: usize,
+    cores: usize,
     disk: String,
     file_system: String,
     kernel: String,
@@ -29,33 +29,24 @@ impl fmt::Display for Machine {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             formatter,
-            "{} processors, {} with {}, Linux {}; writing 4 KiB to a prewritten file and `fdatasync`: median {:.2} ms, 99th percentile \
+            "{} cores, {} with {}, Linux {}; writing 4 KiB to a prewritten file and `fdatasync`: median {:.2} ms, 99th percentile \
              {:.2} ms; in three files at once: median {:.2} ms",
-            self.processors,
-            self.disk,
-            self.file_system,
-            self.kernel,
-            self.sync_p50_ms,
-            self.sync_p99_ms,
-            self.three_syncs_p50_ms
+            self.cores, self.disk, self.file_system, self.kernel, self.sync_p50_ms, self.sync_p99_ms, self.three_syncs_p50_ms
         )
     }
 }
 
-/// Looks at the machine and times its disk, with files in this directory.
-///
-/// # Errors
-/// Where files cannot be written.
+/// Inspects the machine and times its disk, using files in this directory.
 pub fn describe(directory: &Path) -> anyhow::Result<Machine> {
-    let files = (0..3).map(|place| prewritten(&directory.join(format!("sync-{place}")))).collect::<anyhow::Result<Vec<_>>>()?;
-    // What was written before is not to be waited for. The two kinds take turns, so that noise hits both.
+    let files = (0..3).map(|index| prewritten(&directory.join(format!("sync-{index}")))).collect::<anyhow::Result<Vec<_>>>()?;
+    // Flush earlier writes first. The two measurements alternate, so that noise affects both.
     rustix::fs::sync();
     let (mut one, mut three) = (Vec::with_capacity(SYNCS), Vec::with_capacity(SYNCS));
-    for place in 0..SYNCS {
-        one.push(timed(|| sync(&files[0], place))?);
+    for index in 0..SYNCS {
+        one.push(timed(|| sync(&files[0], index))?);
         three.push(timed(|| {
             std::thread::scope(|scope| {
-                let syncing: Vec<_> = files.iter().map(|file| scope.spawn(move || sync(file, place))).collect();
+                let syncing: Vec<_> = files.iter().map(|file| scope.spawn(move || sync(file, index))).collect();
                 syncing
                     .into_iter()
                     .try_for_each(|thread| thread.join().unwrap_or_else(|_| Err(std::io::Error::other("panicked"))))
@@ -67,7 +58,7 @@ pub fn describe(directory: &Path) -> anyhow::Result<Machine> {
     let (disk, file_system) = disk(directory)?;
     let kernel = read("/proc/sys/kernel/osrelease");
     Ok(Machine {
-        processors: std::thread::available_parallelism().map_or(1, usize::from),
+        cores: std::thread::available_parallelism().map_or(1, usize::from),
         disk,
         file_system,
         kernel: kernel.split('-').next().unwrap_or_default().to_owned(),
@@ -78,25 +69,25 @@ pub fn describe(directory: &Path) -> anyhow::Result<Machine> {
 }
 
 fn prewritten(path: &Path) -> anyhow::Result<File> {
-    let file = File::create(path).with_context(|| format!("{} cannot be written", path.display()))?;
+    let file = File::create(path).with_context(|| format!("cannot write {}", path.display()))?;
     file.write_all_at(&vec![1; BLOCK_BYTES * SYNCS], 0)?;
     file.sync_all()?;
     Ok(file)
 }
 
-fn sync(file: &File, place: usize) -> std::io::Result<()> {
-    file.write_all_at(&[2; BLOCK_BYTES], (place * BLOCK_BYTES) as u64)?;
+fn sync(file: &File, index: usize) -> std::io::Result<()> {
+    file.write_all_at(&[2; BLOCK_BYTES], (index * BLOCK_BYTES) as u64)?;
     file.sync_data()
 }
 
-/// How long it takes, ms.
+/// The duration of `sync` in milliseconds.
 fn timed(sync: impl FnOnce() -> std::io::Result<()>) -> std::io::Result<f64> {
     let started = clock::now();
     sync()?;
     Ok(started.elapsed().as_secs_f64() * 1e3)
 }
 
-/// The kind of the disk that holds a directory, and its file system.
+/// The disk type and the file system of a directory.
 fn disk(directory: &Path) -> anyhow::Result<(String, String)> {
     let device = std::fs::metadata(directory)?.dev();
     let numbers = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
@@ -107,17 +98,17 @@ fn disk(directory: &Path) -> anyhow::Result<(String, String)> {
         .find_map(|line| line.split_once(" - ")?.1.split(' ').next().map(str::to_owned))
         .unwrap_or_else(|| "an unknown file system".to_owned());
     let block = format!("/sys/dev/block/{numbers}");
-    // A partition's disk is the directory above it.
+    // A partition's disk is its parent directory in sysfs.
     let of_disk = |name: &str| {
         [format!("{block}/{name}"), format!("{block}/../{name}")].iter().map(|path| read(path)).find(|text| !text.is_empty())
     };
-    let turns = of_disk("queue/rotational").as_deref() == Some("1");
+    let is_rotational = of_disk("queue/rotational").as_deref() == Some("1");
     let name = std::fs::read_link(&block).ok().and_then(|target| Some(target.file_name()?.to_string_lossy().into_owned()));
     let name = name.unwrap_or_default();
-    let kind = match (name.as_str(), turns) {
+    let kind = match (name.as_str(), is_rotational) {
         (name, _) if name.starts_with("vd") => "one virtual disk (virtio)",
         (name, _) if name.starts_with("nvme") => "one NVMe disk",
-        (_, true) => "one disk that turns",
+        (_, true) => "one rotational disk",
         (_, false) => "one solid-state disk",
     };
     Ok((kind.to_owned(), file_system))

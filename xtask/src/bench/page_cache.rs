@@ -1,5 +1,5 @@
-//! Decides what the kernel's page cache holds of a store's catalog, so that a measurement does not depend on it: some kernels keep the pages of a
-//! file until they need the memory, others drop those that were not read for a minute.
+//! Controls whether a store's catalog is in the page cache, so that results do not depend on the kernel. Some kernels keep pages
+//! until they need the memory, and others drop pages that were not read for a minute.
 
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind};
@@ -10,23 +10,17 @@ use rustix::fs::{Advice, fadvise};
 
 use crate::e2e::tree;
 
-/// How the directories of a zone begin that hold the catalog's rows.
+/// The prefix of the zone directories that hold the catalog's rows.
 const ROWS_PREFIX: &str = "checkpoint-";
-/// How much of a file is read at once.
+/// The read buffer size.
 const READ_BYTES: usize = 1 << 20;
 
-/// Reads the files of the rows in all zones below `data`.
-///
-/// # Errors
-/// Where there are none, or one cannot be read.
+/// Reads the catalog files of all zones below `data` into the page cache.
 pub fn fill(data: &Path) -> anyhow::Result<()> {
     each_file(data, |file| io::copy(&mut BufReader::with_capacity(READ_BYTES, file), &mut io::sink()).map(drop))
 }
 
-/// Has the kernel forget these files, as far as they are on the disk.
-///
-/// # Errors
-/// Where there are none, or the kernel refuses.
+/// Evicts the clean pages of the catalog files from the page cache.
 pub fn empty(data: &Path) -> anyhow::Result<()> {
     each_file(data, |file| Ok(fadvise(file, 0, None, Advice::DontNeed)?))
 }
@@ -37,7 +31,7 @@ fn each_file(data: &Path, action: impl Fn(File) -> io::Result<()>) -> anyhow::Re
     ensure!(!paths.is_empty(), "no zone in {} has files in a directory {ROWS_PREFIX}*", data.display());
     for path in paths {
         match File::open(data.join(path)) {
-            // It was merged into another meanwhile.
+            // A compaction has removed the file.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             file => action(file?)?,
         }

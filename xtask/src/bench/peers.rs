@@ -1,8 +1,8 @@
-//! The services that are measured, each as it comes: how it is started, which processes it is, and what processor time they have used.
+//! Starts the measured services with their default settings, and reads their resource use.
 //!
-//! All check signatures, because a service that lets everybody in does less: SeaweedFS is given the one key in the file that its `-config`
-//! names, Garage by a command, Cairn in its two variables. Cairn syncs before it answers and has no option not to; the others do not, as
-//! they come.
+//! All services verify signatures, because one without authentication would do less work. SeaweedFS gets the key through its
+//! `-config` file, Garage through a command and Cairn through two variables. Cairn always syncs before it responds. By default
+//! the others do not.
 
 pub mod garage;
 
@@ -21,18 +21,17 @@ use crate::process::{self, Running, Streams};
 use crate::steps::Context;
 use crate::{clock, http, provision};
 
-/// The key that all services are given. It opens nothing but services that live for one bench on loopback. Garage 2.2 takes no other form.
+/// The access key of all services, which listen only on loopback for one run. Garage 2.2 accepts no other key format.
 pub const ACCESS_KEY_ID: &str = "GK000000000000000000000001";
-/// Its secret.
 pub const SECRET_ACCESS_KEY: &str = "00000000000000000000000000000000000000000000000000000000005ec2e7";
 
-/// How long a service may take until it takes objects, seconds.
+/// The timeout for a service to become ready.
 const READY_SECONDS_MAX: u64 = 60;
-/// How often processor time is looked at, to see whether a service is idle.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// A service that used no more than this in [`LOOK_EVERY`] is idle: SeaweedFS's processes talk to each other a little all the time.
+/// The interval at which CPU time is sampled to detect idleness.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A service is idle if it used at most this much CPU time in [`POLL_INTERVAL`]. SeaweedFS's processes always exchange heartbeats.
 const IDLE_CPU_MAX: Duration = Duration::from_millis(20);
-/// How long to wait until a service is idle, seconds; past that it is taken as it is.
+/// The maximum wait for idleness, after which the measurement proceeds anyway.
 const IDLE_SECONDS_MAX: u64 = 30;
 
 /// A service that can be measured.
@@ -47,20 +46,17 @@ pub enum Peer {
 }
 
 impl Peer {
-    /// The service of this name.
-    ///
-    /// # Errors
-    /// Where there is none.
+    /// Parses a peer's name.
     pub fn named(name: &str) -> anyhow::Result<Self> {
         match name {
             "cairn" => Ok(Self::Cairn),
             "seaweedfs" => Ok(Self::SeaweedFs),
             "garage" => Ok(Self::Garage),
-            _ => bail!("there is no peer {name:?}; there are cairn, seaweedfs, garage"),
+            _ => bail!("unknown peer {name:?}; choose from cairn, seaweedfs, garage"),
         }
     }
 
-    /// What options call it.
+    /// The name in options.
     pub fn name(self) -> &'static str {
         match self {
             Self::Cairn => "cairn",
@@ -69,7 +65,7 @@ impl Peer {
         }
     }
 
-    /// What tables call it.
+    /// The name in tables.
     pub fn title(self) -> &'static str {
         match self {
             Self::Cairn => "Cairn",
@@ -79,30 +75,24 @@ impl Peer {
     }
 }
 
-/// A service that runs.
+/// A running service.
 pub struct Service {
     peer: Peer,
     endpoint: String,
     directory: PathBuf,
-    /// Where each of the three copies is.
+    /// The directories of the three copies.
     copies: [PathBuf; 3],
     processes: Vec<Running>,
 }
 
 impl Service {
-    /// Starts a service on an empty directory and waits until it takes requests.
-    ///
-    /// # Errors
-    /// Where it does not come up.
+    /// Starts a service on an empty directory and waits until it is ready.
     pub fn start(context: &mut Context<'_>, peer: Peer, directory: &Path) -> anyhow::Result<Self> {
         e2e::fresh_directory(directory)?;
         Self::start_on(context, peer, directory, &[])
     }
 
-    /// Starts a service on what is in the directory and waits until it takes requests. Cairn gets these options beside those that it needs.
-    ///
-    /// # Errors
-    /// Where it does not come up.
+    /// Starts a service on existing data and waits until it is ready. `options` are additional arguments for Cairn.
     pub fn start_on(context: &mut Context<'_>, peer: Peer, directory: &Path, options: &[&str]) -> anyhow::Result<Self> {
         let port = ports::port();
         let names = match peer {
@@ -122,7 +112,7 @@ impl Service {
             Peer::SeaweedFs => service.start_seaweedfs(context, port),
             Peer::Garage => garage::start(&mut service, context, port),
         }
-        .with_context(|| format!("{} does not come up; its logs are in {}", peer.title(), directory.display()))?;
+        .with_context(|| format!("{} did not start; its logs are in {}", peer.title(), directory.display()))?;
         Ok(service)
     }
 
@@ -161,22 +151,22 @@ impl Service {
             master_grpc,
             &["-ip=127.0.0.1", "-mdir=master", "-defaultReplication=200", "-telemetry=false"],
         )?;
-        self.wait_for(|| answers(&format!("127.0.0.1:{master}")))?;
+        self.wait_for(|| accepts_connections(&format!("127.0.0.1:{master}")))?;
         for number in 1..=3 {
             let (directory, center) = (format!("-dir=volume-{number}"), format!("-dataCenter=center-{number}"));
             self.weed(context, "volume", ports::port(), ports::port(), &["-ip=127.0.0.1", &directory, &center, &at_master])?;
         }
-        // The master must know all three before the first volume is made.
+        // The master must know all three volume servers before it creates the first volume.
         self.wait_for(|| {
             http::ask(master, "/dir/status")
                 .is_some_and(|status| (1..=3).all(|number| status.contains(&format!("center-{number}"))))
         })?;
         self.weed(context, "filer", filer, filer_grpc, &["-ip=127.0.0.1", "-defaultStoreDir=filer", &at_master])?;
-        self.wait_for(|| answers(&format!("127.0.0.1:{filer}")))?;
+        self.wait_for(|| accepts_connections(&format!("127.0.0.1:{filer}")))?;
         let at_filer = format!("-filer=127.0.0.1:{filer}.{filer_grpc}");
         self.weed(context, "s3", port, ports::port(), &["-ip.bind=127.0.0.1", &at_filer, "-config=s3.json"])?;
         let endpoint = self.endpoint.clone();
-        self.wait_for(|| answers(&endpoint))
+        self.wait_for(|| accepts_connections(&endpoint))
     }
 
     fn weed(&mut self, context: &mut Context<'_>, part: &str, port: u16, grpc: u16, arguments: &[&str]) -> anyhow::Result<()> {
@@ -190,7 +180,7 @@ impl Service {
     }
 
     fn spawn(&mut self, context: &mut Context<'_>, name: &str, command: &mut Command) -> anyhow::Result<()> {
-        // Nothing of the machine's configuration reaches it.
+        // Isolate the service from the machine's environment.
         let keys: Vec<_> = command.get_envs().map(|(name, value)| (name.to_owned(), value.map(ToOwned::to_owned))).collect();
         command.env_clear().env("PATH", "/usr/bin:/bin").env("HOME", &self.directory).current_dir(&self.directory);
         for (name, value) in keys {
@@ -205,38 +195,35 @@ impl Service {
     }
 
     fn wait_for(&mut self, mut ready: impl FnMut() -> bool) -> anyhow::Result<()> {
-        let patience = clock::now() + Duration::from_secs(READY_SECONDS_MAX);
+        let deadline = clock::now() + Duration::from_secs(READY_SECONDS_MAX);
         while !ready() {
             for process in &mut self.processes {
                 if let Some(status) = process.ended()? {
-                    bail!("a process ended with {status}");
+                    bail!("a process exited with {status}");
                 }
             }
-            ensure!(clock::now() < patience, "it was not ready after {READY_SECONDS_MAX} s");
+            ensure!(clock::now() < deadline, "it was not ready after {READY_SECONDS_MAX} s");
             sleep(Duration::from_millis(100));
         }
         Ok(())
     }
 
-    /// Which service it is.
     pub fn peer(&self) -> Peer {
         self.peer
     }
 
-    /// Where it keeps its data and its logs.
+    /// The directory of its data and logs.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// Host and port where it speaks S3.
+    /// The host and port of its S3 API.
     pub fn endpoint(&self) -> &str {
         &self.endpoint
     }
 
-    /// Shows that what was stored stands three times.
-    ///
-    /// # Errors
-    /// Where a copy is smaller than what was stored. Garage keeps equal bodies once, and many of the load's are: its copies are held against each other.
+    /// Verifies that each of the three copies is at least as large as the stored data. Garage deduplicates the load's many
+    /// identical bodies, so its copies are compared with each other.
     pub fn holds_three_copies(&self, stored_bytes: u64) -> anyhow::Result<()> {
         let sizes = self.copies.iter().map(|copy| bytes_below(copy)).collect::<anyhow::Result<Vec<u64>>>()?;
         let least = match self.peer {
@@ -249,17 +236,14 @@ impl Service {
         Ok(())
     }
 
-    /// The processor time of all its processes since they started, once it is idle.
-    ///
-    /// # Errors
-    /// Where a process has ended.
+    /// Waits until the service is idle, and returns the total CPU time of its processes.
     pub fn cpu_when_idle(&self) -> anyhow::Result<Duration> {
-        let patience = clock::now() + Duration::from_secs(IDLE_SECONDS_MAX);
+        let deadline = clock::now() + Duration::from_secs(IDLE_SECONDS_MAX);
         let mut before = self.cpu()?;
         loop {
-            sleep(LOOK_EVERY);
+            sleep(POLL_INTERVAL);
             let now = self.cpu()?;
-            if now.saturating_sub(before) <= IDLE_CPU_MAX || clock::now() > patience {
+            if now.saturating_sub(before) <= IDLE_CPU_MAX || clock::now() > deadline {
                 return Ok(now);
             }
             before = now;
@@ -272,15 +256,12 @@ impl Service {
         for process in &self.processes {
             let path = format!("/proc/{}/stat", process.id());
             let text = std::fs::read_to_string(&path).with_context(|| format!("a process of {} has ended", self.peer.title()))?;
-            total += ticks(&text).with_context(|| format!("{path} cannot be read"))?;
+            total += ticks(&text).with_context(|| format!("cannot read {path}"))?;
         }
         Ok(Duration::from_millis(total * 1000 / ticks_per_second))
     }
 
-    /// What its processes hold in memory, bytes: now, and at most since they started.
-    ///
-    /// # Errors
-    /// Where a process has ended.
+    /// The current and the peak resident memory of its processes.
     pub fn resident_bytes(&self) -> anyhow::Result<(u64, u64)> {
         let mut total = (0, 0);
         for process in &self.processes {
@@ -295,10 +276,7 @@ impl Service {
         Ok(total)
     }
 
-    /// What the disk has read for its processes since they started, bytes: what the page cache had does not count.
-    ///
-    /// # Errors
-    /// Where a process has ended.
+    /// The bytes that its processes have read from the disk, excluding page cache hits.
     pub fn disk_read_bytes(&self) -> anyhow::Result<u64> {
         let of = |process: &Running| {
             let counts = std::fs::read_to_string(format!("/proc/{}/io", process.id()))?;
@@ -307,35 +285,33 @@ impl Service {
         self.processes.iter().map(of).sum()
     }
 
-    /// Kills it, and leaves what it stored.
+    /// Kills the service and keeps its data.
     pub fn kill(mut self) {
         self.kill_in_place();
     }
 
-    /// Kills it, and leaves what it stored. It can only be dropped then.
+    /// Like [`Service::kill`], without consuming the service. It must not be used afterwards.
     pub fn kill_in_place(&mut self) {
         self.processes.clear();
     }
 
-    /// Stops it and removes what it stored.
-    ///
-    /// # Errors
-    /// Where its directory cannot be removed.
+    /// Kills the service and removes its data.
     pub fn remove(self) -> anyhow::Result<()> {
-        // Killed: nothing of it is kept, and a shutdown in order takes SeaweedFS ten seconds.
+        // The data is discarded anyway, and a clean shutdown takes SeaweedFS ten seconds.
         drop(self.processes);
-        std::fs::remove_dir_all(&self.directory).with_context(|| format!("{} cannot be removed", self.directory.display()))
+        std::fs::remove_dir_all(&self.directory).with_context(|| format!("cannot remove {}", self.directory.display()))
     }
 }
 
-/// User and system time in what `/proc/PID/stat` says, ticks. The name in it may hold anything, so fields are counted after it.
+/// The user and system time in `/proc/PID/stat`, in clock ticks. The process name may contain any character, so fields are
+/// counted from its end.
 fn ticks(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(") ")?;
     let mut fields = fields.split(' ').skip(11);
     Some(fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?)
 }
 
-fn answers(address: &str) -> bool {
+fn accepts_connections(address: &str) -> bool {
     std::net::TcpStream::connect(address).is_ok()
 }
 
@@ -344,7 +320,7 @@ mod tests {
     use super::ticks;
 
     #[test]
-    fn processor_time_is_found_after_a_name_that_tries_to_mislead() {
+    fn cpu_time_is_parsed_after_a_misleading_process_name() {
         let stat = "77 (a) R 1 2 (b) S 1 77 77 0 -1 4194560 1 2 3 4 11 22 33 44 20 0 9 0 1";
         assert_eq!(ticks(stat), Some(33));
         assert_eq!(ticks("77 (a) S 1"), None);

@@ -12,7 +12,7 @@ use super::cases::Case;
 use super::machine::Machine;
 use super::peers::Peer;
 
-/// Where the tables begin in a document, and where they end.
+/// The comments that enclose the tables in a document.
 const MARKERS: [&str; 2] = ["<!-- bench: begin -->", "<!-- bench: end -->"];
 
 /// One measurement.
@@ -22,22 +22,19 @@ pub struct Measurement {
     megabytes_per_second: f64,
     p50_ms: f64,
     p99_ms: f64,
-    /// The service's processor time per request, ms.
+    /// The service's CPU time per request.
     cpu_ms: f64,
-    /// The load generator's processor time per request, ms.
+    /// The load generator's CPU time per request.
     load_cpu_ms: f64,
     failed: u64,
 }
 
 impl Measurement {
-    /// Reads what the load generator said, and adds the service's processor time.
-    ///
-    /// # Errors
-    /// Where no request succeeded.
-    pub fn read(said: &Value, cpu: Duration) -> anyhow::Result<Self> {
-        let number = |name: &str| said[name].as_f64().unwrap_or(0.0);
+    /// Parses the load generator's report and adds the service's CPU time. Fails if no request succeeded.
+    pub fn read(output: &Value, cpu: Duration) -> anyhow::Result<Self> {
+        let number = |name: &str| output[name].as_f64().unwrap_or(0.0);
         let (requests, seconds) = (number("requests"), number("seconds").max(1e-9));
-        ensure!(requests > 0.0, "no request succeeded: {said}");
+        ensure!(requests > 0.0, "no request succeeded: {output}");
         Ok(Self {
             requests_per_second: requests / seconds,
             megabytes_per_second: number("bytes") / seconds / 1e6,
@@ -45,11 +42,11 @@ impl Measurement {
             p99_ms: number("p99_us") / 1e3,
             cpu_ms: cpu.as_secs_f64() * 1e3 / requests,
             load_cpu_ms: number("own_cpu_seconds") * 1e3 / requests,
-            failed: said["failed"].as_u64().unwrap_or(0),
+            failed: output["failed"].as_u64().unwrap_or(0),
         })
     }
 
-    /// In one line.
+    /// A one-line summary.
     pub fn line(&self) -> String {
         format!(
             "{:>9.1}/s {:>8.1} MB/s  p50 {:>8.2} ms  p99 {:>8.2} ms  CPU {:>8.3} ms (load {:.3} ms)  failed {}",
@@ -64,7 +61,7 @@ impl Measurement {
     }
 }
 
-/// A figure of a measurement.
+/// Selects one figure of a measurement.
 type Figure = fn(&Measurement) -> f64;
 
 const FIGURES: [(&str, Figure); 6] = [
@@ -84,19 +81,18 @@ pub struct Results {
 }
 
 impl Results {
-    /// Nothing measured yet.
     pub fn new(machine: Machine, mut peers: Vec<Peer>) -> Self {
         peers.sort_unstable();
         peers.dedup();
         Self { machine, peers, rounds: BTreeMap::new() }
     }
 
-    /// Adds a measurement, round after round.
+    /// Adds the measurement of the next round.
     pub fn add(&mut self, peer: Peer, case: Case, measurement: Measurement) {
         self.rounds.entry(case).or_default().entry(peer).or_default().push(measurement);
     }
 
-    /// Requests that failed.
+    /// The number of failed requests.
     pub fn failed(&self, peer: Peer) -> u64 {
         self.rounds.values().filter_map(|of_case| of_case.get(&peer)).flatten().map(|measured| measured.failed).sum()
     }
@@ -111,7 +107,7 @@ impl Results {
         self.peers.iter().copied().filter(move |peer| with_cairn && *peer != Peer::Cairn)
     }
 
-    /// The median of Cairn's figure over a peer's, round by round: noise that lasts longer than a round divides out.
+    /// The median of the per-round ratios of Cairn to a peer. Noise that lasts longer than a round cancels out.
     fn ratio(&self, case: Case, figure: Figure, peer: Peer) -> Option<f64> {
         let of_case = self.rounds.get(&case)?;
         let (ours, theirs) = (of_case.get(&Peer::Cairn)?, of_case.get(&peer)?);
@@ -124,7 +120,7 @@ impl Results {
         )
     }
 
-    /// Two tables and the machine.
+    /// The machine description and the two result tables.
     pub fn markdown(&self) -> String {
         let rounds = self.rounds.values().flat_map(BTreeMap::values).map(Vec::len).max().unwrap_or(0);
         let mut out = format!("Medians of {rounds} rounds. {}.\n\n", self.machine);
@@ -133,12 +129,12 @@ impl Results {
             &mut out,
             &[("requests/s", rate, true), ("MB/s", megabytes, false), ("p50 ms", p50, false), ("p99 ms", p99, false)],
         );
-        out.push_str("\nProcessor time per request, all processes of the service; the load generator's own beside it:\n\n");
+        out.push_str("\nCPU time per request, for all processes of the service and for the load generator:\n\n");
         self.table(&mut out, &[("CPU ms", cpu, true), ("load CPU ms", load_cpu, false)]);
         for peer in &self.peers {
             let failed = self.failed(*peer);
             if failed > 0 {
-                let _ = writeln!(out, "\n{failed} requests of {} failed; they are in no figure.", peer.title());
+                let _ = writeln!(out, "\n{failed} requests to {} failed and are excluded from the figures.", peer.title());
             }
         }
         out
@@ -166,7 +162,7 @@ impl Results {
         }
     }
 
-    /// Everything, with the medians.
+    /// The medians and ratios of all cases.
     pub fn json(&self) -> Value {
         let cases: Vec<Value> = self
             .rounds
@@ -194,14 +190,14 @@ impl Results {
     }
 }
 
-/// The middle value, or what is between the two in the middle; nothing of no values.
+/// The median, or `None` for no values.
 pub fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let (low, high) = (values.len().checked_sub(1)? / 2, values.len() / 2);
     Some(f64::midpoint(values[low], values[high]))
 }
 
-/// A figure with the digits that mean something.
+/// Formats a figure with about three significant digits.
 fn shown(figure: Option<f64>) -> String {
     match figure {
         None | Some(0.0) => "–".to_owned(),
@@ -212,14 +208,11 @@ fn shown(figure: Option<f64>) -> String {
     }
 }
 
-/// Replaces what stands between the markers of a document.
-///
-/// # Errors
-/// Where the document has no markers or cannot be written.
+/// Replaces the text between the markers of a document.
 pub fn write_between_markers(path: &Path, text: &str) -> anyhow::Result<()> {
-    let document = std::fs::read_to_string(path).with_context(|| format!("{} cannot be read", path.display()))?;
+    let document = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
     let changed = between_markers(&document, text).with_context(|| format!("{} has no markers", path.display()))?;
-    std::fs::write(path, changed).with_context(|| format!("{} cannot be written", path.display()))
+    std::fs::write(path, changed).with_context(|| format!("cannot write {}", path.display()))
 }
 
 fn between_markers(document: &str, text: &str) -> Option<String> {
@@ -234,14 +227,14 @@ mod tests {
     use super::{between_markers, median, shown};
 
     #[test]
-    fn the_median_is_the_middle_or_between_the_two_in_it() {
+    fn the_median_handles_odd_even_and_empty_inputs() {
         assert_eq!(median(vec![3.0, 1.0, 2.0]), Some(2.0));
         assert_eq!(median(vec![4.0, 1.0, 2.0, 3.0]), Some(2.5));
         assert_eq!(median(Vec::new()), None);
     }
 
     #[test]
-    fn only_what_stands_between_the_markers_is_replaced() {
+    fn only_the_text_between_the_markers_is_replaced() {
         let document = "a\n<!-- bench: begin -->\nold\n<!-- bench: end -->\nb\n";
         let changed = "a\n<!-- bench: begin -->\n\nnew\n\n<!-- bench: end -->\nb\n";
         assert_eq!(between_markers(document, "new\n").as_deref(), Some(changed));

@@ -1,14 +1,17 @@
-//! `cargo xtask bench --size`: what requests cost in a bucket of so many objects, beside what they cost in the first of the sizes. Buckets are
-//! filled through the catalog, past HTTP (`crates/cairn/examples/fill.rs` says how their keys look), and beside each stands one with as many
-//! versions, ten of each object.
+//! `cargo xtask bench --size`: measures request costs in buckets of several sizes, relative to the first size.
 //!
-//! A service for each size runs all the time, and they take turns, case by case, so that whatever else the machine does hits all of them;
-//! figures are medians of the rounds, ratios medians of the rounds' ratios. Reads come before writes, which leave something to look into besides.
-//! All are warm: their files are merged as a quiet service merges them, and each case has run for some seconds, with other objects than those that are
-//! measured then. The files of the rows are read into the page cache before each measurement, but for the cases that say that they are dropped from it;
-//! what the disk had to read is shown for each. (The smallest size allowed has its rows in memory all the same: the bodies that are read back overwrite
-//! all of its objects after the filling.) How long a start takes is measured after `kill -9`, first with what the filling left, and at the end with what
-//! the load left.
+//! The buckets are filled directly through the catalog, and `crates/cairn/examples/fill.rs` describes their keys. Each size also
+//! has a bucket with the same number of versions, ten per object.
+//!
+//! One service per size runs throughout, and the services take turns for each case so that noise affects all of them. Figures are
+//! medians of the rounds, and ratios are medians of the rounds' ratios. Reads are measured before writes, because writes add
+//! files that reads must search. All services are warm: idle compaction has finished, and each case has run for a few seconds on
+//! other objects.
+//!
+//! The catalog files are loaded into the page cache before each measurement, except for the cases that empty it, and the disk
+//! reads of each case are reported. At the smallest allowed size the rows are in memory regardless, because writing the bodies
+//! for the GET case overwrites every object. Startup time is measured after `kill -9`, once after filling and once after the
+//! load.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -24,22 +27,22 @@ use super::{Arguments, bytes_below, machine, page_cache};
 use crate::clock;
 use crate::steps::Context;
 
-/// The lines of the listing by delimiter: one for `many/`, one for each of the other folders.
+/// The number of common prefixes at the root: `many/` and the other folders.
 const FOLDERS: u64 = 91;
-/// Objects of 4 KiB that are read back: they stand everywhere among the others.
+/// The number of 4 KiB objects for the GET case. They are spread evenly among the others.
 const READ_OBJECTS: u64 = 10_000;
-/// Versions of each object in the bucket of versions.
+/// The number of versions per object in the versioned bucket.
 const VERSIONS: u64 = 10;
-/// How long each case runs before it is measured, seconds: every size has then answered tens of thousands of HEADs.
+/// The warm-up time of each case, which is enough for tens of thousands of HEAD requests.
 const WARM_UP_SECONDS: f64 = 4.0;
-/// A quiet service merges what its filling left in many files: it begins so long after the last writes, and is waited for.
+/// An idle service starts to compact its catalog this long after the last write.
 const SETTLES_AFTER: Duration = Duration::from_secs(15);
-/// Most that one case may cost above the smallest size.
+/// A ratio to the first size above this is highlighted.
 const RATIO_MAX: f64 = 1.5;
-/// Where the disk reads less for a request at every size, the table has no row for it.
+/// The table omits a case's disk reads if they are below this at every size.
 const DISK_READ_KIB_SHOWN_MIN: f64 = 0.05;
 
-/// What a request costs.
+/// The result of one measurement.
 #[derive(Clone, Copy)]
 struct Cost {
     requests_per_second: f64,
@@ -49,22 +52,22 @@ struct Cost {
     disk_read_kib: f64,
 }
 
-/// A figure of it.
+/// Selects one figure of a result.
 type Figure = fn(&Cost) -> f64;
 
-/// When a case is measured. Writes leave files behind that reads have to look into besides, and deletions rows that listings have
-/// to step over, so reads come before them, and one again after each.
+/// When a case is measured. Writes add files that reads must search, and deletes add tombstones that listings must skip. Reads
+/// are therefore measured first, and one listing is repeated after each.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Settled,
-    /// Like [`Self::Settled`], with nothing of the rows in the page cache.
+    /// Like [`Self::Settled`], with the catalog evicted from the page cache.
     Uncached,
     Writes,
     AfterWrites,
     AfterDeletion,
 }
 
-/// A request that is measured, and how the load generator is told.
+/// A measured request and its load generator arguments.
 struct Case {
     phase: Phase,
     name: &'static str,
@@ -72,14 +75,14 @@ struct Case {
     arguments: Vec<String>,
 }
 
-/// One size.
+/// The service and the results for one bucket size.
 struct Size {
     objects: u64,
     service: Service,
     /// By case, then by round.
     costs: Vec<Vec<Cost>>,
     fill_seconds: f64,
-    /// Of the largest folder.
+    /// The time to delete the largest folder.
     deletion_seconds: f64,
     start_ms: f64,
     start_after_load_ms: f64,
@@ -147,17 +150,14 @@ fn cases(objects: u64) -> Vec<Case> {
     ]
 }
 
-/// Measures each size.
-///
-/// # Errors
-/// Where a bucket cannot be filled, a service does not come up, or a request is not answered as it should be.
+/// Measures each size. Fails if any request fails.
 pub(super) fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     for objects in &arguments.size {
         ensure!(*objects >= READ_OBJECTS, "{objects} objects are too few: {READ_OBJECTS} are read");
     }
     if !arguments.no_build {
         let build = ["build", "--locked", "--release", "--package", "cairn", "--example", "fill"];
-        context.run(&mut context.workspace.cargo(&build)).context("the program that fills buckets cannot be built")?;
+        context.run(&mut context.workspace.cargo(&build)).context("cannot build the fill example")?;
     }
     let scratch = context.workspace.target().join("bench");
     crate::e2e::fresh_directory(&scratch)?;
@@ -195,16 +195,16 @@ pub(super) fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Re
     for size in &mut sizes {
         finish(&mut context, size)?;
     }
-    std::fs::remove_dir_all(&scratch).with_context(|| format!("{} cannot be removed", scratch.display()))?;
+    std::fs::remove_dir_all(&scratch).with_context(|| format!("cannot remove {}", scratch.display()))?;
     println!("\nMedians of {} rounds. {machine}.\n\n{}", arguments.rounds, markdown(&sizes));
     if let Some(path) = &arguments.json {
         let text = format!("{:#}\n", json!(sizes.iter().map(as_json).collect::<Vec<_>>()));
-        std::fs::write(path, text).with_context(|| format!("{} cannot be written", path.display()))?;
+        std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Fills a bucket of this size and one of versions, and starts the service on them.
+/// Fills a plain and a versioned bucket of this size, and starts the service on them.
 fn start(context: &mut Context<'_>, scratch: &Path, objects: u64) -> anyhow::Result<Size> {
     let directory = scratch.join(format!("size-{objects}"));
     crate::e2e::fresh_directory(&directory)?;
@@ -213,7 +213,7 @@ fn start(context: &mut Context<'_>, scratch: &Path, objects: u64) -> anyhow::Res
     let fill_seconds = began.elapsed().as_secs_f64();
     let (versions, of_each) = (objects.to_string(), VERSIONS.to_string());
     fill(context, &directory, &["--bucket", "versions", "--objects", &versions, "--versions", &of_each])?;
-    // What starts first has to order what the filling left; it is killed once it has.
+    // The first start compacts the freshly filled catalog. It is killed once it is idle.
     let first = Service::start_on(context, Peer::Cairn, &directory, &[])?;
     first.cpu_when_idle()?;
     first.kill();
@@ -245,20 +245,20 @@ fn fill(context: &mut Context<'_>, directory: &Path, arguments: &[&str]) -> anyh
         .arg(directory.join("data"))
         .env("CAIRN_ROOT_ACCESS_KEY_ID", ACCESS_KEY_ID)
         .env("CAIRN_ROOT_SECRET_ACCESS_KEY", SECRET_ACCESS_KEY);
-    context.run(&mut fill).context("the bucket cannot be filled")
+    context.run(&mut fill).context("cannot fill the bucket")
 }
 
 fn round(context: &mut Context<'_>, arguments: &Arguments, sizes: &mut [Size], round: usize, phase: Phase) -> anyhow::Result<()> {
     let seconds = arguments.seconds.to_string();
     let count = sizes.first().map_or(0, |first| first.costs.len());
-    for place in 0..count {
+    for index in 0..count {
         let mut order: Vec<usize> = (0..sizes.len()).collect();
         if round % 2 == 1 {
             order.reverse();
         }
         for at in order {
             let size = &mut sizes[at];
-            let case = &cases(size.objects)[place];
+            let case = &cases(size.objects)[index];
             if case.phase != phase {
                 continue;
             }
@@ -270,24 +270,24 @@ fn round(context: &mut Context<'_>, arguments: &Arguments, sizes: &mut [Size], r
             }
             rustix::fs::sync();
             let prepare = if phase == Phase::Uncached { page_cache::empty } else { page_cache::fill };
-            prepare(&size.service.directory().join("data")).context("the page cache cannot be prepared")?;
+            prepare(&size.service.directory().join("data")).context("cannot prepare the page cache")?;
             let before = size.service.cpu_when_idle()?;
             let read_before = size.service.disk_read_bytes()?;
-            // Other objects than in the rounds before.
-            let seed = (place * arguments.rounds + round + 1).to_string();
+            // Read different objects in each round.
+            let seed = (index * arguments.rounds + round + 1).to_string();
             let more_words = ["--seconds", &seconds, "--seed", &seed];
             let words: Vec<&str> = case.arguments.iter().map(String::as_str).chain(more_words).collect();
-            // New keys in every round: else they are there already from the second on.
+            // Write new keys in each round, so that no PUT is an overwrite.
             let first = (round as u64 * 1_000_000_000).to_string();
             let more: &[&str] = if is_put { &["--first", &first] } else { &[] };
-            let said = load(context, &size.service, case.bucket, &[&words, more].concat())?;
+            let output = load(context, &size.service, case.bucket, &[&words, more].concat())?;
             let cpu = size.service.cpu_when_idle()?.saturating_sub(before);
-            let cost = cost(&said, cpu, size.service.disk_read_bytes()?.saturating_sub(read_before))?;
+            let cost = cost(&output, cpu, size.service.disk_read_bytes()?.saturating_sub(read_before))?;
             println!(
                 "  {:<44} {:>9}  p50 {:>7.3} ms  p99 {:>8.3} ms  CPU {:>7.3} ms  disk {:>6.1} KiB",
                 case.name, size.objects, cost.p50_ms, cost.p99_ms, cost.cpu_ms, cost.disk_read_kib
             );
-            size.costs[place].push(cost);
+            size.costs[index].push(cost);
         }
     }
     Ok(())
@@ -296,21 +296,21 @@ fn round(context: &mut Context<'_>, arguments: &Arguments, sizes: &mut [Size], r
 fn delete_largest_folder(context: &mut Context<'_>, size: &mut Size) -> anyhow::Result<()> {
     let (filled, objects) = (size.objects.to_string(), (size.objects / 10).to_string());
     let words = ["delete-many", "--filled", &filled, "--objects", &objects, "--connections", "4"];
-    let said = load(context, &size.service, "bench", &words)?;
-    size.deletion_seconds = said["seconds"].as_f64().unwrap_or(0.0);
+    let output = load(context, &size.service, "bench", &words)?;
+    size.deletion_seconds = output["seconds"].as_f64().unwrap_or(0.0);
     println!(
         "{objects} objects deleted in {:.1} s, 99 % of requests within {:.1} ms",
         size.deletion_seconds,
-        said["p99_us"].as_f64().unwrap_or(0.0) / 1e3
+        output["p99_us"].as_f64().unwrap_or(0.0) / 1e3
     );
     Ok(())
 }
 
-/// What is held after the load, and what a start takes with what the load left.
+/// Measures memory and disk use after the load, and the startup time after a crash under load.
 fn finish(context: &mut Context<'_>, size: &mut Size) -> anyhow::Result<()> {
     (size.resident_bytes, size.resident_bytes_max) = size.service.resident_bytes()?;
     size.disk_bytes = bytes_below(&size.service.directory().join("data"))?;
-    // Right after writes, so that there is something to take up.
+    // Kill the service right after writes, so that it has a log to replay.
     let words = ["put-between", "--filled", &size.objects.to_string(), "--first", "999000000000", "--connections", "16"];
     load(context, &size.service, "bench", &[&words[..], &["--seconds", "2"]].concat())?;
     size.service.kill_in_place();
@@ -324,15 +324,15 @@ fn finish(context: &mut Context<'_>, size: &mut Size) -> anyhow::Result<()> {
 
 /// Runs the load generator; every request must succeed.
 fn load(context: &mut Context<'_>, service: &Service, bucket: &str, arguments: &[&str]) -> anyhow::Result<serde_json::Value> {
-    let said = super::ask_load(context, service, &[arguments, &["--bucket", bucket]].concat())?;
-    ensure!(said["failed"] == 0, "{} requests failed; the first: {}", said["failed"], said["first_failure"]);
-    Ok(said)
+    let output = super::run_load(context, service, &[arguments, &["--bucket", bucket]].concat())?;
+    ensure!(output["failed"] == 0, "{} requests failed; the first: {}", output["failed"], output["first_failure"]);
+    Ok(output)
 }
 
-fn cost(said: &serde_json::Value, cpu: Duration, disk_read_bytes: u64) -> anyhow::Result<Cost> {
-    let number = |name: &str| said[name].as_f64().unwrap_or(0.0);
+fn cost(output: &serde_json::Value, cpu: Duration, disk_read_bytes: u64) -> anyhow::Result<Cost> {
+    let number = |name: &str| output[name].as_f64().unwrap_or(0.0);
     let requests = number("requests");
-    ensure!(requests > 0.0, "no request succeeded: {said}");
+    ensure!(requests > 0.0, "no request succeeded: {output}");
     let requests_per_second = requests / number("seconds").max(1e-9);
     Ok(Cost {
         requests_per_second,
@@ -352,15 +352,15 @@ fn markdown(sizes: &[Size]) -> String {
     let Some(first) = sizes.first() else { return text };
     row("", &|of| format!("{} objects", of.objects));
     row("\n|---|", &|_| "---:".to_owned());
-    for (place, case) in cases(first.objects).iter().enumerate() {
+    for (index, case) in cases(first.objects).iter().enumerate() {
         for (title, figure) in [("p50 ms", (|cost| cost.p50_ms) as Figure), ("CPU ms", |cost| cost.cpu_ms)] {
             row(&format!("\n| {}: {title} |", case.name), &|size| {
-                let ratio = size.ratio(first, place, figure);
+                let ratio = size.ratio(first, index, figure);
                 let mark = if ratio > RATIO_MAX { "**" } else { "" };
-                format!("{:.3} ({mark}{ratio:.2}{mark})", size.median(place, figure))
+                format!("{:.3} ({mark}{ratio:.2}{mark})", size.median(index, figure))
             });
         }
-        let disk_read_kib = |size: &Size| size.median(place, |cost| cost.disk_read_kib);
+        let disk_read_kib = |size: &Size| size.median(index, |cost| cost.disk_read_kib);
         if sizes.iter().any(|size| disk_read_kib(size) >= DISK_READ_KIB_SHOWN_MIN) {
             row(&format!("\n| {}: read from the disk, KiB |", case.name), &|size| format!("{:.1}", disk_read_kib(size)));
         }
@@ -383,13 +383,13 @@ fn as_json(size: &Size) -> serde_json::Value {
     let cases = cases(size.objects);
     json!({
         "objects": size.objects,
-        "costs": cases.iter().enumerate().map(|(place, case)| json!({
+        "costs": cases.iter().enumerate().map(|(index, case)| json!({
             "name": case.name,
-            "requests_per_second": size.median(place, |cost| cost.requests_per_second),
-            "p50_ms": size.median(place, |cost| cost.p50_ms),
-            "p99_ms": size.median(place, |cost| cost.p99_ms),
-            "cpu_ms": size.median(place, |cost| cost.cpu_ms),
-            "disk_read_kib": size.median(place, |cost| cost.disk_read_kib),
+            "requests_per_second": size.median(index, |cost| cost.requests_per_second),
+            "p50_ms": size.median(index, |cost| cost.p50_ms),
+            "p99_ms": size.median(index, |cost| cost.p99_ms),
+            "cpu_ms": size.median(index, |cost| cost.cpu_ms),
+            "disk_read_kib": size.median(index, |cost| cost.disk_read_kib),
         })).collect::<Vec<_>>(),
         "start_ms": size.start_ms,
         "start_after_load_ms": size.start_after_load_ms,

@@ -1,4 +1,4 @@
-//! The AWS command line, versions 1 and 2: the lines of `docs/tools/aws-cli.md`, among them `sync`, `cp`, `mv`, `presign`, `ls`, `rm`.
+//! Runs the commands of `docs/tools/aws-cli.md` with AWS CLI 1 and 2.
 
 use std::path::Path;
 
@@ -22,7 +22,7 @@ pub fn second(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     with_one_scheme(context, Scheme::Https, |suite| scenarios(suite, &AWS_CLI_2))
 }
 
-/// How every command begins.
+/// The prefix of every command.
 const AWS: &str = "aws --endpoint-url \"$ENDPOINT\"";
 
 fn scenarios(suite: &mut Suite<'_, '_>, tool: &Tool) -> anyhow::Result<()> {
@@ -33,20 +33,20 @@ fn scenarios(suite: &mut Suite<'_, '_>, tool: &Tool) -> anyhow::Result<()> {
     let file_count = tree::files(&photos)?.len();
     std::fs::hard_link(photos.join(MEDIUM), suite.scratch.join("film.mp4"))?;
 
-    suite.check("makes a bucket", |suite| page.run(suite, "make").map(drop))?;
-    suite.check("syncs a tree up", |suite| {
+    suite.check("creates a bucket", |suite| page.run(suite, "make").map(drop))?;
+    suite.check("uploads a tree", |suite| {
         let done = page.run(suite, "sync up")?;
         ensure!(done.lines().count() >= file_count, "{} lines for {file_count} files", done.lines().count());
         Ok(())
     })?;
-    suite.check("has nothing to do the second time", |suite| nothing(&page.run(suite, "sync up")?))?;
-    suite.check("syncs the tree down, byte for byte", |suite| {
+    suite.check("transfers nothing in a second upload", |suite| expect_no_output(&page.run(suite, "sync up")?))?;
+    suite.check("downloads an identical tree", |suite| {
         page.run(suite, "sync down")?;
         tree::same(&photos, &restored)
     })?;
-    suite.check("has nothing to do that way either", |suite| nothing(&page.run(suite, "sync down")?))?;
-    suite.check("finds what it has by exact times, too", |suite| nothing(&page.run(suite, "sync exactly")?))?;
-    suite.check("syncs what changed and what is gone, and no more", |suite| {
+    suite.check("transfers nothing in a second download", |suite| expect_no_output(&page.run(suite, "sync down")?))?;
+    suite.check("transfers nothing with exact timestamps", |suite| expect_no_output(&page.run(suite, "sync exactly")?))?;
+    suite.check("syncs only changed and deleted files", |suite| {
         tree::write_file(&photos.join("odd/a b"), 1234, &mut Random(7))?;
         std::fs::remove_file(photos.join("odd/plus+sign"))?;
         let done = page.run(suite, "sync changes")?;
@@ -56,7 +56,7 @@ fn scenarios(suite: &mut Suite<'_, '_>, tool: &Tool) -> anyhow::Result<()> {
             done.len() == 2
                 && done.contains(&"delete: s3://first/photos/odd/plus+sign")
                 && done.iter().any(|line| line.starts_with("upload: ")),
-            "it did {done:?}"
+            "unexpected actions: {done:?}"
         );
         page.run(suite, "sync changes down")?;
         tree::same(&photos, &restored)
@@ -83,39 +83,39 @@ fn scenarios(suite: &mut Suite<'_, '_>, tool: &Tool) -> anyhow::Result<()> {
         let mut missing = page.shell(suite, &format!("{AWS} s3 ls s3://first"));
         suite.fails_with(&mut missing, "NoSuchBucket")
     })?;
-    suite.check("every line of its page was run", |_| page.was_run())
+    suite.check("every block of its page was run", |_| page.was_run())
 }
 
-/// Single files: up, down, by pipe, copied and moved within the service.
+/// Uploads, downloads, pipes, and server-side copies and moves of single files.
 fn files(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<()> {
     let film = suite.scratch.join("film.mp4");
-    let came_back = |back: &Path| -> anyhow::Result<()> {
-        ensure!(tree::same_bytes(&film, back)?, "{} has other bytes", back.display());
+    let check_download = |back: &Path| -> anyhow::Result<()> {
+        ensure!(tree::same_bytes(&film, back)?, "{} has different contents", back.display());
         Ok(std::fs::remove_file(back)?)
     };
-    suite.check("copies a large file up and down", |suite| {
+    suite.check("uploads and downloads a large file", |suite| {
         page.run(suite, "copy")?;
-        came_back(&suite.scratch.join("back.mp4"))
+        check_download(&suite.scratch.join("back.mp4"))
     })?;
     suite.check("copies from and to a pipe", |suite| {
         page.run(suite, "pipe")?;
-        came_back(&suite.scratch.join("piped.mp4"))
+        check_download(&suite.scratch.join("piped.mp4"))
     })?;
-    suite.check("copies and moves within the service", |suite| {
+    suite.check("copies and moves on the server", |suite| {
         page.run(suite, "copy and move")?;
         let mut get = page.shell(suite, &format!("{AWS} s3 cp --no-progress 's3://first/moved here' moved.mp4"));
         suite.output(&mut get)?;
         let mut left = page.shell(suite, &format!("{AWS} s3 ls s3://first/copied/here"));
         ensure!(suite.output(&mut left).is_err(), "what was moved is still there");
-        came_back(&suite.scratch.join("moved.mp4"))
+        check_download(&suite.scratch.join("moved.mp4"))
     })?;
-    suite.check("keeps what is said of an object", |suite| {
-        let said = page.run(suite, "describe")?;
+    suite.check("keeps an object's metadata", |suite| {
+        let output = page.run(suite, "describe")?;
         let expected = format!("video/mp4\tno-cache\ttest\tmore\t{}", suite.size.medium_bytes);
-        ensure!(said.lines().last() == Some(expected.as_str()), "it says {:?}", said.lines().last());
+        ensure!(output.lines().last() == Some(expected.as_str()), "unexpected output: {:?}", output.lines().last());
         Ok(())
     })?;
-    suite.check("says plainly what is not there", |suite| {
+    suite.check("reports missing objects and buckets", |suite| {
         let mut missing = page.shell(suite, &format!("{AWS} s3 cp s3://first/missing back.mp4"));
         suite.fails_with(&mut missing, "404")?;
         let mut missing = page.shell(suite, &format!("{AWS} s3 ls s3://no-such-bucket"));
@@ -123,38 +123,38 @@ fn files(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<()> {
     })
 }
 
-/// URLs that open an object to whoever has them.
+/// Presigned URLs.
 fn presigned(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<()> {
-    suite.check("signs a URL that plain HTTP can fetch", |suite| {
+    suite.check("presigns a URL that a plain HTTP client can fetch", |suite| {
         let url = page.run(suite, "share")?;
         let (status, fetched) = plain::fetch(suite, url.trim())?;
         ensure!(
             status == "200" && tree::same_bytes(&suite.scratch.join("film.mp4"), &fetched)?,
-            "status {status}, or other bytes"
+            "status {status}, or different contents"
         );
         for name in ["odd/a b", "odd/100%", "odd/caf\u{e9}", "odd/amper&sand", "odd/hash#tag"] {
             let mut sign = page.shell(suite, &format!("{AWS} s3 presign 's3://first/photos/{name}'"));
             let url = suite.output(&mut sign)?;
             let (status, fetched) = plain::fetch(suite, url.trim())?;
             ensure!(status == "200", "{name}: status {status}");
-            ensure!(tree::same_bytes(&suite.scratch.join("photos").join(name), &fetched)?, "{name}: other bytes");
+            ensure!(tree::same_bytes(&suite.scratch.join("photos").join(name), &fetched)?, "{name}: different contents");
         }
         Ok(())
     })?;
-    suite.check("signs a URL for that object only, and for a while", |suite| {
+    suite.check("presigns a URL that expires and is valid for one object", |suite| {
         let mut sign = page.shell(suite, &format!("{AWS} s3 presign s3://first/piped --expires-in 1"));
         let url = suite.output(&mut sign)?;
         let (forged, _) = plain::fetch(suite, &url.trim().replace("/piped?", "/described?"))?;
         ensure!(forged == "403", "another object: status {forged}");
         std::thread::sleep(std::time::Duration::from_millis(2500));
         let (late, _) = plain::fetch(suite, url.trim())?;
-        ensure!(late == "403", "after its time: status {late}");
+        ensure!(late == "403", "after expiry: status {late}");
         Ok(())
     })
 }
 
-/// A sync that had nothing to do says nothing.
-fn nothing(done: &str) -> anyhow::Result<()> {
+/// Checks that a sync printed no action.
+fn expect_no_output(done: &str) -> anyhow::Result<()> {
     ensure!(done.is_empty(), "it did {} things, the first: {}", done.lines().count(), done.lines().next().unwrap_or_default());
     Ok(())
 }

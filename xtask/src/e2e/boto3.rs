@@ -1,4 +1,4 @@
-//! boto3, by the Python tests in `tests/e2e`.
+//! Runs the boto3 tests in `tests/e2e`.
 
 use anyhow::{Context as _, bail};
 
@@ -45,8 +45,8 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reads the end of unittest's report: `Ran 3 tests in 0.1s`, and `OK` or `FAILED (failures=1, errors=1, skipped=1)`. A test that fails
-/// for several of its cases counts once for each there, so the failed are counted as the tests they are at most.
+/// Parses the end of unittest's report: `Ran 3 tests in 0.1s`, then `OK` or `FAILED (failures=1, errors=1, skipped=1)`. unittest
+/// counts each failed subtest, so failures are capped at the number of tests.
 fn unittest_counts(report: &str) -> Option<Counts> {
     let ran: u64 = report.lines().find_map(|line| line.strip_prefix("Ran ")?.split(' ').next()?.parse().ok())?;
     let verdict = report.lines().rev().find(|line| line.starts_with("OK") || line.starts_with("FAILED"))?;

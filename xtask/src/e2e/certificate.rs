@@ -1,24 +1,21 @@
-//! A certificate authority and a certificate for one test, as a person would get them from their own authority.
+//! Creates a private CA and a server certificate for one test.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 
-/// The files that were made.
+/// The paths of the PEM files.
 pub struct Made {
-    /// The authority's certificate, which clients must trust.
+    /// The CA certificate, which clients must trust.
     pub authority: PathBuf,
-    /// The service's certificate.
+    /// The server certificate.
     pub certificate: PathBuf,
-    /// The service's private key.
+    /// The server's private key.
     pub key: PathBuf,
 }
 
-/// Makes an authority and a certificate for `names` (host names and addresses) in `directory`.
-///
-/// # Errors
-/// Where a name is none or a file cannot be written.
+/// Creates a CA and a certificate for `names` (host names and IP addresses) in `directory`.
 pub fn make(directory: &Path, names: &[&str]) -> anyhow::Result<Made> {
     let authority_key = KeyPair::generate()?;
     let mut authority = CertificateParams::new(Vec::new())?;
@@ -33,13 +30,13 @@ pub fn make(directory: &Path, names: &[&str]) -> anyhow::Result<Made> {
     service.distinguished_name.push(DnType::CommonName, "Cairn test service");
     service.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     service.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    // Strict clients want the certificate to name the key that signed it.
+    // Strict clients require the authority key identifier.
     service.use_authority_key_identifier_extension = true;
     let certificate = service.signed_by(&key, &issuer)?;
 
     let write = |name: &str, text: String| -> anyhow::Result<PathBuf> {
         let path = directory.join(name);
-        std::fs::write(&path, text).with_context(|| format!("{} cannot be written", path.display()))?;
+        std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
         Ok(path)
     };
     Ok(Made {

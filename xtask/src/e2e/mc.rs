@@ -1,4 +1,4 @@
-//! mc, MinIO's client: the lines of `docs/tools/mc.md`, among them `mirror` both ways, `diff`, versions and `share`.
+//! Runs the commands of `docs/tools/mc.md` with mc, the MinIO client.
 
 use anyhow::{Context as _, ensure};
 
@@ -25,10 +25,10 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         page.run_for_scheme(suite, "trust")?;
         page.run(suite, "alias").map(drop)
     })?;
-    suite.check("makes a bucket", |suite| page.run(suite, "make").map(drop))?;
+    suite.check("creates a bucket", |suite| page.run(suite, "make").map(drop))?;
     files(suite, &page)?;
-    suite.check("mirrors a tree up", |suite| page.run(suite, "mirror up").map(drop))?;
-    suite.check("finds no difference", |suite| nothing(&page.run(suite, "diff")?))?;
+    suite.check("uploads a tree", |suite| page.run(suite, "mirror up").map(drop))?;
+    suite.check("finds no difference", |suite| expect_no_output(&page.run(suite, "diff")?))?;
     suite.check("lists every file, and the folders", |suite| {
         let listed = page.run(suite, "list")?;
         ensure!(listed.lines().count() == file_count, "{} lines for {file_count} files", listed.lines().count());
@@ -46,26 +46,26 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         ensure!(expected > 0 && found.lines().count() == expected, "{} lines for {expected} files", found.lines().count());
         Ok(())
     })?;
-    suite.check("mirrors the tree down, byte for byte", |suite| {
+    suite.check("downloads an identical tree", |suite| {
         page.run(suite, "mirror down")?;
         tree::same(&photos, &suite.scratch.join("restored"))
     })?;
-    suite.check("mirrors what changed and what is gone, and no more", |suite| {
+    suite.check("mirrors only changed and deleted files", |suite| {
         tree::write_file(&photos.join("odd/a b"), 1234, &mut Random(7))?;
         std::fs::remove_file(photos.join("odd/plus+sign"))?;
         let differing = page.run(suite, "diff")?;
         ensure!(differing.lines().count() == 2, "it sees {differing:?}");
         let done = page.run(suite, "mirror changes")?;
-        // It tells a removal as a copy of nothing.
+        // mc prints a removal as a copy with an empty source.
         let mut moved: Vec<&str> = done.lines().filter(|line| line.starts_with('`')).collect();
         moved.sort_unstable();
         ensure!(
             moved.len() == 2
                 && moved.iter().any(|line| line.ends_with("photos/odd/a b` -> `cairn/archive/photos/odd/a b`"))
                 && moved.contains(&"`` -> `cairn/archive/photos/odd/plus+sign`"),
-            "it did {moved:?}"
+            "unexpected actions: {moved:?}"
         );
-        nothing(&page.run(suite, "diff")?)?;
+        expect_no_output(&page.run(suite, "diff")?)?;
         page.run(suite, "mirror down again")?;
         tree::same(&photos, &suite.scratch.join("restored"))
     })?;
@@ -78,55 +78,55 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let mut missing = page.shell(suite, "mc ls cairn/archive");
         suite.fails_with(&mut missing, "does not exist")
     })?;
-    suite.check("every line of its page was run", |_| page.was_run())
+    suite.check("every block of its page was run", |_| page.was_run())
 }
 
-/// One large file: up, down, by pipe, and what is said of it.
+/// Uploads, downloads, pipes, metadata and presigned URLs of one large file.
 fn files(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<()> {
     let film = suite.scratch.join("film.mp4");
-    suite.check("copies a large file up and down", |suite| {
+    suite.check("uploads and downloads a large file", |suite| {
         page.run(suite, "copy")?;
         let back = suite.scratch.join("back.mp4");
-        ensure!(tree::same_bytes(&film, &back)?, "other bytes came back");
+        ensure!(tree::same_bytes(&film, &back)?, "the downloaded contents differ");
         Ok(std::fs::remove_file(back)?)
     })?;
-    suite.check("stores from a pipe and reads to one", |suite| {
+    suite.check("uploads from and downloads to a pipe", |suite| {
         page.run(suite, "pipe")?;
         let back = suite.scratch.join("piped.mp4");
-        ensure!(tree::same_bytes(&film, &back)?, "other bytes came back");
+        ensure!(tree::same_bytes(&film, &back)?, "the downloaded contents differ");
         Ok(std::fs::remove_file(back)?)
     })?;
-    suite.check("says what is stored", |suite| {
-        let said = page.run(suite, "stat")?;
+    suite.check("shows an object's metadata", |suite| {
+        let output = page.run(suite, "stat")?;
         let length = format!("\"size\":{}", suite.size.medium_bytes);
         for expected in [length.as_str(), "\"Content-Type\":\"video/mp4\"", "\"X-Amz-Meta-Of\":\"test\""] {
-            ensure!(said.contains(expected), "it says nothing of {expected}: {said}");
+            ensure!(output.contains(expected), "the output lacks {expected}: {output}");
         }
         Ok(())
     })?;
-    suite.check("shares a file with whoever has the URL", |suite| {
-        let said = page.run(suite, "share")?;
-        let url = said.lines().find_map(|line| line.strip_prefix("Share: ")).context("it gave no URL")?;
+    suite.check("presigns a URL", |suite| {
+        let output = page.run(suite, "share")?;
+        let url = output.lines().find_map(|line| line.strip_prefix("Share: ")).context("it gave no URL")?;
         let (status, fetched) = plain::fetch(suite, url)?;
-        ensure!(status == "200" && tree::same_bytes(&film, &fetched)?, "status {status}, or other bytes");
+        ensure!(status == "200" && tree::same_bytes(&film, &fetched)?, "status {status}, or different contents");
         let (forged, _) = plain::fetch(suite, &url.replace("/film.mp4?", "/piped.mp4?"))?;
         ensure!(forged == "403", "another object: status {forged}");
         Ok(())
     })
 }
 
-/// A bucket that keeps versions.
+/// A versioned bucket.
 fn versions(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<()> {
     suite.check("keeps versions", |suite| {
         let enabled = page.run(suite, "versions on")?;
-        ensure!(enabled.contains("versioning is enabled"), "it says {enabled:?}");
+        ensure!(enabled.contains("versioning is enabled"), "unexpected output: {enabled:?}");
         page.run(suite, "two versions")?;
         let listed = page.run(suite, "list versions")?;
         let of_kind = |kind: &str| listed.lines().filter(|line| line.contains(kind)).count();
         ensure!((of_kind("PUT"), of_kind("DEL")) == (2, 1), "it lists {listed}");
         Ok(())
     })?;
-    suite.check("reads an old version, and brings it back", |suite| {
+    suite.check("reads an old version and undoes a delete", |suite| {
         let listed = page.run(suite, "list versions")?;
         let oldest = listed.lines().rfind(|line| line.contains("PUT")).context("no version")?;
         let id = oldest.split(' ').rfind(|word| word.len() > 20).context("no version id")?;
@@ -141,12 +141,12 @@ fn versions(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<()> {
     })?;
     suite.check("removes every version", |suite| {
         page.run(suite, "remove versions")?;
-        nothing(&page.run(suite, "list versions")?)
+        expect_no_output(&page.run(suite, "list versions")?)
     })
 }
 
-/// Nothing was said.
-fn nothing(said: &str) -> anyhow::Result<()> {
-    ensure!(said.trim().is_empty(), "it says {said:?}");
+/// Checks that a command printed nothing.
+fn expect_no_output(output: &str) -> anyhow::Result<()> {
+    ensure!(output.trim().is_empty(), "unexpected output: {output:?}");
     Ok(())
 }

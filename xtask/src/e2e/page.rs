@@ -1,8 +1,9 @@
-//! A page of `docs/tools`, whose command lines the scenarios run: what stands there is what is tested.
+//! Runs the shell blocks of a page in `docs/tools`, so that the tests execute exactly what the page shows.
 //!
-//! A block is run by `sh -eu` in the scratch directory, where the page's files are, with the tool first in the path and the variables that
-//! [docs/tools/README.md] tells users to set, and no other: `ENDPOINT`, `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, and over HTTPS `CA`.
-//! The page's block `settings` goes before each of the others; what a block has for one scheme alone says so in its name (`… over https`).
+//! A block runs under `sh -eu` in the scratch directory, with the tool first in `PATH`. It gets the variables that
+//! docs/tools/README.md tells users to set: `ENDPOINT`, `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, and for HTTPS `CA`. The
+//! block `settings` is prepended to every other block. A block for one scheme has a name that ends in `over http` or `over
+//! https`.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -15,37 +16,31 @@ use super::Suite;
 use super::service::{Keys, Scheme};
 use crate::pages::{self, Block, DIRECTORY, Kind};
 
-/// What goes before each block.
+/// The block that is prepended to every other block.
 const SETTINGS: &str = "settings";
 
-/// A page and the tool it is about.
+/// A page and its tool.
 pub struct Page {
     name: &'static str,
     blocks: Vec<Block>,
     /// The directory of the tool's program.
     path: PathBuf,
-    /// The scheme's name after ` over `.
+    /// Selects the blocks whose names end in `over SCHEME`.
     scheme: Scheme,
     ran: RefCell<BTreeSet<String>>,
 }
 
 impl Page {
-    /// Reads a page, by its name in `docs/tools`; the tool's program is `program`.
-    ///
-    /// # Errors
-    /// Where it cannot be read.
+    /// Reads the page `name` in `docs/tools`. `program` is the path of the tool.
     pub fn open(suite: &Suite<'_, '_>, name: &'static str, program: &Path) -> anyhow::Result<Self> {
         let path = suite.context.workspace.root().join(DIRECTORY).join(name);
-        let text = std::fs::read_to_string(&path).with_context(|| format!("{} cannot be read", path.display()))?;
+        let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
         let blocks = pages::blocks(&text).map_err(|(line, what)| anyhow!("{DIRECTORY}{name}:{line}: {what}"))?;
         let path = program.parent().unwrap_or(Path::new("/")).to_path_buf();
         Ok(Self { name, blocks, path, scheme: suite.service.scheme(), ran: RefCell::default() })
     }
 
     /// The command that runs a block.
-    ///
-    /// # Errors
-    /// Where the page has no such block.
     pub fn command(&self, suite: &Suite<'_, '_>, name: &str) -> anyhow::Result<Command> {
         let block = self.block(name).with_context(|| format!("{DIRECTORY}{} has no block {name:?}", self.name))?;
         let command = self.shell(suite, &block.text);
@@ -53,7 +48,7 @@ impl Page {
         Ok(command)
     }
 
-    /// A command for lines that are on no page, with the page's settings.
+    /// A command for shell code that is not on the page, with the page's settings.
     pub fn shell(&self, suite: &Suite<'_, '_>, lines: &str) -> Command {
         let mut script = String::new();
         for settings in [SETTINGS.to_owned(), format!("{SETTINGS} over {}", self.scheme)] {
@@ -78,28 +73,19 @@ impl Page {
         command
     }
 
-    /// Runs a block and gives what it wrote to standard output.
-    ///
-    /// # Errors
-    /// Where there is no such block, or a line of it fails.
+    /// Runs a block and returns its standard output.
     pub fn run(&self, suite: &mut Suite<'_, '_>, name: &str) -> anyhow::Result<String> {
         let mut command = self.command(suite, name)?;
         suite.output(&mut command)
     }
 
-    /// Runs a block of this scheme, where the page has one for it.
-    ///
-    /// # Errors
-    /// Where a line of it fails.
+    /// Runs the variant of a block for the current scheme, if the page has one.
     pub fn run_for_scheme(&self, suite: &mut Suite<'_, '_>, name: &str) -> anyhow::Result<()> {
         let name = format!("{name} over {}", self.scheme);
         if self.block(&name).is_some() { self.run(suite, &name).map(drop) } else { Ok(()) }
     }
 
-    /// Every block of the page that is for this scheme must have been run.
-    ///
-    /// # Errors
-    /// Where one was not.
+    /// Fails unless every block for the current scheme has been run.
     pub fn was_run(&self) -> anyhow::Result<()> {
         let ran = self.ran.borrow();
         let other = match self.scheme {
@@ -112,7 +98,7 @@ impl Page {
             .filter_map(|block| if let Kind::Run(name) = &block.kind { Some(name.as_str()) } else { None })
             .filter(|name| !ran.contains(*name) && !name.ends_with(&format!(" over {other}")))
             .collect();
-        ensure!(left.is_empty(), "nothing has run {left:?} of {DIRECTORY}{}", self.name);
+        ensure!(left.is_empty(), "no scenario ran the blocks {left:?} of {DIRECTORY}{}", self.name);
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! A client that knows nothing of S3, for URLs that open an object to whoever has them.
+//! A plain HTTP client without S3 support, for testing presigned URLs.
 
 use std::path::PathBuf;
 
@@ -8,13 +8,10 @@ use super::Suite;
 use super::service::Scheme;
 use crate::provision::{AWS_CLI_1, Tool};
 
-/// The tool whose Python fetches; any would do.
+/// The client runs on this tool's Python. Any Python would work.
 pub const NEEDS: &Tool = &AWS_CLI_1;
 
-/// Fetches a URL; gives the status, and the file that holds the body.
-///
-/// # Errors
-/// Where there is no answer.
+/// Fetches a URL. Returns the status code and the file that holds the body.
 pub fn fetch(suite: &mut Suite<'_, '_>, url: &str) -> anyhow::Result<(String, PathBuf)> {
     let body = suite.scratch.join("fetched");
     let workspace = suite.context.workspace;

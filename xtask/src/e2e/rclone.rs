@@ -1,4 +1,4 @@
-//! rclone: the lines of `docs/tools/rclone.md`, among them `sync` and `check --download`, with the defaults of its provider `Other`.
+//! Runs the commands of `docs/tools/rclone.md` with rclone's defaults for the provider `Other`.
 
 use std::path::Path;
 
@@ -16,10 +16,10 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     with_one_scheme(context, Scheme::Http, scenarios)
 }
 
-/// What a sync would do, one line a file.
+/// The changes that a sync would make, one line per file.
 fn differences(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<Vec<String>> {
-    let said = page.run(suite, "differences")?;
-    let mut lines: Vec<String> = said.lines().filter(|line| !line.starts_with("= ")).map(str::to_owned).collect();
+    let output = page.run(suite, "differences")?;
+    let mut lines: Vec<String> = output.lines().filter(|line| !line.starts_with("= ")).map(str::to_owned).collect();
     lines.sort_unstable();
     Ok(lines)
 }
@@ -32,21 +32,21 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let file_count = tree::files(&photos)?.len();
     std::fs::hard_link(photos.join(MEDIUM), suite.scratch.join("film.mp4"))?;
 
-    suite.check("makes a bucket", |suite| page.run(suite, "make").map(drop))?;
-    suite.check("syncs a tree up", |suite| page.run(suite, "sync up").map(drop))?;
-    suite.check("finds every byte again by downloading", |suite| page.run(suite, "check every byte").map(drop))?;
-    suite.check("finds every checksum right", |suite| page.run(suite, "check").map(drop))?;
-    suite.check("has nothing to do the second time", |suite| {
+    suite.check("creates a bucket", |suite| page.run(suite, "make").map(drop))?;
+    suite.check("uploads a tree", |suite| page.run(suite, "sync up").map(drop))?;
+    suite.check("verifies the contents by download", |suite| page.run(suite, "check every byte").map(drop))?;
+    suite.check("verifies the checksums", |suite| page.run(suite, "check").map(drop))?;
+    suite.check("transfers nothing in a second upload", |suite| {
         let differences = differences(suite, &page)?;
         ensure!(differences.is_empty(), "it would do {differences:?}");
         Ok(())
     })?;
-    suite.check("syncs the tree down, byte for byte", |suite| {
+    suite.check("downloads an identical tree", |suite| {
         page.run(suite, "sync down")?;
         tree::same(&photos, &restored)
     })?;
     std::fs::remove_dir_all(&restored)?;
-    suite.check("syncs what changed and what is gone, and no more", |suite| {
+    suite.check("syncs only changed and deleted files", |suite| {
         tree::write_file(&photos.join("odd/a b"), 4321, &mut Random(8))?;
         std::fs::remove_file(photos.join("odd/plus+sign"))?;
         let differences = differences(suite, &page)?;
@@ -56,12 +56,12 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     })?;
     suite.check("lists every file", |suite| {
         let listed = page.run(suite, "list")?;
-        // A name may hold no line break, so lines are files.
+        // No test file has a line break in its name, so each line is one file.
         ensure!(listed.lines().count() == file_count - 1, "{} lines for {} files", listed.lines().count(), file_count - 1);
         Ok(())
     })?;
     pieces(suite, &page)?;
-    suite.check("moves a tree within the service", |suite| {
+    suite.check("moves a tree on the server", |suite| {
         page.run(suite, "move")?;
         let mut check = page.shell(suite, "rclone check --download photos/odd 'cairn:second/moved odd'");
         suite.output(&mut check)?;
@@ -77,26 +77,26 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         ensure!(!buckets.contains("second"), "the bucket is still there");
         Ok(())
     })?;
-    suite.check("every line of its page was run", |_| page.was_run())
+    suite.check("every block of its page was run", |_| page.was_run())
 }
 
-/// One large file in parts and by pipe.
+/// Multipart uploads, copies and pipes of one large file.
 fn pieces(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<()> {
     let film = suite.scratch.join("film.mp4");
-    let came_back = |back: &Path| -> anyhow::Result<()> {
-        ensure!(tree::same_bytes(&film, back)?, "{} has other bytes", back.display());
+    let check_download = |back: &Path| -> anyhow::Result<()> {
+        ensure!(tree::same_bytes(&film, back)?, "{} has different contents", back.display());
         Ok(std::fs::remove_file(back)?)
     };
     suite.check("copies a large file in parts", |suite| {
         page.run(suite, "in parts")?;
-        came_back(&suite.scratch.join("back.mp4"))
+        check_download(&suite.scratch.join("back.mp4"))
     })?;
-    suite.check("copies in parts within the service", |suite| {
+    suite.check("copies in parts on the server", |suite| {
         page.run(suite, "copy within")?;
-        came_back(&suite.scratch.join("copied.mp4"))
+        check_download(&suite.scratch.join("copied.mp4"))
     })?;
-    suite.check("stores from a pipe and reads to one", |suite| {
+    suite.check("uploads from and downloads to a pipe", |suite| {
         page.run(suite, "pipe")?;
-        came_back(&suite.scratch.join("piped.mp4"))
+        check_download(&suite.scratch.join("piped.mp4"))
     })
 }

@@ -1,5 +1,4 @@
-//! restic: the lines of `docs/tools/restic.md` (`init`, `backup`, `check --read-data`, `restore`, `forget --prune`), of a tree of files and
-//! of a PostgreSQL dump.
+//! Runs the commands of `docs/tools/restic.md` on a directory tree and on a PostgreSQL dump.
 
 use anyhow::{Context as _, ensure};
 
@@ -15,7 +14,7 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     with_one_scheme(context, Scheme::Https, scenarios)
 }
 
-/// Backs the tree up, and gives the summary.
+/// Backs up the tree and returns restic's summary.
 fn backup(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<serde_json::Value> {
     let lines = page.run(suite, "backup")?;
     let summary = lines.lines().find(|line| line.contains("\"summary\"")).context("the backup gave no summary")?;
@@ -29,8 +28,8 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let file_count = tree::files(&photos)?.len();
     let number = |summary: &serde_json::Value, name: &str| summary.get(name).and_then(serde_json::Value::as_u64);
 
-    // restic makes the bucket as well.
-    suite.check("makes a repository", |suite| page.run(suite, "init").map(drop))?;
+    // restic also creates the bucket.
+    suite.check("creates a repository", |suite| page.run(suite, "init").map(drop))?;
     suite.check("backs up a tree", |suite| {
         let summary = backup(suite, &page)?;
         ensure!(number(&summary, "files_new") == Some(file_count as u64), "{summary} for {file_count} files");
@@ -42,13 +41,13 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         ensure!((number(&summary, "files_new"), number(&summary, "files_changed")) == (Some(0), Some(1)), "{summary}");
         Ok(())
     })?;
-    suite.check("finds every byte of the repository sound", |suite| page.run(suite, "check").map(drop))?;
+    suite.check("verifies all data of the repository", |suite| page.run(suite, "check").map(drop))?;
     suite.check("restores the tree, byte for byte", |suite| {
         page.run(suite, "restore")?;
         let restored = suite.scratch.join("restored");
         tree::same(&photos, &restored)?;
-        // At full size the disk is to hold no more than it must.
-        std::fs::remove_dir_all(&restored).context("what was restored cannot be removed")
+        // Free the disk space, which matters at full size.
+        std::fs::remove_dir_all(&restored).context("cannot remove the restored tree")
     })?;
     suite.check("backs up and restores a PostgreSQL dump, byte for byte", |suite| {
         let dump = suite.scratch.join("dump.sql");
@@ -56,14 +55,14 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         postgresql::dump(suite, rows, &dump)?;
         page.run(suite, "backup of a dump")?;
         page.run(suite, "restore of a dump")?;
-        ensure!(tree::same_bytes(&dump, &suite.scratch.join("back.sql"))?, "other bytes came back");
+        ensure!(tree::same_bytes(&dump, &suite.scratch.join("back.sql"))?, "the downloaded contents differ");
         Ok(())
     })?;
-    suite.check("forgets, prunes, and is sound afterwards", |suite| {
+    suite.check("forgets, prunes, and passes the check afterwards", |suite| {
         page.run(suite, "forget")?;
         page.run(suite, "check")?;
         let snapshots: serde_json::Value = serde_json::from_str(&page.run(suite, "snapshots")?)?;
-        // One of the tree, one of the dump.
+        // One snapshot of the tree and one of the dump.
         ensure!(snapshots.as_array().is_some_and(|all| all.len() == 2), "{snapshots}");
         Ok(())
     })?;
@@ -72,5 +71,5 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         ensure!(locks.trim().is_empty(), "locks: {locks}");
         Ok(())
     })?;
-    suite.check("every line of its page was run", |_| page.was_run())
+    suite.check("every block of its page was run", |_| page.was_run())
 }

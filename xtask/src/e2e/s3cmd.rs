@@ -1,4 +1,4 @@
-//! s3cmd: the lines of `docs/tools/s3cmd.md`, among them `sync` both ways, `put` in parts and `signurl`.
+//! Runs the commands of `docs/tools/s3cmd.md`.
 
 use anyhow::ensure;
 
@@ -18,20 +18,20 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let page = Page::open(suite, "s3cmd.md", &S3CMD.program(&suite.context.workspace.tools()))?;
     let photos = suite.directory("photos")?;
     tree::write(&photos, suite.size, 5)?;
-    // It stores a control character as a question mark, and says so.
+    // s3cmd replaces control characters in names with question marks.
     std::fs::remove_file(photos.join("odd/tab\there"))?;
     std::fs::remove_dir_all(photos.join("odd directories/tab\there d"))?;
     let file_count = tree::files(&photos)?.len();
     std::fs::hard_link(photos.join(MEDIUM), suite.scratch.join("film.mp4"))?;
 
-    suite.check("makes a bucket", |suite| page.run(suite, "make").map(drop))?;
+    suite.check("creates a bucket", |suite| page.run(suite, "make").map(drop))?;
     files(suite, &page)?;
-    suite.check("syncs a tree up", |suite| {
+    suite.check("uploads a tree", |suite| {
         let done = page.run(suite, "sync up")?;
         ensure!(lines(&done, "upload: ") == file_count, "{} uploads for {file_count} files", lines(&done, "upload: "));
         Ok(())
     })?;
-    suite.check("has nothing to do the second time", |suite| nothing(&page.run(suite, "sync up")?))?;
+    suite.check("transfers nothing in a second upload", |suite| expect_no_output(&page.run(suite, "sync up")?))?;
     suite.check("lists every file, and the folders", |suite| {
         let listed = page.run(suite, "list all")?;
         ensure!(listed.lines().count() == file_count, "{} lines for {file_count} files", listed.lines().count());
@@ -48,16 +48,16 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         ensure!(used == [total.to_string(), file_count.to_string()], "it counts {used:?}");
         Ok(())
     })?;
-    suite.check("syncs the tree down, byte for byte", |suite| {
+    suite.check("downloads an identical tree", |suite| {
         page.run(suite, "sync down")?;
         tree::same(&photos, &suite.scratch.join("restored"))
     })?;
-    suite.check("has nothing to do that way either", |suite| nothing(&page.run(suite, "sync down")?))?;
-    suite.check("syncs what changed and what is gone, and no more", |suite| {
+    suite.check("transfers nothing in a second download", |suite| expect_no_output(&page.run(suite, "sync down")?))?;
+    suite.check("syncs only changed and deleted files", |suite| {
         tree::write_file(&photos.join("odd/a b"), 1234, &mut Random(7))?;
         std::fs::remove_file(photos.join("odd/plus+sign"))?;
         let done = page.run(suite, "sync changes")?;
-        ensure!((lines(&done, "upload: "), lines(&done, "delete: ")) == (1, 1), "it did {done}");
+        ensure!((lines(&done, "upload: "), lines(&done, "delete: ")) == (1, 1), "unexpected actions: {done}");
         page.run(suite, "sync changes down")?;
         tree::same(&photos, &suite.scratch.join("restored"))
     })?;
@@ -69,44 +69,47 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let mut missing = page.shell(suite, "s3cmd ls s3://archive");
         suite.fails_with(&mut missing, "NoSuchBucket")
     })?;
-    suite.check("every line of its page was run", |_| page.was_run())
+    suite.check("every block of its page was run", |_| page.was_run())
 }
 
-/// One large file: in parts, copied and moved within the service, described, shared.
+/// Multipart upload, server-side copy and move, metadata and presigned URLs of one large file.
 fn files(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<()> {
     let film = suite.scratch.join("film.mp4");
     let length = suite.size.medium_bytes;
     suite.check("stores a large file in parts, and gets it back", |suite| {
         page.run(suite, "put")?;
         let back = suite.scratch.join("back.mp4");
-        ensure!(tree::same_bytes(&film, &back)?, "other bytes came back");
+        ensure!(tree::same_bytes(&film, &back)?, "the downloaded contents differ");
         std::fs::remove_file(back)?;
-        let said = page.run(suite, "info")?;
-        let words: Vec<&str> = said.split_whitespace().collect();
+        let output = page.run(suite, "info")?;
+        let words: Vec<&str> = output.split_whitespace().collect();
         let says = |expected: &[&str]| words.windows(expected.len()).any(|window| window == expected);
-        ensure!(says(&["File", "size:", &length.to_string()]) && says(&["MIME", "type:", "video/mp4"]), "it says {said}");
-        // 15 MiB a part is its default.
+        ensure!(
+            says(&["File", "size:", &length.to_string()]) && says(&["MIME", "type:", "video/mp4"]),
+            "unexpected output: {output}"
+        );
+        // s3cmd's default part size is 15 MiB.
         let parts = length.div_ceil(15 * 1024 * 1024);
         let mut uploaded = page.shell(suite, "s3cmd --debug info s3://archive/film.mp4 2>&1 | grep -i etag");
         let uploaded = suite.output(&mut uploaded)?;
         ensure!(uploaded.contains(&format!("-{parts}\"")), "it is not of {parts} parts: {uploaded}");
         Ok(())
     })?;
-    suite.check("copies and moves within the service", |suite| {
+    suite.check("copies and moves on the server", |suite| {
         page.run(suite, "copy and move")?;
         let mut get = page.shell(suite, "s3cmd get s3://archive/moved.mp4 moved.mp4");
         suite.output(&mut get)?;
         let back = suite.scratch.join("moved.mp4");
-        ensure!(tree::same_bytes(&film, &back)?, "other bytes came back");
+        ensure!(tree::same_bytes(&film, &back)?, "the downloaded contents differ");
         std::fs::remove_file(back)?;
         let mut left = page.shell(suite, "s3cmd ls s3://archive/copied.mp4");
-        nothing(&suite.output(&mut left)?)
+        expect_no_output(&suite.output(&mut left)?)
     })?;
-    suite.check("signs a URL for a while", |suite| {
+    suite.check("presigns a URL", |suite| {
         let url = page.run(suite, &format!("share over {}", suite.service.scheme()))?;
         let url = url.trim();
         let (status, fetched) = plain::fetch(suite, url)?;
-        ensure!(status == "200" && tree::same_bytes(&film, &fetched)?, "status {status}, or other bytes");
+        ensure!(status == "200" && tree::same_bytes(&film, &fetched)?, "status {status}, or different contents");
         let (forged, _) = plain::fetch(suite, &url.replace("/film.mp4?", "/moved.mp4?"))?;
         ensure!(forged == "403", "another object: status {forged}");
         Ok(())
@@ -118,13 +121,13 @@ fn files(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<()> {
     })
 }
 
-/// How many lines begin like this.
-fn lines(said: &str, start: &str) -> usize {
-    said.lines().filter(|line| line.starts_with(start)).count()
+/// The number of lines with this prefix.
+fn lines(output: &str, start: &str) -> usize {
+    output.lines().filter(|line| line.starts_with(start)).count()
 }
 
-/// No file was moved or removed.
-fn nothing(said: &str) -> anyhow::Result<()> {
-    ensure!(!said.contains(": "), "it did {said:?}");
+/// Checks that no file was transferred or removed.
+fn expect_no_output(output: &str) -> anyhow::Result<()> {
+    ensure!(!output.contains(": "), "unexpected actions: {output:?}");
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! The AWS SDKs for Go, Java and JavaScript, by the test programs in `tests/sdk`. Each stores a tree of files that this part made and
-//! brings it back, and the comparison byte for byte is made here.
+//! Runs the tests in `tests/sdk` for the AWS SDKs for Go, Java and JavaScript. Each also uploads and downloads a directory tree,
+//! which this module generates and compares.
 
 mod report;
 
@@ -68,7 +68,7 @@ pub fn java(context: &mut Context<'_>) -> anyhow::Result<Counts> {
 /// The SDK for JavaScript 3.
 pub fn javascript(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     with_one_scheme(context, Scheme::Https, |suite| {
-        // Modules are looked for beside the program and above it, so it runs from a place that has them beside it.
+        // Node resolves modules from the script's directory, so copy the scripts next to `node_modules`.
         let program = suite.directory("program")?;
         let workspace = suite.context.workspace;
         for file in files_below(&workspace.root().join("tests").join("sdk").join("javascript"))? {
@@ -87,7 +87,7 @@ pub fn javascript(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     })
 }
 
-/// Runs a test program over a tree of files, and counts its tests by its report.
+/// Runs a test program with a directory tree, and counts its tests from its report.
 fn run(suite: &mut Suite<'_, '_>, mut command: Command, count: fn(&str) -> Option<Counts>) -> anyhow::Result<()> {
     let (tree, back) = (suite.directory("tree")?, suite.directory("back")?);
     tree::write(&tree, suite.size, 6)?;
@@ -96,7 +96,7 @@ fn run(suite: &mut Suite<'_, '_>, mut command: Command, count: fn(&str) -> Optio
         .env("AWS_ACCESS_KEY_ID", Keys::ACCESS_KEY_ID)
         .env("AWS_SECRET_ACCESS_KEY", Keys::SECRET_ACCESS_KEY)
         .env("AWS_REGION", "us-east-1")
-        // Without it, an SDK that finds no key would ask the cloud that it is not in.
+        // Without this, an SDK that finds no key would query the EC2 metadata service.
         .env("AWS_EC2_METADATA_DISABLED", "true")
         .env("CAIRN_TEST_MEDIUM_BYTES", suite.size.medium_bytes.to_string())
         .env("CAIRN_TEST_TREE", &tree)
@@ -113,19 +113,19 @@ fn run(suite: &mut Suite<'_, '_>, mut command: Command, count: fn(&str) -> Optio
             suite.counts = suite.counts.and(counts);
         }
     }
-    suite.check("the tree that came back is the one that went up, byte for byte", |_| tree::same(&tree, &back))
+    suite.check("the downloaded tree is identical", |_| tree::same(&tree, &back))
 }
 
-/// The files below a directory, with their paths.
+/// The full paths of the files below a directory.
 fn files_below(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(tree::files(directory)?.into_keys().map(|path| directory.join(path)).collect())
 }
 
-/// A program where the machine has it: its tests are started with another path.
+/// Finds a program in this tool's `PATH`. The tests run with a different `PATH`.
 fn in_path(program: &str) -> anyhow::Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
         .map(|directory| directory.join(program))
         .find(|candidate| candidate.is_file())
-        .with_context(|| format!("{program} is not there"))
+        .with_context(|| format!("{program} is not on PATH"))
 }

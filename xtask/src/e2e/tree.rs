@@ -1,5 +1,5 @@
-//! Trees of files for tools to move: deterministic, with what trips tools and services (many small files, empty ones, odd names, names
-//! that are prefixes of others, deep paths, one big file), and their comparison byte for byte.
+//! Generates and compares deterministic directory trees. They contain what tools and servers often get wrong: many small files,
+//! empty files, odd names, names that are prefixes of others, deep paths and one big file.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,12 +11,12 @@ use anyhow::{Context as _, bail};
 
 use super::Size;
 
-/// The path in the tree of the file that goes up and comes back once.
+/// The file that is uploaded and downloaded once.
 pub const BIG: &str = "big/one big file.bin";
-/// The path in the tree of the file that is stored in several ways.
+/// The file that is uploaded in several ways.
 pub const MEDIUM: &str = "big/medium.bin";
 
-/// Names that trip encoders of paths, URLs, XML and shells. Each is a file of its own.
+/// File names that need careful encoding in paths, URLs, XML and shells.
 const ODD_NAMES: &[&str] = &[
     "a",
     "a!",
@@ -74,14 +74,11 @@ const ODD_NAMES: &[&str] = &[
     "con.txt",
 ];
 
-/// Writes a tree of many small files, the odd names, and the two large files, the same for the same `seed`.
-///
-/// # Errors
-/// Where a file cannot be written.
+/// Writes a tree of small files, the odd names and the two large files. The same `seed` gives the same tree.
 pub fn write(root: &Path, size: Size, seed: u64) -> anyhow::Result<()> {
     let mut random = Random(seed);
     for number in 0..size.files {
-        // Every seventh is empty; most are small, and a few cross the sizes at which services change their way of storing.
+        // One in seven files is empty. Most are small, and some exceed the size limit for inline storage.
         let length = match number % 7 {
             0 => 0,
             6 => random.next() % 100_000,
@@ -94,9 +91,9 @@ pub fn write(root: &Path, size: Size, seed: u64) -> anyhow::Result<()> {
         write_file(&root.join("odd").join(name), number as u64 * 17, &mut random)?;
         write_file(&root.join("odd directories").join(format!("{name} d")).join("file"), number as u64, &mut random)?;
     }
-    // The same word in Unicode's two ways of writing it. In one directory rclone takes them for one file; services must not.
+    // The decomposed form of a name in [`ODD_NAMES`]. rclone would merge the two in one directory, but a server must not.
     write_file(&root.join("decomposed").join("cafe\u{301}"), 10, &mut random)?;
-    // A directory between files whose names sort before and after its slash.
+    // A directory between files whose names sort before and after `/`.
     for name in ["p-", "p.", "p/q", "p/q.d/r", "p0"] {
         write_file(&root.join("prefixes").join(name), 5, &mut random)?;
     }
@@ -109,16 +106,13 @@ pub fn write(root: &Path, size: Size, seed: u64) -> anyhow::Result<()> {
     write_file(&root.join(BIG), size.big_bytes, &mut random)
 }
 
-/// How long ago files were written, by their own account. S3 tells whole seconds: what was stored in the second in which it was written counts as newer
-/// than its copy, with AWS as well.
+/// Files are backdated by this much. S3 timestamps have whole seconds, so a file that is uploaded in the second of its creation
+/// would appear newer than its copy, on AWS too.
 const AGE: Duration = Duration::from_secs(60);
 
-/// Writes a file of `length` bytes, and the directories above it.
-///
-/// # Errors
-/// Where it cannot be written.
+/// Writes a file of `length` random bytes and creates its parent directories.
 pub fn write_file(path: &Path, length: u64, random: &mut Random) -> anyhow::Result<()> {
-    let failed = || format!("{} cannot be written", path.display());
+    let failed = || format!("cannot write {}", path.display());
     if let Some(parent) = path.parent() {
         std::fs::create_dir_all(parent).with_context(failed)?;
     }
@@ -135,10 +129,7 @@ pub fn write_file(path: &Path, length: u64, random: &mut Random) -> anyhow::Resu
     file.set_modified(written - AGE).with_context(failed)
 }
 
-/// Two trees of files must hold the same names and the same bytes.
-///
-/// # Errors
-/// Where they do not, with a difference; where a file cannot be read.
+/// Fails, naming a difference, unless both trees have the same files with the same contents.
 pub fn same(one: &Path, other: &Path) -> anyhow::Result<()> {
     match difference(one, other)? {
         Some(difference) => bail!("{} and {} differ: {difference}", one.display(), other.display()),
@@ -146,10 +137,7 @@ pub fn same(one: &Path, other: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// What differs between two trees, in words; nothing where they hold the same files with the same bytes.
-///
-/// # Errors
-/// Where a file cannot be read.
+/// Describes the first difference between two trees, if there is one.
 fn difference(one: &Path, other: &Path) -> anyhow::Result<Option<String>> {
     let (ones, others) = (files(one)?, files(other)?);
     if let Some(path) = ones.keys().find(|path| !others.contains_key(*path)) {
@@ -160,21 +148,18 @@ fn difference(one: &Path, other: &Path) -> anyhow::Result<Option<String>> {
     }
     for (path, length) in &ones {
         if others.get(path) != Some(length) {
-            return Ok(Some(format!("{} has another length", path.display())));
+            return Ok(Some(format!("{} has a different length", path.display())));
         }
         if !same_bytes(&one.join(path), &other.join(path))? {
-            return Ok(Some(format!("{} has other bytes", path.display())));
+            return Ok(Some(format!("{} has different contents", path.display())));
         }
     }
     Ok(None)
 }
 
-/// Whether two files hold the same bytes.
-///
-/// # Errors
-/// Where one cannot be read.
+/// Whether two files have the same contents.
 pub fn same_bytes(one: &Path, other: &Path) -> anyhow::Result<bool> {
-    let open = |path: &Path| File::open(path).with_context(|| format!("{} cannot be read", path.display()));
+    let open = |path: &Path| File::open(path).with_context(|| format!("cannot read {}", path.display()));
     let (mut one, mut other) = (open(one)?, open(other)?);
     let (mut ones, mut others) = (vec![0; 1024 * 1024], vec![0; 1024 * 1024]);
     loop {
@@ -200,15 +185,12 @@ fn fill(file: &mut File, buffer: &mut [u8]) -> anyhow::Result<usize> {
     Ok(filled)
 }
 
-/// The files below a directory, by their path from there, with their lengths. One that a running service removes meanwhile is left out.
-///
-/// # Errors
-/// Where a directory cannot be read.
+/// The relative paths and sizes of the files below a directory. Files that a running server removes during the scan are skipped.
 pub fn files(root: &Path) -> anyhow::Result<BTreeMap<PathBuf, u64>> {
     let mut found = BTreeMap::new();
     let mut directories = vec![root.to_path_buf()];
     while let Some(directory) = directories.pop() {
-        for entry in std::fs::read_dir(&directory).with_context(|| format!("{} cannot be read", directory.display()))? {
+        for entry in std::fs::read_dir(&directory).with_context(|| format!("cannot read {}", directory.display()))? {
             let entry = entry?;
             let metadata = match entry.metadata() {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
@@ -224,11 +206,10 @@ pub fn files(root: &Path) -> anyhow::Result<BTreeMap<PathBuf, u64>> {
     Ok(found)
 }
 
-/// Numbers that look random and are the same for the same seed (splitmix64). For test data only.
+/// A deterministic generator (splitmix64), for test data only.
 pub struct Random(pub u64);
 
 impl Random {
-    /// The next number.
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;

@@ -1,6 +1,6 @@
-//! libFuzzer over the targets of `cairn-fuzz`, and the corpus that it leaves.
+//! Runs libFuzzer on the targets of `cairn-fuzz` and maintains their corpora.
 //!
-//! libFuzzer needs no nightly compiler: what it wants to be told of a program's branches and comparisons, the stable one can be asked for.
+//! No nightly compiler is needed, because stable rustc can emit libFuzzer's coverage instrumentation.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -15,18 +15,19 @@ use crate::e2e::fresh_directory;
 use crate::process::{self, Running, Streams};
 use crate::steps::Context;
 
-/// By the clock, so many times as long may it take, beside whatever else the machine does, before it is stopped and has failed.
-const PATIENCE: u32 = 30;
-/// The longest input that it makes, bytes.
+/// On a busy machine a run may take this many times its CPU time before it is stopped and fails.
+const SLOWDOWN_MAX: u32 = 30;
+/// The maximum size of a generated input.
 const INPUT_BYTES_MAX: u32 = 4096;
-/// How libFuzzer ends when it is interrupted, as the program interrupts itself once it has had its time: nothing was found.
+/// libFuzzer's exit code after an interrupt. The target interrupts itself when its time is up, so this means that nothing was
+/// found.
 const INTERRUPTED: i32 = 72;
-/// How long one input may take, in seconds by the clock.
+/// The wall-clock limit for one input.
 const INPUT_SECONDS_MAX: u32 = 10;
-/// The most memory that the program may take, MiB.
+/// The memory limit of the fuzzer.
 const MEMORY_MIB_MAX: u32 = 1024;
 
-/// Makes the compiler report to libFuzzer which branches were taken and which numbers were compared.
+/// Instruments branches and comparisons for libFuzzer.
 const COVERAGE: &[&str] = &[
     "-Cpasses=sancov-module",
     "-Cllvm-args=-sanitizer-coverage-level=4",
@@ -35,47 +36,39 @@ const COVERAGE: &[&str] = &[
     "-Cllvm-args=-sanitizer-coverage-trace-compares",
 ];
 
-/// The instrumented program, and where its files are.
+/// The instrumented binary and its directories.
 pub struct Fuzzer {
     program: PathBuf,
-    /// In the tree: an archive of inputs for each target.
+    /// The committed corpus, with one archive per target.
     kept: PathBuf,
-    /// Below `target`: what it works on.
+    /// The working directory below `target`.
     scratch: PathBuf,
 }
 
 impl Fuzzer {
-    /// Builds it.
-    ///
-    /// # Errors
-    /// Where it cannot be built.
+    /// Builds the instrumented binary.
     pub fn build(context: &mut Context<'_>) -> anyhow::Result<Self> {
         let (package, scratch) = (context.workspace.root().join("fuzz"), context.workspace.target().join("fuzz"));
-        // It stands outside the workspace; this makes it use the same releases of everything.
+        // The package is outside the workspace. The lock file makes it use the same dependency versions.
         std::fs::copy(context.workspace.root().join("Cargo.lock"), package.join("Cargo.lock"))
-            .context("the workspace's lock file cannot be copied")?;
+            .context("cannot copy the workspace's lock file")?;
         let host = host()?;
         let mut build = context.workspace.cargo(&["build", "--release", "--target", &host]);
-        // Build scripts and macros run on this machine and are not instrumented: for them cargo uses no flags where a target is named.
+        // With an explicit `--target`, cargo does not apply `RUSTFLAGS` to build scripts and macros, so they stay uninstrumented.
         build.current_dir(&package).env("RUSTFLAGS", COVERAGE.join(" ")).env("CARGO_TARGET_DIR", &scratch);
         context.run(&mut build)?;
         Ok(Self { program: scratch.join(host).join("release").join("cairn-fuzz-coverage"), kept: package.join("kept"), scratch })
     }
 
     /// The names of all targets.
-    ///
-    /// # Errors
-    /// Where the program names none.
     pub fn targets(&self) -> anyhow::Result<Vec<String>> {
         let names = process::capture(&mut Command::new(&self.program))?;
         ensure!(!names.is_empty(), "there are no targets");
         Ok(names.lines().map(str::to_owned).collect())
     }
 
-    /// Lets libFuzzer look at one target for so much processor time, beginning with all that was found before.
-    ///
-    /// # Errors
-    /// Where an input breaks a promise, or libFuzzer does not use its time.
+    /// Fuzzes one target for this much CPU time, starting from its corpus. Fails if an input violates an invariant or libFuzzer
+    /// exits early.
     pub fn run(&self, name: &str, cpu_seconds: u32) -> anyhow::Result<Figures> {
         let (corpus, broken) = (self.directory("corpus", name)?, self.directory("broken", name)?);
         let archive = self.archive(name);
@@ -86,23 +79,20 @@ impl Fuzzer {
         command.arg(&corpus).arg("-print_final_stats=1");
         command.env("CAIRN_FUZZ_SEEDS", &corpus).env("CAIRN_FUZZ_CPU_SECONDS", cpu_seconds.to_string());
         let words = self.scratch.join(format!("{name}.log"));
-        let output = File::create(&words).with_context(|| format!("{} cannot be made", words.display()))?;
-        let deadline = clock::now() + Duration::from_secs(60 + u64::from(cpu_seconds)) * PATIENCE;
+        let output = File::create(&words).with_context(|| format!("cannot create {}", words.display()))?;
+        let deadline = clock::now() + Duration::from_secs(60 + u64::from(cpu_seconds)) * SLOWDOWN_MAX;
         let status = Running::start(&mut command, Streams::to_log(&output)?)?.wait(deadline)?;
-        let figures = Figures::said_in(&String::from_utf8_lossy(&std::fs::read(&words)?));
+        let figures = Figures::parse(&String::from_utf8_lossy(&std::fs::read(&words)?));
         figures.filter(|_| status.code() == Some(INTERRUPTED)).with_context(|| {
             format!(
-                "it ended with {status}; the input is in {}, to be kept in crates/cairn-fuzz/regressions/{name}/; its words are in {}",
+                "libFuzzer exited with {status}; copy the input from {} to crates/cairn-fuzz/regressions/{name}/; the output is in {}",
                 broken.display(),
                 words.display()
             )
         })
     }
 
-    /// Reduces a target's corpus to inputs that reach what all of it reaches, and puts these into the tree.
-    ///
-    /// # Errors
-    /// Where they cannot be chosen or written; what was kept before stays then.
+    /// Minimizes a target's corpus and saves it in the repository. After an error the previous archive is unchanged.
     pub fn keep(&self, name: &str) -> anyhow::Result<()> {
         let (corpus, reduced) = (self.directory("corpus", name)?, self.scratch.join("reduced").join(name));
         fresh_directory(&reduced)?;
@@ -111,7 +101,7 @@ impl Fuzzer {
         std::fs::create_dir_all(&self.kept)?;
         let packed = self.archive(name).with_extension("new");
         let mut tar = Command::new("tar");
-        // The same inputs make the same archive, whoever packs them.
+        // These options make the archive reproducible.
         tar.args(["--sort=name", "--mtime=@0", "--owner=0", "--group=0", "--numeric-owner", "-czf"]);
         process::capture(tar.arg(&packed).arg("-C").arg(&reduced).arg("."))?;
         std::fs::rename(packed, self.archive(name))?;
@@ -135,14 +125,14 @@ impl Fuzzer {
 
     fn directory(&self, kind: &str, name: &str) -> anyhow::Result<PathBuf> {
         let directory = self.scratch.join(kind).join(name);
-        std::fs::create_dir_all(&directory).with_context(|| format!("{} cannot be made", directory.display()))?;
+        std::fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
         Ok(directory)
     }
 }
 
-/// What the compiler calls this kind of machine.
+/// The host's target triple.
 fn host() -> anyhow::Result<String> {
     let text = process::capture(Command::new("rustc").arg("-vV"))?;
-    let host = text.lines().find_map(|line| line.strip_prefix("host: ")).context("rustc does not say what this machine is")?;
+    let host = text.lines().find_map(|line| line.strip_prefix("host: ")).context("rustc -vV printed no host")?;
     Ok(host.to_owned())
 }

@@ -1,4 +1,5 @@
-//! How long each target has been fuzzed, on whatever machines: `fuzz/ledger.json`. Only runs that used all their time and found nothing count.
+//! `fuzz/ledger.json` records how long each target has been fuzzed, over all machines. Only complete runs without a failure
+//! count.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,21 +7,20 @@ use std::path::Path;
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 
-/// What libFuzzer did in one run, or in all of a target's.
+/// The statistics of one run, or of all runs of a target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Figures {
-    /// Processor time.
     pub cpu_seconds: u64,
     executions: u64,
-    /// Branches of the program that were taken, by the end of the last run.
+    /// The branches covered at the end of the last run.
     edges: u64,
-    /// The same, told apart by how often an input takes them.
+    /// libFuzzer's features: the branches, distinguished by their hit counts.
     features: u64,
 }
 
 impl Figures {
-    /// What libFuzzer and the program say at the end, if they came so far.
-    pub fn said_in(words: &str) -> Option<Self> {
+    /// Parses the final statistics from the fuzzer's output. Returns `None` if it ended early.
+    pub fn parse(words: &str) -> Option<Self> {
         let last = |name: &str| words.rsplit_once(name)?.1.split_whitespace().next()?.parse().ok();
         Some(Self {
             cpu_seconds: last("stat::cpu_seconds:")?,
@@ -38,43 +38,40 @@ impl std::fmt::Display for Figures {
     }
 }
 
-/// The sums, by the names of targets.
+/// The totals for each target.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Ledger(BTreeMap<String, Figures>);
 
 impl Ledger {
-    /// # Errors
-    /// Where the file cannot be read, or is no ledger.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
-        let text = std::fs::read(path).with_context(|| format!("{} cannot be read", path.display()))?;
+        let text = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
         serde_json::from_slice(&text).with_context(|| format!("{} is not a ledger", path.display()))
     }
 
-    /// # Errors
-    /// Where the file cannot be written; it is as it was then.
+    /// Replaces the file atomically.
     pub fn write(&self, path: &Path) -> anyhow::Result<()> {
         let new = path.with_extension("new");
         std::fs::write(&new, serde_json::to_string_pretty(self)? + "\n")
             .and_then(|()| std::fs::rename(&new, path))
-            .with_context(|| format!("{} cannot be written", path.display()))
+            .with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// All that a target has had.
+    /// The totals of a target.
     pub fn of(&self, name: &str) -> Figures {
         self.0.get(name).copied().unwrap_or_default()
     }
 
-    /// Counts a run.
+    /// Adds a run to the totals.
     pub fn add(&mut self, name: &str, run: Figures) {
         let sum = self.0.entry(name.to_owned()).or_default();
         *sum = Figures { cpu_seconds: sum.cpu_seconds + run.cpu_seconds, executions: sum.executions + run.executions, ..run };
     }
 
-    /// Of these targets the first that has had least, and the seconds that it lacks; none where all have had enough.
-    pub fn neediest<'name>(&self, names: &[&'name str], cpu_seconds: u64) -> Option<(&'name str, u64)> {
+    /// The target with the least CPU time, and its remaining seconds. Returns `None` if all have reached `cpu_seconds`.
+    pub fn least_fuzzed<'name>(&self, names: &[&'name str], cpu_seconds: u64) -> Option<(&'name str, u64)> {
         let name = names.iter().min_by_key(|name| self.of(name).cpu_seconds)?;
-        let lacking = cpu_seconds.saturating_sub(self.of(name).cpu_seconds);
-        (lacking > 0).then_some((name, lacking))
+        let remaining = cpu_seconds.saturating_sub(self.of(name).cpu_seconds);
+        (remaining > 0).then_some((name, remaining))
     }
 }
 
@@ -85,21 +82,21 @@ mod tests {
     const RUN: Figures = Figures { cpu_seconds: 12, executions: 3456, edges: 17, features: 80 };
 
     #[test]
-    fn figures_are_the_last_that_were_said() {
+    fn the_final_statistics_are_parsed() {
         let words = "#2\tINITED cov: 7 ft: 8 corp: 1/1b\n#9\tNEW    cov: 17 ft: 80 corp: 1/1b\nstat::cpu_seconds: 12\n\
                      stat::number_of_executed_units: 3456\n";
-        assert_eq!(Figures::said_in(words), Some(RUN));
-        assert_eq!(Figures::said_in(&words.replace("stat::cpu_seconds: 12", "==1== ERROR")), None, "it did not use its time");
+        assert_eq!(Figures::parse(words), Some(RUN));
+        assert_eq!(Figures::parse(&words.replace("stat::cpu_seconds: 12", "==1== ERROR")), None, "it did not use its time");
     }
 
     #[test]
-    fn time_adds_up_and_goes_to_whoever_has_had_least() {
+    fn time_accumulates_and_the_least_fuzzed_target_is_next() {
         let mut ledger = Ledger::default();
         ledger.add("one", RUN);
         ledger.add("one", Figures { edges: 18, ..RUN });
         assert_eq!(ledger.of("one"), Figures { cpu_seconds: 24, executions: 6912, edges: 18, features: 80 });
-        assert_eq!(ledger.neediest(&["one", "other"], 30), Some(("other", 30)));
-        assert_eq!(ledger.neediest(&["one"], 30), Some(("one", 6)));
-        assert_eq!(ledger.neediest(&["one"], 24), None);
+        assert_eq!(ledger.least_fuzzed(&["one", "other"], 30), Some(("other", 30)));
+        assert_eq!(ledger.least_fuzzed(&["one"], 30), Some(("one", 6)));
+        assert_eq!(ledger.least_fuzzed(&["one"], 24), None);
     }
 }

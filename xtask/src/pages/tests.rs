@@ -1,7 +1,7 @@
 use super::{Block, Kind, blocks, excerpt, excerpts};
 
 #[test]
-fn a_page_gives_its_blocks() {
+fn a_page_is_parsed_into_blocks() {
     let page = "# mc\n\n<!-- run: make a bucket -->\n```sh\nmc mb a\nmc mb b\n```\n\n<!-- from: tests/x.py put -->\n```python\nput()\n```\n\
                 <!-- not run: it installs -->\n```sh\n```\n";
     let expected = [
@@ -13,7 +13,7 @@ fn a_page_gives_its_blocks() {
 }
 
 #[test]
-fn a_block_that_says_nothing_of_itself_is_refused() {
+fn a_block_without_a_valid_kind_or_end_is_rejected() {
     let refused = [
         ("```sh\nmc mb a\n```\n", 1),
         ("<!-- run: a -->\n\n```sh\n```\n", 3),
@@ -27,7 +27,7 @@ fn a_block_that_says_nothing_of_itself_is_refused() {
 }
 
 #[test]
-fn an_excerpt_is_the_lines_between_the_marks_moved_to_the_left() {
+fn an_excerpt_is_the_dedented_text_between_its_markers() {
     let program = "func f() {\n\t// page: put\n\tput(\n\t\tx)\n\n\tget()\n\t// page end\n\tmore()\n}\n    # page: two\n    two()\n    # page end\n";
     assert_eq!(excerpt(program, "put").as_deref(), Some("put(\n\tx)\n\nget()\n"));
     assert_eq!(excerpt(program, "two").as_deref(), Some("two()\n"));

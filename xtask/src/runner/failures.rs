@@ -1,15 +1,15 @@
-//! What of a failed part's log is said once more at the very end, where it is all that many a reader gets to see of a run.
+//! Selects the lines of a failed step's log that the final report repeats.
 
-/// How many lines of each failed test are told.
+/// The limit for each failed test.
 const LINES_OF_A_TEST_MAX: usize = 12;
-/// How many lines are told of a panic that its test's harness did not put under a heading.
+/// The limit for a panic in uncaptured output.
 const LINES_OF_A_PANIC_MAX: usize = 5;
-/// How many lines are told of a part, whatever failed in it.
+/// The limit for the whole step.
 const LINES_OF_A_PART_MAX: usize = 40;
-/// How many lines are told where the log is not of Rust's test harness.
+/// The number of final lines to show from a log without recognizable failures.
 const LAST_LINES: usize = 12;
 
-/// The lines that say which tests failed and why: the beginning of what each of them printed, or else the end of the log.
+/// The start of each failed test's output, or else the end of the log.
 pub fn excerpt(log: &str) -> Vec<&str> {
     let mut lines: Vec<&str> = Vec::new();
     let mut left = 0;
@@ -27,7 +27,7 @@ pub fn excerpt(log: &str) -> Vec<&str> {
         }
     }
     if lines.is_empty() {
-        // What a part of this tool's own says of a scenario.
+        // The format of this tool's own scenarios and checks.
         lines = log.lines().filter(|line| line.starts_with("FAILED ")).collect();
     }
     if lines.is_empty() {
@@ -38,7 +38,7 @@ pub fn excerpt(log: &str) -> Vec<&str> {
     lines
 }
 
-/// What Rust's test harness writes above the output of a test that failed.
+/// Whether this is libtest's heading above the output of a failed test.
 fn is_heading(line: &str) -> bool {
     line.starts_with("---- ") && line.ends_with(" stdout ----")
 }

@@ -1,4 +1,4 @@
-//! The parts that are a cargo command.
+//! The steps that run cargo.
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -11,26 +11,26 @@ use serde_json::Value;
 use super::{Context, Counts};
 use crate::{e2e, process, provision};
 
-/// rustfmt would change nothing.
+/// Checks the formatting.
 pub fn format(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let mut command = context.workspace.cargo(&["fmt", "--all", "--check"]);
     context.run(&mut command)?;
     Ok(Counts::ONE_PASSED)
 }
 
-/// Every target of every crate, the trials among them, which tests do not run by default.
+/// Every target of every crate. `trials` must be named, because it is not a default test target.
 const EVERYTHING: &[&str] = &["--lib", "--bins", "--examples", "--tests", "--test", "trials"];
 
-/// Builds what the other parts run, and judges it on the way: the workspace's crates are compiled by clippy, which is a compiler that says
-/// more. To compile for clippy alone what they depend on would take as long as to build it.
+/// Builds everything that the suites run, and fails on any warning. clippy-driver compiles the workspace's crates, so one build
+/// also lints them. A separate clippy run would have to compile all dependencies again.
 pub fn build(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let mut command = tests(context, EVERYTHING)?;
     command.arg("--no-run");
     context.run(&mut command)?;
     let text = log_text(context)?;
-    let warned = text.lines().filter(|line| is_count_of_warnings(line)).count();
+    let warned = text.lines().filter(|line| is_warning_summary(line)).count();
     if warned > 0 {
-        // Where each is, once more at the end, which is what is shown of a log.
+        // Repeat the location of each warning at the end of the log, which is the part that is shown.
         let lines: Vec<&str> = text.lines().collect();
         for pair in lines.windows(2).filter(|pair| pair[0].starts_with("warning: ") && pair[1].trim().starts_with("--> ")) {
             context.say(&format!("FAILED {} {}", pair[0], pair[1].trim()))?;
@@ -44,23 +44,21 @@ pub fn build(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     Ok(Counts::ONE_PASSED)
 }
 
-/// Whether this is the line with which cargo sums up a target's warnings, which it says anew each time: "warning: `cairn` (lib) generated 1 warning".
-fn is_count_of_warnings(line: &str) -> bool {
+/// Whether this is cargo's summary line, such as "warning: `cairn` (lib) generated 1 warning". Cargo repeats it for cached
+/// builds.
+fn is_warning_summary(line: &str) -> bool {
     line.starts_with("warning: `") && line.contains("` (") && line.contains(" generated ")
 }
 
-/// A command that runs these of the workspace's tests as [`build`] has built them.
-///
-/// # Errors
-/// Where there is no clippy.
+/// A command that runs these test targets and reuses the output of [`build`].
 pub fn tests(context: &Context<'_>, targets: &[&str]) -> anyhow::Result<Command> {
-    // Always the whole workspace: for less of it cargo would build the same crates again with fewer features.
+    // Always select the whole workspace. For fewer crates, cargo would rebuild dependencies with fewer features.
     let mut command = context.workspace.cargo(&["test", "--locked", "--workspace", "--no-fail-fast"]);
     command.args(targets).env("RUSTC_WORKSPACE_WRAPPER", clippy()?);
     Ok(command)
 }
 
-/// The compiler that lints, of the toolchain whose cargo runs this tool.
+/// The clippy-driver of the toolchain that runs this tool.
 fn clippy() -> anyhow::Result<PathBuf> {
     let beside_cargo = std::env::var_os("CARGO").map(|cargo| Path::new(&cargo).with_file_name("clippy-driver"));
     if let Some(program) = beside_cargo.filter(|program| program.exists()) {
@@ -68,7 +66,7 @@ fn clippy() -> anyhow::Result<PathBuf> {
     }
     let root = process::capture(Command::new("rustc").args(["--print", "sysroot"]))?;
     let program = Path::new(root.trim()).join("bin").join("clippy-driver");
-    ensure!(program.exists(), "{} is not there: rustup component add clippy", program.display());
+    ensure!(program.exists(), "{} is missing; run: rustup component add clippy", program.display());
     Ok(program)
 }
 
@@ -99,20 +97,20 @@ fn integration_tests(metadata: &Value) -> BTreeSet<&str> {
         .collect()
 }
 
-/// The zone on SeaweedFS, against real processes of it.
+/// Tests the SeaweedFS zone against real servers of this build.
 pub fn seaweedfs(context: &mut Context<'_>, build: &provision::Tool) -> anyhow::Result<Counts> {
     let mut command = tests(context, &["--test", "seaweedfs"])?;
-    // They wait for heartbeats, most of the time.
+    // The tests mostly wait for heartbeats.
     command.args(["--", "--ignored", "--skip=measures_", "--test-threads=4"]);
     command.env("CAIRN_WEED", build.program(&context.workspace.tools()));
     counted(context, &mut command)
 }
 
-/// The whole store on a simulated machine: as many seeds as fit in 20 s; at full size 2,000, optimised.
+/// Simulates the whole store: as many seeds as fit in 20 s, or 2,000 in an optimized build with `--long`.
 pub fn simulation(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let mut command = if context.long {
         let mut command = context.workspace.cargo(&["test", "--locked", "--package", "cairn", "--test", "simulation"]);
-        // Cargo.toml says of each crate of the workspace that it is not optimised.
+        // Cargo.toml turns optimization off for each workspace crate, so override each one.
         let metadata = context.workspace.metadata(&["--no-deps"])?;
         for name in metadata["packages"].as_array().into_iter().flatten().filter_map(|package| package["name"].as_str()) {
             command.args(["--config", &format!("profile.dev.package.{name}.opt-level=2")]);
@@ -125,10 +123,7 @@ pub fn simulation(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     counted(context, &mut command)
 }
 
-/// Runs the tests of the catalog that need a real PostgreSQL. Those that measure are for people, and those that load a million rows for `--long`.
-///
-/// # Errors
-/// Where cargo fails before the tests run.
+/// Tests the catalog against a real PostgreSQL. Measurements run only by hand, and tests with a million rows only with `--long`.
 pub fn postgres(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let mut chosen = vec!["--test-threads=4", "--skip=measures_", "--skip=patroni::"];
     if !context.long {
@@ -137,10 +132,7 @@ pub fn postgres(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     on_postgres(context, &chosen)
 }
 
-/// Runs those that need Patroni and etcd besides, which take a minute.
-///
-/// # Errors
-/// Where cargo fails before the tests run.
+/// Runs the catalog tests that also need Patroni and etcd.
 pub fn patroni(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     on_postgres(context, &["patroni::"])
 }
@@ -158,19 +150,19 @@ fn on_postgres(context: &mut Context<'_>, chosen: &[&str]) -> anyhow::Result<Cou
     counted(context, &mut command)
 }
 
-/// Runs a cargo command that runs tests, and counts these.
+/// Runs a cargo test command and counts its tests.
 pub fn counted(context: &mut Context<'_>, command: &mut Command) -> anyhow::Result<Counts> {
     let ended = context.run(command);
     let counts = libtest_counts(&log_text(context)?);
     match ended {
-        // Tests that failed make cargo fail; anything else (a crate that does not compile) is a failure of its own.
+        // Cargo also fails when a test fails. Any other failure, such as a compile error, fails the whole step.
         Err(_) if counts.failed > 0 => Ok(counts),
         Err(error) => Err(error),
         Ok(()) => Ok(counts),
     }
 }
 
-/// What the part has written to its log until now.
+/// The contents of the step's log so far.
 fn log_text(context: &mut Context<'_>) -> anyhow::Result<String> {
     let mut text = String::new();
     context.log.seek(SeekFrom::Start(0))?;
@@ -178,7 +170,7 @@ fn log_text(context: &mut Context<'_>) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// Adds up the lines `test result: ok. 3 passed; 0 failed; …` that Rust's test harness prints, one a test program.
+/// Sums the lines `test result: ok. 3 passed; 0 failed; …` that libtest prints for each test program.
 fn libtest_counts(log: &str) -> Counts {
     let number_before = |line: &str, word: &str| {
         line.split(';')

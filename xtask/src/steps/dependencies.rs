@@ -1,6 +1,7 @@
-//! What the workspace depends on, held to `deny.toml`: licences that it allows, crates that it bans, no source but the registry.
+//! Checks the workspace's dependencies against `deny.toml`: allowed licences, banned crates, and the registry as the only source.
 //!
-//! cargo-deny reads the same file and more closely (licence texts, wildcards), and takes minutes to build: it runs at full size.
+//! cargo-deny checks the same file more thoroughly (licence texts, wildcards). It takes minutes to build, so it runs only with
+//! `--long`.
 
 use std::process::Command;
 
@@ -11,7 +12,7 @@ use spdx::{Expression, ParseMode};
 use super::{Context, Counts};
 use crate::provision;
 
-/// What is read of `deny.toml`.
+/// The relevant parts of `deny.toml`.
 #[derive(Deserialize)]
 struct Rules {
     graph: Graph,
@@ -40,7 +41,7 @@ struct Banned {
     name: String,
 }
 
-/// What is read of a package in `cargo metadata`. Those of the workspace have no source.
+/// The relevant fields of a package in `cargo metadata`. Workspace members have no source.
 #[derive(Deserialize)]
 struct Package {
     name: String,
@@ -49,10 +50,10 @@ struct Package {
     source: Option<String>,
 }
 
-/// Every package that is built for one of the targets in `deny.toml`. Known vulnerabilities are not looked up: their database comes from a
-/// git host and not from a registry, and a test that needs it would fail wherever that host is out of reach.
+/// Checks every package that is built for a target in `deny.toml`. Known vulnerabilities are not checked, because their database
+/// is on a git host that a machine with only a registry cannot reach.
 pub fn check(context: &mut Context<'_>) -> anyhow::Result<Counts> {
-    let text = std::fs::read_to_string(context.workspace.root().join("deny.toml")).context("deny.toml cannot be read")?;
+    let text = std::fs::read_to_string(context.workspace.root().join("deny.toml")).context("cannot read deny.toml")?;
     let rules: Rules = toml::from_str(&text).context("deny.toml")?;
     let mut arguments = vec!["--all-features"];
     for target in &rules.graph.targets {
@@ -62,16 +63,16 @@ pub fn check(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let packages: Vec<Package> = serde_json::from_value(packages).context("the packages of cargo metadata")?;
     let mut faults = Vec::new();
     for package in packages.iter().filter(|package| package.source.is_some()) {
-        if let Err(error) = judge(package, &rules) {
+        if let Err(error) = validate(package, &rules) {
             faults.push(format!("{} {}: {error:#}", package.name, package.version));
         }
     }
-    context.say(&format!("{} packages of others", packages.iter().filter(|package| package.source.is_some()).count()))?;
+    context.say(&format!("{} third-party packages", packages.iter().filter(|package| package.source.is_some()).count()))?;
     ensure!(faults.is_empty(), "{}", faults.join("\n"));
     Ok(Counts::ONE_PASSED)
 }
 
-fn judge(package: &Package, rules: &Rules) -> anyhow::Result<()> {
+fn validate(package: &Package, rules: &Rules) -> anyhow::Result<()> {
     ensure!(package.source.as_ref().is_some_and(|source| source.starts_with("registry+")), "it does not come from the registry");
     ensure!(!rules.bans.deny.iter().any(|banned| banned.name == package.name), "deny.toml bans it");
     let licence = package.license.as_deref().context("it names no licence")?;
@@ -79,13 +80,13 @@ fn judge(package: &Package, rules: &Rules) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether an SPDX expression can be satisfied with these licences. Old packages write a slash where they mean OR.
+/// Whether these licences satisfy an SPDX expression. Old packages write a slash for OR.
 fn is_allowed(expression: &str, allowed: &[String]) -> anyhow::Result<bool> {
     let parsed = Expression::parse_mode(expression, ParseMode::LAX).with_context(|| format!("the licence {expression:?}"))?;
     Ok(parsed.evaluate(|asked| allowed.contains(&asked.to_string())))
 }
 
-/// cargo-deny itself.
+/// Runs cargo-deny.
 pub fn cargo_deny(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let mut command = Command::new(provision::CARGO_DENY.program(&context.workspace.tools()));
     command.current_dir(context.workspace.root()).args(["--locked", "--workspace", "check", "licenses", "bans", "sources"]);
@@ -95,7 +96,7 @@ pub fn cargo_deny(context: &mut Context<'_>) -> anyhow::Result<Counts> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Package, Rules, is_allowed, judge};
+    use super::{Package, Rules, is_allowed, validate};
 
     fn rules() -> Rules {
         let text = "[graph]\ntargets = []\n[licenses]\nallow = [\"MIT\", \"Apache-2.0 WITH LLVM-exception\"]\n[bans]\ndeny = [{ crate = \"bad\" }]";
@@ -127,9 +128,9 @@ mod tests {
             license: license.map(str::to_owned),
             source: Some(source.to_owned()),
         };
-        assert!(judge(&package("good", Some("MIT"), "registry+https://registry"), &rules()).is_ok());
-        assert!(judge(&package("bad", Some("MIT"), "registry+https://registry"), &rules()).is_err());
-        assert!(judge(&package("good", None, "registry+https://registry"), &rules()).is_err());
-        assert!(judge(&package("good", Some("MIT"), "git+https://somewhere"), &rules()).is_err());
+        assert!(validate(&package("good", Some("MIT"), "registry+https://registry"), &rules()).is_ok());
+        assert!(validate(&package("bad", Some("MIT"), "registry+https://registry"), &rules()).is_err());
+        assert!(validate(&package("good", None, "registry+https://registry"), &rules()).is_err());
+        assert!(validate(&package("good", Some("MIT"), "git+https://somewhere"), &rules()).is_err());
     }
 }

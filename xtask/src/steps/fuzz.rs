@@ -1,14 +1,14 @@
-//! Fuzzing: the targets of `cairn-fuzz` over mutations of valid inputs, which takes seconds; at full size also by libFuzzer, guided by
-//! coverage, from the corpus that `cargo xtask fuzz` keeps.
+//! Runs the targets of `cairn-fuzz` on mutations of valid inputs. `--long` also runs libFuzzer, starting from the corpus of
+//! `cargo xtask fuzz`.
 
 use super::cargo::{counted, tests};
 use super::{Context, Counts};
 use crate::fuzz::Fuzzer;
 
-/// The processor time that libFuzzer gets for each target where nothing else is said, in seconds.
+/// The default CPU time of libFuzzer for each target.
 pub const SECONDS_EACH: u32 = 120;
 
-/// Every target.
+/// Runs every target.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let mut command = tests(context, &["--test", "targets"])?;
     let counts = counted(context, &mut command)?;

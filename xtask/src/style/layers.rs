@@ -1,8 +1,8 @@
-//! Dependencies between the crates point downwards only, and every crate takes the workspace's lints.
+//! Checks that crates depend only on crates in lower layers.
 
 use serde_json::Value;
 
-/// The crates from the ground up; those on one line do not know each other.
+/// The layers from the bottom up. Crates in the same layer must not depend on each other.
 const LAYERS: &[&[&str]] = &[
     &["cairn-types", "cairn-metrics", "cairn-digest", "cairn-config", "cairn-admin-api"],
     &["cairn-disk", "cairn-admin-client"],
@@ -13,40 +13,40 @@ const LAYERS: &[&[&str]] = &[
     &["cairn-operator", "cairn-admin-server"],
     &["cairn"],
 ];
-/// Serve tests only, and only tests (and this tool) may use them. The test kit may use every crate but the binary.
+/// Only tests and this tool may depend on these crates. The test kit may depend on every crate except the binary.
 const FOR_TESTS: [&str; 2] = ["cairn-testkit", "cairn-fuzz"];
-/// Tries the parsers of all crates, those of the binary too, and may use the test kit for it.
+/// Fuzzes the parsers of all crates, including the binary, and may use the test kit.
 const FUZZ: &str = "cairn-fuzz";
-/// Drives a service from outside for the bench; it knows none of the others, and nobody knows it.
+/// The benchmark's load generator. It is independent of all other crates.
 const LOAD: &str = "cairn-load";
-/// This tool. It judges the others from outside, by their public face.
+/// This tool, which tests the other crates through their public interfaces.
 const XTASK: &str = "xtask";
 
 fn layer(crate_name: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| layer.contains(&crate_name))
 }
 
-/// Dependencies that point sideways or upwards, in what `cargo metadata --no-deps` says.
+/// Reports the dependencies in `cargo metadata --no-deps` that point sideways or upwards.
 pub fn upward_dependencies(metadata: &Value) -> Vec<String> {
     let mut findings = Vec::new();
     for package in packages(metadata) {
         let name = text(package, "name");
         if !FOR_TESTS.contains(&name) && ![XTASK, LOAD].contains(&name) && layer(name).is_none() {
-            findings.push(format!("{name} has no place among the layers; give it one"));
+            findings.push(format!("{name} has no layer; add it to xtask/src/style/layers.rs"));
             continue;
         }
         for dependency in array(package, "dependencies") {
             let on = text(dependency, "name");
             let of_tests = text(dependency, "kind") == "dev";
             let allowed = match (layer(name), layer(on)) {
-                // A crate's integration tests name it to switch on what only tests use.
+                // A crate's integration tests depend on it to enable test-only features.
                 _ if on == name => of_tests,
                 _ if on == LOAD => false,
                 _ if name == FUZZ => true,
                 _ if FOR_TESTS.contains(&on) => of_tests || name == XTASK,
                 (Some(from), Some(to)) => to < from,
                 (None, Some(to)) => name == XTASK || FOR_TESTS.contains(&name) && to + 1 < LAYERS.len(),
-                // Not one of ours.
+                // A third-party crate.
                 (_, None) => true,
             };
             if !allowed {

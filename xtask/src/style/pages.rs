@@ -1,14 +1,14 @@
-//! The pages of `docs/tools`: each block is run by a test or is an excerpt of a program that a test runs, and each page names the version
-//! of the tool that the tests drive.
+//! Checks the pages of `docs/tools`: each block is tested or declared untested, and each page names the tested version of its
+//! tool.
 
 use super::sources::{SourceFile, Sources};
 use crate::pages::{self, DIRECTORY, Kind};
 use crate::provision::{self, Tool};
 
-/// The index of the pages, which has blocks and no tool.
+/// The index page, which belongs to no tool.
 const INDEX: &str = "docs/tools/README.md";
 
-/// The pages whose lines drive a tool of a fixed version.
+/// The pages whose tools have a pinned version.
 const VERSIONS: &[(&str, &[&Tool])] = &[
     ("aws-cli.md", &[&provision::AWS_CLI_1]),
     ("boto3.md", &[&provision::BOTO3]),
@@ -18,7 +18,7 @@ const VERSIONS: &[(&str, &[&Tool])] = &[
     ("s3cmd.md", &[&provision::S3CMD]),
 ];
 
-/// Blocks that do not say what they are, two of one name, and excerpts that are not what the program says.
+/// Reports blocks without a kind, duplicate block names, and excerpts that differ from their source.
 pub fn drifted(sources: &Sources) -> Vec<String> {
     let mut findings = Vec::new();
     for page in pages(sources) {
@@ -37,8 +37,8 @@ pub fn drifted(sources: &Sources) -> Vec<String> {
                 Kind::From(path, name) => match sources.all().find(|file| file.path == *path) {
                     None => format!("there is no file {path}"),
                     Some(program) => match pages::excerpt(&program.text, name) {
-                        None => format!("{path} has no lines {name:?}"),
-                        Some(lines) if lines != block.text => format!("the lines are not those of {path} {name}"),
+                        None => format!("{path} has no excerpt {name:?}"),
+                        Some(lines) if lines != block.text => format!("the excerpt differs from {path} {name}"),
                         Some(_) => continue,
                     },
                 },
@@ -50,8 +50,8 @@ pub fn drifted(sources: &Sources) -> Vec<String> {
     findings
 }
 
-/// Lines of test programs that are marked for a page and that no page shows.
-pub fn shown_nowhere(sources: &Sources) -> Vec<String> {
+/// Reports excerpts that a test program marks but no page shows.
+pub fn unused_excerpts(sources: &Sources) -> Vec<String> {
     let shown: Vec<Kind> =
         pages(sources).flat_map(|page| pages::blocks(&page.text).unwrap_or_default()).map(|block| block.kind).collect();
     let of_tests = sources.all().filter(|file| file.path.starts_with("tests/"));
@@ -62,7 +62,7 @@ pub fn shown_nowhere(sources: &Sources) -> Vec<String> {
         .collect()
 }
 
-/// Pages that do not name the version that the tests drive, and pages that the index does not name.
+/// Reports pages that do not name the tested version, and pages that the index does not link to.
 pub fn versions_not_named(sources: &Sources) -> Vec<String> {
     let page = |name: &str| sources.all().find(|file| file.path.strip_prefix(DIRECTORY) == Some(name));
     let mut findings = Vec::new();
@@ -73,7 +73,7 @@ pub fn versions_not_named(sources: &Sources) -> Vec<String> {
                 tools
                     .iter()
                     .filter(|tool| !tool.version().is_some_and(|version| page.text.contains(version)))
-                    .map(|tool| format!("{} does not name the version of {} that the tests drive", page.path, tool.name)),
+                    .map(|tool| format!("{} does not name the version of {} that the tests use", page.path, tool.name)),
             ),
         }
     }

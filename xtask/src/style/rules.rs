@@ -1,19 +1,19 @@
-//! Citations of the rules that keep data: none names a rule that `docs/protocol.md` does not have, and no rule is forgotten by the tests.
+//! Checks citations of the rules in `docs/protocol.md`: every cited rule exists, and every rule is cited by a test.
 //!
-//! A rule's number is a letter and a number, such as L4. S3 is a special case, because nearly always it means the protocol: only
-//! "rule S3" and "(S3)" cite the rule.
+//! A rule's ID is a letter and a number, such as L4. "S3" almost always means the protocol, so only "rule S3" and "(S3)" cite
+//! that rule.
 
 use std::collections::BTreeSet;
 
 use super::rust::is_unit_test;
 use super::sources::{SourceFile, Sources};
 
-/// Where the rules stand, one heading each: `### L1. No holes, and one history`.
+/// The page that defines the rules, each under a heading such as `### L1. Title`.
 const RULES: &str = "docs/protocol.md";
-/// The rules that no test names yet, one a line: number, colon, what they wait for.
+/// The rules that no test cites yet, one per line as `ID: reason`.
 const WAITING: &str = "xtask/src/style/rules_without_test.txt";
 
-/// Citations of rules that do not exist, in the comments of Rust files and in the documentation.
+/// Reports citations of unknown rules in Rust comments and in Markdown.
 pub fn unknown(sources: &Sources) -> Vec<String> {
     let rules = rules(sources);
     let letters: BTreeSet<char> = rules.iter().filter_map(|rule| rule.chars().next()).collect();
@@ -30,8 +30,8 @@ pub fn unknown(sources: &Sources) -> Vec<String> {
     findings
 }
 
-/// Rules that no test cites and that are not on the list of those that wait for one; and what is on that list without being a rule.
-pub fn forgotten(sources: &Sources) -> Vec<String> {
+/// Reports rules that are neither cited by a test nor listed in [`WAITING`], and entries there that are not rules.
+pub fn untested(sources: &Sources) -> Vec<String> {
     let rules = rules(sources);
     if rules.is_empty() {
         return vec![format!("{RULES} has no rules")];
@@ -39,16 +39,16 @@ pub fn forgotten(sources: &Sources) -> Vec<String> {
     let waiting: BTreeSet<&str> = text_of(sources, WAITING).lines().filter_map(|line| Some(line.split_once(':')?.0)).collect();
     let in_tests: BTreeSet<&str> =
         sources.rust().flat_map(|file| test_text(file).lines()).flat_map(cited).filter(|rule| rules.contains(*rule)).collect();
-    let forgotten = rules
+    let untested = rules
         .iter()
         .filter(|rule| !in_tests.contains(**rule) && !waiting.contains(**rule))
-        .map(|rule| format!("no test cites rule {rule}, and {WAITING} does not say what it waits for"));
+        .map(|rule| format!("no test cites rule {rule}, and {WAITING} does not list it"));
     let not_rules =
-        waiting.iter().filter(|rule| !rules.contains(**rule)).map(|rule| format!("{WAITING} names {rule}, which is no rule"));
-    forgotten.chain(not_rules).collect()
+        waiting.iter().filter(|rule| !rules.contains(**rule)).map(|rule| format!("{WAITING} names {rule}, which is not a rule"));
+    untested.chain(not_rules).collect()
 }
 
-/// The rules' numbers, from the headings of [`RULES`].
+/// The rule IDs, from the headings of [`RULES`].
 fn rules(sources: &Sources) -> BTreeSet<&str> {
     text_of(sources, RULES).lines().filter_map(|line| Some(line.strip_prefix("### ")?.split_once(". ")?.0)).collect()
 }
@@ -57,8 +57,8 @@ fn text_of<'sources>(sources: &'sources Sources, path: &str) -> &'sources str {
     sources.all().find(|file| file.path == path).map_or("", |file| file.text.as_str())
 }
 
-/// What of a file is a test: all of it in unit tests, integration tests and the test kit, what follows `#[cfg(test)]` elsewhere. The
-/// tests of this tool cite rules only to test the citing.
+/// The test code of a file: all of it for test files and the test kit, and otherwise what follows `#[cfg(test)]`. This tool's own
+/// tests are excluded, because their citations are only examples.
 fn test_text(file: &SourceFile) -> &str {
     if file.path.starts_with("xtask/src/style") {
         ""
@@ -69,7 +69,7 @@ fn test_text(file: &SourceFile) -> &str {
     }
 }
 
-/// The rule numbers a line cites.
+/// The rule IDs that a line cites.
 fn cited(line: &str) -> impl Iterator<Item = &str> {
     let mut words = line.split(|character: char| !character.is_alphanumeric() && character != '_').scan(0, move |at, word| {
         let start = *at;

@@ -1,11 +1,11 @@
-//! What every Rust file looks like.
+//! Checks the length and the module documentation of Rust files.
 
 use super::sources::{SourceFile, Sources};
 
-/// A Rust file longer than this holds more than one idea.
+/// A longer file does more than one job.
 const FILE_LINES_MAX: usize = 800;
 
-/// Files that are too long.
+/// Reports files that are too long.
 pub fn long_files(sources: &Sources) -> Vec<String> {
     let lines = |file: &SourceFile| file.text.lines().count();
     sources
@@ -15,7 +15,7 @@ pub fn long_files(sources: &Sources) -> Vec<String> {
         .collect()
 }
 
-/// Modules that do not open with their documentation. Unit tests, which stand in files beside what they test, need none.
+/// Reports modules that do not start with a doc comment. Unit test files are exempt.
 pub fn modules_without_docs(sources: &Sources) -> Vec<String> {
     sources
         .rust()
@@ -24,7 +24,7 @@ pub fn modules_without_docs(sources: &Sources) -> Vec<String> {
         .collect()
 }
 
-/// Whether a file holds the unit tests of the module beside it: `tests.rs`, `…_tests.rs`, or a file below a directory `tests` in `src`.
+/// Whether a file holds unit tests: `tests.rs`, `…_tests.rs`, or a file below a `tests` directory in `src`.
 pub fn is_unit_test(path: &str) -> bool {
     path.ends_with("/tests.rs") || path.ends_with("_tests.rs") || (path.contains("/src/") && path.contains("/tests/"))
 }

@@ -1,53 +1,49 @@
-//! The text files of the checkout, as the checks see them.
+//! Reads the text files of the checkout for the style and lint checks.
 
 use std::path::Path;
 
 use anyhow::Context as _;
 
-/// What was made, not what was written.
-const MADE: &[&str] = &[".git", "target", "cairn-data", "node_modules", "__pycache__"];
+/// Generated files and directories, which are skipped.
+const GENERATED: &[&str] = &[".git", "target", "cairn-data", "node_modules", "__pycache__"];
 
 /// A text file of the checkout.
 pub struct SourceFile {
-    /// Its path below the root, with `/` between the names.
+    /// The path relative to the root, separated by `/`.
     pub path: String,
-    /// What it holds.
     pub text: String,
 }
 
 impl SourceFile {
-    /// Whether its name ends with this extension.
+    /// Whether the file has this extension.
     pub fn is(&self, extension: &str) -> bool {
         Path::new(&self.path).extension().is_some_and(|own| own == extension)
     }
 }
 
-/// The text files of the checkout, in the order of their paths.
+/// The text files of the checkout, sorted by path.
 pub struct Sources {
     files: Vec<SourceFile>,
 }
 
 impl Sources {
-    /// Reads the checkout at `root`; files that are not UTF-8 are not text and are left out.
-    ///
-    /// # Errors
-    /// Where a directory or a file cannot be read.
+    /// Reads the checkout at `root`. Files that are not UTF-8 are skipped.
     pub fn read(root: &Path) -> anyhow::Result<Self> {
         let mut files = Vec::new();
         let mut directories = vec![root.to_path_buf()];
         while let Some(directory) = directories.pop() {
-            let entries = std::fs::read_dir(&directory).with_context(|| format!("{} cannot be read", directory.display()))?;
+            let entries = std::fs::read_dir(&directory).with_context(|| format!("cannot read {}", directory.display()))?;
             for entry in entries {
                 let entry = entry?;
                 let (path, kind) = (entry.path(), entry.file_type()?);
-                // In a second worktree `.git` is a file.
-                if MADE.iter().any(|made| entry.file_name() == *made) {
+                // In a linked worktree, `.git` is a file.
+                if GENERATED.iter().any(|made| entry.file_name() == *made) {
                     continue;
                 }
                 if kind.is_dir() {
                     directories.push(path);
                 } else if kind.is_file() {
-                    let bytes = std::fs::read(&path).with_context(|| format!("{} cannot be read", path.display()))?;
+                    let bytes = std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
                     if let (Ok(text), Ok(path)) = (String::from_utf8(bytes), path.strip_prefix(root)) {
                         files.push(SourceFile { path: path.to_string_lossy().into_owned(), text });
                     }
@@ -68,7 +64,7 @@ impl Sources {
         self.all().filter(|file| file.is("rs"))
     }
 
-    /// Files made up by a test, in the order of their paths.
+    /// Creates sources for a test. The paths must be sorted.
     #[cfg(test)]
     pub fn of(files: &[(&str, &str)]) -> Self {
         Self {

@@ -1,14 +1,14 @@
-//! What must not stand in the tree: unfinished work, and anything that is true of one machine only.
+//! Finds text that must not be committed: unfinished work and anything specific to one machine.
 
 use super::sources::{SourceFile, Sources};
 
-/// Macros that mark unfinished work; a request or a disk must never meet one.
+/// Macros that mark unfinished work.
 const UNFINISHED: &[&str] = &[concat!("todo", "!"), concat!("unimplemented", "!"), concat!("dbg", "!")];
 
-/// Starts of paths that exist on somebody's machine only.
+/// Prefixes of machine-specific paths.
 const MACHINE_PATHS: &[&str] = &[concat!("/ho", "me/"), concat!("/ro", "ot/"), concat!("/wo", "rk/"), concat!("/Us", "ers/")];
 
-/// Hosts of package registries: which one a client asks is its own configuration.
+/// Package registry hosts. Each machine configures its own.
 const REGISTRY_HOSTS: &[&str] = &[
     concat!("index.", "crates.io"),
     concat!("static.", "crates.io"),
@@ -20,33 +20,34 @@ const REGISTRY_HOSTS: &[&str] = &[
     concat!("registry.", "npmjs.org"),
     concat!("repo1.", "maven.org"),
     concat!("repo.", "maven.apache.org"),
+    concat!("conda.", "anaconda.org"),
     concat!("arti", "factory"),
 ];
 
-/// What lies outside the checkout, which readers of the tree do not have.
+/// Paths outside the repository, which readers do not have.
 const OUTSIDE: &[&str] = &[concat!("../", "shared"), concat!("sha", "red/protocol"), concat!("sha", "red/design")];
 
-/// Macros that mark unfinished work.
+/// Reports macros that mark unfinished work.
 pub fn unfinished(sources: &Sources) -> Vec<String> {
     sources.rust().flat_map(|file| lines_with(file, UNFINISHED, starts_a_word)).collect()
 }
 
-/// Absolute paths of one machine.
+/// Reports machine-specific absolute paths.
 pub fn machine_paths(sources: &Sources) -> Vec<String> {
     sources.all().flat_map(|file| lines_with(file, MACHINE_PATHS, starts_a_path)).collect()
 }
 
-/// Hosts of package registries.
+/// Reports package registry hosts.
 pub fn registry_hosts(sources: &Sources) -> Vec<String> {
     sources.all().flat_map(|file| lines_with(file, REGISTRY_HOSTS, |_| true)).collect()
 }
 
-/// References to what is not in the checkout.
+/// Reports references to files outside the repository.
 pub fn outside(sources: &Sources) -> Vec<String> {
     sources.all().flat_map(|file| lines_with(file, OUTSIDE, |_| true)).collect()
 }
 
-/// The lines that hold one of `needles` where what stands before it says so.
+/// The lines that contain one of `needles` after a prefix that `counts_after` accepts.
 fn lines_with<'file>(
     file: &'file SourceFile,
     needles: &'static [&'static str],
@@ -62,7 +63,7 @@ fn starts_a_word(before: &str) -> bool {
     !before.ends_with(|character: char| character.is_alphanumeric() || character == '_')
 }
 
-/// A path starts where no other name runs into it; in `docs/work/` and `https://host/root/` it does not start.
+/// Whether an absolute path can start after this prefix. It cannot in `docs/work/` or `https://host/root/`.
 fn starts_a_path(before: &str) -> bool {
     !before.ends_with(|character: char| character.is_alphanumeric() || "_-./~}>".contains(character))
 }

@@ -1,27 +1,24 @@
-//! Garage with three nodes in three zones, replication factor 3, otherwise as it comes: it syncs neither its metadata nor its data.
+//! Garage with three nodes in three zones and replication factor 3. With its other defaults it syncs neither metadata nor data.
 
 use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use super::{ACCESS_KEY_ID, SECRET_ACCESS_KEY, Service, answers};
+use super::{ACCESS_KEY_ID, SECRET_ACCESS_KEY, Service, accepts_connections};
 use crate::ports;
 use crate::process;
 use crate::provision;
 use crate::steps::Context;
 
-/// What the nodes know each other by. They live for one bench on loopback.
+/// The nodes' shared secret. They listen only on loopback for one run.
 const RPC_SECRET: &str = "00000000000000000000000000000000000000000000000000000000ca112bec";
-/// What each node says it can hold. It only decides how much of the data each gets, and all get the same.
+/// Each node's declared capacity. It only weights the data distribution, and is the same for all.
 const CAPACITY: &str = "100GB";
-/// Names a Garage 2 that is there already, by its absolute path: to build one takes longer than to measure it.
+/// The absolute path of an existing Garage 2 binary. Building one takes longer than the benchmark.
 const PROGRAM_VARIABLE: &str = "CAIRN_BENCH_GARAGE";
 
-/// Makes sure that there is a Garage, and says which.
-///
-/// # Errors
-/// Where it cannot be built or does not run.
+/// Builds Garage if necessary and prints its version.
 pub fn provide(context: &mut Context<'_>) -> anyhow::Result<()> {
     if std::env::var_os(PROGRAM_VARIABLE).is_none() {
         provision::GARAGE.provide(context)?;
@@ -34,10 +31,7 @@ fn program(context: &Context<'_>) -> PathBuf {
     std::env::var_os(PROGRAM_VARIABLE).map_or_else(|| provision::GARAGE.program(&context.workspace.tools()), PathBuf::from)
 }
 
-/// Starts the nodes, the first of which speaks S3 on this port, joins them, and lets the bench's key create its bucket.
-///
-/// # Errors
-/// Where a node does not come up or a command fails.
+/// Starts and joins the nodes, and allows the benchmark's key to create a bucket. The first node serves S3 on `port`.
 pub fn start(service: &mut Service, context: &mut Context<'_>, port: u16) -> anyhow::Result<()> {
     let mut addresses = Vec::new();
     for number in 1..=3 {
@@ -55,7 +49,7 @@ pub fn start(service: &mut Service, context: &mut Context<'_>, port: u16) -> any
         addresses.push(format!("127.0.0.1:{rpc}"));
         addresses.push(format!("127.0.0.1:{s3}"));
     }
-    service.wait_for(|| addresses.iter().all(|address| answers(address)))?;
+    service.wait_for(|| addresses.iter().all(|address| accepts_connections(address)))?;
     let mut ids = Vec::new();
     for number in 1..=3 {
         let id = ask(service, context, number, &["node", "id", "--quiet"])?;
@@ -65,7 +59,7 @@ pub fn start(service: &mut Service, context: &mut Context<'_>, port: u16) -> any
         if *id != ids[0] {
             ask(service, context, 1, &["node", "connect", id])?;
         }
-        let (node, _) = id.split_once('@').with_context(|| format!("{id:?} is no node's identity"))?;
+        let (node, _) = id.split_once('@').with_context(|| format!("invalid node ID {id:?}"))?;
         ask(service, context, 1, &["layout", "assign", "--zone", zone, "--capacity", CAPACITY, node])?;
     }
     ask(service, context, 1, &["layout", "apply", "--version", "1"])?;
@@ -84,7 +78,7 @@ fn ask(service: &Service, context: &mut Context<'_>, number: usize, arguments: &
     let mut command = garage(service, context, number, arguments);
     command.env_clear().env("PATH", "/usr/bin:/bin").env("HOME", &service.directory);
     context.say(&format!("$ {}", process::shown(&command)))?;
-    let said = process::capture(&mut command).with_context(|| format!("garage {} failed", arguments.join(" ")))?;
-    ensure!(!said.is_empty(), "garage {} said nothing", arguments.join(" "));
-    Ok(said)
+    let output = process::capture(&mut command).with_context(|| format!("garage {} failed", arguments.join(" ")))?;
+    ensure!(!output.is_empty(), "garage {} printed nothing", arguments.join(" "));
+    Ok(output)
 }

@@ -50,11 +50,11 @@ fn every_kind_of_difference_is_seen() {
     let mut bytes = std::fs::read(other.join("d/file")).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     std::fs::write(other.join("d/file"), &bytes).unwrap();
-    assert_eq!(differ().unwrap(), "d/file has other bytes");
+    assert_eq!(differ().unwrap(), "d/file has different contents");
 
     bytes.pop();
     std::fs::write(other.join("d/file"), &bytes).unwrap();
-    assert_eq!(differ().unwrap(), "d/file has another length");
+    assert_eq!(differ().unwrap(), "d/file has a different length");
 
     fill(&other);
     std::fs::write(other.join("more"), "").unwrap();

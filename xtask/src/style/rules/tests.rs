@@ -1,4 +1,4 @@
-use super::{cited, forgotten, unknown};
+use super::{cited, unknown, untested};
 use crate::style::sources::Sources;
 
 const RULES: (&str, &str) = ("docs/protocol.md", "# Rules\n### L1. One\n### L2. Two\n### S3. Three\n");
@@ -34,17 +34,17 @@ fn a_citation_names_a_rule_that_exists() {
 }
 
 #[test]
-fn every_rule_has_a_test_or_waits_for_one() {
+fn every_rule_has_a_test_or_is_listed_as_untested() {
     let tested = ("crates/x/src/log/tests.rs", "// L1");
     let inline = ("crates/x/src/zone.rs", "// L2 is cited in code only\n#[cfg(test)]\nmod tests { /* (S3) */ }");
     assert_eq!(
-        forgotten(&Sources::of(&[RULES, tested, inline])),
-        ["no test cites rule L2, and xtask/src/style/rules_without_test.txt does not say what it waits for"]
+        untested(&Sources::of(&[RULES, tested, inline])),
+        ["no test cites rule L2, and xtask/src/style/rules_without_test.txt does not list it"]
     );
-    assert_eq!(forgotten(&Sources::of(&[RULES, tested, inline, (WAITING, "L2: the simulation\n")])), NONE);
+    assert_eq!(untested(&Sources::of(&[RULES, tested, inline, (WAITING, "L2: the simulation\n")])), NONE);
     assert_eq!(
-        forgotten(&Sources::of(&[RULES, tested, inline, (WAITING, "L2: the simulation\nL5: typing\n")])),
-        ["xtask/src/style/rules_without_test.txt names L5, which is no rule"]
+        untested(&Sources::of(&[RULES, tested, inline, (WAITING, "L2: the simulation\nL5: typing\n")])),
+        ["xtask/src/style/rules_without_test.txt names L5, which is not a rule"]
     );
-    assert_eq!(forgotten(&Sources::of(&[tested])), ["docs/protocol.md has no rules"]);
+    assert_eq!(untested(&Sources::of(&[tested])), ["docs/protocol.md has no rules"]);
 }
