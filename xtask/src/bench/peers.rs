@@ -29,7 +29,7 @@ pub const SECRET_ACCESS_KEY: &str = "0000000000000000000000000000000000000000000
 const READY_SECONDS_MAX: u64 = 60;
 /// The interval at which CPU time is sampled to detect idleness.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A service is idle if it used at most this much CPU time in [`POLL_INTERVAL`]. SeaweedFS's processes always exchange heartbeats.
+/// The most CPU time that an idle service uses in [`POLL_INTERVAL`]. SeaweedFS's processes always exchange heartbeats.
 const IDLE_CPU_MAX: Duration = Duration::from_millis(20);
 /// The maximum wait for idleness, after which the measurement proceeds anyway.
 const IDLE_SECONDS_MAX: u64 = 30;
