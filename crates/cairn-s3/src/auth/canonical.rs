@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use super::Request;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::origin::without_default_port;
-use crate::text::{hexadecimal, latin1, percent};
+use crate::text::{latin1, percent};
 
 /// What clients write in two ways when they sign. Both mean the same request, so either may have been signed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -121,38 +121,15 @@ pub fn canonical_request(request: &Request<'_>, signed_headers: &str, payload: &
 }
 
 fn write_path(out: &mut Vec<u8>, raw_path: &str, form: Form) {
-    let mut rest = raw_path.as_bytes();
-    if rest.is_empty() {
+    if raw_path.is_empty() {
         out.push(b'/');
     }
-    while let Some((byte, tail)) = rest.split_first() {
-        rest = tail;
-        let decoded = match (byte, rest.split_first_chunk::<2>()) {
-            (b'%', Some((pair, tail))) => match pair.map(hexadecimal::digit) {
-                [Some(high), Some(low)] => {
-                    rest = tail;
-                    Some(high << 4 | low)
-                }
-                _ => None,
-            },
-            _ => None,
-        };
-        let is_plain_slash = match decoded {
-            Some(byte) => byte == b'/' && !form.keeps_slashes,
-            None => *byte == b'/',
-        };
-        let value = decoded.unwrap_or(*byte);
-        if is_plain_slash || percent::is_unreserved(value) {
-            out.push(value);
-        } else {
-            write_encoded(out, value);
+    for (index, segment) in raw_path.split('/').enumerate() {
+        if index > 0 {
+            out.push(b'/');
         }
+        percent::normalize_into(out, segment, !form.keeps_slashes);
     }
-}
-
-fn write_encoded(out: &mut Vec<u8>, byte: u8) {
-    let [high, low] = hexadecimal::digits(byte).map(|digit| digit.to_ascii_uppercase());
-    out.extend_from_slice(&[b'%', high, low]);
 }
 
 fn write_query(out: &mut Vec<u8>, request: &Request<'_>) {

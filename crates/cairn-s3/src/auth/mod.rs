@@ -206,7 +206,7 @@ impl Authenticator {
         };
         if !canonical::Form::of(request).any(|form| signing_key.verify(&signed_texts(form).0, &authorization.signature)) {
             let (to_sign, canonical) = signed_texts(Form::default());
-            return Err(does_not_match(access_key_id, &to_sign, &hexadecimal::to_string(&authorization.signature))
+            return Err(does_not_match(access_key_id, &to_sign, &hex::encode(authorization.signature))
                 .field("CanonicalRequest", latin1::decode_unless_utf8(&canonical))
                 .field("CanonicalRequestBytes", spaced_digits(&canonical)));
         }
@@ -303,7 +303,7 @@ fn spaced_digits(bytes: &[u8]) -> String {
         if !out.is_empty() {
             out.push(' ');
         }
-        out.extend(hexadecimal::digits(*byte).map(char::from));
+        out.extend(hexadecimal::encode::<1, 2>(&[*byte]).map(char::from));
     }
     out
 }

@@ -506,7 +506,7 @@ async fn latin1_header_values_may_be_signed_as_sent_or_as_utf8() {
         let start = "GET\n/b/k\n\nhost:h\nx-amz-content-sha256:UNSIGNED-PAYLOAD\nx-amz-date:20130524T000000Z\nx-amz-meta-a:";
         let canonical = [start.as_bytes(), signed, format!("\n\n{names}\nUNSIGNED-PAYLOAD").as_bytes()].concat();
         let key = SigningKey::derive(SECRET.as_bytes(), scope.date, scope.region);
-        let signature = hexadecimal::to_string(&key.sign(&string_to_sign(b"20130524T000000Z", &scope, &canonical)));
+        let signature = hex::encode(key.sign(&string_to_sign(b"20130524T000000Z", &scope, &canonical)));
         headers.extend(map(&[
             ("x-amz-content-sha256", "UNSIGNED-PAYLOAD"),
             ("x-amz-date", "20130524T000000Z"),

@@ -284,7 +284,7 @@ fn parse_size(text: &[u8]) -> Option<u64> {
     if text.is_empty() || text.len() > 16 {
         return None;
     }
-    text.iter().try_fold(0_u64, |value, byte| Some(value << 4 | u64::from(hexadecimal::digit(*byte)?)))
+    text.iter().try_fold(0_u64, |value, byte| Some(value << 4 | u64::from(char::from(*byte).to_digit(16)?)))
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ use crate::error::{S3Error, code};
 use crate::form::multipart::FormError;
 use crate::http::patience::Patience;
 use crate::http::transport::Running;
-use crate::text::{base64, hexadecimal};
+use crate::text::base64;
 use chunked::{ChunkedDecoder, ChunkedError, Event, Framing, Trailer};
 pub use form::FormInbound;
 
@@ -490,8 +490,8 @@ impl<'a> VerifiedBody<'a> {
             && expected != actual
         {
             let error = S3Error::new(&code::X_AMZ_CONTENT_SHA256_MISMATCH)
-                .field("ClientComputedContentSHA256", hexadecimal::to_string(&expected))
-                .field("S3ComputedContentSHA256", hexadecimal::to_string(&actual));
+                .field("ClientComputedContentSHA256", hex::encode(expected))
+                .field("S3ComputedContentSHA256", hex::encode(actual));
             return self.fail(error);
         }
         let actual = computed.md5.unwrap_or_default();
@@ -500,7 +500,7 @@ impl<'a> VerifiedBody<'a> {
         {
             let error = S3Error::new(&code::BAD_DIGEST)
                 // In hexadecimal, and only this one (AWS).
-                .field("ExpectedDigest", hexadecimal::to_string(&expected))
+                .field("ExpectedDigest", hex::encode(expected))
                 .field("CalculatedDigest", base64::encode(&actual));
             return self.fail(error);
         }

@@ -3,6 +3,7 @@ use std::time::Duration;
 use md5::{Digest as _, Md5};
 
 use super::*;
+use crate::text::hexadecimal;
 
 fn expectations(payload: PayloadMode, length: u64, promised: Promised) -> Expectations {
     Expectations {

@@ -6,13 +6,12 @@ use proptest::prelude::*;
 use super::headers::{Promised, parse_value, requested};
 use super::multipart::{combine_checksums, combine_etags, is_supported};
 use super::*;
-use crate::text::hexadecimal;
 
 #[test]
 fn check_values_are_the_published_ones() {
     // "123456789": the check input of the CRC catalogue (reveng) and of RFC 3720; MD5 and SHA values from md5sum, sha1sum and so on, those of
     // XXHash from xxHash's own C library, as the AWS SDKs use it.
-    let value = |algorithm| hexadecimal::to_string(checksum_of(algorithm, b"123456789").unwrap().value());
+    let value = |algorithm| hex::encode(checksum_of(algorithm, b"123456789").unwrap().value());
     assert_eq!(value(ChecksumAlgorithm::Crc32), "cbf43926");
     assert_eq!(value(ChecksumAlgorithm::Crc32c), "e3069283");
     assert_eq!(value(ChecksumAlgorithm::Crc64Nvme), "ae8b14860a799888");
@@ -36,7 +35,7 @@ fn a_set_computes_what_was_asked_for() {
     set.update(&Bytes::from_static(b"1234"));
     set.update(&Bytes::from_static(b"56789"));
     let computed = finished(set);
-    assert_eq!(hexadecimal::to_string(&computed.md5.unwrap()), "25f9e794323b453885f5181f1b624d0b");
+    assert_eq!(hex::encode(computed.md5.unwrap()), "25f9e794323b453885f5181f1b624d0b");
     assert_eq!(computed.checksum.unwrap().value(), computed.payload_sha256.unwrap());
     let computed = finished(HasherSet::new(false, false, Some(ChecksumAlgorithm::Crc32)));
     assert_eq!((computed.payload_sha256, computed.checksum.unwrap().value()), (None, &[0; 4][..]));
@@ -95,7 +94,7 @@ fn headers(pairs: &[(&str, &str)]) -> HeaderMap {
 fn promises_are_read() {
     let promised =
         Promised::parse(&headers(&[("content-md5", "1B2M2Y8AsgTpgAmY7PhCfg=="), ("x-amz-checksum-crc32", "AAAAAA==")])).unwrap();
-    assert_eq!(hexadecimal::to_string(&promised.md5.unwrap()), "d41d8cd98f00b204e9800998ecf8427e");
+    assert_eq!(hex::encode(promised.md5.unwrap()), "d41d8cd98f00b204e9800998ecf8427e");
     assert_eq!(promised.checksum, parse_value(ChecksumAlgorithm::Crc32, b"AAAAAA=="));
     let promised = Promised::parse(&headers(&[
         ("x-amz-trailer", "x-amz-checksum-crc64nvme"),

@@ -1,61 +1,18 @@
-//! Base64 with padding (RFC 4648, section 4), strict: one text for each value, as digests in headers must be.
+//! Standard Base64 with padding (RFC 4648, section 4). Decoding is strict, so a digest has exactly one valid encoding.
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 
-/// Bytes as Base64.
+/// Encodes `bytes`.
 #[must_use]
 pub fn encode(bytes: &[u8]) -> String {
-    let mut out = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let mut word = 0_u32;
-        for place in 0..3 {
-            word = word << 8 | u32::from(group.get(place).copied().unwrap_or(0));
-        }
-        for place in 0..4 {
-            let symbol = ALPHABET[(word >> (18 - 6 * place)) as usize & 63];
-            out.push(if place <= group.len() { char::from(symbol) } else { '=' });
-        }
-    }
-    out
+    STANDARD.encode(bytes)
 }
 
-/// The bytes behind Base64; `None` for other symbols, missing padding, or unused bits that are not 0.
+/// Decodes `text`. Returns `None` for an invalid character, missing padding or non-zero trailing bits.
 #[must_use]
 pub fn decode(text: &[u8]) -> Option<Vec<u8>> {
-    if !text.len().is_multiple_of(4) {
-        return None;
-    }
-    let mut out = Vec::with_capacity(text.len() / 4 * 3);
-    let mut groups = text.chunks_exact(4).peekable();
-    while let Some(group) = groups.next() {
-        let padding = group.iter().rev().take_while(|symbol| **symbol == b'=').count();
-        if padding > 2 || (padding > 0 && groups.peek().is_some()) {
-            return None;
-        }
-        let mut word = 0_u32;
-        for symbol in group.iter().take(4 - padding) {
-            word = word << 6 | u32::from(value(*symbol)?);
-        }
-        word <<= 6 * padding;
-        let [_, bytes @ ..] = word.to_be_bytes();
-        let (used, unused) = bytes.split_at(3 - padding);
-        if unused.iter().any(|byte| *byte != 0) {
-            return None;
-        }
-        out.extend_from_slice(used);
-    }
-    Some(out)
-}
-
-fn value(symbol: u8) -> Option<u8> {
-    match symbol {
-        b'A'..=b'Z' => Some(symbol - b'A'),
-        b'a'..=b'z' => Some(symbol - b'a' + 26),
-        b'0'..=b'9' => Some(symbol - b'0' + 52),
-        b'+' => Some(62),
-        b'/' => Some(63),
-        _ => None,
-    }
+    STANDARD.decode(text).ok()
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ fn encode(text: &str) -> String {
             b' ' => out.push('_'),
             b'=' | b'_' | b'?' | ..b' ' | 0x7f.. => {
                 out.push('=');
-                out.extend(hexadecimal::digits(byte).iter().map(|digit| char::from(digit.to_ascii_uppercase())));
+                out.extend(hexadecimal::encode::<1, 2>(&[byte]).iter().map(|digit| char::from(digit.to_ascii_uppercase())));
             }
             _ => out.push(char::from(byte)),
         }
@@ -61,7 +61,7 @@ fn decode(value: &[u8]) -> Option<Vec<u8>> {
             while let Some(byte) = bytes.next() {
                 out.push(match byte {
                     b'_' => b' ',
-                    b'=' => hexadecimal::digit(bytes.next()?)? << 4 | hexadecimal::digit(bytes.next()?)?,
+                    b'=' => hexadecimal::decode::<1>(&[bytes.next()?, bytes.next()?])?[0],
                     other => other,
                 });
             }

@@ -3,77 +3,47 @@
 
 use std::borrow::Cow;
 
-use super::hexadecimal;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
-/// A `%` that two hexadecimal digits do not follow, or bytes that are not UTF-8.
+/// The bytes that are encoded in a query component or a path segment.
+const COMPONENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// The bytes that are encoded in a path.
+const PATH: &AsciiSet = &COMPONENT.remove(b'/');
+
+/// A `%` is not followed by two hexadecimal digits, or the decoded bytes are not UTF-8.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InvalidEncoding;
 
-/// Whether a byte stands for itself.
-#[must_use]
-pub fn is_unreserved(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~')
-}
-
-/// Decodes a path: `%XX` only, `+` stands for itself.
+/// Decodes a path. `+` is a literal plus sign.
 pub fn decode_path(text: &str) -> Result<Cow<'_, str>, InvalidEncoding> {
-    decode(text, false)
-}
-
-/// Decodes a name or value of a query, where `+` is a space, as AWS and every form decoder read it.
-pub fn decode_query(text: &str) -> Result<Cow<'_, str>, InvalidEncoding> {
-    decode(text, true)
-}
-
-fn decode(text: &str, plus_is_space: bool) -> Result<Cow<'_, str>, InvalidEncoding> {
-    let bytes = text.as_bytes();
-    let Some(first) = bytes.iter().position(|byte| *byte == b'%' || (plus_is_space && *byte == b'+')) else {
+    let mut escapes = text.split('%').skip(1).peekable();
+    if escapes.peek().is_none() {
         return Ok(Cow::Borrowed(text));
-    };
-    let mut out = Vec::with_capacity(bytes.len());
-    let (plain, mut rest) = bytes.split_at(first);
-    out.extend_from_slice(plain);
-    while let Some((byte, tail)) = rest.split_first() {
-        rest = tail;
-        match byte {
-            b'%' => {
-                let (pair, tail) = rest.split_first_chunk::<2>().ok_or(InvalidEncoding)?;
-                let [high, low] = pair.map(hexadecimal::digit);
-                out.push(high.ok_or(InvalidEncoding)? << 4 | low.ok_or(InvalidEncoding)?);
-                rest = tail;
-            }
-            b'+' if plus_is_space => out.push(b' '),
-            byte => out.push(*byte),
-        }
     }
-    String::from_utf8(out).map(Cow::Owned).map_err(|_| InvalidEncoding)
+    // The library passes a malformed escape through, while S3 rejects it.
+    if !escapes.all(|rest| rest.as_bytes().first_chunk::<2>().is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))) {
+        return Err(InvalidEncoding);
+    }
+    percent_decode_str(text).decode_utf8().map_err(|_| InvalidEncoding)
 }
 
-/// Appends a text percent-encoded; `/` stands for itself where `keep_slash`.
-pub fn encode_into(out: &mut String, text: &str, keep_slash: bool) {
-    let mut plain_from = 0;
-    for (at, byte) in text.bytes().enumerate() {
-        if is_unreserved(byte) || (keep_slash && byte == b'/') {
-            continue;
-        }
-        out.push_str(text.get(plain_from..at).unwrap_or_default());
-        out.push('%');
-        out.extend(hexadecimal::digits(byte).map(|digit| char::from(digit.to_ascii_uppercase())));
-        plain_from = at + 1;
-    }
-    // A slice starts behind an encoded byte, which may be inside a character: then every byte up to its end was encoded too.
-    out.push_str(text.get(plain_from..).unwrap_or_default());
+/// Decodes a query parameter's name or value. `+` is a space, as on AWS and in HTML forms.
+pub fn decode_query(text: &str) -> Result<Cow<'_, str>, InvalidEncoding> {
+    if text.contains('+') { Ok(decode_path(&text.replace('+', " "))?.into_owned().into()) } else { decode_path(text) }
 }
 
-/// A text percent-encoded; `/` stands for itself where `keep_slash`. Borrowed when nothing needs encoding.
+/// Encodes `text`, and leaves `/` unencoded if `keep_slash` is set. Allocates only if a byte needs encoding.
 #[must_use]
 pub fn encode(text: &str, keep_slash: bool) -> Cow<'_, str> {
-    if text.bytes().all(|byte| is_unreserved(byte) || (keep_slash && byte == b'/')) {
-        return Cow::Borrowed(text);
+    percent_encode(text.as_bytes(), if keep_slash { PATH } else { COMPONENT }).into()
+}
+
+/// Appends the canonical encoding of a path segment, however the client encoded it. `%2F` becomes `/` if `keep_slash` is set.
+pub fn normalize_into(out: &mut Vec<u8>, segment: &str, keep_slash: bool) {
+    let decoded: Cow<'_, [u8]> = percent_decode_str(segment).into();
+    for piece in percent_encode(&decoded, if keep_slash { PATH } else { COMPONENT }) {
+        out.extend_from_slice(piece.as_bytes());
     }
-    let mut out = String::with_capacity(text.len() + 16);
-    encode_into(&mut out, text, keep_slash);
-    Cow::Owned(out)
 }
 
 #[cfg(test)]
