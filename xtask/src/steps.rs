@@ -234,6 +234,13 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "e2e-nginx",
+        what: "boto3 over TLS through the nginx example in the reverse proxy guide",
+        needs: &[&provision::NGINX, &provision::BOTO3],
+        run: e2e::nginx,
+        ..SUITE
+    },
+    Step {
         name: "release-stores",
         what: "stores written by released binaries open in both deployment modes, and everything reads back",
         needs: e2e::release::STORE_TOOLS,

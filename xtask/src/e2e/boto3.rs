@@ -1,5 +1,7 @@
 //! Runs the boto3 tests in `tests/e2e`.
 
+use std::path::Path;
+
 use anyhow::{Context as _, bail};
 
 use super::service::{DOMAIN, Keys};
@@ -14,13 +16,19 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
 }
 
 fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let (endpoint, ca) = (suite.service.endpoint().to_owned(), suite.service.certificate_authority().map(Path::to_owned));
+    run_tests(suite, "e2e", &endpoint, ca.as_deref())
+}
+
+/// Runs the Python tests in a directory below `tests` against `endpoint`, and adds their results to the suite's counts.
+pub(super) fn run_tests(suite: &mut Suite<'_, '_>, directory: &str, endpoint: &str, ca: Option<&Path>) -> anyhow::Result<()> {
     let workspace = suite.context.workspace;
     let mut command = suite.command(&BOTO3.program(&workspace.tools()));
     command
         .args(["-m", "unittest", "discover", "--verbose", "--start-directory"])
-        .arg(workspace.root().join("tests").join("e2e"))
+        .arg(workspace.root().join("tests").join(directory))
         .env("PYTHONDONTWRITEBYTECODE", "1")
-        .env("AWS_ENDPOINT_URL_S3", suite.service.endpoint())
+        .env("AWS_ENDPOINT_URL_S3", endpoint)
         .env("AWS_ACCESS_KEY_ID", Keys::ACCESS_KEY_ID)
         .env("AWS_SECRET_ACCESS_KEY", Keys::SECRET_ACCESS_KEY)
         .env("AWS_DEFAULT_REGION", "us-east-1")
@@ -28,7 +36,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     if suite.context.long {
         command.env("CAIRN_LONG", "1");
     }
-    if let Some(authority) = suite.service.certificate_authority() {
+    if let Some(authority) = ca {
         command.env("AWS_CA_BUNDLE", authority);
     }
     let report = suite.scratch.join("report");
