@@ -1,6 +1,7 @@
-//! S3 from memory, to try clients against the front alone: `cargo run -p cairn-s3 --example memory_s3 [ADDR:PORT] [DOMAIN]`.
+//! An in-memory S3 server for testing clients against this crate alone: `cargo run -p cairn-s3 --example memory_s3 [ADDR:PORT]
+//! [DOMAIN]`.
 //!
-//! The key is the one of AWS's documentation. Nothing is kept.
+//! It uses the example access keys from AWS's documentation and persists nothing.
 
 use std::sync::Arc;
 

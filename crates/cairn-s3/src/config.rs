@@ -1,19 +1,19 @@
-//! What can be configured, and its bounds. Every limit is explicit; the defaults suit one machine.
+//! Configuration and limits of the S3 service. Every limit is explicit, and the defaults suit one machine.
 
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-/// How the front behaves.
+/// The configuration of the S3 service.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The region that requests are signed for.
+    /// The region that the service reports. Signatures may name any region.
     pub region: String,
-    /// Domains whose subdomains are buckets (virtual-host style); path style always works.
+    /// The base domains for virtual-hosted-style requests. Path style always works.
     pub domains: Vec<String>,
-    /// Whether clients come by HTTPS, for the addresses in answers.
+    /// Whether the listener uses TLS. It sets the scheme of URLs in responses, unless a proxy reports another.
     pub is_tls: bool,
-    /// The bounds.
+    /// The resource limits.
     pub limits: Limits,
 }
 
@@ -23,86 +23,88 @@ impl Default for Config {
     }
 }
 
-/// Bounds on what clients may make the front do.
+/// Limits on the resources that clients can consume.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Connections at once; further ones wait in the kernel's queue.
+    /// Open connections. Additional connections wait in the kernel's accept queue.
     pub connections_max: usize,
-    /// Connections of one source at once; what is over it is closed. `None`: as many as there are.
+    /// Open connections per client address. Additional connections are closed. `None` means no limit.
     pub connections_per_source_max: Option<usize>,
-    /// Requests at once, over all connections; further ones wait.
+    /// Concurrent requests across all connections. Additional requests are queued.
     pub requests_max: usize,
-    /// Requests that wait at once; further ones are answered `SlowDown`.
+    /// Queued requests. Additional requests get `SlowDown`.
     pub requests_waiting_max: usize,
-    /// How long a request waits before it is answered `SlowDown`.
+    /// How long a request may be queued before it gets `SlowDown`.
     pub request_wait_max: Duration,
-    /// Bytes that bodies on their way in may hold outside the store, over all connections: each counts with its length, up to
-    /// [`Limits::body_share_bytes`]. Requests with further bodies wait. What the store holds of them is bounded by itself.
+    /// Memory for incoming bodies across all connections, excluding the store's own buffers.
+    ///
+    /// Each body counts with its length, up to [`Limits::body_share_bytes`]. Requests that would exceed the limit are queued.
     pub body_bytes_max: u64,
-    /// Request line and headers of a request, bytes.
+    /// The size of the request line and headers.
     pub header_bytes_max: usize,
-    /// Headers of a request.
+    /// The number of headers in a request.
     pub header_count_max: usize,
-    /// How long a handshake may take, and then a request from its first byte to the end of its headers.
+    /// The timeout for the TLS handshake, and for a request's headers from their first byte.
     pub header_timeout: Duration,
-    /// How long a connection may be open without a request.
+    /// How long a connection may stay open without a request.
     pub idle_timeout: Duration,
-    /// How long a client may send nothing of a body it owes, or take nothing of an answer.
+    /// How long a client may stall while it sends a request body or reads a response.
     pub body_idle_timeout: Duration,
-    /// The least of a body that is to come or go in a second, in the long run, bytes: who is slower has used up `body_idle_timeout` at some
-    /// time. 0: silence alone counts.
+    /// The minimum sustained transfer rate in bytes per second. A slower client eventually uses up `body_idle_timeout`. With 0,
+    /// only a stall times out.
     pub body_rate_min: u64,
-    /// Bounds of HTTP/2.
+    /// The HTTP/2 limits.
     pub http2: Http2Limits,
-    /// Threads that compute MD5, and as many that compute SHA-256, of large bodies that come at the same time. `None`: one for each four processors. 0:
-    /// each request computes its own.
+    /// The number of threads that hash concurrent large bodies, for each of MD5 and SHA-256. `None` means one per four cores.
+    /// With 0, each request hashes its own body.
     pub digest_threads: Option<usize>,
-    /// The largest object, bytes.
+    /// The size of an object.
     pub object_bytes_max: u64,
-    /// The largest object written by one request, and the largest part, bytes (AWS: 5 GiB).
+    /// The size of a single `PUT` or part (AWS: 5 GiB).
     pub put_bytes_max: u64,
-    /// The smallest part that is not the last, bytes (AWS: 5 MiB).
+    /// The minimum size of every part but the last (AWS: 5 MiB).
     pub part_bytes_min: u64,
-    /// The largest XML document, bytes (AWS: 2 MiB for `DeleteObjects`).
+    /// The size of an XML request body (AWS: 2 MiB for `DeleteObjects`).
     pub xml_bytes_max: usize,
-    /// The largest list of parts, bytes: 10,000 with checksums.
+    /// The size of a `CompleteMultipartUpload` body. It fits 10,000 parts with checksums.
     pub part_list_bytes_max: usize,
-    /// What stands before the file of a form, bytes (AWS: 20 KB).
+    /// The size of the form fields before the file in a POST Object upload (AWS: 20 KB).
     pub form_head_bytes_max: usize,
-    /// Names and values of `x-amz-meta-*`, bytes together (AWS: 2 KiB).
+    /// The total size of the names and values of `x-amz-meta-*` (AWS: 2 KiB).
     pub user_metadata_bytes_max: usize,
-    /// What is read of a body that nobody wants, so that the connection can be used again, bytes.
+    /// How much of an unread request body is discarded so that the connection can be reused.
     pub drain_bytes_max: u64,
-    /// For how long such a body is read.
+    /// How long an unread request body is drained.
     pub drain_timeout: Duration,
-    /// Buckets whose requests are counted by themselves; those of all others are counted together.
+    /// The number of buckets that get their own metrics. All others are counted together.
     pub counted_buckets_max: usize,
-    /// How long requests may go on after the server was told to stop.
+    /// How long running requests may continue after shutdown begins.
     pub shutdown_timeout: Duration,
 }
 
-/// Bounds on what clients may make the front do by HTTP/2 (RFC 9113).
+/// Limits specific to HTTP/2 (RFC 9113).
 #[derive(Debug, Clone)]
 pub struct Http2Limits {
-    /// Requests at once on one connection.
+    /// Concurrent streams per connection.
     pub streams_max: u32,
-    /// How much of one body may come before it is asked for, bytes.
+    /// The flow-control window of a stream.
     pub stream_window_bytes: u32,
-    /// How much may come on one connection before it is asked for, bytes.
+    /// The flow-control window of a connection.
     pub connection_window_bytes: u32,
-    /// What larger windows may hold that connections get on which large bodies come, bytes.
+    /// The total size of the enlarged windows of connections that upload large bodies.
     pub wide_windows_bytes_max: u64,
-    /// Requests that a client may take back in a row. Each second gives a tenth of them back; one more closes the connection.
+    /// How many streams a client may reset in a burst. A tenth of the budget refills each second. Exceeding it closes the
+    /// connection.
     pub resets_max: u32,
-    /// Requests without a valid signature, or taken back, after which a client is told to go on with a new connection.
+    /// The number of unauthenticated or reset requests after which the gateway sends `GOAWAY`.
     pub suspect_requests_max: u32,
 }
 
 impl Http2Limits {
-    /// The windows of a connection with large bodies, bytes: 160 MB/s where a round trip takes 50 ms.
+    /// The size of an enlarged window. It allows 160 MB/s at a round-trip time of 50 ms.
     pub(crate) const WIDE_WINDOW_BYTES: u32 = 8 << 20;
 
-    /// How many connections may have such windows at one time.
+    /// Returns how many connections may have enlarged windows at the same time.
     pub(crate) fn wide_windows_max(&self) -> usize {
         let most = self.wide_windows_bytes_max / u64::from(Self::WIDE_WINDOW_BYTES);
         usize::try_from(most).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS)
@@ -123,7 +125,7 @@ impl Default for Http2Limits {
 }
 
 impl Limits {
-    /// The most of one body that is held outside the store: a stream's window.
+    /// Returns the most that one body buffers outside the store, which is one stream window.
     #[must_use]
     pub fn body_share_bytes(&self) -> u64 {
         self.http2.stream_window_bytes.into()

@@ -1,11 +1,11 @@
-//! SHA-1, SHA-256 and SHA-512 of bodies and requests, from the library that TLS brings along (aws-lc).
+//! SHA-1, SHA-256 and SHA-512 from aws-lc, which TLS already links.
 //!
-//! Each byte of a signed body goes through SHA-256. On a processor without instructions for it (`sha_ni`) the portable implementation of the `sha2` crate took
-//! more time than all the rest of a gateway together; this one takes about half as long there (`docs/reference/performance.md`).
+//! Every byte of a signed body goes through SHA-256. On CPUs without `sha_ni`, the `sha2` crate's portable code took more CPU
+//! time than the rest of the gateway together. aws-lc takes about half as long there (`docs/reference/performance.md`).
 
 use aws_lc_rs::digest::{self, Context};
 
-/// A digest in the making, of so many bytes.
+/// The state of a hash function with an output of `LENGTH` bytes.
 #[derive(Clone)]
 pub struct Digest<const LENGTH: usize> {
     algorithm: &'static digest::Algorithm,
@@ -24,25 +24,25 @@ impl<const LENGTH: usize> Digest<LENGTH> {
         Self { algorithm, state: Context::new(algorithm) }
     }
 
-    /// Goes on.
+    /// Hashes more bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         self.state.update(bytes);
     }
 
-    /// Ends.
+    /// Returns the digest.
     #[must_use]
     pub fn finish(self) -> [u8; LENGTH] {
         bytes(&self.state.finish())
     }
 
-    /// Ends, and begins anew.
+    /// Returns the digest and resets the state.
     pub fn finish_and_begin(&mut self) -> [u8; LENGTH] {
         bytes(&std::mem::replace(&mut self.state, Context::new(self.algorithm)).finish())
     }
 }
 
 impl Sha1 {
-    /// Begins.
+    /// Creates a hasher.
     #[must_use]
     pub fn new() -> Self {
         Self::begin(&digest::SHA1_FOR_LEGACY_USE_ONLY)
@@ -50,13 +50,13 @@ impl Sha1 {
 }
 
 impl Sha256 {
-    /// Begins.
+    /// Creates a hasher.
     #[must_use]
     pub fn new() -> Self {
         Self::begin(&digest::SHA256)
     }
 
-    /// Of these bytes.
+    /// Returns the digest of `text`.
     #[must_use]
     pub fn of(text: &[u8]) -> [u8; 32] {
         bytes(&digest::digest(&digest::SHA256, text))
@@ -64,7 +64,7 @@ impl Sha256 {
 }
 
 impl Sha512 {
-    /// Begins.
+    /// Creates a hasher.
     #[must_use]
     pub fn new() -> Self {
         Self::begin(&digest::SHA512)
@@ -89,7 +89,7 @@ impl Default for Sha512 {
     }
 }
 
-/// An algorithm's digest has the length that its type says.
+/// Copies a digest into an array. The type aliases guarantee that the lengths match.
 fn bytes<const LENGTH: usize>(digest: &digest::Digest) -> [u8; LENGTH] {
     let mut out = [0; LENGTH];
     out.copy_from_slice(digest.as_ref());
@@ -102,7 +102,7 @@ mod tests {
 
     use super::*;
 
-    /// Against an implementation that shares nothing with it, over pieces that end within blocks and at their ends.
+    /// Compares with an independent implementation, using inputs that end inside blocks and at block boundaries.
     #[test]
     fn digests_are_those_of_another_implementation() {
         let text: Vec<u8> = (0..1000_u32).map(|byte| u8::try_from(byte % 251).unwrap()).collect();

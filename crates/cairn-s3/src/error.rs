@@ -1,7 +1,7 @@
-//! Errors as S3 clients know them: code, status, message, and the fields that some of them carry.
+//! S3 errors: a code, an HTTP status, a message and optional fields.
 //!
-//! Codes, statuses and messages follow AWS ("Error responses", S3 API reference) and, where that page is silent, what AWS was observed to
-//! answer. No secret and nothing computed from one gets into an error (invariant 7): a string to sign holds none.
+//! They follow AWS's "Error responses" in the S3 API reference, or AWS's observed behaviour where that page is silent. A message
+//! is never empty. An error never contains a secret or a value derived from one (invariant 7).
 
 use std::borrow::Cow;
 use std::fmt;
@@ -12,24 +12,24 @@ use http::StatusCode;
 
 use crate::feature::Feature;
 
-/// What an operation gives.
+/// The result of an S3 operation.
 pub type S3Result<T> = Result<T, S3Error>;
 
-/// An error code with its status and usual message.
+/// An error code with its status and default message.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Code {
-    /// As clients match on it.
+    /// The `Code` element, which clients match on.
     pub name: &'static str,
     /// The HTTP status.
     pub status: StatusCode,
-    /// The message where nothing more is known.
+    /// The default message.
     pub message: &'static str,
 }
 
 macro_rules! codes {
     ($($(#[$attribute:meta])* $constant:ident = $name:literal, $status:ident, $message:literal;)*) => {
-        /// The error codes that Cairn answers with.
-        #[allow(missing_docs, reason = "name, status and message say all")]
+        /// The error codes that Cairn returns.
+        #[allow(missing_docs, reason = "the name, status and message document each code")]
         pub mod code {
             use super::{Code, StatusCode};
             $($(#[$attribute])* pub static $constant: Code = Code { name: $name, status: StatusCode::$status, message: $message };)*
@@ -122,7 +122,7 @@ codes! {
         "A conflicting conditional operation is currently in progress against this resource. Please try again.";
     OWNERSHIP_CONTROLS_NOT_FOUND = "OwnershipControlsNotFoundError", NOT_FOUND, "The bucket ownership controls were not found";
     PRECONDITION_FAILED = "PreconditionFailed", PRECONDITION_FAILED, "At least one of the pre-conditions you specified did not hold";
-    QUOTA_EXCEEDED = "QuotaExceeded", FORBIDDEN, "The quota of this bucket or tenant is used up.";
+    QUOTA_EXCEEDED = "QuotaExceeded", FORBIDDEN, "The request would exceed the bucket's or the tenant's quota. Delete data or ask the administrator to raise it.";
     REPLICATION_CONFIGURATION_NOT_FOUND = "ReplicationConfigurationNotFoundError", NOT_FOUND, "The replication configuration was not found";
     REQUEST_HEADER_SECTION_TOO_LARGE = "RequestHeaderSectionTooLarge", BAD_REQUEST,
         "Your request header section exceeds the maximum allowed size.";
@@ -135,7 +135,7 @@ codes! {
     SIGNATURE_DOES_NOT_MATCH = "SignatureDoesNotMatch", FORBIDDEN,
         "The request signature we calculated does not match the signature you provided. Check your key and signing method.";
     SLOW_DOWN = "SlowDown", SERVICE_UNAVAILABLE, "Please reduce your request rate.";
-    STORAGE_FULL = "InsufficientStorage", INSUFFICIENT_STORAGE, "No space is left to store this.";
+    STORAGE_FULL = "InsufficientStorage", INSUFFICIENT_STORAGE, "There is not enough free storage space. Delete data or contact the administrator.";
     TOO_MANY_BUCKETS = "TooManyBuckets", BAD_REQUEST, "You have attempted to create more buckets than allowed";
     TOO_MANY_PARTS = "InvalidArgument", BAD_REQUEST, "Part number must be an integer between 1 and 10000, inclusive";
     UNEXPECTED_CONTENT = "UnexpectedContent", BAD_REQUEST, "This request does not support content";
@@ -146,7 +146,7 @@ codes! {
 /// Kept out of [`code`], so that every 501 response is built in this file and names its alternative.
 static NOT_IMPLEMENTED: Code = Code { name: "NotImplemented", status: StatusCode::NOT_IMPLEMENTED, message: "Not Implemented" };
 
-/// An S3 error on its way to the client.
+/// An error to return to the client.
 #[derive(Clone)]
 pub struct S3Error(Box<Inner>);
 
@@ -155,23 +155,23 @@ struct Inner {
     code: &'static Code,
     message: Cow<'static, str>,
     fields: Vec<(&'static str, String)>,
-    /// Set where the answer says so beside the XML (a `HEAD` has no XML).
+    /// Reported in headers, because a `HEAD` response has no body.
     delete_marker: Option<DeleteMarker>,
-    /// For the log only.
+    /// Logged, but not sent to the client.
     detail: Option<String>,
 }
 
-/// The delete marker that an answer of 404 or 405 tells of.
+/// The delete marker that caused a 404 or 405 response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeleteMarker {
-    /// Its version.
+    /// The marker's version ID.
     pub version_id: VersionId,
-    /// When it was made, milliseconds since 1970.
+    /// The marker's creation time in Unix milliseconds.
     pub last_modified_ms: u64,
 }
 
 impl S3Error {
-    /// The code with its usual message.
+    /// Creates an error with the code's default message.
     #[must_use]
     pub fn new(code: &'static Code) -> Self {
         Self(Box::new(Inner {
@@ -183,7 +183,7 @@ impl S3Error {
         }))
     }
 
-    /// The code with a message of its own.
+    /// Creates an error with a specific message. A blank message is replaced by the code's default.
     #[must_use]
     pub fn with_message(code: &'static Code, message: impl Into<Cow<'static, str>>) -> Self {
         let mut error = Self::new(code);
@@ -194,13 +194,13 @@ impl S3Error {
         error
     }
 
-    /// `InvalidArgument` about a named argument, as AWS reports it.
+    /// Creates `InvalidArgument` with the argument's name and value, as AWS reports them.
     #[must_use]
     pub fn invalid_argument(name: &'static str, value: impl Into<String>, message: impl Into<Cow<'static, str>>) -> Self {
         Self::with_message(&code::INVALID_ARGUMENT, message).field("ArgumentName", name).field("ArgumentValue", value)
     }
 
-    /// `InvalidRequest` with a message.
+    /// Creates `InvalidRequest` with a message.
     #[must_use]
     pub fn invalid_request(message: impl Into<Cow<'static, str>>) -> Self {
         Self::with_message(&code::INVALID_REQUEST, message)
@@ -219,52 +219,52 @@ impl S3Error {
         Self::not_implemented(format_args!("This use of the {header} header"), feature).field("Header", header)
     }
 
-    /// Adds a field to the XML, in the order of the calls.
+    /// Appends an element to the XML body.
     #[must_use]
     pub fn field(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.0.fields.push((name, value.into()));
         self
     }
 
-    /// Adds what the log should know and the client should not.
+    /// Attaches a detail that is logged but not sent to the client.
     #[must_use]
     pub fn detail(mut self, detail: impl Into<String>) -> Self {
         self.0.detail = Some(detail.into());
         self
     }
 
-    /// Says which delete marker the answer is about.
+    /// Attaches the delete marker that caused the error.
     #[must_use]
     pub fn about_delete_marker(mut self, marker: DeleteMarker) -> Self {
         self.0.delete_marker = Some(marker);
         self
     }
 
-    /// The code.
+    /// Returns the error code.
     #[must_use]
     pub fn code(&self) -> &'static Code {
         self.0.code
     }
 
-    /// The message for the client.
+    /// Returns the message for the client.
     #[must_use]
     pub fn message(&self) -> &str {
         &self.0.message
     }
 
-    /// The code's own fields.
+    /// Returns the additional XML elements.
     #[must_use]
     pub fn fields(&self) -> &[(&'static str, String)] {
         &self.0.fields
     }
 
-    /// What the log should know.
+    /// Returns the detail for the log.
     #[must_use]
     pub fn log_detail(&self) -> Option<&str> {
         self.0.detail.as_deref()
     }
 
-    /// The delete marker that the answer is about.
+    /// Returns the delete marker that caused the error, if any.
     #[must_use]
     pub fn delete_marker(&self) -> Option<DeleteMarker> {
         self.0.delete_marker
@@ -292,7 +292,7 @@ impl From<&'static Code> for S3Error {
     }
 }
 
-/// What AWS says where Object Lock stands in the way.
+/// Maps an Object Lock violation to AWS's error.
 fn lock_refused(refusal: LockRefusal) -> S3Error {
     match refusal {
         LockRefusal::NotEnabled => S3Error::invalid_request("Bucket is missing Object Lock Configuration"),

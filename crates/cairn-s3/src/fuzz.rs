@@ -1,5 +1,5 @@
-//! Entry points for fuzzing, one for each parser of bytes that anybody can send. They panic when a property that callers rely on does not
-//! hold; `cairn-fuzz` runs them, and the tests here with a few random inputs each.
+//! Fuzzing entry points, one for each parser of untrusted input. Each panics if a property that callers rely on is violated.
+//! `cairn-fuzz` drives them, and the tests here run each with a few random inputs.
 
 use bytes::Bytes;
 use cairn_store::api::{CorsRule, LockConfiguration, RetentionPeriod, Tags};
@@ -17,7 +17,7 @@ use crate::operation::{
 };
 use crate::text::{base64, date, encoded_word, percent};
 
-/// `Authorization`.
+/// Fuzzes the `Authorization` header.
 pub fn fuzz_authorization_header(data: &[u8]) {
     if let Ok(header) = parse_authorization_header(data) {
         assert!(!header.scope.access_key_id.is_empty() && !header.signed_headers.is_empty());
@@ -25,7 +25,7 @@ pub fn fuzz_authorization_header(data: &[u8]) {
     }
 }
 
-/// The query of a presigned URL, of both versions.
+/// Fuzzes the query of a presigned URL, in both signature versions.
 pub fn fuzz_presigned_query(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let Ok(query) = Query::parse(text) else { return };
@@ -41,8 +41,9 @@ pub fn fuzz_presigned_query(data: &[u8]) {
     }
 }
 
-/// An `aws-chunked` body: the first bytes choose the framing, the length and how the rest is cut in pieces. However it is cut, the outcome
-/// is the same, and what is given out is never more than was announced.
+/// Fuzzes an `aws-chunked` body. The first bytes select the framing, the length and the read size.
+///
+/// The result must not depend on the read size, and the decoder must not yield more than the declared length.
 pub fn fuzz_aws_chunked(data: &[u8]) {
     let Some(([flags, length_low, length_high, piece], body)) = data.split_first_chunk::<4>() else { return };
     let framing = Framing { signed: flags & 1 == 1, trailer: flags & 2 == 2 };
@@ -68,7 +69,7 @@ fn decode(framing: Framing, length: u64, body: &[u8], piece: usize) -> Option<(u
     Some((received, decoder.is_done()))
 }
 
-/// The XML documents of requests.
+/// Fuzzes the XML request bodies.
 pub fn fuzz_xml_bodies(data: &[u8]) {
     if let Ok(request) = parse_delete(data) {
         assert!((1..=1000).contains(&request.targets.len()));
@@ -97,7 +98,7 @@ pub fn fuzz_xml_bodies(data: &[u8]) {
     }
 }
 
-/// `x-amz-tagging`. Tags that were read are read again from their own encoding.
+/// Fuzzes `x-amz-tagging`. Parsed tags must round-trip.
 pub fn fuzz_tagging_header(data: &[u8]) {
     if let Ok(tags) = parse_tagging_header(data) {
         assert_are_tags(&tags, 10);
@@ -114,8 +115,9 @@ fn assert_are_tags(tags: &Tags, count_max: usize) {
     assert!(tags.iter().all(is_bounded));
 }
 
-/// A form: the first byte is the size of the pieces in which it comes, the first line the `Content-Type`. What comes out does not depend
-/// on the pieces, and no byte is in the file that was not in the form.
+/// Fuzzes a POST Object form. The first byte is the read size and the first line is the `Content-Type`.
+///
+/// The result must not depend on the read size, and must not be longer than the input.
 pub fn fuzz_form(data: &[u8]) {
     let Some((piece, rest)) = data.split_first() else { return };
     let line = rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());
@@ -130,7 +132,7 @@ pub fn fuzz_form(data: &[u8]) {
     }
 }
 
-/// The fields, and the length of the file.
+/// Returns the form's fields and the length of its file.
 fn read_form(boundary: &str, form: &[u8], piece: usize) -> Result<Option<(FormHead, usize)>, FormError> {
     let mut decoder = FormDecoder::new(boundary, 1024);
     let mut pieces = form.chunks(piece.max(1)).map(Bytes::copy_from_slice);
@@ -153,7 +155,7 @@ fn read_form(boundary: &str, form: &[u8], piece: usize) -> Result<Option<(FormHe
     }
 }
 
-/// The policy of a form, before it is put into Base64. A field that it does not speak of is never allowed.
+/// Fuzzes a POST policy, given as JSON. A field that the policy does not mention must never be allowed.
 pub fn fuzz_policy(data: &[u8]) {
     struct Extra;
     impl Fields for Extra {
@@ -172,7 +174,7 @@ pub fn fuzz_policy(data: &[u8]) {
     }
 }
 
-/// `Range`, and `x-amz-copy-source-range`: the first bytes are the object's length.
+/// Fuzzes `Range` and `x-amz-copy-source-range`. The first eight bytes are the object's length.
 pub fn fuzz_range_header(data: &[u8]) {
     let Some((length, text)) = data.split_first_chunk::<8>() else { return };
     let length = u64::from_be_bytes(*length);
@@ -181,14 +183,14 @@ pub fn fuzz_range_header(data: &[u8]) {
     }
 }
 
-/// `x-amz-copy-source`.
+/// Fuzzes `x-amz-copy-source`.
 pub fn fuzz_copy_source(data: &[u8]) {
     if let Ok(source) = parse_copy_source(data) {
         assert!(!source.bucket.is_empty() && source.key.as_bytes().len() <= 1024);
     }
 }
 
-/// Host and path, with a line end between them. A key that was read is read again from its own encoding.
+/// Fuzzes a host and a path, separated by a newline. A parsed key must round-trip.
 pub fn fuzz_target(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let (host, path) = text.split_once('\n').unwrap_or(("", text));
@@ -200,7 +202,7 @@ pub fn fuzz_target(data: &[u8]) {
     }
 }
 
-/// A date in any form that requests have. The moment that was read is read again from how it is answered.
+/// Fuzzes all date formats. A parsed date must round-trip.
 pub fn fuzz_date(data: &[u8]) {
     if let Some(seconds) = date::parse_compact(data) {
         assert_eq!(date::compact(seconds), data);
@@ -214,13 +216,13 @@ pub fn fuzz_date(data: &[u8]) {
     }
 }
 
-/// A value of user metadata. Whatever is encoded in it, what is answered ends no header and begins no other.
+/// Fuzzes a user metadata value. Its encoding must be a valid header value, so that it cannot inject a header.
 pub fn fuzz_metadata_value(data: &[u8]) {
     let shown = encoded_word::show(&Bytes::copy_from_slice(data));
     assert!(http::HeaderValue::from_bytes(&shown).is_ok_and(|value| value.to_str().is_ok()));
 }
 
-/// Base64, as of digests and continuation tokens: one text for each value.
+/// Fuzzes Base64. Each value must have exactly one valid encoding.
 pub fn fuzz_base64(data: &[u8]) {
     assert_eq!(base64::decode(base64::encode(data).as_bytes()).as_deref(), Some(data));
     if let Some(bytes) = base64::decode(data) {

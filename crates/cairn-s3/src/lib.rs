@@ -1,14 +1,16 @@
-//! S3 over HTTP: the only place in Cairn that knows HTTP, XML and signatures.
+//! The S3 API over HTTP. This crate handles S3's requests, XML and signatures, and delegates storage to an
+//! [`ObjectStore`](cairn_store::api::ObjectStore).
 //!
-//! What it guarantees:
+//! Guarantees:
 //!
-//! - no operation runs before its sender is known and allowed ([`auth`]), and nothing is committed before its body was verified ([`body`]);
-//! - what S3 has and Cairn does not answers `NotImplemented`; bad input gets AWS's code and status ([`error`]), leaves the state unchanged and
-//!   never panics; every parser of untrusted bytes has a fuzz target ([`fuzz`]);
-//! - every limit is explicit ([`config::Limits`]), and memory per request is bounded: bodies are streams in both directions, and only
-//!   XML documents are held whole.
+//! - No operation runs before the request is authenticated and authorized ([`auth`]). Nothing is committed before its body is
+//!   verified ([`body`]).
+//! - Unsupported S3 features return `NotImplemented` ([`feature`]). Invalid input gets AWS's code and status ([`error`]), changes
+//!   nothing and never panics. Every parser of untrusted input has a fuzz target ([`fuzz`]).
+//! - Every limit is explicit ([`config::Limits`]), and memory per request is bounded. Bodies are streamed in both directions, and
+//!   only XML documents are buffered.
 //!
-//! What comes and goes is counted and can be logged ([`observe`]). Everything about objects is asked of the [`ObjectStore`](cairn_store::api::ObjectStore).
+//! [`observe`] provides metrics and the access log.
 
 pub mod auth;
 pub mod body;

@@ -1,8 +1,8 @@
-//! Who may do what. Nothing is allowed that is not granted.
+//! Authorization. Every action is denied unless a grant allows it.
 
 use cairn_store::api::{Access, AccessKey, Bucket, GrantScope};
 
-/// What a request wants to do, named as in IAM (AWS, "Actions, resources, and condition keys for Amazon S3").
+/// An IAM action (AWS, "Actions, resources, and condition keys for Amazon S3").
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "named as in IAM")]
 pub enum Action {
@@ -41,14 +41,14 @@ pub enum Action {
     GetBucketCors,
     /// `s3:PutBucketCORS`.
     PutBucketCors,
-    /// Ask for a bucket's configuration that Cairn does not keep.
+    /// Reads a bucket configuration that has no action of its own here.
     GetBucketConfiguration,
-    /// Change a bucket's configuration that Cairn does not keep.
+    /// Changes a bucket configuration that has no action of its own here.
     PutBucketConfiguration,
 }
 
 impl Action {
-    /// The access that a grant must allow.
+    /// Returns the access level that a grant needs for this action.
     #[must_use]
     pub fn access(self) -> Access {
         match self {
@@ -91,22 +91,22 @@ impl Action {
     }
 }
 
-/// What a request wants to do it to.
+/// The resource that an action applies to.
 #[derive(Debug, Clone, Copy)]
 pub struct Target<'a> {
-    /// The bucket; `None` where it does not exist (yet), or for an action on all.
+    /// The bucket. `None` if it does not exist, or if the action applies to all buckets.
     pub bucket: Option<&'a Bucket>,
-    /// The object.
+    /// The object key.
     pub key: Option<&'a str>,
 }
 
-/// Decides whether a request may go on. Implementations deny what they do not know.
+/// Decides whether a request is allowed. Implementations deny by default.
 pub trait Authorizer: Send + Sync + 'static {
-    /// Whether this key (`None`: nobody) may do this.
+    /// Whether `key` may perform `action` on `target`. `key` is `None` for an anonymous request.
     fn allows(&self, key: Option<&AccessKey>, action: Action, target: Target<'_>) -> bool;
 }
 
-/// Decides by the grants of the key alone: a key opens what it was given and nothing else, and nobody opens nothing.
+/// Authorizes by the access key's grants alone. Anonymous requests are denied.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct GrantAuthorizer;
 
@@ -119,7 +119,7 @@ impl Authorizer for GrantAuthorizer {
             return false;
         }
         if action == Action::ListAllMyBuckets {
-            // Everyone with a key may ask; the answer shows what the key may see.
+            // Any access key may list buckets. The handler filters the result by the key's grants.
             return true;
         }
         key.grants.iter().any(|grant| {

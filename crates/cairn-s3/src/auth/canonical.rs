@@ -1,8 +1,8 @@
-//! The canonical request: the text that a signature is over (AWS, "Create a signed AWS API request", with S3's exceptions: the path is
-//! encoded once and never normalised).
+//! Builds the canonical request that a signature covers (AWS, "Create a signed AWS API request"). For S3, the path is encoded
+//! once and never normalized.
 //!
-//! It is made from what the server has understood (decoded and encoded again), not from the raw bytes, so that a signature over one
-//! request cannot be used for another one that is read differently.
+//! The path and query are decoded and encoded again instead of being copied. A signature therefore cannot be reused for a request
+//! that the gateway interprets differently.
 
 use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -12,13 +12,13 @@ use crate::error::{S3Error, S3Result, code};
 use crate::http::origin::without_default_port;
 use crate::text::{latin1, percent};
 
-/// What clients write in two ways when they sign. Both mean the same request, so either may have been signed.
+/// A variant of the canonical request. Clients differ in these details, and all variants describe the same request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Form {
-    /// Whether a `/` that was sent as `%2F` stands as that, as a client has it that signs what it sends; else as `/`, as one that encodes the key
-    /// and sends it in its own way.
+    /// Whether `%2F` in the path stays `%2F`. Some clients sign the path as they send it. Others sign the encoded key, which has
+    /// `/`.
     pub keeps_slashes: bool,
-    /// Whether a tab in a header stands as it is, as the SDK for Go has it; else as a space, as botocore does.
+    /// Whether tabs in header values are kept, as the Go SDK does. botocore turns them into spaces.
     pub keeps_tabs: bool,
     /// Whether ISO 8859-1 header values were signed as UTF-8. Node.js clients hash the text as UTF-8 and send it as ISO 8859-1.
     pub signs_utf8: bool,
@@ -61,11 +61,11 @@ impl Form {
     }
 }
 
-/// Refuses a request with headers that a signature must cover and this one does not: `host` and every `x-amz-*`.
+/// Rejects a request unless the signature covers `host` and every `x-amz-*` header.
 pub fn require_signed(headers: &HeaderMap, signed_headers: &str) -> S3Result<()> {
     let names = sorted_names(headers, signed_headers)?;
     let is_signed = |name: &str| names.binary_search(&name).is_ok();
-    // The digest of the payload is part of what is signed anyway, whether its header is or not.
+    // The payload hash is always signed, even if its header is not listed.
     let must_be = |name: &HeaderName| (name.as_str().starts_with("x-amz-") && name != "x-amz-content-sha256") || name == HOST;
     let mut missing: Vec<&str> =
         headers.keys().filter(|name| must_be(name) && !is_signed(name.as_str())).map(HeaderName::as_str).collect();
@@ -80,24 +80,28 @@ pub fn require_signed(headers: &HeaderMap, signed_headers: &str) -> S3Result<()>
         .field("HeadersNotSigned", missing.join(", ")))
 }
 
-/// The names of `SignedHeaders`. Each puts its header's value into the canonical request before anybody knows whether the sender has the secret, so
-/// a list that names a long header over and over is refused: a request of kilobytes would take gigabytes.
+/// Returns the sorted names in `SignedHeaders`.
+///
+/// Each name copies its header's value into the canonical request before the client is authenticated. A list that repeats a long
+/// header is rejected, because a request of a few kilobytes could otherwise allocate gigabytes.
 fn sorted_names<'a>(headers: &HeaderMap, signed_headers: &'a str) -> S3Result<Vec<&'a str>> {
-    /// Names beyond the headers that came: a proxy may have dropped some, and a client name one twice.
+    /// How many more names than headers are allowed. A proxy may have dropped headers, and a client may list one twice.
     const SPARE_NAMES: usize = 64;
     let names_max = headers.len() + SPARE_NAMES;
     let mut names: Vec<&str> = signed_headers.split(';').take(names_max + 1).collect();
-    // With its separator, so that values without a byte count too.
+    // Count the separator, so that empty values count too.
     let bytes = |value: &HeaderValue| value.len() + 1;
     let named_bytes = names.iter().flat_map(|name| headers.get_all(*name)).map(bytes);
     if names.len() > names_max || named_bytes.sum::<usize>() > 2 * headers.values().map(bytes).sum::<usize>() {
-        return Err(S3Error::invalid_request("SignedHeaders must name only headers of the request, and each of them once."));
+        return Err(S3Error::invalid_request(
+            "SignedHeaders must list only headers that the request contains, each at most once.",
+        ));
     }
     names.sort_unstable();
     Ok(names)
 }
 
-/// The canonical request.
+/// Builds the canonical request in the given variant.
 #[must_use]
 pub fn canonical_request(request: &Request<'_>, signed_headers: &str, payload: &[u8], form: Form) -> Vec<u8> {
     let mut out = Vec::with_capacity(768);
@@ -133,7 +137,7 @@ fn write_path(out: &mut Vec<u8>, raw_path: &str, form: Form) {
 }
 
 fn write_query(out: &mut Vec<u8>, request: &Request<'_>) {
-    // Sorted by what is written, not by what it means: `%` sorts before letters.
+    // Sort by the encoded text, in which `%` comes before letters.
     let mut parameters: Vec<_> = request
         .query
         .iter()
@@ -166,7 +170,7 @@ fn write_header_values(out: &mut Vec<u8>, headers: &HeaderMap, name: &str, form:
         if let Some(text) = &utf8 {
             value = text.as_bytes();
         }
-        // Spaces around are dropped, runs of spaces inside become one.
+        // Collapse each run of spaces into one.
         let mut space_waits = false;
         for byte in value {
             if *byte == b' ' || *byte == b'\t' && !form.keeps_tabs {

@@ -1,24 +1,25 @@
-//! Signing requests as a client does: for whoever tries a service as its users will.
+//! Client-side request signing, for commands that probe a running gateway.
 
 use super::credential::{ALGORITHM, CredentialScope};
 use super::signature::{EMPTY_SHA256_HEXADECIMAL, string_to_sign};
 use super::signing_key::SigningKey;
 use crate::text::{date, hexadecimal};
 
-/// A request without a body. Path and query stand in it as they are sent, the parameters of the query in the order of their names.
+/// A request without a body. The path and query are already encoded, and the query parameters are sorted by name.
 #[derive(Debug, Clone, Copy)]
 pub struct Unsigned<'a> {
-    /// `GET` and the like.
+    /// The HTTP method.
     pub method: &'a str,
-    /// The header `Host`.
+    /// The `Host` header.
     pub host: &'a str,
-    /// From the first slash on.
+    /// The path, including the leading slash.
     pub path: &'a str,
-    /// Without the question mark.
+    /// The query, without the question mark.
     pub query: &'a str,
 }
 
-/// The headers that sign a request with version 4 (AWS, "Authenticating Requests: Using the Authorization Header"), at this moment in seconds since 1970.
+/// Returns the Signature Version 4 headers for a request signed at Unix time `seconds` (AWS, "Authenticating Requests: Using the
+/// Authorization Header").
 #[must_use]
 pub fn sign(
     request: &Unsigned<'_>,

@@ -1,46 +1,46 @@
-//! The `Authorization` header of Signature Version 4, and the credential scope in it.
+//! Parses the Signature Version 4 `Authorization` header and its credential scope.
 
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::text::hexadecimal;
 
-/// The only algorithm.
+/// The only supported signing algorithm.
 pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
 /// `ACCESS-KEY-ID/YYYYMMDD/REGION/s3/aws4_request`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CredentialScope<'a> {
-    /// Who claims to have signed.
+    /// The claimed access key ID.
     pub access_key_id: &'a str,
-    /// Eight digits; whether they are a date shows when they are held against the request's.
+    /// Eight digits. The caller compares them with the request's date.
     pub date: &'a str,
-    /// For which region: any will do. A signature binds whoever checks it to the region that it names, and there is but one here, whose name clients often do not know.
+    /// The region. Any value is accepted, because a store has one region and clients often do not know its name.
     pub region: &'a str,
-    /// For which service.
+    /// The service, which must be `s3`.
     pub service: &'a str,
-    /// The scope's end.
+    /// The terminator, which must be `aws4_request`.
     pub terminal: &'a str,
 }
 
-/// What an `Authorization` header, or the query of a presigned URL, says.
+/// The signature fields of an `Authorization` header or a presigned URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AuthorizationHeader<'a> {
-    /// Who claims to have signed, and for what.
+    /// The claimed access key and its scope.
     pub scope: CredentialScope<'a>,
-    /// Names of the signed headers in lower case, with `;` between them.
+    /// The lower-case names of the signed headers, separated by `;`.
     pub signed_headers: &'a str,
     /// The signature.
     pub signature: [u8; 32],
 }
 
-/// Where a credential stood: AWS words its errors after that.
+/// Where a credential was sent. AWS's error messages depend on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
     /// In the `Authorization` header.
     Header,
-    /// In `X-Amz-Credential`.
+    /// In the `X-Amz-Credential` query parameter.
     Query,
-    /// In the field of that name of a form.
+    /// In the `x-amz-credential` field of a POST Object form.
     Form,
 }
 
@@ -64,7 +64,7 @@ fn malformed(about: &str) -> S3Error {
 }
 
 impl<'a> CredentialScope<'a> {
-    /// Reads a credential of exactly five parts.
+    /// Parses a credential, which has exactly five components.
     pub fn parse(text: &'a str, place: Place) -> S3Result<Self> {
         let mut parts = text.split('/');
         if let (Some(access_key_id), Some(date), Some(region), Some(service), Some(terminal), None) =
@@ -77,13 +77,13 @@ impl<'a> CredentialScope<'a> {
         Err(place.error(about, about))
     }
 
-    /// Whether the date can be one.
+    /// Whether the date consists of eight digits.
     #[must_use]
     pub fn has_date(&self) -> bool {
         self.date.len() == 8 && self.date.bytes().all(|byte| byte.is_ascii_digit())
     }
 
-    /// Whether the scope is that of requests to S3.
+    /// Validates the terminator, the service and the date format.
     pub fn check(&self, place: Place) -> S3Result<()> {
         if self.terminal != "aws4_request" {
             let about = format!("incorrect terminal \"{}\". This endpoint uses \"aws4_request\".", self.terminal);
@@ -104,7 +104,7 @@ impl<'a> CredentialScope<'a> {
     }
 }
 
-/// Reads the value of an `Authorization` header.
+/// Parses an `Authorization` header.
 pub fn parse_authorization_header(value: &[u8]) -> S3Result<AuthorizationHeader<'_>> {
     let text = std::str::from_utf8(value).map_err(|_| malformed("it is not UTF-8."))?;
     let Some((mechanism, rest)) = text.trim().split_once(' ') else {
@@ -134,7 +134,7 @@ pub fn parse_authorization_header(value: &[u8]) -> S3Result<AuthorizationHeader<
             Some(("Credential", value)) => credential.replace(value),
             Some(("SignedHeaders", value)) => signed_headers.replace(value),
             Some(("Signature", value)) => signature.replace(value),
-            // Of three components, one that is none of these stands in the place of one of them.
+            // There are exactly three components, so an unknown one is reported below as a missing one.
             Some(_) => None,
             None => return Err(malformed(&format!("the authorization component \"{component}\" is malformed."))),
         };
@@ -152,7 +152,7 @@ pub fn parse_authorization_header(value: &[u8]) -> S3Result<AuthorizationHeader<
     })
 }
 
-/// Reads a signature. What is not 64 digits cannot match, whatever the key; AWS says so without telling why.
+/// Parses a signature. Like AWS, reports a malformed one as `SignatureDoesNotMatch`.
 pub fn parse_signature(text: &str) -> S3Result<[u8; 32]> {
     hexadecimal::decode_lower(text.as_bytes()).ok_or_else(|| S3Error::new(&code::SIGNATURE_DOES_NOT_MATCH))
 }

@@ -1,5 +1,5 @@
-//! Who made a form (AWS, "Authenticating Requests in Browser-Based Uploads Using POST"): what is signed is the policy, as it stands in the
-//! form; the policy says all the rest.
+//! Authenticates POST Object forms (AWS, "Authenticating Requests in Browser-Based Uploads Using POST"). The signature covers
+//! only the policy, and the policy constrains the other fields.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ fn missing(name: &'static str) -> S3Error {
 }
 
 impl Authenticator {
-    /// The key that signed a form's policy; `None` for a form without a policy. `now` is seconds since 1970.
+    /// Returns the access key that signed the form's policy, or `None` if the form has no policy. `now` is in Unix seconds.
     pub async fn authenticate_form(
         &self,
         store: &dyn ObjectStore,
@@ -61,17 +61,17 @@ impl Authenticator {
         scope.check(Place::Form).map_err(told)?;
         let moment_text = required("X-Amz-Date")?;
         let misdated = |message| S3Error::invalid_argument("X-Amz-Date", moment_text, message);
-        // (AWS's spelling.)
+        // The misspelling is AWS's.
         let moment = date::parse_compact(moment_text.as_bytes())
             .ok_or_else(|| misdated("X-Amz-Date must be formated via ISO8601 Long format"))?;
         if !moment_text.starts_with(scope.date) {
-            return Err(misdated("X-Amz-Date must be the date of the credential"));
+            return Err(misdated("X-Amz-Date must match the date in X-Amz-Credential"));
         }
         if moment > now.saturating_add(CLOCK_SKEW_SECONDS_MAX) {
             return Err(S3Error::with_message(&code::ACCESS_DENIED, "Request is not valid yet"));
         }
         if now > moment.saturating_add(EXPIRES_SECONDS_MAX) {
-            // A signing key holds for a week, whatever the policy says.
+            // A signing key is valid for one week, whatever the policy's expiration.
             return Err(S3Error::with_message(&code::ACCESS_DENIED, "Request has expired"));
         }
         let claimed = required("X-Amz-Signature")?;
@@ -84,7 +84,7 @@ impl Authenticator {
     }
 }
 
-/// Signature Version 2, which boto3 still signs forms with where it is not told otherwise.
+/// Verifies Signature Version 2, which boto3 still uses for forms by default.
 async fn form_v2(store: &dyn ObjectStore, fields: &impl Fields, policy: &str) -> S3Result<Arc<AccessKey>> {
     let access_key_id = fields.value("awsaccesskeyid").ok_or_else(|| missing("AWSAccessKeyId"))?;
     let signature = fields.value("signature").ok_or_else(|| missing("Signature"))?;

@@ -1,12 +1,12 @@
-//! Who sends a request: AWS Signature Version 4, by header and by presigned URL.
+//! Authenticates requests by AWS signature, in a header or in a presigned URL.
 //!
-//! What it guarantees:
+//! Guarantees:
 //!
-//! - a request counts as its key's only if the signature covers the method, the path and query exactly as the server reads them, the host,
-//!   every `x-amz-*` header that is present, and the declared payload hash; the body is held against that hash before anything is committed
-//!   (see [`crate::body`]);
-//! - signatures are compared in constant time, and nothing computed from a secret leaves this module but a verdict;
-//! - every failure has AWS's code ("Authenticating Requests (AWS Signature Version 4)", S3 API reference).
+//! - A Signature Version 4 request is authenticated only if the signature covers the method, the path and query as the gateway
+//!   interprets them, the host, every `x-amz-*` header and the declared payload hash. [`crate::body`] verifies that hash before
+//!   anything is committed.
+//! - Signatures are compared in constant time. Nothing derived from a secret leaves this module, except the result.
+//! - Every failure has AWS's error code ("Authenticating Requests (AWS Signature Version 4)", S3 API reference).
 
 pub mod authorizer;
 mod canonical;
@@ -36,15 +36,15 @@ use crate::feature;
 use crate::http::query::Query;
 use crate::text::{date, hexadecimal, latin1};
 
-/// How far a client's clock may be off, seconds (AWS: 15 minutes).
+/// The maximum skew of a client's clock (AWS: 15 minutes).
 pub const CLOCK_SKEW_SECONDS_MAX: u64 = 15 * 60;
 
-/// How the body is vouched for.
+/// How the request body is authenticated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PayloadMode {
-    /// Not at all (`UNSIGNED-PAYLOAD`).
+    /// The body is not signed (`UNSIGNED-PAYLOAD`).
     Unsigned,
-    /// By its SHA-256 in `x-amz-content-sha256`.
+    /// `x-amz-content-sha256` holds the body's SHA-256.
     Sha256([u8; 32]),
     /// `aws-chunked`, each chunk signed (`STREAMING-AWS4-HMAC-SHA256-PAYLOAD`).
     StreamingSigned,
@@ -83,17 +83,17 @@ impl PayloadMode {
     }
 }
 
-/// A request whose sender is known, or known to be nobody.
+/// The result of authentication.
 pub struct Authenticated {
-    /// The key that signed; `None` for an anonymous request.
+    /// The access key that signed the request. `None` for an anonymous request.
     pub key: Option<Arc<AccessKey>>,
-    /// How the body is vouched for.
+    /// How the body is authenticated.
     pub payload: PayloadMode,
-    /// Checks the chunks of a signed stream.
+    /// Verifies the chunks of a signed streaming upload.
     pub chunk_signer: Option<ChunkSigner>,
 }
 
-/// What authentication reads of a request.
+/// The parts of a request that authentication reads.
 pub struct Request<'a> {
     /// The method, as sent.
     pub method: &'a str,
@@ -103,7 +103,7 @@ pub struct Request<'a> {
     pub query: &'a Query<'a>,
     /// The headers.
     pub headers: &'a HeaderMap,
-    /// The bucket, where the host names it.
+    /// The bucket of a virtual-hosted-style request.
     pub virtual_bucket: Option<&'a str>,
 }
 
@@ -119,14 +119,14 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Checks signatures.
+/// Verifies signatures.
 #[derive(Default)]
 pub struct Authenticator {
     signing_keys: SigningKeyCache,
 }
 
 impl Authenticator {
-    /// Finds out who sent a request. `now` is wall time, seconds since 1970.
+    /// Authenticates a request. `now` is the wall-clock time in Unix seconds.
     pub async fn authenticate(&self, store: &dyn ObjectStore, request: &Request<'_>, now: u64) -> S3Result<Authenticated> {
         let by_query = is_presigned(request.query);
         match (request.non_empty_header(AUTHORIZATION.as_str()), by_query) {
@@ -217,7 +217,8 @@ impl Authenticator {
     }
 }
 
-/// Cairn issues no session tokens, so no token can be valid. An empty one is none: clients send it where a variable for it is set and empty.
+/// Rejects session tokens, because Cairn issues none. An empty token counts as absent: clients send one if the environment
+/// variable is set but empty.
 fn refuse_token(request: &Request<'_>, parameter: &str) -> S3Result<()> {
     let header = request.non_empty_header("x-amz-security-token").is_some();
     if header || request.query.get_filled(parameter).is_some() {
@@ -231,7 +232,7 @@ async fn by_query_v2(store: &dyn ObjectStore, request: &Request<'_>, now: u64) -
     presigned.check_time(now)?;
     let payload = request.optional_payload_mode()?;
     if matches!(payload, PayloadMode::StreamingSigned | PayloadMode::StreamingSignedTrailer) {
-        return Err(S3Error::invalid_request("Signed chunks need Signature Version 4."));
+        return Err(S3Error::invalid_request("Signed chunks require Signature Version 4."));
     }
     refuse_token(request, "x-amz-security-token")?;
     let access_key_id = presigned.access_key_id;
@@ -254,7 +255,7 @@ fn anonymous(request: &Request<'_>) -> S3Result<Authenticated> {
     Ok(Authenticated { key: None, payload, chunk_signer: None })
 }
 
-/// The key that a request says it was signed with; nothing is verified.
+/// Returns the access key ID that the request claims, without verifying the signature.
 #[must_use]
 pub fn claimed_access_key_id<'a>(query: &'a Query<'_>, authorization: Option<&'a str>) -> Option<&'a str> {
     match claimed_credential(query, authorization) {
@@ -274,7 +275,7 @@ fn claimed_credential<'a>(query: &'a Query<'_>, authorization: Option<&'a str>) 
     query.get("X-Amz-Credential").or_else(|| Some(authorization?.split_once("Credential=")?.1))
 }
 
-/// When a request says that it was signed, seconds since 1970: `x-amz-date`, else `Date`.
+/// Returns the signing time in Unix seconds, from `x-amz-date` or else from `Date`.
 fn request_moment(headers: &HeaderMap) -> S3Result<u64> {
     let missing = || S3Error::with_message(&code::ACCESS_DENIED, "AWS authentication requires a valid Date or x-amz-date header");
     if let Some(value) = headers.get("x-amz-date") {
@@ -296,7 +297,7 @@ fn seconds_iso8601(seconds: u64) -> String {
     format!("{}Z", String::from_utf8_lossy(text.get(..19).unwrap_or_default()))
 }
 
-/// What was signed, as AWS tells it beside the text: two digits a byte.
+/// Formats bytes as space-separated hexadecimal pairs, as in AWS's `SignatureDoesNotMatch` errors.
 fn spaced_digits(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() * 3);
     for byte in bytes {
@@ -309,7 +310,7 @@ fn spaced_digits(bytes: &[u8]) -> String {
 }
 
 fn does_not_match(access_key_id: &str, to_sign: &[u8], provided: &str) -> S3Error {
-    // The string to sign holds no secret: it is made of the request alone.
+    // The string to sign is derived from the request alone, so it contains no secret.
     S3Error::new(&code::SIGNATURE_DOES_NOT_MATCH)
         .field("AWSAccessKeyId", access_key_id)
         .field("StringToSign", String::from_utf8_lossy(to_sign))
@@ -317,7 +318,7 @@ fn does_not_match(access_key_id: &str, to_sign: &[u8], provided: &str) -> S3Erro
         .field("SignatureProvided", provided)
 }
 
-/// The first word of an authorization header: the rest may be a signature.
+/// Returns the scheme of an `Authorization` header. The rest may contain a signature and must not be echoed.
 fn mechanism(value: &[u8]) -> String {
     String::from_utf8_lossy(value.split(|byte| *byte == b' ').next().unwrap_or_default()).into_owned()
 }

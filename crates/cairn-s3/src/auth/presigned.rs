@@ -1,4 +1,4 @@
-//! The query of a presigned URL (AWS, "Authenticating Requests: Using Query Parameters").
+//! Parses Signature Version 4 presigned URLs (AWS, "Authenticating Requests: Using Query Parameters").
 
 use super::credential::{ALGORITHM, AuthorizationHeader, CredentialScope, Place, parse_signature};
 use super::presigned_v2::is_presigned_v2;
@@ -7,21 +7,21 @@ use crate::error::{S3Error, S3Result, code};
 use crate::http::query::Query;
 use crate::text::date;
 
-/// The longest life of a presigned URL, seconds (a week).
+/// The maximum lifetime of a presigned URL: one week.
 pub const EXPIRES_SECONDS_MAX: u64 = 604_800;
 
-/// What the query of a presigned URL says.
+/// The authentication parameters of a presigned URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PresignedQuery<'a> {
-    /// Who claims to have signed, what, and the signature.
+    /// The credential, the signed headers and the signature.
     pub authorization: AuthorizationHeader<'a>,
-    /// When it was signed, seconds since 1970.
+    /// The signing time in Unix seconds.
     pub moment: u64,
-    /// For how long it holds, seconds.
+    /// The lifetime of the URL.
     pub expires_seconds: u64,
 }
 
-/// Whether a query claims to be that of a presigned URL, of whatever version.
+/// Whether the query belongs to a presigned URL of either signature version.
 #[must_use]
 pub fn is_presigned(query: &Query<'_>) -> bool {
     query.get("X-Amz-Algorithm").is_some()
@@ -34,8 +34,8 @@ fn malformed(message: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
     S3Error::with_message(&code::AUTHORIZATION_QUERY_PARAMETERS_ERROR, message)
 }
 
-/// Reads the query of a presigned URL. Each of the six parameters must be there once: two of a kind could be read differently by
-/// whoever signed.
+/// Parses the query of a presigned URL. Each of the six parameters must appear exactly once, because the signer and the gateway
+/// could pick different duplicates.
 pub fn parse_presigned_query<'a>(query: &'a Query<'_>) -> S3Result<PresignedQuery<'a>> {
     let required = |name: &'static str| {
         let mut values = query.all(name);
@@ -84,7 +84,7 @@ pub fn parse_presigned_query<'a>(query: &'a Query<'_>) -> S3Result<PresignedQuer
 }
 
 impl PresignedQuery<'_> {
-    /// Whether the URL holds now; `now` is seconds since 1970.
+    /// Checks that the URL is valid at Unix time `now`.
     pub fn check_time(&self, now: u64) -> S3Result<()> {
         if self.moment > now.saturating_add(CLOCK_SKEW_SECONDS_MAX) {
             return Err(S3Error::with_message(&code::ACCESS_DENIED, "Request is not valid yet"));

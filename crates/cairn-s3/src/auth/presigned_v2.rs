@@ -1,10 +1,9 @@
-//! URLs presigned with Signature Version 2: `AWSAccessKeyId`, `Expires`, `Signature` (AWS, "Signing and authenticating REST requests
-//! (AWS signature version 2)", "Query string request authentication alternative").
+//! Verifies Signature Version 2 presigned URLs: `AWSAccessKeyId`, `Expires` and `Signature` (AWS, "Signing and authenticating
+//! REST requests (AWS signature version 2)", "Query string request authentication alternative").
 //!
-//! AWS has retired it for new buckets, but AWS CLI 1 and boto3 still presign so where nothing else is configured (regions such as
-//! `us-east-1`), so that it is taken here, by URL only. It signs less than version 4 does: the host is not signed, and of the query only
-//! known subresources. What it does not sign is therefore refused, not ignored: every other parameter, and values that could be read
-//! as two.
+//! AWS has retired this version for new buckets, but AWS CLI 1 and boto3 still presign with it by default in regions such as
+//! `us-east-1`. It signs less than version 4: not the host, and only known subresources of the query. Every other parameter is
+//! therefore rejected, and so is a value that could be parsed as two.
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use http::HeaderMap;
@@ -17,7 +16,7 @@ use crate::error::{S3Error, S3Result, code};
 use crate::http::query::Query;
 use crate::text::{base64, latin1};
 
-/// The parameters that are signed, in their order.
+/// The query parameters that the signature covers, in signing order.
 const SIGNED: &[&str] = &[
     "acl",
     "delete",
@@ -38,23 +37,23 @@ const SIGNED: &[&str] = &[
     "versions",
 ];
 
-/// Whether a query is that of a URL presigned with version 2.
+/// Whether the query belongs to a Signature Version 2 presigned URL.
 #[must_use]
 pub fn is_presigned_v2(query: &Query<'_>) -> bool {
     query.has("AWSAccessKeyId") && query.has("Signature") && !query.has("X-Amz-Algorithm")
 }
 
-/// What the query says.
+/// The authentication parameters of the URL.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PresignedV2<'a> {
-    /// Who claims to have signed.
+    /// The claimed access key ID.
     pub access_key_id: &'a str,
     expires: u64,
     expires_text: &'a str,
     signature: [u8; 20],
 }
 
-/// Reads the query, and refuses whatever the signature would not cover.
+/// Parses the query, and rejects anything that the signature would not cover.
 pub fn parse_presigned_v2<'a>(query: &'a Query<'_>) -> S3Result<PresignedV2<'a>> {
     let required = |name: &'static str| {
         let mut values = query.all(name);
@@ -73,7 +72,7 @@ pub fn parse_presigned_v2<'a>(query: &'a Query<'_>) -> S3Result<PresignedV2<'a>>
             return Err(S3Error::invalid_argument(
                 "query",
                 name,
-                "A URL presigned with Signature Version 2 does not sign this parameter. Please use AWS4-HMAC-SHA256.",
+                "Signature Version 2 does not cover this query parameter. Please use AWS4-HMAC-SHA256.",
             ));
         }
         if query.all(name).nth(1).is_some() || (!is_own && value.contains(['&', '\n'])) {
@@ -88,13 +87,14 @@ pub fn parse_presigned_v2<'a>(query: &'a Query<'_>) -> S3Result<PresignedV2<'a>>
     Ok(PresignedV2 { access_key_id, expires, expires_text, signature })
 }
 
-/// Parameters that stand for headers: botocore puts them into the query when it presigns, and signs them as headers.
+/// Whether a query parameter represents a header. botocore moves headers into the query when it presigns, but signs them as
+/// headers.
 fn is_header(name: &str) -> bool {
     name.starts_with("x-amz-") || matches!(name, "content-md5" | "content-type")
 }
 
 impl PresignedV2<'_> {
-    /// Whether the URL holds now; `now` is seconds since 1970. AWS sets no bound to its life; here it is version 4's.
+    /// Checks that the URL is valid at Unix time `now`. AWS does not limit its lifetime, but Cairn applies version 4's limit.
     pub fn check_time(&self, now: u64) -> S3Result<()> {
         if now > self.expires {
             return Err(S3Error::with_message(&code::ACCESS_DENIED, "Request has expired")
@@ -102,12 +102,12 @@ impl PresignedV2<'_> {
                 .field("ServerTime", seconds_iso8601(now)));
         }
         if self.expires > now.saturating_add(EXPIRES_SECONDS_MAX + CLOCK_SKEW_SECONDS_MAX) {
-            return Err(S3Error::with_message(&code::ACCESS_DENIED, "Expires lies more than a week ahead"));
+            return Err(S3Error::with_message(&code::ACCESS_DENIED, "Expires must be at most one week in the future"));
         }
         Ok(())
     }
 
-    /// Whether the signature is that of the request. `virtual_bucket` is the bucket where the host names it.
+    /// Whether the signature matches the request. `virtual_bucket` is the bucket of a virtual-hosted-style request.
     #[must_use]
     pub fn verify(&self, request: &Request<'_>, virtual_bucket: Option<&str>, secret: &[u8]) -> bool {
         // ISO 8859-1 header values may be signed as they were sent or as UTF-8, as with Signature Version 4.

@@ -1,14 +1,14 @@
-//! What is signed: requests, chunks of a body, and its trailer.
+//! The strings to sign for requests, `aws-chunked` chunks and trailers.
 
 use super::credential::{ALGORITHM, CredentialScope};
 use super::signing_key::SigningKey;
 use crate::digest::Sha256;
 use crate::text::hexadecimal;
 
-/// SHA-256 of nothing, as it stands in every chunk's string to sign.
+/// The SHA-256 of an empty input. It is part of every chunk's string to sign.
 pub const EMPTY_SHA256_HEXADECIMAL: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
-/// The string to sign of a request.
+/// Builds a request's string to sign.
 #[must_use]
 pub fn string_to_sign(moment: &[u8; 16], scope: &CredentialScope<'_>, canonical_request: &[u8]) -> Vec<u8> {
     let mut out = head(ALGORITHM, moment, scope);
@@ -30,18 +30,18 @@ fn push_hexadecimal(out: &mut Vec<u8>, digest: &[u8; 32]) {
     out.extend_from_slice(&hexadecimal::encode::<32, 64>(digest));
 }
 
-/// Checks the chain of signatures over an `aws-chunked` body: each covers its chunk and the signature before it, the first follows the
-/// request's (AWS, "Signature Calculations for the Authorization Header: Transferring Payload in Multiple Chunks").
+/// Computes the signature chain of an `aws-chunked` body. Each signature covers its chunk and the previous signature, starting
+/// with the request's (AWS, "Signature Calculations for the Authorization Header: Transferring Payload in Multiple Chunks").
 pub struct ChunkSigner {
     key: SigningKey,
-    /// Algorithm, moment and scope, with a line end behind each.
+    /// The algorithm, timestamp and scope, each followed by a newline.
     chunk_head: Vec<u8>,
     trailer_head: Vec<u8>,
     previous: [u8; 32],
 }
 
 impl ChunkSigner {
-    /// Follows a request with this signature.
+    /// Starts the chain from the request's signature.
     #[must_use]
     pub fn new(key: SigningKey, moment: &[u8; 16], scope: &CredentialScope<'_>, seed_signature: [u8; 32]) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl ChunkSigner {
         }
     }
 
-    /// The signature that the next chunk must have; the chain goes on from it.
+    /// Returns the expected signature of the next chunk, and advances the chain.
     pub fn sign_chunk(&mut self, chunk_sha256: &[u8; 32]) -> [u8; 32] {
         let mut text = self.chunk_head.clone();
         push_hexadecimal(&mut text, &self.previous);
@@ -64,7 +64,7 @@ impl ChunkSigner {
         self.previous
     }
 
-    /// The signature that the trailer must have. `trailer_sha256` is over `name:value\n` of each trailing header.
+    /// Returns the expected signature of the trailer. `trailer_sha256` covers `name:value\n` for each trailing header.
     pub fn sign_trailer(&mut self, trailer_sha256: &[u8; 32]) -> [u8; 32] {
         let mut text = self.trailer_head.clone();
         push_hexadecimal(&mut text, &self.previous);

@@ -1,4 +1,4 @@
-//! Signing keys, derived once per access key and day.
+//! Derives and caches Signature Version 4 signing keys.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use cairn_store::api::AccessKey;
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 
-/// How many keys are remembered at most. A derivation costs about 2 µs, so that a miss is no harm.
+/// The capacity of the cache. A derivation takes about 2 µs, so misses are cheap.
 const KEYS_MAX: usize = 4096;
 
-/// HMAC-SHA256 with the key of one access key, day, region and service.
+/// The HMAC-SHA256 key for one access key, date, region and service.
 #[derive(Clone)]
 pub struct SigningKey(hmac::Key);
 
@@ -30,7 +30,7 @@ impl SigningKey {
         Self(key)
     }
 
-    /// The signature of a text.
+    /// Signs `text`.
     #[must_use]
     pub fn sign(&self, text: &[u8]) -> [u8; 32] {
         let mut signature = [0; 32];
@@ -38,7 +38,7 @@ impl SigningKey {
         signature
     }
 
-    /// Whether a signature is that of a text; takes the same time for every wrong one.
+    /// Whether `signature` matches `text`. Compares in constant time.
     #[must_use]
     pub fn verify(&self, text: &[u8], signature: &[u8; 32]) -> bool {
         self.sign(text).ct_eq(signature).into()
@@ -52,19 +52,19 @@ struct Entry {
     signing_key: SigningKey,
 }
 
-/// Remembers signing keys, one per access key.
+/// Caches one signing key per access key.
 pub struct SigningKeyCache {
     entries: Mutex<HashMap<Box<str>, Entry>>,
 }
 
 impl SigningKeyCache {
-    /// Empty.
+    /// Creates an empty cache.
     #[must_use]
     pub fn new() -> Self {
         Self { entries: Mutex::new(HashMap::new()) }
     }
 
-    /// The signing key of an access key, day and region. A remembered one counts only for the very secret it was derived from.
+    /// Returns the signing key for an access key, date and region. A cached key is used only if the secret has not changed.
     #[must_use]
     pub fn get(&self, key: &Arc<AccessKey>, date: &str, region: &str) -> SigningKey {
         if let Some(entry) = self.entries.lock().get(&key.access_key_id)
@@ -78,7 +78,7 @@ impl SigningKeyCache {
         let entry = Entry { key: Arc::clone(key), date: date.into(), region: region.into(), signing_key: signing_key.clone() };
         let mut entries = self.entries.lock();
         if entries.len() >= KEYS_MAX && !entries.contains_key(&key.access_key_id) {
-            // Rarer than once in KEYS_MAX new keys, and every entry is cheap to make again.
+            // This happens at most once per `KEYS_MAX` new keys, and entries are cheap to derive again.
             entries.clear();
         }
         entries.insert(key.access_key_id.clone(), entry);

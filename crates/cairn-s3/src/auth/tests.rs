@@ -1,4 +1,5 @@
-//! The signatures are those of AWS's pages ("Examples: Signature Calculations" and the pages on chunked uploads and trailers).
+//! The signatures come from AWS's documentation: "Examples: Signature Calculations" and the pages on chunked uploads and
+//! trailers.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::checksum::headers::Promised;
 
 const KEY: &str = "AKIAIOSFODNN7EXAMPLE";
 const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
-/// 2013-05-24T00:00:00Z, the day of all examples.
+/// 2013-05-24T00:00:00Z, the date of all the examples.
 const NOW: u64 = 1_369_353_600;
 const CREDENTIAL: &str = "AWS4-HMAC-SHA256 Credential=AKIAIOSFODNN7EXAMPLE/20130524/us-east-1/s3/aws4_request";
 
@@ -93,7 +94,7 @@ async fn the_published_requests_are_accepted() {
         ("authorization", &put),
     ];
     assert_eq!(code(NOW, "PUT", "/test%24file.text", &headers).await, "");
-    // `$` may stand for itself in a path; the canonical form is the same.
+    // `$` may be sent unencoded. The canonical request is the same.
     assert_eq!(code(NOW, "PUT", "/test$file.text", &headers).await, "");
     let names = "host;x-amz-content-sha256;x-amz-date";
     let lifecycle = signed(names, "fea454ca298b7da1c68078a5d1bdbfbbe0d65c699e0f91ac7a200a0136783543");
@@ -120,7 +121,7 @@ async fn the_published_url_is_accepted_for_its_time() {
     assert_eq!(code(NOW, "PUT", PRESIGNED, &host).await, "SignatureDoesNotMatch");
     assert_eq!(code(NOW, "GET", PRESIGNED, &[("host", "otherbucket.s3.amazonaws.com")]).await, "SignatureDoesNotMatch");
     assert_eq!(code(NOW, "GET", &format!("{PRESIGNED}&versionId=null"), &host).await, "SignatureDoesNotMatch");
-    // A header that AWS acts upon cannot be slipped in.
+    // An unsigned `x-amz-*` header cannot be added.
     assert_eq!(code(NOW, "GET", PRESIGNED, &[host[0], ("x-amz-acl", "public-read")]).await, "AccessDenied");
     let both = [host[0], ("authorization", "AWS4-HMAC-SHA256 x")];
     assert_eq!(code(NOW, "GET", PRESIGNED, &both).await, "InvalidArgument");
@@ -160,7 +161,7 @@ async fn malformed_urls_are_told_apart() {
     }
 }
 
-/// Signs the path and query of a `GET` with version 2, as Amazon's page says.
+/// Presigns `target` with Signature Version 2, given the string to sign.
 fn version_2(text: impl AsRef<[u8]>, target: &str) -> String {
     use hmac::{Hmac, KeyInit, Mac};
     let mut state = Hmac::<sha1::Sha1>::new_from_slice(SECRET.as_bytes()).unwrap();
@@ -192,12 +193,12 @@ async fn urls_of_version_2_are_taken_where_all_of_them_is_signed() {
     assert_eq!(code(NOW, "GET", &good, &[("x-amz-meta-a", "b")]).await, "SignatureDoesNotMatch");
     assert_eq!(code(NOW, "GET", &good, &[("content-type", "b")]).await, "SignatureDoesNotMatch");
     assert_eq!(code(NOW, "GET", &good, &[("x-amz-security-token", "b")]).await, "InvalidToken");
-    // Subresources in their order with decoded values, headers of Amazon's in the query or sent.
+    // Subresources are signed sorted and decoded. `x-amz-*` headers may be in the query or in the headers.
     let text = format!("GET\n\ntext/plain\n{expires}\nx-amz-meta-a:b c\n/b/k?response-content-type=a/b&versionId=null");
     let target = version_2(&text, "/b/k?versionId=null&response-content-type=a%2Fb&content-type=text/plain");
     assert_eq!(code(NOW, "GET", &target, &[("x-amz-meta-a", "b c")]).await, "");
     assert_eq!(code(NOW, "GET", &format!("{target}&x-amz-meta-a=b%20c"), &[]).await, "");
-    // One value that could be read as two.
+    // One value that could be parsed as two parameters.
     let target =
         version_2(&text, "/b/k?response-content-type=a%2Fb%26versionId%3Dnull&content-type=text/plain&x-amz-meta-a=b%20c");
     assert_eq!(code(NOW, "GET", &target, &[]).await, "SignatureDoesNotMatch");
@@ -229,7 +230,7 @@ async fn what_was_not_signed_is_refused() {
     assert_eq!(get(with("x-amz-date", "20130524T001501Z")).await, "RequestTimeTooSkewed");
     assert_eq!(get(with("x-amz-date", "20130523T235959Z")).await, "AuthorizationHeaderMalformed");
     assert_eq!(get(with("x-amz-security-token", "t")).await, "InvalidToken");
-    // An empty one is no token. (And here it was not signed, as all that is Amazon's must be.)
+    // An empty token counts as absent, but like every `x-amz-*` header it must be signed.
     let with_empty_token = [good.clone(), vec![("x-amz-security-token", String::new())]].concat();
     assert_eq!(get(with_empty_token).await, "AccessDenied");
     assert_eq!(get(with("authorization", "")).await, "");
@@ -273,7 +274,7 @@ async fn malformed_headers_are_told_apart() {
     }
 }
 
-/// There is one region, and whoever moves here from another store has configured some name for it.
+/// Clients that migrate from another store keep the region that they had configured.
 #[tokio::test]
 async fn a_signature_for_any_region_counts_and_for_that_region_only() {
     for region in ["us-east-1", "minio", "garage", "eu-west-1", ""] {
@@ -294,17 +295,17 @@ async fn errors_hold_no_secret() {
     let error = check_at(NOW, "GET", "/test.txt", &map(&borrowed(&wrong))).await.err().unwrap();
     let shown = format!("{error:?} {:?}", error.fields());
     assert!(shown.contains("StringToSign") && shown.contains("20130524T000000Z"));
-    // Who signs wrongly finds the difference in these.
+    // These fields let a developer debug a wrong signature.
     let field = |name: &str| error.fields().iter().find(|(field, _)| *field == name).unwrap().1.clone();
     assert!(field("CanonicalRequest").starts_with("GET\n/test.txt\n\nhost:"), "{shown}");
     assert!(field("CanonicalRequestBytes").starts_with("47 45 54 0a 2f 74"), "{shown}");
     assert!(field("StringToSignBytes").starts_with("41 57 53 34 2d"), "{shown}");
     assert!(!shown.contains(SECRET));
-    // The right signature is as good as a secret for this request.
+    // The correct signature would authorize this request, so it must not leak.
     assert!(!shown.contains(GET_SIGNATURE));
 }
 
-/// Pulls a body that is signed as AWS's example is.
+/// Reads and verifies a body that is signed as in AWS's example.
 async fn pull(target: &str, headers: &[(&str, &str)], body: Bytes, promised: Promised) -> Result<Vec<u8>, &'static str> {
     let authenticated = check_at(NOW, "PUT", target, &map(headers)).await.map_err(|error| error.code().name)?;
     let mut inbound = Inbound::from_memory(body.chunks(1000).map(Bytes::copy_from_slice).collect::<Vec<_>>());
@@ -373,7 +374,7 @@ async fn the_published_chunks_are_accepted_and_no_others() {
     assert_eq!(body.len(), 66_824);
     let put = |body: Vec<u8>| pull("/examplebucket/chunkObject.txt", &headers, body.into(), Promised::default());
     assert_eq!(put(body.clone()).await.unwrap(), vec![b'a'; 66_560]);
-    // Any byte of the data or of a signature.
+    // Flip one bit in the data or in a signature.
     for at in [100, 65_000, 65_700, 66_000, 66_750, 66_800] {
         let mut forged = body.clone();
         forged[at] ^= 1;
@@ -382,7 +383,7 @@ async fn the_published_chunks_are_accepted_and_no_others() {
     let mut forged = body.clone();
     forged[1000] = b'b';
     assert_eq!(put(forged).await, Err("SignatureDoesNotMatch"));
-    // Cut, with the last chunk or without.
+    // Truncate the body before or inside the last chunk.
     for length in [10, 60_000, 65_623, 66_730, 66_822, 66_823] {
         assert_eq!(put(body[..length].to_vec()).await, Err("IncompleteBody"), "{length}");
     }
@@ -459,7 +460,7 @@ proptest! {
 
     #[test]
     fn canonical_paths_say_what_was_read(key in "\\PC{0,60}", extra in "[%/.+ -~]{0,10}") {
-        // Two paths that are read as different keys never have one canonical form.
+        // Paths of different keys never have the same canonical request.
         let encoded = crate::text::percent::encode(&key, true).into_owned();
         let other = crate::text::percent::encode(&format!("{key}{extra}"), true).into_owned();
         let query = Query::default();
@@ -472,7 +473,7 @@ proptest! {
     }
 }
 
-/// A request may be dated by `Date` alone, in the forms of HTTP and of mail: botocore writes the latter where a caller sets a date.
+/// A request may carry only `Date`, in HTTP or RFC 5322 format. botocore uses the latter when the caller sets a date.
 #[test]
 fn a_date_is_read_in_every_form_that_signers_write() {
     let moment = |text: &str| {

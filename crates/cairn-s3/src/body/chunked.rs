@@ -1,8 +1,8 @@
-//! The `aws-chunked` coding, as a decoder that does no I/O and no hashing.
+//! A decoder for the `aws-chunked` encoding that does no I/O and no hashing.
 //!
-//! It gives out slices of what it is fed, and holds nothing back but a line that is not whole yet. Every length is bounded. What AWS
-//! prescribes is in "Signature Calculations for the Authorization Header: Transferring Payload in Multiple Chunks" and in
-//! "… Including Trailing Headers":
+//! It yields slices of its input and buffers only an incomplete line. Every length is bounded. AWS specifies the format in
+//! "Signature Calculations for the Authorization Header: Transferring Payload in Multiple Chunks" and "… Including Trailing
+//! Headers":
 //!
 //! ```text
 //! 10000;chunk-signature=HEX64\r\n        (unsigned: 10000\r\n)
@@ -17,62 +17,62 @@ use bytes::{Buf, Bytes};
 
 use crate::text::hexadecimal;
 
-/// The longest line before a chunk, bytes.
+/// The size limit of a chunk's header line.
 pub const CHUNK_LINE_BYTES_MAX: usize = 256;
-/// The longest trailer, bytes, all its lines together.
+/// The size limit of the whole trailer.
 pub const TRAILER_BYTES_MAX: usize = 4096;
-/// The most lines in a trailer.
+/// The limit on the number of trailer lines.
 pub const TRAILER_LINES_MAX: usize = 16;
-/// Every chunk but the last has at least so many bytes (AWS).
+/// AWS's minimum size for every chunk but the last.
 pub const CHUNK_BYTES_MIN: u64 = 8192;
 
-/// What the chunks of a body carry.
+/// The variant of the encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Framing {
-    /// Chunks have signatures.
+    /// Whether each chunk has a signature.
     pub signed: bool,
-    /// A trailer follows.
+    /// Whether a trailer follows the last chunk.
     pub trailer: bool,
 }
 
-/// What comes next in a body.
+/// An item decoded from the body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// Bytes of a chunk.
+    /// Chunk data.
     Data(Bytes),
-    /// The chunk is over (the empty last one too); it claims this signature.
+    /// The end of a chunk, including the final empty one, with its claimed signature.
     ChunkEnd(Option<[u8; 32]>),
-    /// The body is over.
+    /// The end of the body.
     End(Trailer),
 }
 
-/// The lines behind the last chunk, in their order, names in lower case, without the signature.
+/// The trailing headers after the last chunk.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Trailer {
-    /// Names and values, values without spaces around.
+    /// Lower-case names and trimmed values, in order, without the signature.
     pub fields: Vec<(String, Vec<u8>)>,
     /// `x-amz-trailer-signature`.
     pub signature: Option<[u8; 32]>,
 }
 
-/// What is wrong with a body.
+/// Why a body is not valid `aws-chunked` data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ChunkedError {
-    /// Not the coding, or not the kind of it that was announced.
+    /// The framing is invalid, or is not the announced variant.
     #[error("the aws-chunked body is malformed")]
     Malformed,
-    /// More or fewer bytes than `x-amz-decoded-content-length` says.
+    /// The data's length differs from `x-amz-decoded-content-length`.
     #[error("the chunks do not add up to x-amz-decoded-content-length")]
     WrongLength,
-    /// A chunk that is not the last is shorter than [`CHUNK_BYTES_MIN`].
+    /// A chunk other than the last is shorter than [`CHUNK_BYTES_MIN`].
     #[error("chunk {number} has only {length} bytes")]
     ChunkTooSmall {
-        /// Which chunk, from 1.
+        /// The chunk's number, starting at 1.
         number: u64,
-        /// Its length, bytes.
+        /// The chunk's length.
         length: u64,
     },
-    /// The trailer is not one.
+    /// The trailer is invalid.
     #[error("the trailer is malformed")]
     MalformedTrailer,
 }
@@ -83,12 +83,12 @@ enum State {
         remaining: u64,
         signature: Option<[u8; 32]>,
     },
-    /// The line end behind a chunk's bytes.
+    /// Expects the CRLF after a chunk's data.
     DataEnd {
         signature: Option<[u8; 32]>,
     },
     Trailer,
-    /// The `\r\n` behind a trailing header that ended with `\n`; so many bytes of it have come.
+    /// Expects the CRLF after a trailing header that ended with a bare LF. `seen` bytes of it have arrived.
     TrailerLineEnd {
         seen: usize,
     },
@@ -99,9 +99,9 @@ enum State {
 pub struct ChunkedDecoder {
     framing: Framing,
     state: State,
-    /// The beginning of a line whose end has not come yet.
+    /// The start of an incomplete line.
     line: Vec<u8>,
-    /// Bytes that the chunks to come must still have.
+    /// The number of data bytes still expected.
     remaining: u64,
     chunk_count: u64,
     previous_length: Option<u64>,
@@ -110,7 +110,7 @@ pub struct ChunkedDecoder {
 }
 
 impl ChunkedDecoder {
-    /// For a body that holds `decoded_length` bytes.
+    /// Creates a decoder for a body with `decoded_length` bytes of data.
     #[must_use]
     pub fn new(framing: Framing, decoded_length: u64) -> Self {
         Self {
@@ -125,7 +125,7 @@ impl ChunkedDecoder {
         }
     }
 
-    /// Takes from `input` until something is to be said; `None` when it is used up. After [`Event::End`] any further byte is an error.
+    /// Consumes `input` up to the next event. Returns `None` if it needs more input. Any byte after [`Event::End`] is an error.
     pub fn decode(&mut self, input: &mut Bytes) -> Result<Option<Event>, ChunkedError> {
         loop {
             match self.state {
@@ -182,19 +182,19 @@ impl ChunkedDecoder {
         }
     }
 
-    /// What the chunks carry.
+    /// Returns the variant of the encoding.
     #[must_use]
     pub fn framing(&self) -> Framing {
         self.framing
     }
 
-    /// Whether [`Event::End`] was given.
+    /// Whether [`Event::End`] has been returned.
     #[must_use]
     pub fn is_done(&self) -> bool {
         matches!(self.state, State::Done)
     }
 
-    /// A line without its `\r\n`; `None` while the end has not come.
+    /// Returns the next line without its CRLF, or `None` if it is incomplete.
     fn take_line(&mut self, input: &mut Bytes, length_max: usize, error: ChunkedError) -> Result<Option<Bytes>, ChunkedError> {
         let end = input.iter().take((length_max + 2).saturating_sub(self.line.len())).position(|byte| *byte == b'\n');
         let Some(end) = end else {
@@ -213,7 +213,7 @@ impl ChunkedDecoder {
             line = Bytes::from(whole);
         }
         if line.last() != Some(&b'\r') {
-            // Some writers end a trailing header with `\n\r\n`, as an example of AWS's shows: then the `\r\n` is an empty line of its own.
+            // Some clients end a trailing header with `\n\r\n`, following an AWS example. That CRLF does not end the trailer.
             if !matches!(self.state, State::Trailer) || line.is_empty() || !self.framing.trailer {
                 return Err(error);
             }
@@ -279,7 +279,7 @@ impl ChunkedDecoder {
     }
 }
 
-/// 1 to 16 hexadecimal digits.
+/// Parses 1 to 16 hexadecimal digits.
 fn parse_size(text: &[u8]) -> Option<u64> {
     if text.is_empty() || text.len() > 16 {
         return None;

@@ -1,4 +1,4 @@
-//! A form as it comes from the connection: its fields, and then its file as a body like any other.
+//! Reads a POST Object form from the connection: first its fields, then its file as an ordinary body.
 
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -9,15 +9,15 @@ use super::{Inbound, InboundError};
 use crate::error::{S3Error, S3Result, code};
 use crate::form::multipart::{FileEvent, FormDecoder, FormError, FormHead};
 
-/// A form whose fields were read.
+/// A form whose fields have been read.
 pub struct FormInbound {
     inbound: Inbound,
     decoder: FormDecoder,
 }
 
 impl FormInbound {
-    /// Reads the fields before the file; each wait for the client is at most so long. On an error the body is left in `inbound`, on
-    /// success it is taken out.
+    /// Reads the fields before the file, waiting at most `idle_timeout` for each read. On success, the body is moved out of
+    /// `inbound`. On error, it stays there.
     pub async fn read_head(
         inbound: &mut Inbound,
         mut decoder: FormDecoder,
@@ -40,7 +40,7 @@ impl FormInbound {
         }
     }
 
-    /// The file's next bytes.
+    /// Polls for the file's next bytes.
     pub(super) fn poll_file(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, InboundError>>> {
         loop {
             match self.decoder.file() {
@@ -56,18 +56,18 @@ impl FormInbound {
         }
     }
 
-    /// What the form comes from.
+    /// Returns the underlying request body.
     pub(super) fn inbound(&self) -> &Inbound {
         &self.inbound
     }
 
-    /// What is left of the form.
+    /// Returns the unread rest of the request body.
     pub(super) fn into_inbound(self) -> Inbound {
         self.inbound
     }
 }
 
-/// What S3 says of a form that is none.
+/// Maps a form parsing error to AWS's error.
 pub(super) fn form_error(error: FormError) -> S3Error {
     S3Error::new(match error {
         FormError::Malformed => &code::MALFORMED_POST_REQUEST,

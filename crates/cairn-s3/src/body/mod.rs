@@ -1,8 +1,8 @@
-//! Request bodies: decoded, hashed once, and held against everything that was promised about them.
+//! Decodes, hashes and verifies request bodies in one pass.
 //!
-//! [`VerifiedBody`] is what the store pulls. Bytes flow to the chunks as they come; [`ObjectBody::poll_finish`] answers `Ok` only when the
-//! body has ended where it said, every chunk's signature and the trailer's were right, and MD5, SHA-256 and checksum are those promised. So
-//! nothing is committed that was not verified, and nothing is held back to verify it.
+//! The store reads from a [`VerifiedBody`] and writes chunks as the data arrives. [`ObjectBody::poll_finish`] returns `Ok` only
+//! if the length, all chunk and trailer signatures, and all declared digests match. Unverified data is therefore never committed,
+//! and nothing is buffered for verification.
 
 pub mod chunked;
 mod form;
@@ -35,64 +35,64 @@ use crate::text::base64;
 use chunked::{ChunkedDecoder, ChunkedError, Event, Framing, Trailer};
 pub use form::FormInbound;
 
-/// A body as it comes from the connection.
+/// A raw request body.
 pub struct Inbound {
     source: Source,
-    /// Whether anything was asked of it: the client of an `Expect: 100-continue` sends nothing before.
+    /// Whether the body has been polled. A client that sent `Expect: 100-continue` sends nothing until then.
     is_polled: bool,
     received: u64,
-    /// With a client that is slow.
+    /// Times out a slow client.
     patience: Option<Patience>,
-    /// The connection rests only when this is gone, too.
+    /// Keeps the connection from counting as idle while the body exists.
     _running: Option<Arc<Running>>,
 }
 
 enum Source {
     Connection(Incoming),
-    /// The flag is set once anything was asked of it and has not come.
+    /// An HTTP/2 stream. The flag is set once a poll has found no data.
     Stream(RecvStream, Arc<AtomicBool>),
     Memory(std::collections::VecDeque<Bytes>),
     Form(Box<FormInbound>),
 }
 
-/// Why no more bytes come.
+/// Why reading a body failed.
 #[derive(Debug, thiserror::Error)]
 pub enum InboundError {
-    /// The connection broke, or the body was shorter than its `Content-Length`.
+    /// The HTTP/1.1 connection failed, or the body was shorter than its `Content-Length`.
     #[error(transparent)]
     Connection(#[from] hyper::Error),
-    /// The same by HTTP/2.
+    /// The HTTP/2 stream failed, or the body was shorter than its `Content-Length`.
     #[error(transparent)]
     Stream(#[from] h2::Error),
-    /// They come too slowly.
-    #[error("the body comes too slowly")]
+    /// The client sent data too slowly.
+    #[error("the client sent the body too slowly")]
     Slow,
-    /// They are not the form that they should be.
+    /// The form is malformed.
     #[error(transparent)]
     Form(#[from] FormError),
 }
 
 impl Inbound {
-    /// From a connection.
+    /// Wraps an HTTP/1.1 body.
     #[must_use]
     pub fn from_connection(incoming: Incoming) -> Self {
         Self::of(Source::Connection(incoming))
     }
 
-    /// From a stream of HTTP/2; `is_awaited` is set once its bytes were asked for and were not there.
+    /// Wraps an HTTP/2 stream. `is_awaited` is set once a poll finds no data.
     #[must_use]
     pub(crate) fn from_stream(stream: RecvStream, is_awaited: Arc<AtomicBool>) -> Self {
         Self::of(Source::Stream(stream, is_awaited))
     }
 
-    /// From memory, for tests and fuzzing: pieces in order.
+    /// Creates a body from buffers, for tests and fuzzing.
     #[must_use]
     pub fn from_memory(pieces: impl IntoIterator<Item = Bytes>) -> Self {
         let pieces = pieces.into_iter().filter(|piece| !piece.is_empty()).collect();
         Self::of(Source::Memory(pieces))
     }
 
-    /// The file of a form, whose fields were read.
+    /// Wraps the file of a form whose fields have been read.
     #[must_use]
     pub fn from_form(form: FormInbound) -> Self {
         Self { is_polled: true, ..Self::of(Source::Form(Box::new(form))) }
@@ -102,17 +102,17 @@ impl Inbound {
         Self { source, is_polled: false, received: 0, patience: None, _running: None }
     }
 
-    /// Of a request that runs as long as there is any of this.
+    /// Keeps the connection busy until this body is dropped.
     pub(crate) fn of_running(self, running: Arc<Running>) -> Self {
         Self { _running: Some(running), ..self }
     }
 
-    /// Gives up a client that is slower than this.
+    /// Sets the timer that times out a slow client.
     pub(crate) fn set_patience(&mut self, patience: Patience) {
         self.patience = Some(patience);
     }
 
-    /// The next bytes.
+    /// Polls for the next bytes.
     fn poll_data(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, InboundError>>> {
         self.is_polled = true;
         let polled = self.poll_source(context);
@@ -138,7 +138,7 @@ impl Inbound {
                     Poll::Ready(None) => return Poll::Ready(None),
                     Poll::Ready(Some(Err(error))) => return Poll::Ready(Some(Err(error.into()))),
                     Poll::Ready(Some(Ok(data))) => {
-                        // The client may send as much again: from here on the store bounds what is held.
+                        // Reopen the window. From here on, the store limits the buffered data.
                         let _ = stream.flow_control().release_capacity(data.len());
                         if !data.is_empty() {
                             self.received += data.len() as u64;
@@ -151,7 +151,7 @@ impl Inbound {
                 match ready!(Pin::new(&mut *incoming).poll_frame(context)) {
                     None => return Poll::Ready(None),
                     Some(Err(error)) => return Poll::Ready(Some(Err(error.into()))),
-                    // HTTP's own trailers mean nothing in S3.
+                    // S3 ignores HTTP trailers.
                     Some(Ok(frame)) => {
                         if let Ok(data) = frame.into_data()
                             && !data.is_empty()
@@ -165,13 +165,13 @@ impl Inbound {
         }
     }
 
-    /// Bytes that came so far.
+    /// Returns the number of bytes received so far.
     #[must_use]
     pub fn received(&self) -> u64 {
         self.received
     }
 
-    /// Whether the end was reached.
+    /// Whether the whole body has been read.
     #[must_use]
     pub fn is_at_end(&self) -> bool {
         match &self.source {
@@ -182,7 +182,7 @@ impl Inbound {
         }
     }
 
-    /// What the form came from, so that the rest of it can be dropped; itself, where it is none.
+    /// Returns the request body underneath a form's file, so that it can be drained. Returns any other body unchanged.
     #[must_use]
     pub fn out_of_form(self) -> Self {
         match self.source {
@@ -191,14 +191,14 @@ impl Inbound {
         }
     }
 
-    /// Whether anything was asked of it.
+    /// Whether the body has been polled.
     #[must_use]
     pub fn is_polled(&self) -> bool {
         self.is_polled
     }
 
-    /// Reads and drops up to so many bytes, so that the client gets to see its answer and the connection can serve the next request. What
-    /// is left after that closes the connection.
+    /// Discards up to `bytes_max` bytes, so that the client sees the response and the connection can be reused. If more remains,
+    /// the connection is closed.
     pub async fn drain(mut self, bytes_max: u64) {
         let mut drained = 0;
         while drained < bytes_max && !self.is_at_end() {
@@ -210,27 +210,27 @@ impl Inbound {
     }
 }
 
-/// What a body must be, and what is to be computed over it.
+/// What to verify and compute for a body.
 pub struct Expectations {
-    /// How it is vouched for.
+    /// How the body is authenticated.
     pub payload: PayloadMode,
-    /// Checks the chunks of a signed stream.
+    /// Verifies the chunks of a signed streaming upload.
     pub chunk_signer: Option<ChunkSigner>,
-    /// Bytes, after decoding.
+    /// The decoded length, or the maximum length if `length_min` is set.
     pub length: u64,
-    /// The body may be shorter than `length`, down to so many bytes; `None`: it is not.
+    /// The minimum length of a body whose exact length is unknown.
     pub length_min: Option<u64>,
-    /// Digests in the headers.
+    /// The digests declared in the headers.
     pub promised: Promised,
-    /// Whether MD5 is wanted, promised or not: it is an object's entity tag.
+    /// Whether to compute the MD5 for an ETag, even without `Content-MD5`.
     pub wants_etag: bool,
-    /// The checksum to compute where the request promises none.
+    /// The checksum to compute if the request declares none.
     pub default_checksum: Option<ChecksumAlgorithm>,
-    /// How long the client may send nothing.
+    /// How long the client may stall.
     pub idle_timeout: Duration,
 }
 
-/// See the module's documentation.
+/// A request body that is verified while it is read.
 pub struct VerifiedBody<'a> {
     inbound: &'a mut Inbound,
     input: Bytes,
@@ -238,7 +238,7 @@ pub struct VerifiedBody<'a> {
     chunk_signer: Option<ChunkSigner>,
     chunk_sha256: Sha256,
     hashers: Option<HasherSet>,
-    /// Computes the checksum that is kept in place of the promised one.
+    /// Computes the checksum to store, if its algorithm differs from the declared one.
     kept: Option<Hasher>,
     promised: Promised,
     payload_sha256: Option<[u8; 32]>,
@@ -252,14 +252,14 @@ pub struct VerifiedBody<'a> {
 }
 
 impl<'a> VerifiedBody<'a> {
-    /// Has a checksum of this algorithm kept, whatever the request promises: the promise is held, and not kept.
+    /// Stores a checksum of `algorithm`. A declared checksum of another algorithm is verified but not stored.
     #[must_use]
     pub fn keeping(mut self, algorithm: ChecksumAlgorithm) -> Self {
         self.kept = self.promised.algorithm().filter(|promised| *promised != algorithm).map(|_| Hasher::new(algorithm));
         self
     }
 
-    /// Has the digests of a large body computed together with those of others.
+    /// Hashes the body on the digest threads if it is large enough to benefit.
     #[must_use]
     pub fn computed_by(mut self, digests: Option<&DigestThreads>) -> Self {
         if let (Some(digests), Some(hashers)) = (digests, &mut self.hashers)
@@ -270,13 +270,13 @@ impl<'a> VerifiedBody<'a> {
         self
     }
 
-    /// The checksum that the request promised, in its headers or its trailer (there once the body is read).
+    /// Returns the declared checksum. A trailing checksum is available only after the body has been read.
     #[must_use]
     pub fn promised_checksum(&self) -> Option<Checksum> {
         self.promised.checksum
     }
 
-    /// Reads from `inbound`.
+    /// Creates a verifying reader for `inbound`.
     #[must_use]
     pub fn new(inbound: &'a mut Inbound, expectations: Expectations) -> Self {
         let Expectations { payload, chunk_signer, length, length_min, promised, wants_etag, default_checksum, idle_timeout } =
@@ -313,12 +313,12 @@ impl<'a> VerifiedBody<'a> {
         }
     }
 
-    /// Why the body failed, once it has.
+    /// Takes the error, if the body has failed.
     pub fn take_failure(&mut self) -> Option<S3Error> {
         self.failure.take()
     }
 
-    /// Reads all of a body that is to be parsed. It is verified as any other.
+    /// Reads and verifies the whole body, for parsing.
     pub async fn read_all(&mut self, bytes_max: usize) -> Result<Bytes, S3Error> {
         if self.length > bytes_max as u64 {
             return Err(S3Error::new(&code::MAX_MESSAGE_LENGTH_EXCEEDED).field("MaxMessageLengthBytes", bytes_max.to_string()));
@@ -336,7 +336,7 @@ impl<'a> VerifiedBody<'a> {
         }
     }
 
-    /// The error behind a failure.
+    /// Returns the error that caused a [`BodyFailed`].
     pub fn failure(&mut self, _failed: BodyFailed) -> S3Error {
         self.failure.take().unwrap_or_else(|| S3Error::new(&code::INTERNAL_ERROR).detail("a body failed without a reason"))
     }
@@ -348,7 +348,7 @@ impl<'a> VerifiedBody<'a> {
         Err(BodyFailed)
     }
 
-    /// The next bytes from the connection, or the end, or an idle client.
+    /// Polls the raw body, with the idle timeout.
     fn poll_inbound(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BodyFailed>> {
         match self.inbound.poll_data(context) {
             Poll::Ready(None) => Poll::Ready(Ok(None)),
@@ -469,7 +469,7 @@ impl<'a> VerifiedBody<'a> {
                 return self.fail(S3Error::new(&code::SIGNATURE_DOES_NOT_MATCH));
             }
         }
-        // Exactly what `x-amz-trailer` has announced.
+        // The trailer must contain exactly what `x-amz-trailer` announced.
         match (self.promised.trailer, trailer.fields.as_slice()) {
             (None, []) => Ok(()),
             (Some(algorithm), [(name, value)]) if name == headers::header_name(algorithm) => {
@@ -484,7 +484,7 @@ impl<'a> VerifiedBody<'a> {
     }
 
     fn compare(&mut self, computed: &Computed) -> Result<Digests, BodyFailed> {
-        // Never computed is never equal.
+        // A digest that was not computed defaults to zeros and fails the comparison.
         let actual = computed.payload_sha256.unwrap_or_default();
         if let Some(expected) = self.payload_sha256
             && expected != actual
@@ -499,7 +499,7 @@ impl<'a> VerifiedBody<'a> {
             && expected != actual
         {
             let error = S3Error::new(&code::BAD_DIGEST)
-                // In hexadecimal, and only this one (AWS).
+                // AWS reports the expected digest in hexadecimal and the calculated one in Base64.
                 .field("ExpectedDigest", hex::encode(expected))
                 .field("CalculatedDigest", base64::encode(&actual));
             return self.fail(error);
@@ -517,7 +517,7 @@ impl<'a> VerifiedBody<'a> {
     }
 }
 
-/// A checksum that is not that of the bytes.
+/// Returns the error for a checksum that does not match the data.
 #[must_use]
 pub fn checksum_mismatch(expected: &Checksum) -> S3Error {
     let name = expected.algorithm().name();
@@ -540,7 +540,7 @@ impl ObjectBody for VerifiedBody<'_> {
         if self.at_end {
             return Poll::Ready(self.failure.is_some().then_some(Err(BodyFailed)));
         }
-        // Where nothing more comes, what is there goes on its way at once.
+        // After the last byte, skip the wait so that the remaining data is hashed at once.
         if self.received < self.length
             && let Some(hashers) = &mut self.hashers
         {
@@ -554,9 +554,9 @@ impl ObjectBody for VerifiedBody<'_> {
             match ready!(self.poll_next(context)) {
                 None => {}
                 Some(Err(failed)) => return Poll::Ready(Err(failed)),
-                // The store did not take all bytes: what it would commit is not the body.
+                // The store did not read the whole body, so it would commit truncated data.
                 Some(Ok(_)) => {
-                    let error = S3Error::new(&code::INTERNAL_ERROR).detail("a body was finished before its end");
+                    let error = S3Error::new(&code::INTERNAL_ERROR).detail("the store finished a body without reading all of it");
                     return Poll::Ready(self.fail(error));
                 }
             }

@@ -80,7 +80,7 @@ async fn a_large_body_is_what_was_promised_whoever_computes_its_digests() {
     };
     let md5: [u8; 16] = Md5::digest(&body).into();
     let sha256: [u8; 32] = sha2::Sha256::digest(&body).into();
-    // Alone, and as one of many, when SHA-256 is computed together, too.
+    // With many concurrent bodies, SHA-256 is batched too.
     for others in [0, 1000] {
         let _others: Vec<_> = (0..others).map(|_| digests.begin(false, true)).collect();
         let promised = Promised { md5: Some(md5), ..Promised::default() };
@@ -119,7 +119,7 @@ async fn a_trailer_is_what_was_announced() {
 async fn what_was_not_read_is_not_confirmed() {
     let mut inbound = Inbound::from_memory([Bytes::from_static(b"hello")]);
     let mut body = VerifiedBody::new(&mut inbound, expectations(PayloadMode::Unsigned, 5, Promised::default()));
-    // A store that finishes without having taken all bytes would commit something else.
+    // A store that finishes without reading everything would commit truncated data.
     assert!(body.finish().await.is_err());
     assert!(body.finish().await.is_err());
     let mut inbound = Inbound::from_memory([]);

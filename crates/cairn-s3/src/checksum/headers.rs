@@ -1,4 +1,4 @@
-//! The headers by which clients promise digests and ask for checksums (AWS, "Checking object integrity in Amazon S3").
+//! The request headers that declare digests or select a checksum (AWS, "Checking object integrity in Amazon S3").
 
 use cairn_types::{Checksum, ChecksumAlgorithm, ChecksumType};
 use http::HeaderMap;
@@ -6,7 +6,7 @@ use http::HeaderMap;
 use crate::error::{S3Error, S3Result, code};
 use crate::text::base64;
 
-/// The header, or trailing header, of a checksum.
+/// Returns the name of an algorithm's header or trailing header.
 #[must_use]
 pub fn header_name(algorithm: ChecksumAlgorithm) -> &'static str {
     match algorithm {
@@ -23,7 +23,7 @@ pub fn header_name(algorithm: ChecksumAlgorithm) -> &'static str {
     }
 }
 
-/// The XML element of a checksum.
+/// Returns the name of an algorithm's XML element.
 #[must_use]
 pub fn element_name(algorithm: ChecksumAlgorithm) -> &'static str {
     match algorithm {
@@ -40,31 +40,31 @@ pub fn element_name(algorithm: ChecksumAlgorithm) -> &'static str {
     }
 }
 
-/// The algorithm behind a name, of either case.
+/// Parses an algorithm name, ignoring case.
 #[must_use]
 pub fn parse_algorithm(name: &str) -> Option<ChecksumAlgorithm> {
     ChecksumAlgorithm::ALL.into_iter().find(|algorithm| algorithm.name().eq_ignore_ascii_case(name))
 }
 
-/// Reads a checksum's text as the client wrote it for an object or part in one piece.
+/// Parses the Base64 checksum of a part or of a single-part object.
 #[must_use]
 pub fn parse_value(algorithm: ChecksumAlgorithm, text: &[u8]) -> Option<Checksum> {
     Checksum::full_object(algorithm, &base64::decode(text.trim_ascii())?)
 }
 
-/// What a request promises about its body.
+/// The digests that a request declares for its body.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Promised {
     /// `Content-MD5`.
     pub md5: Option<[u8; 16]>,
     /// An `x-amz-checksum-*` header.
     pub checksum: Option<Checksum>,
-    /// A checksum that the trailer will hold (`x-amz-trailer`).
+    /// The algorithm of the checksum that will arrive in the trailer (`x-amz-trailer`).
     pub trailer: Option<ChecksumAlgorithm>,
 }
 
 impl Promised {
-    /// Reads the headers. Refuses what cannot be held: digests that are none, two checksums, unknown algorithms.
+    /// Parses the headers. Rejects malformed digests, unknown algorithms and multiple checksums.
     pub fn parse(headers: &HeaderMap) -> S3Result<Self> {
         let md5 = match headers.get("content-md5") {
             None => None,
@@ -88,20 +88,20 @@ impl Promised {
         Ok(promised)
     }
 
-    /// The algorithm that the body needs to be hashed with, if the request names one.
+    /// Returns the declared checksum algorithm, if any.
     #[must_use]
     pub fn algorithm(&self) -> Option<ChecksumAlgorithm> {
         self.trailer.or_else(|| self.checksum.map(|checksum| checksum.algorithm()))
     }
 
-    /// `x-amz-sdk-checksum-algorithm` announces a checksum; it must be there, and be that one.
+    /// Checks that a checksum announced by `x-amz-sdk-checksum-algorithm` is present and uses that algorithm.
     fn check_sdk_algorithm(&self, headers: &HeaderMap) -> S3Result<()> {
         let Some(value) = headers.get("x-amz-sdk-checksum-algorithm") else { return Ok(()) };
         let announced = value.to_str().ok().and_then(parse_algorithm);
         match (announced, self.algorithm()) {
             (Some(announced), Some(actual)) if announced == actual => Ok(()),
             (None, _) | (_, Some(_)) => Err(invalid_value("x-amz-sdk-checksum-algorithm")),
-            // A Content-MD5 beside it is AWS's older way to promise the same.
+            // AWS accepts `Content-MD5` in place of the announced checksum.
             (Some(_), None) if self.md5.is_some() => Ok(()),
             (Some(_), None) => Err(S3Error::invalid_request(
                 "x-amz-sdk-checksum-algorithm specified, but no corresponding x-amz-checksum-* or x-amz-trailer headers were found.",
@@ -110,7 +110,8 @@ impl Promised {
     }
 }
 
-/// The one `x-amz-checksum-*` header with a value, as it came. Two are refused, and algorithms that are none.
+/// Returns the algorithm and raw value of the request's `x-amz-checksum-*` header. Rejects unknown algorithms and multiple
+/// checksums.
 pub fn claimed(headers: &HeaderMap) -> S3Result<Option<(ChecksumAlgorithm, &[u8])>> {
     let mut found = None;
     for (name, value) in headers {
@@ -132,7 +133,7 @@ fn multiple() -> S3Error {
     S3Error::invalid_request("Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed.")
 }
 
-/// A checksum header with something else in it.
+/// Returns the error for a checksum header with an invalid value.
 #[must_use]
 pub fn invalid_value(header: &str) -> S3Error {
     S3Error::invalid_request(format!("Value for {header} header is invalid."))
@@ -150,7 +151,7 @@ fn parse_trailer(headers: &HeaderMap) -> S3Result<Option<ChecksumAlgorithm>> {
     algorithm.map(Some).ok_or_else(unsupported)
 }
 
-/// Which checksum an upload or copy asks for (`x-amz-checksum-algorithm`, `x-amz-checksum-type`).
+/// Returns the checksum that an upload or copy selects with `x-amz-checksum-algorithm` and `x-amz-checksum-type`.
 pub fn requested(headers: &HeaderMap) -> S3Result<Option<(ChecksumAlgorithm, Option<ChecksumType>)>> {
     let kind = match headers.get("x-amz-checksum-type") {
         None => None,
@@ -173,7 +174,7 @@ pub fn requested(headers: &HeaderMap) -> S3Result<Option<(ChecksumAlgorithm, Opt
     Ok(Some((algorithm, kind)))
 }
 
-/// The kind behind S3's name.
+/// Parses a checksum type, ignoring case.
 #[must_use]
 pub fn parse_kind(value: &[u8]) -> Option<ChecksumType> {
     [ChecksumType::FullObject, ChecksumType::Composite]

@@ -1,4 +1,4 @@
-//! MD5 and the checksums that S3 knows, computed in one pass and only where they are asked for.
+//! Computes MD5 and the S3 checksums in one pass, and only those that a request needs.
 
 pub mod headers;
 pub mod multipart;
@@ -16,8 +16,8 @@ use xxhash_rust::xxh64::Xxh64;
 use crate::digest::{Sha1, Sha256, Sha512};
 use crate::text::base64;
 
-/// One checksum in the making.
-#[allow(clippy::large_enum_variant, reason = "made once for a body, and hardly moved")]
+/// The state of one checksum computation.
+#[allow(clippy::large_enum_variant, reason = "created once per body and rarely moved")]
 pub enum Hasher {
     /// CRC32, CRC32C or CRC64NVME.
     Crc(ChecksumAlgorithm, crc_fast::Digest),
@@ -31,12 +31,12 @@ pub enum Hasher {
     Md5(Md5),
     /// XXH64.
     Xxhash64(Xxh64),
-    /// XXH3, of either length.
+    /// XXH3, 64 or 128 bits.
     Xxhash3(ChecksumAlgorithm, Box<Xxh3>),
 }
 
 impl Hasher {
-    /// Begins.
+    /// Creates a hasher.
     #[must_use]
     pub fn new(algorithm: ChecksumAlgorithm) -> Self {
         match algorithm {
@@ -52,7 +52,7 @@ impl Hasher {
         }
     }
 
-    /// Goes on.
+    /// Hashes more bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         match self {
             Self::Crc(_, state) => state.update(bytes),
@@ -65,7 +65,7 @@ impl Hasher {
         }
     }
 
-    /// Ends.
+    /// Returns the checksum.
     #[must_use]
     pub fn finish(self) -> Option<Checksum> {
         match self {
@@ -83,7 +83,7 @@ impl Hasher {
     }
 }
 
-/// The library's name of a CRC. What is none never gets here.
+/// Maps a CRC algorithm to `crc_fast`'s name for it. Callers pass only CRC algorithms.
 fn crc_algorithm(algorithm: ChecksumAlgorithm) -> CrcAlgorithm {
     match algorithm {
         ChecksumAlgorithm::Crc32 => CrcAlgorithm::Crc32IsoHdlc,
@@ -92,13 +92,13 @@ fn crc_algorithm(algorithm: ChecksumAlgorithm) -> CrcAlgorithm {
     }
 }
 
-/// A CRC's value as S3 writes it: big-endian.
+/// Converts a CRC value to S3's big-endian representation.
 fn crc_checksum(algorithm: ChecksumAlgorithm, value: u64) -> Option<Checksum> {
     let bytes = value.to_be_bytes();
     Checksum::full_object(algorithm, bytes.get(bytes.len().checked_sub(algorithm.length())?..)?)
 }
 
-/// The checksum of bytes.
+/// Computes the checksum of `bytes`.
 #[must_use]
 pub fn checksum_of(algorithm: ChecksumAlgorithm, bytes: &[u8]) -> Option<Checksum> {
     let mut hasher = Hasher::new(algorithm);
@@ -106,30 +106,30 @@ pub fn checksum_of(algorithm: ChecksumAlgorithm, bytes: &[u8]) -> Option<Checksu
     hasher.finish()
 }
 
-/// What is computed over a body: MD5 (the entity tag), SHA-256 where the signature names it, and one checksum.
+/// Computes all digests of a body: MD5 for the ETag, SHA-256 if the signature declares it, and one checksum.
 pub struct HasherSet {
     md5: Option<Md5>,
-    /// For `x-amz-content-sha256`; where the checksum is SHA-256 as well, this serves both.
+    /// For `x-amz-content-sha256`. It also serves as the checksum if that is SHA-256.
     payload_sha256: Option<Sha256>,
     checksum: Option<Hasher>,
     checksum_is_payload: bool,
-    /// What is computed together with the digests of other bodies.
+    /// The digests that the digest threads compute, in a batch with those of other bodies.
     together: Option<BodyDigests>,
 }
 
-/// What was computed over a body.
+/// The digests of a body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Computed {
-    /// MD5 of the bytes, where it was asked for.
+    /// The MD5, if requested.
     pub md5: Option<[u8; 16]>,
-    /// SHA-256 of the bytes, where it was asked for.
+    /// The SHA-256, if requested.
     pub payload_sha256: Option<[u8; 32]>,
-    /// The checksum, where one was asked for.
+    /// The checksum, if requested.
     pub checksum: Option<Checksum>,
 }
 
 impl HasherSet {
-    /// Begins.
+    /// Creates hashers for the requested digests.
     #[must_use]
     pub fn new(md5: bool, payload_sha256: bool, checksum: Option<ChecksumAlgorithm>) -> Self {
         let checksum_is_payload = payload_sha256 && checksum == Some(ChecksumAlgorithm::Sha256);
@@ -142,19 +142,19 @@ impl HasherSet {
         }
     }
 
-    /// Has what gains by it computed together with the digests of other bodies. Before anything was.
+    /// Moves the digests that benefit from batching to the digest threads. Must be called before the first update.
     pub fn hand_over(&mut self, digests: &DigestThreads) {
         let together = digests.begin(self.md5.take().is_some(), self.payload_sha256.is_some());
         self.payload_sha256 = self.payload_sha256.take().filter(|_| !together.has_sha256());
         self.together = Some(together);
     }
 
-    /// Waits until more may be given.
+    /// Waits until the digest threads can accept more bytes.
     pub fn poll_room(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.together.as_mut().map_or(Poll::Ready(()), |together| together.poll_room(context))
     }
 
-    /// Goes on.
+    /// Hashes more bytes.
     pub fn update(&mut self, bytes: &Bytes) {
         if let Some(together) = &mut self.together {
             together.update(bytes);
@@ -170,7 +170,7 @@ impl HasherSet {
         }
     }
 
-    /// Ends. To be asked no more once it has answered.
+    /// Returns the digests. Must not be polled again after it is ready.
     pub fn poll_finish(&mut self, context: &mut Context<'_>) -> Poll<Computed> {
         let (md5, payload_sha256) = match &mut self.together {
             Some(together) => ready!(together.poll_finish(context)),
@@ -187,7 +187,7 @@ impl HasherSet {
     }
 }
 
-/// A checksum as S3 writes it: Base64, behind it `-` and the number of parts where it is a composite one.
+/// Formats a checksum as S3 does: Base64, followed by `-` and the part count if it is composite.
 #[must_use]
 pub fn to_text(checksum: &Checksum) -> String {
     let mut text = base64::encode(checksum.value());

@@ -1,11 +1,11 @@
-//! The entity tag and checksum of an object from those of its parts, without reading a byte again.
+//! Derives a multipart object's ETag and checksum from those of its parts, without reading the data again.
 
 use cairn_types::{Checksum, ChecksumAlgorithm, ChecksumType, ETag};
 use md5::{Digest as _, Md5};
 
 use super::{Hasher, crc_checksum};
 
-/// S3's entity tag of a multipart object: MD5 of the parts' MD5 values, and their number.
+/// Returns the multipart ETag: the MD5 of the parts' MD5 digests, and the part count.
 #[must_use]
 pub fn combine_etags(parts: &[ETag]) -> ETag {
     let mut state = Md5::new();
@@ -15,8 +15,9 @@ pub fn combine_etags(parts: &[ETag]) -> ETag {
     ETag { digest: state.finalize().into(), part_count: u32::try_from(parts.len()).unwrap_or(u32::MAX) }
 }
 
-/// Whether S3 knows this kind of checksum for this algorithm (AWS, "Checking object integrity": CRC64NVME is full-object only, the other CRCs
-/// either). What is no CRC cannot be had of the whole from its parts.
+/// Whether S3 supports this checksum type for the algorithm (AWS, "Checking object integrity").
+///
+/// CRC64NVME is full-object only, and the other CRCs can be either. Only CRCs can be combined into a full-object checksum.
 #[must_use]
 pub fn is_supported(algorithm: ChecksumAlgorithm, kind: ChecksumType) -> bool {
     match algorithm {
@@ -26,7 +27,7 @@ pub fn is_supported(algorithm: ChecksumAlgorithm, kind: ChecksumType) -> bool {
     }
 }
 
-/// The kind that an upload gets which names only an algorithm.
+/// Returns the checksum type of an upload that names only an algorithm.
 #[must_use]
 pub fn default_kind(algorithm: ChecksumAlgorithm) -> ChecksumType {
     match algorithm {
@@ -35,8 +36,8 @@ pub fn default_kind(algorithm: ChecksumAlgorithm) -> ChecksumType {
     }
 }
 
-/// The checksum of an object from its parts' checksums and lengths in bytes. `None` when a part has no checksum of this algorithm, or
-/// the kind is not one that S3 knows for it.
+/// Combines the parts' checksums and lengths into the object's checksum. Returns `None` if a part has no checksum of this
+/// algorithm, or if S3 does not support the combination.
 #[must_use]
 pub fn combine_checksums(
     algorithm: ChecksumAlgorithm,
@@ -67,10 +68,11 @@ pub fn combine_checksums(
     }
 }
 
-/// What a CRC contributes to that of its bytes with others behind them: it is multiplied by x to the power of their bits, modulo the polynomial
-/// (zlib, `crc32_combine`). `crc_fast` can do it, but builds matrices for each part, while other requests wait for the thread.
+/// Shifts a CRC past the bytes that follow it, by multiplying it by x^bits modulo the polynomial (zlib, `crc32_combine`).
+///
+/// `crc_fast` can do this too, but it builds matrices for every part and would block the thread for other requests.
 struct CrcShifts {
-    /// Reflected, as all values here: the highest bit stands for x to the power of 0.
+    /// Bit-reflected, like all values here: the highest bit is the coefficient of x^0.
     polynomial: u64,
     bits: u32,
     /// The factors for 1, 2, 4 and so on bytes.

@@ -26,7 +26,7 @@ fn check_values_are_the_published_ones() {
 }
 
 fn finished(mut set: HasherSet) -> Computed {
-    std::future::poll_fn(|context| set.poll_finish(context)).now_or_never().expect("it waits for nobody")
+    std::future::poll_fn(|context| set.poll_finish(context)).now_or_never().expect("hashing in place never waits")
 }
 
 #[test]

@@ -1,5 +1,4 @@
-//! Forms that browsers upload files with (`POST` of `multipart/form-data` to a bucket): their encoding, and the policies that say what
-//! may be uploaded by whoever has the form.
+//! POST Object forms: the `multipart/form-data` encoding, and the policies that restrict what a form may upload.
 
 pub mod multipart;
 pub mod policy;

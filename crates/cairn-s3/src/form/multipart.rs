@@ -1,22 +1,22 @@
-//! `multipart/form-data` (RFC 7578, over RFC 2046, section 5.1), as a stream: the fields before the file are held in memory and bounded
-//! together; the file's bytes are given as they come and never held; what follows the file is not looked at (AWS).
+//! A streaming decoder for `multipart/form-data` (RFC 7578; RFC 2046, section 5.1).
 //!
-//! No input or output here: bytes are pushed in, in pieces of any size, and the outcome does not depend on the pieces.
+//! The fields before the file are buffered, up to a total size limit. The file is streamed. Like AWS, the decoder ignores
+//! everything after the file. It does no I/O, and its result does not depend on how the input is split.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 
 use crate::text::latin1;
 
-/// The longest boundary (RFC 2046).
+/// RFC 2046's limit on the boundary's length.
 pub const BOUNDARY_BYTES_MAX: usize = 70;
 
-/// Why bytes are not a form.
+/// Why a form is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FormError {
-    /// They are not `multipart/form-data` with this boundary.
+    /// The input is not `multipart/form-data` with this boundary.
     #[error("not well-formed multipart/form-data")]
     Malformed,
-    /// What stands before the file is longer than it may be.
+    /// The fields before the file exceed the size limit.
     #[error("the fields before the file are too long")]
     TooLong,
     /// The form ends without a file.
@@ -24,21 +24,21 @@ pub enum FormError {
     NoFile,
 }
 
-/// What stands before the file.
+/// The part of a form that precedes the file's data.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FormHead {
-    /// Names as they came, and values, in their order.
+    /// The names and values as sent, in order.
     pub fields: Vec<(String, String)>,
-    /// What the file was called where it came from; empty where that is not told.
+    /// The file's name on the client. Empty if the client sent none.
     pub file_name: String,
 }
 
-/// What the file's part gives next.
+/// The next item of the file part.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FileEvent {
-    /// These bytes, never empty.
+    /// File data, never empty.
     Data(Bytes),
-    /// Nothing before more is pushed.
+    /// The decoder needs more input.
     NeedsMore,
     /// The file has ended.
     End,
@@ -46,37 +46,37 @@ pub enum FileEvent {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// Before a boundary that a field's value ends with; the first of all has no value before it.
+    /// In a field's value, or before the first boundary.
     Value,
-    /// Behind a boundary.
+    /// After a boundary.
     Boundary,
     Headers,
     File,
-    /// Behind the file's boundary.
+    /// After the boundary that ends the file.
     Closing,
     End,
 }
 
-/// Reads a form. See the module's documentation.
+/// Decodes one form.
 pub struct FormDecoder {
-    /// Line end, two hyphens, boundary.
+    /// CRLF, two hyphens and the boundary.
     delimiter: Vec<u8>,
     head_bytes_max: usize,
     head_bytes: usize,
     buffer: BytesMut,
-    /// So far into the buffer, what is waited for does not begin: a head that comes byte by byte is not searched anew for each.
+    /// How much of the buffer has been searched without a match. This avoids quadratic work if the fields arrive byte by byte.
     searched_bytes: usize,
     state: State,
-    /// The name of the field whose value comes; `None` before the first boundary.
+    /// The name of the current field. `None` before the first boundary.
     name: Option<String>,
     head: FormHead,
-    /// The file's bytes that were pushed and not yet given.
+    /// File data that has been pushed but not yet returned.
     piece: Bytes,
-    /// The end of what was pushed, where it may be the beginning of the delimiter.
+    /// The end of the last input, if it could be the start of the delimiter.
     held: Bytes,
 }
 
-/// The boundary in a `Content-Type`; `None` where it is not of a form.
+/// Extracts the boundary from a `Content-Type`. Returns `None` if the type is not `multipart/form-data`.
 #[must_use]
 pub fn boundary_of(content_type: &str) -> Option<Result<String, FormError>> {
     let mut parameters = content_type.split(';');
@@ -95,14 +95,14 @@ pub fn boundary_of(content_type: &str) -> Option<Result<String, FormError>> {
 }
 
 impl FormDecoder {
-    /// A form with this boundary; what stands before the file's bytes has at most so many.
+    /// Creates a decoder that allows `head_bytes_max` bytes before the file's data.
     #[must_use]
     pub fn new(boundary: &str, head_bytes_max: usize) -> Self {
         Self {
             delimiter: [b"\r\n--", boundary.as_bytes()].concat(),
             head_bytes_max,
             head_bytes: 0,
-            // The first boundary stands at the beginning: the line end that belongs to it is not there.
+            // The first boundary has no preceding CRLF, so supply one.
             buffer: BytesMut::from(&b"\r\n"[..]),
             searched_bytes: 0,
             state: State::Value,
@@ -113,10 +113,10 @@ impl FormDecoder {
         }
     }
 
-    /// Reads on before the file; `Some` once, when the file's bytes follow. `None`: more is needed.
+    /// Decodes the fields before the file. Returns them once the file's data starts, and `None` while it needs more input.
     pub fn head(&mut self, piece: Bytes) -> Result<Option<FormHead>, FormError> {
         let mut piece = piece;
-        // Only as much is taken as the head may have, so that the file's bytes are not copied.
+        // Buffer no more than the limit, so that file data is not copied.
         let room = (self.head_bytes_max + self.delimiter.len()).saturating_sub(self.head_bytes);
         let taken = piece.split_to(piece.len().min(room));
         self.head_bytes += taken.len();
@@ -127,17 +127,17 @@ impl FormDecoder {
             } else if piece.is_empty() {
                 self.buffer.split().freeze()
             } else {
-                // At most as long as a head.
+                // The buffered part is bounded by `head_bytes_max`.
                 self.buffer.extend_from_slice(&piece);
                 self.buffer.split().freeze()
             };
             return Ok(Some(std::mem::take(&mut self.head)));
         }
-        // The buffer holds all that is not yet understood: with what is still to come it is too long.
+        // The limit has been reached and the file has not started.
         if self.head_bytes >= self.head_bytes_max + self.delimiter.len() { Err(FormError::TooLong) } else { Ok(None) }
     }
 
-    /// Whether the file's bytes have begun.
+    /// Parses the buffered input. Returns whether the file's data has started.
     fn advance(&mut self) -> Result<bool, FormError> {
         loop {
             match self.state {
@@ -152,7 +152,7 @@ impl FormDecoder {
                         Some(name) => {
                             self.head.fields.push((name, latin1::decode_unless_utf8(&value).into_owned()));
                         }
-                        // A preamble is for readers that do not know forms; browsers send none.
+                        // Browsers send no preamble, so a non-empty one is rejected.
                         None if value.is_empty() => {}
                         None => return Err(FormError::Malformed),
                     }
@@ -184,18 +184,18 @@ impl FormDecoder {
         }
     }
 
-    /// Pushes more, when [`FormDecoder::file`] needs it.
+    /// Supplies more input after [`FormDecoder::file`] has asked for it.
     pub fn push(&mut self, piece: Bytes) {
         self.piece = if self.held.is_empty() {
             piece
         } else {
-            // Rare: what was held is shorter than a delimiter, and ends a piece.
+            // This copy is rare: the previous input must have ended in a partial delimiter.
             let joined = [&std::mem::take(&mut self.held)[..], &piece].concat();
             joined.into()
         };
     }
 
-    /// The file's next bytes. Its end is told only once the line of its boundary is there.
+    /// Returns the file's next bytes. The end is reported only after the whole boundary line has arrived.
     pub fn file(&mut self) -> Result<FileEvent, FormError> {
         if self.state == State::File && !self.piece.is_empty() {
             let (length, is_end) = match find(&self.piece, &self.delimiter) {
@@ -227,7 +227,8 @@ impl FormDecoder {
     }
 }
 
-/// Where a text begins. Its first byte is a carriage return, which is rare in texts and no rarer than others in bytes.
+/// Finds `text` by scanning for its first byte. That byte is CR, which is rare in text and no more common than others in binary
+/// data.
 fn find(bytes: &[u8], text: &[u8]) -> Option<usize> {
     let first = *text.first()?;
     let mut from = 0;
@@ -241,14 +242,14 @@ fn find(bytes: &[u8], text: &[u8]) -> Option<usize> {
     None
 }
 
-/// [`find`] in bytes that grow, from where the last search gave up; after a find, the next one begins anew.
+/// Like [`find`] for a growing buffer. It resumes where the last search stopped, and restarts after a match.
 fn find_further(bytes: &[u8], text: &[u8], searched_bytes: &mut usize) -> Option<usize> {
     let found = find(bytes.get(*searched_bytes..)?, text).map(|at| *searched_bytes + at);
     *searched_bytes = if found.is_some() { 0 } else { bytes.len().saturating_sub(text.len()) };
     found
 }
 
-/// How many last bytes are the beginning of a text that is not all there.
+/// Returns the length of the longest suffix of `bytes` that is a proper prefix of `text`.
 fn begun(bytes: &[u8], text: &[u8]) -> usize {
     let longest = text.len().saturating_sub(1).min(bytes.len());
     (1..=longest).rev().find(|length| text.get(..*length).is_some_and(|start| bytes.ends_with(start))).unwrap_or(0)
@@ -259,7 +260,7 @@ struct Disposition {
     file_name: Option<String>,
 }
 
-/// Reads a part's headers, of which only `Content-Disposition` means anything.
+/// Parses a part's headers. Only `Content-Disposition` is used.
 fn disposition(headers: &[u8]) -> Result<Disposition, FormError> {
     let text = latin1::decode_unless_utf8(headers);
     let mut found = None;
@@ -282,7 +283,7 @@ fn disposition(headers: &[u8]) -> Result<Disposition, FormError> {
         let place = match name.trim().to_ascii_lowercase().as_str() {
             "name" => &mut field_name,
             "filename" => &mut file_name,
-            // Such as `filename*`, which forms must not use (RFC 7578, section 4.2).
+            // Ignore other parameters, such as `filename*`, which forms must not use (RFC 7578, section 4.2).
             _ => continue,
         };
         if place.replace(value).is_some() {
@@ -292,8 +293,10 @@ fn disposition(headers: &[u8]) -> Result<Disposition, FormError> {
     Ok(Disposition { name: field_name.ok_or(FormError::Malformed)?, file_name })
 }
 
-/// A parameter's value, and what stands behind its semicolon. Browsers write a quote as `%22` and everything else as it is (HTML, "Multipart
-/// form data"); others put a backslash before it.
+/// Returns a parameter's value and the text after its semicolon.
+///
+/// Browsers encode a quote as `%22` and leave everything else unchanged (HTML, "Multipart form data"). Other clients escape it
+/// with a backslash.
 fn parameter(text: &str) -> Result<(String, &str), FormError> {
     let text = text.trim_start();
     let Some(quoted) = text.strip_prefix('"') else {

@@ -1,28 +1,28 @@
-//! The policy of a form: what may be uploaded with it, and until when (AWS, "Creating a POST policy").
+//! The POST policy, which restricts what a form may upload and until when (AWS, "Creating a POST policy").
 //!
-//! Nothing is allowed that the policy does not speak of: a field without a condition is refused, and what cannot be read refuses the upload.
+//! The policy denies by default. A field without a condition is rejected, and so is a policy that cannot be parsed.
 
 use serde_json::Value;
 
 use crate::error::{S3Error, S3Result, code};
 use crate::text::{base64, date};
 
-/// Fields that a policy need not speak of: the file, the policy, and what vouches for it.
+/// The fields that need no condition: the file, the policy and its signature.
 const UNCONDITIONAL: &[&str] = &["file", "policy", "signature", "x-amz-signature", "awsaccesskeyid"];
 
-/// What a field, or something else about the upload, must be.
+/// A condition of a policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Condition {
-    /// This field has this value.
+    /// The field has exactly this value.
     Equals { field: String, value: String },
-    /// This field's value begins so.
+    /// The field's value starts with this prefix.
     StartsWith { field: String, prefix: String },
-    /// What cannot be met, as it stands in the policy: a field without its `$`, a length that is no number.
+    /// A condition that can never hold, such as a field without `$` or a non-numeric length. `shown` is its text for the error.
     Never { shown: String },
 }
 
 impl Condition {
-    /// The field that it speaks of.
+    /// Returns the field that the condition applies to.
     fn field(&self) -> Option<&str> {
         match self {
             Self::Equals { field, .. } | Self::StartsWith { field, .. } => Some(field),
@@ -31,21 +31,21 @@ impl Condition {
     }
 }
 
-/// A policy.
+/// A parsed POST policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
-    /// From then on nothing is allowed, seconds since 1970.
+    /// The expiration time in Unix seconds.
     expires: u64,
     conditions: Vec<Condition>,
-    /// The least and the most bytes of the file, both included.
+    /// The minimum and maximum file size, inclusive.
     length: (u64, u64),
 }
 
-/// The fields of a form, names in lower case.
+/// The fields of a form, with lower-case names.
 pub trait Fields {
-    /// A field's value.
+    /// Returns a field's value.
     fn value(&self, name: &str) -> Option<&str>;
-    /// All names.
+    /// Returns all field names.
     fn names(&self) -> Vec<&str>;
 }
 
@@ -58,9 +58,9 @@ fn denied(message: &str) -> S3Error {
 }
 
 impl Policy {
-    /// Reads the form's `policy` field: JSON in Base64.
+    /// Parses the form's `policy` field, which is Base64-encoded JSON.
     pub fn parse(field: &str) -> S3Result<Self> {
-        // Encoders that break lines are common.
+        // Many Base64 encoders wrap lines.
         let packed: Vec<u8> = field.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
         if packed.is_empty() {
             return Err(invalid("Expecting '{' but found End-of-Input"));
@@ -125,7 +125,7 @@ impl Policy {
         let never = || Condition::Never { shown: show(&operator, &first, &second) };
         if operator == "content-length-range" {
             match (number(&first), number(&second)) {
-                // Each of several holds.
+                // Several ranges must all hold.
                 (Some(least), Some(most)) => self.length = (self.length.0.max(least), self.length.1.min(most)),
                 _ => self.conditions.push(never()),
             }
@@ -139,8 +139,8 @@ impl Policy {
         Ok(())
     }
 
-    /// Whether a form with these fields may be uploaded to this bucket now; `now` is seconds since 1970. The file's length is held against
-    /// [`Policy::length`] as it comes.
+    /// Checks a form's fields and bucket at Unix time `now`. The caller checks the file's size against [`Policy::length`] while
+    /// it streams.
     pub fn check(&self, fields: &impl Fields, bucket: &str, now: u64) -> S3Result<()> {
         if now >= self.expires {
             return Err(denied("Policy expired."));
@@ -164,7 +164,7 @@ impl Policy {
                 || name.starts_with("x-ignore-")
                 || self.conditions.iter().any(|condition| condition.field() == Some(name))
         };
-        // The bucket counts as a field, also where the form has none of that name (AWS): who signs says into which bucket.
+        // As on AWS, the bucket counts as a field even if the form has no such field. The signer must restrict the bucket.
         let mut names = fields.names();
         if !names.contains(&"bucket") {
             names.push("bucket");
@@ -173,14 +173,15 @@ impl Policy {
         if extra.is_empty() { Ok(()) } else { Err(denied(&format!("Extra input fields: {}", extra.join(", ")))) }
     }
 
-    /// The least and the most bytes of the file, both included.
+    /// Returns the minimum and maximum file size, inclusive.
     #[must_use]
     pub fn length(&self) -> (u64, u64) {
         self.length
     }
 }
 
-/// Whether a field's value begins so. Of a list of content types each has to (AWS): browsers go by the last.
+/// Whether a value starts with `prefix`. In a list of content types, every entry must, as on AWS, because browsers use the last
+/// one.
 fn begins(field: &str, value: &str, prefix: &str) -> bool {
     match field {
         "content-type" => value.split(',').all(|one| one.trim_start().starts_with(prefix)),
@@ -188,7 +189,7 @@ fn begins(field: &str, value: &str, prefix: &str) -> bool {
     }
 }
 
-/// A condition's value; numbers are taken for their text, as clients write both.
+/// Returns a condition's value as text. Clients write both numbers and strings.
 fn text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
@@ -201,7 +202,7 @@ fn number(text: &str) -> Option<u64> {
     text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// A condition as AWS shows it.
+/// Formats a condition as in AWS's error messages.
 fn show(operator: &str, first: &str, second: &str) -> String {
     let [operator, first, second] = [operator, first, second].map(|text| Value::from(text).to_string());
     format!("[{operator}, {first}, {second}]")

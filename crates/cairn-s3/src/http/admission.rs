@@ -1,16 +1,16 @@
-//! Which requests run, which wait, and which are told to slow down.
+//! Admission control: decides which requests run, which are queued and which get `SlowDown`.
 //!
-//! What it guarantees:
+//! Guarantees:
 //!
-//! - requests that run are bounded in number, and their bodies in the memory that they may hold outside the store;
-//! - a request that finds no room waits, for so long and no longer, and so many wait and no more: what is over that is refused at once, which
-//!   costs next to nothing. So a burst of any size leaves the service as busy as it can be, and no busier;
-//! - room goes to sources in turn, not to whoever asks most: a source with a thousand requests waits for each of another's to be let in once.
-//!   Where no more may wait, the last of the source with the most has to go;
-//! - no source takes all the room there is, however long it keeps it: it has at most [`SHARE_OF_FREE`] times as much as is free. So one alone gets
-//!   eight ninths, and the next eight ninths of the rest; a handful can take all (Choudhury and Hahne, "Dynamic queue length thresholds for
-//!   shared-memory packet switches", 1998);
-//! - requests without a body pass those that wait for memory only.
+//! - The number of running requests is bounded, and so is the memory that their bodies use outside the store.
+//! - The queue is bounded in length and in waiting time. Excess requests are rejected at once and cheaply, so a burst of any size
+//!   saturates the gateway without overloading it.
+//! - Sources are admitted round-robin, however many requests each has queued. If the queue is full, the source with the most
+//!   queued requests loses its newest one.
+//! - A source holds at most [`SHARE_OF_FREE`] times the free capacity. One source can therefore take eight ninths, the next eight
+//!   ninths of the rest, and so on. A handful together can take everything (Choudhury and Hahne, "Dynamic queue length thresholds
+//!   for shared-memory packet switches", 1998).
+//! - Requests without a body overtake those that wait only for memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,39 +21,39 @@ use tokio::sync::oneshot;
 
 use super::sources::Source;
 
-/// How many times as much as is free a source may have before it gets more.
+/// A source gets more capacity only while it holds less than this multiple of the free capacity.
 const SHARE_OF_FREE: u64 = 8;
 
-/// How much is let in.
+/// The limits of admission control.
 #[derive(Debug, Clone, Copy)]
 pub struct AdmissionLimits {
-    /// Requests that run at once.
+    /// The number of concurrent requests.
     pub running_max: usize,
-    /// Bytes that their bodies may hold.
+    /// The memory for their bodies.
     pub bytes_max: u64,
-    /// Requests that wait at once.
+    /// The number of queued requests.
     pub waiting_max: usize,
-    /// How long one waits.
+    /// The time that a request may be queued.
     pub wait_max: Duration,
 }
 
-/// Lets requests in.
+/// The admission controller.
 #[derive(Debug)]
 pub struct Admission {
     limits: AdmissionLimits,
     state: Mutex<State>,
 }
 
-/// A request that was let in. Its room is given back when this is dropped.
+/// The permit of an admitted request. Dropping it releases its capacity.
 #[derive(Debug)]
 pub struct Admitted {
     admission: Arc<Admission>,
     source: Source,
-    /// `None` while it has no room, having asked for more.
+    /// The reserved memory. `None` while the permit is released to queue for more memory.
     bytes: Mutex<Option<u64>>,
 }
 
-/// There is no room, and there was none in time.
+/// The request was rejected, because the queue was full or the wait timed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Refused;
 
@@ -61,11 +61,11 @@ pub struct Refused;
 struct Waiter {
     number: u64,
     bytes: u64,
-    /// Told true when it may run, false when it has to go.
+    /// Receives true if the request is admitted, and false if it is evicted from the queue.
     verdict: oneshot::Sender<bool>,
 }
 
-/// What requests that run have.
+/// The capacity that running requests hold.
 #[derive(Debug, Default, Clone, Copy)]
 struct Held {
     running: usize,
@@ -76,12 +76,12 @@ struct Held {
 struct State {
     running: usize,
     bytes: u64,
-    /// The same of each source that has any.
+    /// The capacity held by each source that has running requests.
     held: BTreeMap<Source, Held>,
     waiting: usize,
-    /// Waiters of each source, in their order. None of them is empty.
+    /// The FIFO queue of each source. Empty queues are removed.
     queues: BTreeMap<Source, VecDeque<Waiter>>,
-    /// The sources, each once, in the order in which their turn comes.
+    /// The sources with queued requests, in round-robin order.
     turns: VecDeque<Source>,
     last_number: u64,
 }
@@ -95,7 +95,7 @@ impl State {
         self.running < limits.running_max && self.has_memory(limits, bytes)
     }
 
-    /// Whether a source has less than its share: of places, and of memory where it wants some.
+    /// Whether a source is below its share of the permits, and of the memory if it needs any.
     fn may_have_more(&self, limits: &AdmissionLimits, source: Source, bytes: u64) -> bool {
         let Some(held) = self.held.get(&source) else { return true };
         let free = limits.running_max - self.running;
@@ -139,7 +139,7 @@ impl State {
         (number, receiver)
     }
 
-    /// Takes a waiter out; `None` where it was told its verdict already.
+    /// Removes a waiter. Returns `None` if it has already been admitted or evicted.
     fn remove(&mut self, source: Source, number: u64) -> Option<Waiter> {
         let queue = self.queues.get_mut(&source)?;
         let index = queue.iter().position(|waiter| waiter.number == number)?;
@@ -152,7 +152,7 @@ impl State {
         Some(waiter)
     }
 
-    /// Sends away the last waiter of the source that has the most; of those with as many, this one's.
+    /// Evicts the newest waiter of the source with the longest queue. In a tie, `last` loses.
     fn send_one_away(&mut self, last: Source) {
         let of = |source: &Source, queue: &VecDeque<Waiter>| (queue.len(), *source == last);
         let Some((longest, queue)) = self.queues.iter().max_by_key(|(source, queue)| of(source, queue)) else { return };
@@ -162,7 +162,7 @@ impl State {
         }
     }
 
-    /// Lets in whoever has a turn and finds room.
+    /// Admits queued requests round-robin while there is capacity.
     fn let_in(&mut self, limits: &AdmissionLimits) {
         let mut is_memory_awaited = false;
         let mut index = 0;
@@ -173,7 +173,8 @@ impl State {
                 continue;
             }
             let first = self.queues.get(&source).and_then(VecDeque::front).map_or(0, |waiter| waiter.bytes);
-            // Nobody with a body may take the memory that another waits for; who waits because it has too much of it, keeps it from nobody.
+            // A request with a body must not take memory that an earlier one is waiting for. A source that is over its share does
+            // not block others this way.
             let is_greedy = !self.may_have_more(limits, source, first);
             is_memory_awaited |= !is_greedy && !self.has_memory(limits, first);
             let Some(queue) = self.queues.get_mut(&source) else { return };
@@ -199,7 +200,7 @@ impl State {
     }
 }
 
-/// Somebody who waits. Dropped, they wait no more.
+/// A queued request. Dropping it leaves the queue.
 struct Waiting<'a> {
     admission: &'a Arc<Admission>,
     source: Source,
@@ -215,16 +216,16 @@ impl Waiting<'_> {
         Admitted::new(self.admission, self.source, self.bytes)
     }
 
-    /// Ends the wait. A verdict that came meanwhile holds.
+    /// Leaves the queue. Returns the permit if the request was admitted in the meantime.
     fn end(&mut self) -> Option<Admitted> {
         self.is_done = true;
         let mut state = self.admission.state.lock();
         if state.remove(self.source, self.number).is_some() {
-            // Those who came after may need less than this one has waited for.
+            // Later requests may need less memory than this one was waiting for.
             state.let_in(&self.admission.limits);
         }
         drop(state);
-        // Verdicts are told under the lock: there is none, or it is here.
+        // Decisions are sent under the lock, so any decision has already arrived.
         self.verdict.try_recv().is_ok_and(|admitted| admitted).then(|| self.admitted())
     }
 }
@@ -238,25 +239,26 @@ impl Drop for Waiting<'_> {
 }
 
 impl Admission {
-    /// Within these limits.
+    /// Creates an admission controller.
     #[must_use]
     pub fn new(limits: AdmissionLimits) -> Arc<Self> {
         Arc::new(Self { limits, state: Mutex::default() })
     }
 
-    /// Lets a request in whose body may hold so many bytes, now or when there is room; [`Refused`] where there is none in time.
+    /// Admits a request whose body needs `bytes` of memory, queueing it if necessary.
     pub async fn admit(self: &Arc<Self>, source: Source, bytes: u64) -> Result<Admitted, Refused> {
         let bytes = bytes.min(self.limits.bytes_max);
         let mut waiting = {
             let mut state = self.state.lock();
-            // Where there is room for a request without a body, those who wait all wait for memory, or have their share.
+            // If a permit is free, every queued request waits for memory or is over its share, so a request without a body may
+            // overtake.
             let is_next = (state.waiting == 0 || bytes == 0) && state.has_room(&self.limits, bytes);
             if is_next && state.may_have_more(&self.limits, source, bytes) {
                 state.take_room(source, bytes);
                 return Ok(Admitted::new(self, source, bytes));
             }
             let (number, verdict) = state.enqueue(source, bytes);
-            // Those who wait may all have their share.
+            // This request may be admissible at once, if the queued ones are all over their share.
             state.let_in(&self.limits);
             if state.waiting > self.limits.waiting_max {
                 state.send_one_away(source);
@@ -273,19 +275,19 @@ impl Admission {
         }
     }
 
-    /// How many requests run.
+    /// Returns the number of running requests.
     #[must_use]
     pub fn running(&self) -> usize {
         self.state.lock().running
     }
 
-    /// How many requests wait.
+    /// Returns the number of queued requests.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.state.lock().waiting
     }
 
-    /// What the bodies of those that run may hold, bytes.
+    /// Returns the memory reserved by running requests.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.state.lock().bytes
@@ -297,14 +299,16 @@ impl Admitted {
         Self { admission: admission.clone(), source, bytes: Mutex::new(Some(bytes)) }
     }
 
-    /// Where it came from.
+    /// Returns the request's source.
     #[must_use]
     pub fn source(&self) -> Source {
         self.source
     }
 
-    /// Has the body of this request, of which nothing was read yet, hold so many bytes in all. Where they are not free it gives back what it has, and
-    /// waits as one that has just come: else it would keep what others wait for, who keep what it waits for. Refused, it has no room any more.
+    /// Grows the reservation to `bytes`. Must be called before the body is read.
+    ///
+    /// If the memory is not free, the request releases its permit and queues again, because two growing requests could otherwise
+    /// deadlock. After [`Refused`], it holds no capacity.
     pub async fn hold(&self, bytes: u64) -> Result<(), Refused> {
         if !self.grow(bytes.min(self.admission.limits.bytes_max)) {
             self.give_back();
@@ -314,7 +318,7 @@ impl Admitted {
         Ok(())
     }
 
-    /// Says whether it has so much now.
+    /// Tries to grow the reservation without waiting. Returns whether it now covers `bytes`.
     fn grow(&self, bytes: u64) -> bool {
         let Some(own) = &mut *self.bytes.lock() else { return false };
         let more = bytes.saturating_sub(*own);

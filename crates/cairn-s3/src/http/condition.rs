@@ -1,4 +1,4 @@
-//! Conditional requests: RFC 9110, section 13, in its order of precedence, and the conditions of writes.
+//! Conditional requests: read preconditions in the order of RFC 9110, section 13, and S3's write preconditions.
 
 use cairn_store::api::WriteCondition;
 use cairn_types::ETag;
@@ -8,18 +8,18 @@ use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::text::date;
 
-/// What the conditions of a read come to.
+/// The result of evaluating the preconditions of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Answer.
+    /// Serve the object.
     Proceed,
-    /// 304: the client has it already.
+    /// 304: the client's copy is current.
     NotModified,
-    /// 412, because of this header.
+    /// 412: the named header's condition failed.
     PreconditionFailed(&'static str),
 }
 
-/// The names of the four conditions: a copy has its own.
+/// The names of the four precondition headers. A copy uses different names for its source.
 #[derive(Debug, Clone, Copy)]
 pub struct ConditionHeaders {
     /// `If-Match`.
@@ -32,7 +32,7 @@ pub struct ConditionHeaders {
     pub if_unmodified_since: &'static str,
 }
 
-/// Of a read.
+/// The precondition headers of a read.
 pub const READ_CONDITIONS: ConditionHeaders = ConditionHeaders {
     if_match: "If-Match",
     if_none_match: "If-None-Match",
@@ -40,7 +40,7 @@ pub const READ_CONDITIONS: ConditionHeaders = ConditionHeaders {
     if_unmodified_since: "If-Unmodified-Since",
 };
 
-/// Of the source of a copy; as AWS writes them in its errors.
+/// The precondition headers of a copy source, spelled as in AWS's errors.
 pub const COPY_SOURCE_CONDITIONS: ConditionHeaders = ConditionHeaders {
     if_match: "x-amz-copy-source-If-Match",
     if_none_match: "x-amz-copy-source-If-None-Match",
@@ -48,9 +48,10 @@ pub const COPY_SOURCE_CONDITIONS: ConditionHeaders = ConditionHeaders {
     if_unmodified_since: "x-amz-copy-source-If-Unmodified-Since",
 };
 
-/// Evaluates the conditions of a read (RFC 9110, section 13.2.2): `If-Match` overrides `If-Unmodified-Since`, `If-None-Match` overrides
-/// `If-Modified-Since`. Dates that cannot be parsed are ignored, and so is an `If-Modified-Since` that is yet to come (AWS): a client whose clock is
-/// fast would miss changes. `last_modified` and `now` are seconds since 1970.
+/// Evaluates the preconditions of a read (RFC 9110, section 13.2.2). `last_modified` and `now` are in Unix seconds.
+///
+/// `If-Match` overrides `If-Unmodified-Since`, and `If-None-Match` overrides `If-Modified-Since`. Invalid dates are ignored. So
+/// is an `If-Modified-Since` in the future, as on AWS: a client with a fast clock would otherwise miss changes.
 #[must_use]
 pub fn evaluate_read(headers: &HeaderMap, names: &ConditionHeaders, etag: ETag, last_modified: u64, now: u64) -> Verdict {
     let moment = |name: &str| headers.get(name).and_then(|value| date::parse_http(value.to_str().ok()?.trim()));
@@ -71,7 +72,7 @@ pub fn evaluate_read(headers: &HeaderMap, names: &ConditionHeaders, etag: ETag, 
     Verdict::Proceed
 }
 
-/// Whether a `Range` counts (RFC 9110, section 13.1.5): without `If-Range`, or where its tag or date is still that of the object.
+/// Whether `Range` applies: `If-Range` is absent or still matches the object (RFC 9110, section 13.1.5).
 #[must_use]
 pub fn range_applies(headers: &HeaderMap, etag: ETag, last_modified: u64) -> bool {
     let Some(value) = headers.get(IF_RANGE) else { return true };
@@ -79,12 +80,12 @@ pub fn range_applies(headers: &HeaderMap, etag: ETag, last_modified: u64) -> boo
     let text = text.trim();
     match date::parse_http(text) {
         Some(moment) => moment == last_modified,
-        // Only strong tags count here, and ours are.
+        // `If-Range` requires a strong comparison. Cairn's ETags are strong.
         None => !text.starts_with("W/") && tag_matches(text, etag),
     }
 }
 
-/// Any of the tags in a list; `*` is any tag there is.
+/// Whether any ETag in the header's list matches. `*` matches every ETag.
 fn any_tag_matches(headers: &HeaderMap, name: &str, etag: ETag) -> bool {
     let mut values = headers.get_all(name).iter();
     values.any(|value| value.to_str().is_ok_and(|text| text.split(',').any(|tag| tag_matches(tag, etag))))
@@ -95,21 +96,21 @@ fn tag_matches(text: &str, etag: ETag) -> bool {
     text == "*" || ETag::parse(unquote(text)) == Some(etag)
 }
 
-/// Clients send tags with quotes and without; AWS takes both.
+/// Removes the weak prefix and the quotes. AWS accepts ETags with or without quotes.
 fn unquote(text: &str) -> &str {
     let text = text.trim();
     let text = text.strip_prefix("W/").unwrap_or(text);
     text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text)
 }
 
-/// An entity tag as a client names it, in XML or a header: with quotes or without.
+/// Parses an ETag from XML or a header, with or without quotes.
 #[must_use]
 pub fn parse_etag(text: &str) -> Option<ETag> {
     ETag::parse(unquote(text))
 }
 
-/// The condition of a write or of a deletion (AWS, "Add preconditions to S3 operations with conditional requests"): `If-None-Match: *`, and
-/// `If-Match` with a tag or `*`; other values and combinations are refused, not ignored.
+/// Parses the precondition of a write or delete: `If-None-Match: *`, or `If-Match` with ETags or `*` (AWS, "Add preconditions to
+/// S3 operations with conditional requests"). Other values and combinations are rejected, never ignored.
 pub fn write_condition(headers: &HeaderMap) -> S3Result<WriteCondition> {
     for unsupported in [IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE] {
         if headers.contains_key(&unsupported) {
@@ -133,16 +134,16 @@ pub fn write_condition(headers: &HeaderMap) -> S3Result<WriteCondition> {
         (Some(_), Some(_)) => Err(S3Error::header_not_implemented("If-Match,If-None-Match", &feature::OTHER_CONDITIONS)
             .field("additionalMessage", "Multiple conditional request headers present in the request")),
         (Some(value), None) => match value.to_str().map(str::trim) {
-            // AWS knows this one of deletions only; here it means of writes what it means there.
+            // AWS accepts `*` only on deletes. Cairn gives it the same meaning on writes.
             Ok("*") => Ok(WriteCondition::Present),
-            // A text that is no tag of ours matches nothing.
+            // A value that is not a valid ETag matches nothing.
             Ok(text) => Ok(WriteCondition::Matches(text.split(',').filter_map(parse_etag).collect())),
             Err(_) => Ok(WriteCondition::Matches(Vec::new())),
         },
     }
 }
 
-/// The error of a condition that does not hold.
+/// Returns `PreconditionFailed` for the named condition.
 #[must_use]
 pub fn precondition_failed(condition: &str) -> S3Error {
     S3Error::new(&code::PRECONDITION_FAILED).field("Condition", condition)
@@ -194,7 +195,7 @@ mod tests {
         assert_eq!(read(&[("if-unmodified-since", at(NOON))]), Verdict::Proceed);
         assert_eq!(read(&[("if-unmodified-since", at(NOON - 1))]), failed("If-Unmodified-Since"));
         assert_eq!(read(&[("if-unmodified-since", "never".into())]), Verdict::Proceed);
-        // A tag overrides the date of its kind.
+        // An ETag condition overrides the corresponding date condition.
         assert_eq!(read(&[("if-match", tag()), ("if-unmodified-since", at(NOON - 1))]), Verdict::Proceed);
         assert_eq!(read(&[("if-none-match", other()), ("if-modified-since", at(NOON))]), Verdict::Proceed);
         assert_eq!(read(&[("if-match", other()), ("if-none-match", tag())]), failed("If-Match"));

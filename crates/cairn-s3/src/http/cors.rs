@@ -1,13 +1,13 @@
-//! Cross-origin requests (AWS, "How does Amazon S3 evaluate the CORS configuration on a bucket?"; Fetch standard, section 3.2).
+//! Evaluates CORS rules (AWS, "How does Amazon S3 evaluate the CORS configuration on a bucket?"; Fetch standard, section 3.2).
 //!
-//! What it guarantees:
+//! Guarantees:
 //!
-//! - a preflight, which browsers do not sign, is answered by the bucket's rules alone: a bucket that is not there and one without rules
-//!   get the same answer (AWS tells them apart);
-//! - what a page may read is never decided by these headers: a request is allowed by its signature, and the headers only tell the browser to
-//!   show the answer to the page;
-//! - every answer about a bucket with rules says `Vary`, so that no cache gives one origin's headers to another (AWS says it only where a
-//!   rule fits, so that a cache may keep for everybody what nobody's page asked for).
+//! - Preflights are unsigned, so only the bucket's rules decide them. Unlike on AWS, a missing bucket and a bucket without rules
+//!   get the same response.
+//! - CORS never grants access. The signature authorizes a request, and these headers only let the browser expose the response to
+//!   the page.
+//! - Every response for a bucket with rules has `Vary`, so a cache never serves one origin's headers to another. AWS sets it only
+//!   if a rule matches, which lets a cache store a response without CORS headers for all origins.
 
 use cairn_store::api::{CorsMethod, CorsRecord, CorsRule};
 use http::header::{
@@ -20,24 +20,24 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use super::response::{self, S3Response};
 use crate::error::{S3Error, S3Result, code};
 
-/// What an answer depends on beside its address.
+/// The request headers that a CORS response depends on.
 const VARIES_BY: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
 
-/// More names of headers than any page asks for.
+/// The limit on `Access-Control-Request-Headers`, far above what any page needs.
 const REQUESTED_HEADERS_MAX: usize = 256;
 
-/// What a preflight asks for.
+/// A parsed preflight request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Preflight<'a> {
     origin: &'a str,
-    /// `None` where it is not said.
+    /// `None` if `Access-Control-Request-Method` is missing.
     method: Option<CorsMethod>,
-    /// In lower case.
+    /// The requested header names, in lower case.
     headers: Vec<String>,
 }
 
 impl<'a> Preflight<'a> {
-    /// Reads an `OPTIONS`.
+    /// Parses the headers of an `OPTIONS` request.
     pub fn parse(headers: &'a HeaderMap) -> S3Result<Self> {
         let bad = |message: String| S3Error::with_message(&code::BAD_REQUEST, message);
         let origin = headers.get(ORIGIN).and_then(|value| value.to_str().ok()).filter(|origin| !origin.is_empty());
@@ -63,7 +63,7 @@ impl<'a> Preflight<'a> {
         Ok(Self { origin, method, headers: names })
     }
 
-    /// The answer by a bucket's rules, to a question about the bucket itself or an object in it.
+    /// Evaluates the bucket's rules and builds the response. `is_object` selects the resource type that errors report.
     pub fn answer(&self, rules: Option<&CorsRecord>, is_object: bool) -> S3Result<S3Response> {
         let refuse = |message: &'static str, resource: &str| {
             Err(S3Error::with_message(&code::ACCESS_FORBIDDEN, message)
@@ -98,13 +98,13 @@ impl<'a> Preflight<'a> {
     }
 }
 
-/// The error of a preflight for no method that S3 has.
+/// Returns the error for a missing or unknown `Access-Control-Request-Method`.
 fn no_method(asked: Option<&[u8]>) -> S3Error {
     let shown = asked.map_or("null".into(), String::from_utf8_lossy);
     S3Error::with_message(&code::BAD_REQUEST, format!("Invalid Access-Control-Request-Method: {shown}"))
 }
 
-/// Adds to the answer of a request about a bucket with rules what the browser needs to know.
+/// Adds the CORS headers to a response for a bucket that has rules.
 pub fn apply(rules: &CorsRecord, method: &Method, request: &HeaderMap, answer: &mut HeaderMap) {
     answer.insert(VARY, HeaderValue::from_static(VARIES_BY));
     let Some(origin) = request.get(ORIGIN).and_then(|value| value.to_str().ok()) else { return };
@@ -115,7 +115,7 @@ pub fn apply(rules: &CorsRecord, method: &Method, request: &HeaderMap, answer: &
     }
 }
 
-/// What to call an origin that a rule allows: `*` where it allows any.
+/// Returns the `Access-Control-Allow-Origin` value if the rule matches. It is `*` if the rule allows any origin.
 fn allowed_origin<'a>(rule: &CorsRule, origin: &'a str, method: CorsMethod) -> Option<&'a str> {
     if !rule.allowed_methods.contains(&method) {
         return None;
@@ -139,7 +139,7 @@ fn allow(headers: &mut HeaderMap, rule: &CorsRule, origin: &str) {
     }
 }
 
-/// Whether a text fits a pattern with at most one `*`.
+/// Whether `text` matches a pattern with at most one `*`.
 fn matches(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == text,

@@ -1,4 +1,4 @@
-//! HTTP/1.1 on one connection.
+//! Serves HTTP/1.1 on one connection.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -22,7 +22,7 @@ use super::service::{RequestPermit, S3Service};
 use super::transport::{Paced, Phases, Running};
 use crate::body::Inbound;
 
-/// Serves until the connection is closed, or `stop` holds true and the running request is answered.
+/// Serves until the connection closes, or until `stop` is set and the current request has finished.
 pub async fn serve(
     stream: impl Connection + 'static,
     peer: Option<SocketAddr>,
@@ -35,10 +35,10 @@ pub async fn serve(
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
-        // Ours tells a head that does not come from a connection that rests.
+        // `Paced` enforces this timeout, because it distinguishes stalled headers from an idle connection.
         .header_read_timeout(None)
         .max_headers(limits.header_count_max)
-        // hyper's floor is 8 KiB.
+        // hyper's minimum is 8 KiB.
         .max_buf_size(limits.header_bytes_max.max(8 << 10));
     let handler = service_fn(|request: http::Request<hyper::body::Incoming>| {
         let (service, running) = (service.clone(), phases.begin());
@@ -59,24 +59,24 @@ pub async fn serve(
         }
     };
     if let Err(error) = outcome {
-        tracing::debug!(%error, "a connection ended early");
+        tracing::debug!(%error, "connection closed with an error");
     }
 }
 
-/// Bytes that are handed to the kernel at once, at most.
+/// The size at which a batch is written to the socket.
 const RUN_BYTES_MAX: usize = 1 << 20;
-/// Pieces of them, at most: as many as hyper gives the kernel in one call.
+/// The maximum number of buffers in a batch. hyper passes no more to one `writev`.
 const RUN_PIECES_MAX: usize = 60;
-/// The longest last run of an answer that does not keep its request's place, bytes. Every error is shorter: who has no key keeps no place
-/// by not reading.
+/// The largest final batch that releases the request's permit before it is written. Every error response is smaller, so an
+/// unauthenticated client cannot hold a permit by not reading.
 const UNCOUNTED_BYTES_MAX: usize = 128 << 10;
 
-/// Pieces of a body, one after the other.
+/// Consecutive buffers of a response body that are written together.
 #[derive(Default)]
 struct Run {
     pieces: VecDeque<Bytes>,
     length: usize,
-    /// hyper drops a body as soon as it has the last run, and the run only when that is written.
+    /// The permit lives here because hyper drops the body once it has the final batch, but drops the batch only after writing it.
     place: Option<RequestPermit>,
 }
 
@@ -126,11 +126,13 @@ impl Buf for Run {
     }
 }
 
-/// A body that says until when its request runs. What is there already goes out together: object bytes come in frames of 64 KiB, and a call of the kernel for each is more work for the
-/// same bytes.
+/// A response body that marks its connection as busy until it is dropped.
+///
+/// It batches the frames that are ready. Object data arrives in 64 KiB frames, and one system call for each would cost more CPU
+/// time.
 struct RunningBody {
     body: ResponseBody,
-    /// Why it broke off, where that was seen behind bytes that go out first.
+    /// An error to report after the batch that precedes it.
     failed: Option<BodyError>,
     _running: Arc<Running>,
 }
@@ -152,7 +154,7 @@ impl Body for RunningBody {
         let mut run = Run::default();
         while !run.is_full() {
             match Pin::new(&mut self.body).poll_frame(context) {
-                // Answers have no trailers.
+                // Responses have no trailers.
                 Poll::Ready(Some(Ok(frame))) => run.push(frame.into_data().unwrap_or_default()),
                 Poll::Ready(None) if run.length == 0 => return Poll::Ready(None),
                 Poll::Ready(None) => break,

@@ -1,16 +1,18 @@
-//! HTTP/2 on one connection (RFC 9113), by the `h2` crate itself: hyper's own way over it sends no `100 Continue`, and knows no patience.
+//! Serves HTTP/2 on one connection (RFC 9113). It uses `h2` directly, because hyper's HTTP/2 server cannot send `100 Continue` or
+//! time out slow clients.
 //!
-//! What it guarantees, beside what holds for every request:
+//! Guarantees, in addition to those for every request:
 //!
-//! - requests at once, the bytes of one body and of all bodies that were not asked for yet, heads, and the state that a client can make the
-//!   service keep are bounded;
-//! - requests that are taken back cost the client its connection when they are many ("rapid reset", CVE-2023-44487): also those that were begun
-//!   already, which `h2` does not count. A request that was taken back is dropped at once;
-//! - a connection serves so many requests that have no valid signature or are taken back: `h2` keeps streams that were taken back while their answers waited, and counts them nowhere;
-//! - heads in endless pieces ("CONTINUATION flood", CVE-2024-27316) end the connection: `h2` counts the pieces, by what a head may have;
-//! - bodies in tiny pieces end it as well: `h2` holds them to a budget.
+//! - Concurrent streams, unread body data per stream and per connection, header sizes and per-client state are bounded.
+//! - A client that resets too many streams loses its connection ("rapid reset", CVE-2023-44487). This includes requests that have
+//!   already started, which `h2` does not count. A reset request is dropped at once.
+//! - A connection serves a limited number of unauthenticated or reset requests. `h2` keeps streams that were reset while their
+//!   responses were pending, and does not count them.
+//! - Endless header fragments close the connection ("CONTINUATION flood", CVE-2024-27316). `h2` derives their limit from the
+//!   header size limit.
+//! - Floods of tiny DATA frames close it too, through `h2`'s own budget.
 //!
-//! `docs/adr/0011-http2-and-admission.md` says of which versions that is true, and which settings do it.
+//! `docs/adr/0011-http2-and-admission.md` names the `h2` versions and settings that these depend on.
 
 mod sending;
 
@@ -43,31 +45,31 @@ use crate::config::Http2Limits;
 use crate::observe::WaitedFor;
 use crate::text::date;
 
-/// How long a client may take to close a connection that it was told to leave: it may still be reading what the kernel holds for it.
+/// How long a client may take to close the connection after `GOAWAY`. It may still be reading data that the kernel has buffered.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many requests that the service itself has broken off a client may cause: protocol errors within one stream, while the connection lasts.
+/// How many streams the gateway resets for protocol errors before it closes the connection.
 const LOCAL_RESETS_MAX: usize = 1024;
-/// How many streams that were reset are remembered, and for how long. What was under way on them is no error: bodies of requests that were
-/// refused. Two connections' worth of streams by default, over the slowest of lines.
+/// How many reset streams are remembered, and for how long. Frames in flight on them, such as the body of a rejected request, are
+/// not errors. The values cover twice the default stream limit on a very slow link.
 const REMEMBERED_RESETS_MAX: usize = 256;
 const RESET_REMEMBERED: Duration = Duration::from_secs(10);
 
-/// An extension of the answer to a request that has shown no key.
+/// A response extension that marks the request as unauthenticated.
 #[derive(Clone)]
 pub struct ToStranger;
 
 /// How a request ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Ended {
-    /// With an answer, or for reasons of the service's.
+    /// The gateway sent a response, or ended the stream itself.
     Served,
-    /// The same, for somebody who has shown no key.
+    /// Like `Served`, for an unauthenticated request.
     ServedStranger,
-    /// The client took it back, which shows in whatever is done next with it, or broke its rules.
+    /// The client reset the stream or violated the protocol.
     TakenBack,
 }
 
-/// Serves until the connection is closed, or `stop` holds true and the running requests are answered.
+/// Serves until the connection closes, or until `stop` is set and the running requests have finished.
 pub async fn serve(
     stream: impl Connection + 'static,
     peer: Option<SocketAddr>,
@@ -82,7 +84,7 @@ pub async fn serve(
         .max_concurrent_streams(limits.http2.streams_max)
         .initial_window_size(limits.http2.stream_window_bytes)
         .initial_connection_window_size(limits.http2.connection_window_bytes)
-        // Counted as RFC 9113, section 6.5.2 has it, with 32 bytes for each header. h2 derives how many CONTINUATION frames there may be.
+        // Each header counts 32 extra bytes (RFC 9113, section 6.5.2). h2 derives its CONTINUATION limit from this.
         .max_header_list_size(u32::try_from(limits.header_bytes_max).unwrap_or(u32::MAX))
         .max_send_buffer_size(UNSENT_BYTES_MAX)
         .max_concurrent_reset_streams(REMEMBERED_RESETS_MAX)
@@ -90,13 +92,13 @@ pub async fn serve(
         .max_local_error_reset_streams(Some(LOCAL_RESETS_MAX));
     let handshake = tokio::select! {
         handshake = tokio::time::timeout(limits.header_timeout, builder.handshake::<_, Piece>(stream)) => handshake,
-        // Nobody who has asked nothing yet is waited for.
+        // Shutdown does not wait for a client that has sent no request.
         () = stopped(&mut stop) => return,
     };
     let mut connection = match handshake {
         Ok(Ok(connection)) => connection,
         Ok(Err(error)) => {
-            tracing::debug!(%error, "a connection ended early");
+            tracing::debug!(%error, "connection closed with an error");
             return;
         }
         Err(_) => {
@@ -108,12 +110,12 @@ pub async fn serve(
     let mut requests: JoinSet<Ended> = JoinSet::new();
     let unsent = Unsent::new();
     let streams_max = usize::try_from(limits.http2.streams_max).unwrap_or(usize::MAX);
-    // The first request is due as a head is.
+    // The header timeout applies to the first request.
     let mut rest = Box::pin(tokio::time::sleep(limits.header_timeout));
     let mut is_closing = false;
     let (mut wide, large_body) = (Wide::new(&service), Arc::new(Notify::new()));
     let mut suspects_left = i64::from(limits.http2.suspect_requests_max);
-    // What a client may have sent before it hears that none are left.
+    // The requests that a client may have sent before it receives `GOAWAY`.
     let under_way_max = 2 * i64::from(limits.http2.streams_max) + i64::from(limits.http2.resets_max);
     loop {
         let settles_after = wide.settle(&mut connection, requests.is_empty());
@@ -126,12 +128,12 @@ pub async fn serve(
                     if suspects_left == 0 {
                         connection.graceful_shutdown();
                     } else if suspects_left < -under_way_max {
-                        tracing::debug!(?peer, "a client goes on with a connection that it was told to leave: it is closed");
+                        tracing::debug!(?peer, "closing a connection: the client kept sending requests after GOAWAY");
                         return;
                     }
                 }
                 if ended.is_ok_and(|ended| ended == Ended::TakenBack) && taken_back.is_one_too_many() {
-                    tracing::debug!(?peer, "a client has taken back too many requests: its connection is closed");
+                    tracing::debug!(?peer, "closing a connection: the client reset too many streams");
                     connection.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
                     is_closing = true;
                     rest.as_mut().reset(Instant::now() + CLOSE_TIMEOUT);
@@ -164,7 +166,7 @@ pub async fn serve(
                     requests.spawn(answering);
                 }
                 Some(Err(error)) => {
-                    tracing::debug!(%error, "a connection ended early");
+                    tracing::debug!(%error, "connection closed with an error");
                     return;
                 }
                 None => return,
@@ -173,12 +175,13 @@ pub async fn serve(
     }
 }
 
-/// Windows that let a large body come as fast as the line allows: a client sends no more than a window before it hears that some of it was read,
-/// so with the windows that every connection has, 256 KiB come in each round trip. They cost memory where the store is slower than the client, so
-/// only some connections have them at one time. They keep them until they are closed: a client need not heed narrower ones before it has
-/// confirmed them, and one whose next body had begun by then would find its window below zero.
+/// Enlarges a connection's flow-control windows for large uploads.
+///
+/// The default window allows only 256 KiB per round trip. Large windows cost memory if the store is slower than the client, so
+/// only some connections get them. A connection keeps them until it closes: a client need not apply smaller windows before it
+/// acknowledges them, and a body started by then would have a negative window.
 struct Wide {
-    /// Places for connections with wide windows.
+    /// The permits for connections with enlarged windows.
     places: Arc<Semaphore>,
     held: Option<OwnedSemaphorePermit>,
     narrow: (u32, u32),
@@ -186,9 +189,9 @@ struct Wide {
 }
 
 impl Wide {
-    /// How long it takes at the most until a client has confirmed the settings of before, or nearly so.
+    /// The retry delay while the client has not acknowledged the previous settings.
     const UNCONFIRMED: Duration = Duration::from_millis(20);
-    /// How often a place is looked for where there is none.
+    /// The retry delay while no permit is free.
     const CROWDED: Duration = Duration::from_secs(1);
 
     fn new(service: &S3Service) -> Self {
@@ -197,7 +200,8 @@ impl Wide {
         Self { places: service.shared().wide_windows.clone(), held: None, narrow, is_wanted: false }
     }
 
-    /// Opens the windows where that is wanted and there is a place; else says when to try again.
+    /// Enlarges the windows if that is wanted and possible. Otherwise returns the delay before the next attempt, if one is
+    /// needed.
     fn settle<Io>(&mut self, connection: &mut H2Connection<Io, Piece>, rests: bool) -> Option<Duration>
     where
         Io: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
@@ -207,7 +211,7 @@ impl Wide {
             return None;
         }
         let Ok(place) = self.places.clone().try_acquire_owned() else { return Some(Self::CROWDED) };
-        // As long as earlier settings are not confirmed, no others can be sent.
+        // New settings cannot be sent until the previous ones are acknowledged.
         if connection.set_initial_window_size(Http2Limits::WIDE_WINDOW_BYTES.max(self.narrow.0)).is_err() {
             return Some(Self::UNCONFIRMED);
         }
@@ -217,12 +221,13 @@ impl Wide {
     }
 }
 
-/// An extension of a large `POST`. A form is read before its sender is known, so its operation says when it has earned [`Wide`] windows.
+/// A request extension of a large `POST`. A form is read before it is authenticated, so its handler decides when to enlarge the
+/// windows.
 #[derive(Clone)]
 pub struct WidenWindows(Arc<Notify>);
 
 impl WidenWindows {
-    /// Asks for them, where this request has a use for them.
+    /// Requests enlarged windows for an authorized request, if it has this extension.
     pub fn of_allowed(request: &http::request::Parts) {
         if let Some(Self(wanted)) = request.extensions.get() {
             wanted.notify_one();
@@ -230,7 +235,7 @@ impl WidenWindows {
     }
 }
 
-/// Whether more of a body is to come than a window of the usual size lets through.
+/// Whether the body may be larger than the default stream window.
 fn is_large(headers: &HeaderMap, body: &RecvStream, window_bytes: u32) -> bool {
     let length = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     !body.is_end_stream() && length.is_none_or(|length| length > window_bytes.into())
@@ -238,8 +243,8 @@ fn is_large(headers: &HeaderMap, body: &RecvStream, window_bytes: u32) -> bool {
 
 type Next = Option<Result<(Request<RecvStream>, SendResponse<Piece>), h2::Error>>;
 
-/// Drives the connection until the next request comes, where there is room for one: a request that was taken back makes room for `h2` at once,
-/// and here only once it has ended.
+/// Drives the connection, and returns the next request if `has_room` is set. `h2` frees a reset stream's slot at once, but here
+/// it counts until its task has ended.
 async fn next_request<Io>(connection: &mut H2Connection<Io, Piece>, has_room: bool) -> Next
 where
     Io: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
@@ -250,7 +255,7 @@ where
     poll_fn(|context| connection.poll_closed(context)).await.err().map(Err)
 }
 
-/// How many requests a client may still take back.
+/// A token bucket for the stream resets of one connection.
 struct TakenBack {
     left: f64,
     full: f64,
@@ -262,7 +267,7 @@ impl TakenBack {
         Self { left: full.into(), full: full.into(), since: Instant::now() }
     }
 
-    /// One more.
+    /// Counts a reset. Returns whether the budget is exceeded.
     fn is_one_too_many(&mut self) -> bool {
         let now = Instant::now();
         let given_back = self.full / 10.0 * now.saturating_duration_since(self.since).as_secs_f64();
@@ -272,7 +277,7 @@ impl TakenBack {
     }
 }
 
-/// Answers one request.
+/// Handles one stream.
 async fn answer(
     service: S3Service,
     peer: Option<SocketAddr>,
@@ -283,7 +288,7 @@ async fn answer(
 ) -> Ended {
     let (mut parts, body) = request.into_parts();
     let is_large = is_large(&parts.headers, &body, service.shared().config.limits.http2.stream_window_bytes);
-    // As hyper answers by HTTP/1.1.
+    // These match hyper's responses for HTTP/1.1.
     let refusal = if parts.headers.len() > service.shared().config.limits.header_count_max {
         Some(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)
     } else {
@@ -310,7 +315,7 @@ async fn answer(
             if let Poll::Ready(response) = calling.as_mut().poll(context) {
                 return Poll::Ready(Some(response));
             }
-            // The body was asked for, and has not come: by then the request is allowed, unless it is a form.
+            // The handler is waiting for the body. By then the request is authorized, unless it is a form.
             let is_awaited = is_body_awaited.load(Ordering::Relaxed);
             if is_awaited && !std::mem::replace(&mut is_told, true) {
                 large_body.notify_one();
@@ -333,7 +338,8 @@ async fn answer(
     }
 }
 
-/// Has the authority stand in `Host`, where signatures are looked for; false where the two differ (RFC 9113, section 8.3.1).
+/// Copies `:authority` into `Host`, which signatures cover. Returns false if the two differ by more than a default port (RFC
+/// 9113, section 8.3.1).
 fn name_host(parts: &mut http::request::Parts) -> bool {
     let Some(authority) = parts.uri.authority() else { return true };
     match parts.headers.get(HOST) {
@@ -348,7 +354,8 @@ fn name_host(parts: &mut http::request::Parts) -> bool {
     }
 }
 
-/// Sends an answer. What the client still sends of its body is dropped for a while; then the stream is reset without an error (RFC 9113, section 8.1).
+/// Sends a response. Any remaining request body is drained for a while, and then the stream is reset with `NO_ERROR` (RFC 9113,
+/// section 8.1).
 async fn send(
     service: &S3Service,
     response: S3Response,
@@ -357,7 +364,7 @@ async fn send(
     pace: (Unsent, Patience),
 ) -> Ended {
     let (mut head, body) = response.into_parts();
-    // What HTTP/1.1 says of the connection is none of a stream's business.
+    // HTTP/2 forbids connection-specific headers.
     head.headers.remove(CONNECTION);
     if !head.headers.contains_key(DATE)
         && let Ok(value) = HeaderValue::from_bytes(&date::http(service.shared().clock.wall().as_secs()))

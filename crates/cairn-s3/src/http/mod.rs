@@ -1,4 +1,4 @@
-//! HTTP: connections and their limits, requests and what they name, answers and errors.
+//! The HTTP layer: connections, limits, request parsing and responses.
 
 pub mod admission;
 pub mod condition;

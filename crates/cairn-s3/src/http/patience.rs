@@ -1,9 +1,8 @@
-//! How long a peer that is slow is waited for.
+//! Times out slow clients.
 //!
-//! A peer may be silent for so long, and every byte that it sends (or takes) gives back the time that the byte should have taken at the least
-//! rate. So who keeps to the rate is never given up, however long it goes on; who drips single bytes, just often enough not to be silent, is
-//! given up after about as long as one who says nothing. Only time that is spent waiting for the peer counts: not that in which this side does
-//! not listen, because the disks are busy.
+//! A client has a time budget that shrinks while the gateway waits for it. Each byte that it sends or reads refunds the time that
+//! the byte would take at the minimum rate. A client that keeps that rate never times out, and one that drips single bytes times
+//! out about as soon as a silent one. Time in which the gateway itself is busy does not count.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep};
 
-/// What is left of the patience with one peer, in one direction.
+/// The remaining time budget of one client in one direction.
 #[derive(Debug)]
 pub struct Patience {
     full: Duration,
@@ -23,13 +22,13 @@ pub struct Patience {
 }
 
 impl Patience {
-    /// For a peer that may be silent for `full`, and has to move so many bytes a second in the long run (0: any number will do).
+    /// Allows a stall of `full`, and requires a sustained rate of `bytes_per_second_min`. A rate of 0 accepts any progress.
     #[must_use]
     pub fn new(full: Duration, bytes_per_second_min: u64) -> Self {
         Self { full, left: full, bytes_per_second_min, waiting_since: None, timer: None }
     }
 
-    /// The peer has sent or taken so many bytes.
+    /// Records that the client has sent or read `bytes` bytes.
     pub fn moved(&mut self, bytes: usize) {
         if let Some(since) = self.waiting_since.take() {
             self.left = self.left.saturating_sub(since.elapsed());
@@ -44,7 +43,7 @@ impl Patience {
         self.left = self.left.saturating_add(earned).min(self.full);
     }
 
-    /// The peer is being waited for: ready when that was too long.
+    /// Waits for the client. Becomes ready when the budget is used up.
     pub fn poll_lost(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.waiting_since.is_none() {
             let now = Instant::now();
@@ -66,7 +65,7 @@ impl Patience {
 mod tests {
     use super::*;
 
-    /// How long it takes until a peer is lost that moves `bytes` each `every`.
+    /// Returns the seconds until a client times out if it transfers `bytes` at each interval of `every`.
     async fn lost_after(mut patience: Patience, bytes: usize, every: Duration) -> Option<u64> {
         let start = Instant::now();
         for _ in 0..100 {
@@ -84,9 +83,9 @@ mod tests {
         let patience = || Patience::new(Duration::from_secs(60), 100);
         let seconds = Duration::from_secs;
         assert_eq!(lost_after(patience(), 0, seconds(1000)).await, Some(60), "silence");
-        assert_eq!(lost_after(patience(), 5000, seconds(50)).await, None, "just the rate, in lumps");
+        assert_eq!(lost_after(patience(), 5000, seconds(50)).await, None, "exactly the minimum rate, in bursts");
         assert_eq!(lost_after(patience(), 1_000_000, seconds(59)).await, None);
-        assert_eq!(lost_after(patience(), 1_000_000, seconds(61)).await, Some(60), "nothing is saved up");
+        assert_eq!(lost_after(patience(), 1_000_000, seconds(61)).await, Some(60), "the budget is capped");
         assert_eq!(lost_after(patience(), 1, seconds(1)).await, Some(60), "single bytes");
         assert_eq!(lost_after(patience(), 1, seconds(59)).await, Some(60));
         assert_eq!(lost_after(Patience::new(seconds(60), 0), 1, seconds(59)).await, None, "without a rate, silence alone counts");

@@ -1,19 +1,19 @@
-//! The query of a request, decoded once.
+//! Parses and decodes the query string.
 
 use std::borrow::Cow;
 
 use crate::error::{S3Error, S3Result, code};
 use crate::text::percent;
 
-/// More parameters than any S3 operation has, the signature's included.
+/// The parameter limit. It exceeds what any S3 operation needs, including the signature.
 pub const PARAMETERS_MAX: usize = 64;
 
-/// Names and values, decoded, in the order in which they came. A name without `=` has an empty value.
+/// Decoded names and values in request order. A name without `=` has an empty value.
 #[derive(Debug, Clone, Default)]
 pub struct Query<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
 
 impl<'a> Query<'a> {
-    /// Reads the part of a request target behind `?`.
+    /// Parses a query string without its leading `?`.
     pub fn parse(raw: &'a str) -> S3Result<Self> {
         let mut parameters = Vec::new();
         for piece in raw.split('&').filter(|piece| !piece.is_empty()) {
@@ -27,30 +27,30 @@ impl<'a> Query<'a> {
         Ok(Self(parameters))
     }
 
-    /// The first value of a name; names are case-sensitive.
+    /// Returns the first value of a parameter. Names are case-sensitive.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.all(name).next()
     }
 
-    /// Whether a name is there, with a value or without.
+    /// Whether the parameter is present, with or without a value.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
         self.get(name).is_some()
     }
 
-    /// The first value of a name, `None` also where it is empty.
+    /// Returns the first value of a parameter, unless it is empty.
     #[must_use]
     pub fn get_filled(&self, name: &str) -> Option<&str> {
         self.get(name).filter(|value| !value.is_empty())
     }
 
-    /// All values of a name.
+    /// Returns all values of a parameter.
     pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         self.0.iter().filter(move |(own, _)| own == name).map(|(_, value)| &**value)
     }
 
-    /// All names and values.
+    /// Returns all names and values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (&**name, &**value))
     }

@@ -1,23 +1,23 @@
-//! `Range` (RFC 9110, section 14) as S3 serves it: one range of bytes. Several ranges, other units and what cannot be parsed are ignored,
-//! as AWS does; a range that begins behind the end is refused.
+//! Parses `Range` (RFC 9110, section 14). S3 serves a single byte range. Like AWS, Cairn ignores multiple ranges, other units and
+//! invalid syntax, and rejects a range that starts past the end.
 
 use std::ops::Range;
 
-/// A range as the client asked for it.
+/// A byte range as the client requested it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RangeRequest {
-    /// From this byte to that one, both included; to the end where none is given.
+    /// The first and last offsets, inclusive. Without a last offset, the range extends to the end.
     From(u64, Option<u64>),
-    /// So many last bytes.
+    /// A suffix of this length.
     Last(u64),
 }
 
-/// A range lies outside the object.
+/// The range lies outside the object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotSatisfiable;
 
 impl RangeRequest {
-    /// Reads a `Range` header; `None` where it is to be ignored.
+    /// Parses a `Range` header. Returns `None` if the header must be ignored.
     #[must_use]
     pub fn parse(value: &[u8]) -> Option<Self> {
         let (unit, rest) = std::str::from_utf8(value).ok()?.split_once('=')?;
@@ -35,7 +35,7 @@ impl RangeRequest {
         }
     }
 
-    /// The bytes of an object of this length. The last bytes of an empty object are none, and no error (AWS answers all of it).
+    /// Resolves the range for an object of `length` bytes. A suffix of an empty object is empty and not an error, as on AWS.
     pub fn resolve(self, length: u64) -> Result<Range<u64>, NotSatisfiable> {
         match self {
             Self::From(first, last) if first < length => {
@@ -47,7 +47,7 @@ impl RangeRequest {
     }
 }
 
-/// Digits only; numbers past 64 bits are as good as the largest.
+/// Parses decimal digits, saturating at `u64::MAX`.
 fn number(text: &str) -> Option<u64> {
     (!text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())).then(|| text.parse().unwrap_or(u64::MAX))
 }

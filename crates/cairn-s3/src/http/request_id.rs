@@ -1,4 +1,4 @@
-//! The ids by which a request is found again in a log.
+//! Request IDs, which link a response to its log lines.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,18 +7,18 @@ use http::HeaderValue;
 
 use crate::text::{base64, hexadecimal};
 
-/// Makes request ids: 16 characters that no other request of this process has, and that do not tell how many there were.
+/// Generates 16-character IDs that are unique within the process and do not reveal the request count.
 pub struct RequestIds {
     next: AtomicU64,
     host_id: HeaderValue,
 }
 
-/// A request's id.
+/// A request ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestId([u8; 16]);
 
 impl RequestIds {
-    /// Begins at a random place.
+    /// Starts at a random value.
     #[must_use]
     pub fn new(random: &dyn Random) -> Self {
         let mut host = [0; 32];
@@ -27,9 +27,9 @@ impl RequestIds {
         Self { next: AtomicU64::new(random.next_u64()), host_id }
     }
 
-    /// The next one.
+    /// Returns a new ID.
     pub fn next(&self) -> RequestId {
-        // SplitMix64 is a bijection, so that different counts give different ids.
+        // SplitMix64 is a bijection, so different counter values give different IDs.
         let mut value = self.next.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);
         value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -39,7 +39,7 @@ impl RequestIds {
         RequestId(text)
     }
 
-    /// The process, for `x-amz-id-2`.
+    /// Returns the ID of this process, for `x-amz-id-2`.
     #[must_use]
     pub fn host_id(&self) -> &HeaderValue {
         &self.host_id
@@ -47,7 +47,7 @@ impl RequestIds {
 }
 
 impl RequestId {
-    /// As text.
+    /// Returns the ID as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or_default()

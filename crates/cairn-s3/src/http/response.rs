@@ -1,4 +1,4 @@
-//! Answers.
+//! Builds HTTP responses.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -17,13 +17,13 @@ use crate::observe::RequestRecord;
 use crate::text::date;
 use crate::xml::writer::XmlWriter;
 
-/// An answer.
+/// An HTTP response of the S3 service.
 pub type S3Response = Response<ResponseBody>;
 
-/// The body of an answer.
+/// A response body.
 pub struct ResponseBody {
     content: Content,
-    /// Counts the request as running until its last byte is out, and tells how it ended.
+    /// Holds the request's permit until the last byte is sent, and records the outcome.
     record: Option<RequestRecord>,
 }
 
@@ -33,42 +33,42 @@ enum Content {
     Stream { stream: BoxStream<'static, StoreResult<Bytes>>, remaining: u64 },
 }
 
-/// A stream of object bytes broke off: the connection is closed, so that the client cannot take what it has for the whole.
+/// An error while streaming object data. The connection is closed, so the client cannot mistake partial data for the object.
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
-    /// The store could not give the rest.
+    /// The store failed to read the remaining data.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The store gave more or fewer bytes than it had said.
-    #[error("the store gave {0} bytes too few or too many")]
+    /// The store returned a different length than it had announced.
+    #[error("the store returned the wrong length; {0} bytes were still expected")]
     WrongLength(u64),
 }
 
 impl ResponseBody {
-    /// No bytes.
+    /// Creates an empty body.
     #[must_use]
     pub fn empty() -> Self {
         Self { content: Content::Empty, record: None }
     }
 
-    /// These bytes.
+    /// Creates a body from a buffer.
     #[must_use]
     pub fn whole(bytes: Bytes) -> Self {
         Self { content: if bytes.is_empty() { Content::Empty } else { Content::Whole(bytes) }, record: None }
     }
 
-    /// A stream of exactly `length` bytes.
+    /// Creates a streaming body of exactly `length` bytes.
     #[must_use]
     pub fn stream(stream: BoxStream<'static, StoreResult<Bytes>>, length: u64) -> Self {
         Self { content: Content::Stream { stream, remaining: length }, record: None }
     }
 
-    /// Whether sending it may take long for reasons of the store's.
+    /// Whether the body streams from the store, and may therefore be slow.
     pub(crate) fn is_stream(&self) -> bool {
         matches!(self.content, Content::Stream { .. })
     }
 
-    /// Keeps the request's record until the body is out.
+    /// Keeps the request's record until the body has been sent.
     pub(crate) fn hold(&mut self, mut record: RequestRecord) {
         if matches!(self.content, Content::Empty) {
             record.is_whole();
@@ -76,7 +76,7 @@ impl ResponseBody {
         self.record = Some(record);
     }
 
-    /// The request's place among those that run, to give it back sooner or later than this body ends.
+    /// Takes the request's permit, so that the caller controls when it is released.
     pub(crate) fn take_place(&mut self) -> Option<RequestPermit> {
         self.record.as_mut()?.take_place()
     }
@@ -118,7 +118,7 @@ impl Body for ResponseBody {
                 };
                 if let Some(Err(error)) = &outcome {
                     let request_id = self.record.as_ref().map(RequestRecord::request_id);
-                    tracing::warn!(request_id = request_id.as_ref().map(RequestId::as_str), %error, "an answer broke off");
+                    tracing::warn!(request_id = request_id.as_ref().map(RequestId::as_str), %error, "aborted a response body");
                 }
                 self.content = Content::Empty;
                 Poll::Ready(outcome)
@@ -139,7 +139,7 @@ impl Body for ResponseBody {
     }
 }
 
-/// An answer without a body.
+/// Returns a response without a body.
 #[must_use]
 pub fn empty(status: StatusCode) -> S3Response {
     let mut response = Response::new(ResponseBody::empty());
@@ -147,7 +147,7 @@ pub fn empty(status: StatusCode) -> S3Response {
     response
 }
 
-/// 200 with XML.
+/// Returns a 200 response with an XML body.
 #[must_use]
 pub fn xml(writer: XmlWriter) -> S3Response {
     let mut response = Response::new(ResponseBody::whole(writer.finish()));
@@ -155,13 +155,13 @@ pub fn xml(writer: XmlWriter) -> S3Response {
     response
 }
 
-/// A header value of bytes that came as one, or of a text that cannot hold anything else; what is none is left out by the caller.
+/// Converts bytes to a header value. Returns `None` if they contain a control character.
 #[must_use]
 pub fn header_value(bytes: impl Into<Bytes>) -> Option<HeaderValue> {
     HeaderValue::from_maybe_shared(bytes.into()).ok()
 }
 
-/// Sets a header to a text, where it can be one.
+/// Sets a header, unless the value is not a valid header value.
 pub fn set(headers: &mut HeaderMap, name: HeaderName, value: impl Into<Bytes>) {
     if let Some(value) = header_value(value) {
         headers.insert(name, value);
@@ -180,7 +180,7 @@ pub fn set_last_modified(headers: &mut HeaderMap, milliseconds: u64) {
     }
 }
 
-/// An error as an answer. `resource` is the path as it was asked for.
+/// Converts an error to a response. `resource` is the request path as it was sent.
 #[must_use]
 pub fn error(error: &S3Error, resource: &str, request_id: &RequestId, host_id: &HeaderValue, is_head: bool) -> S3Response {
     let status = error.code().status;
@@ -211,7 +211,7 @@ pub fn error(error: &S3Error, resource: &str, request_id: &RequestId, host_id: &
     for (name, value) in error.fields() {
         writer.excerpt(name, value);
     }
-    // Nothing counts the answers to requests that got no place, so their senders have no say in how long they are.
+    // Requests that were not admitted are not accounted for, so the client must not control the size of this response.
     if *error.code() != code::SLOW_DOWN {
         writer.excerpt("Resource", resource);
     }
@@ -222,7 +222,7 @@ pub fn error(error: &S3Error, resource: &str, request_id: &RequestId, host_id: &
     response
 }
 
-/// For a `HEAD`: no body, but the length that a `GET` would have.
+/// Sets `Content-Length`. A `HEAD` response has the length that `GET` would return.
 pub fn set_content_length(headers: &mut HeaderMap, length: u64) {
     headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
 }

@@ -1,8 +1,8 @@
-//! Connections: accepted within bounds, served, drained at the end.
+//! Accepts and serves connections, and drains them at shutdown.
 //!
-//! A connection that sends no whole request head in time is closed, and so is one that rests for too long; heads are bounded in bytes and
-//! number of headers (hyper answers 431 and 400 by itself); and the number of connections is bounded: what is over it waits in the kernel's
-//! queue, and what is over the bound of one source is closed. Which HTTP is spoken is agreed upon in the handshake (ALPN, RFC 7301).
+//! Connections are closed if they are idle or do not send their headers in time. Headers are limited in size and number; hyper
+//! itself returns the 431 or 400. Connections over the global limit wait in the kernel's accept queue, and those over the
+//! per-source limit are closed. The TLS handshake negotiates the HTTP version (ALPN, RFC 7301).
 
 use std::convert::Infallible;
 use std::io;
@@ -19,12 +19,12 @@ use super::sources::{HeldConnection, Sources};
 use super::{http1, http2};
 use crate::observe::WaitedFor;
 
-/// A connection after its handshake.
+/// A byte stream that can carry HTTP.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
-/// What is spoken on a connection.
+/// The HTTP version of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
     /// HTTP/1.1.
@@ -33,47 +33,47 @@ pub enum Protocol {
     Http2,
 }
 
-/// What came of a handshake.
+/// The result of a handshake.
 pub struct Shaken {
-    /// The connection.
+    /// The established connection.
     pub stream: Box<dyn Connection>,
-    /// What is spoken on it.
+    /// The negotiated HTTP version.
     pub protocol: Protocol,
 }
 
-/// Turns a TCP connection into one that HTTP can be spoken on: TLS.
+/// Performs the TLS handshake on an accepted connection.
 pub trait Handshake: Send + Sync + 'static {
-    /// Shakes hands.
+    /// Runs the server side of the handshake.
     fn accept(&self, stream: TcpStream) -> BoxFuture<'static, io::Result<Shaken>>;
 }
 
-/// Serves a listener until told to stop.
+/// Serves a listener until shutdown.
 pub struct Server {
     service: S3Service,
     handshake: Option<Arc<dyn Handshake>>,
 }
 
 impl Server {
-    /// Serves this service, in plain HTTP.
+    /// Creates a server for plain HTTP.
     #[must_use]
     pub fn new(service: S3Service) -> Self {
         Self { service, handshake: None }
     }
 
-    /// Shakes hands first.
+    /// Performs this handshake on every connection.
     #[must_use]
     pub fn with_handshake(mut self, handshake: Arc<dyn Handshake>) -> Self {
         self.handshake = Some(handshake);
         self
     }
 
-    /// Accepts until `stop` holds true (or its sender is gone), lets requests that run come to their end within the configured time, and
-    /// returns.
+    /// Accepts connections until `stop` is set or its sender is dropped. Then waits for running requests, up to the shutdown
+    /// timeout.
     pub async fn run(self, listener: TcpListener, mut stop: watch::Receiver<bool>) {
         let limits = self.service.shared().config.limits.clone();
         let slots = Arc::new(Semaphore::new(limits.connections_max));
         let sources = limits.connections_per_source_max.map(Sources::new);
-        // Every connection holds a sender; when the last one is gone, all are closed.
+        // Every connection holds a sender, so the channel closes when the last connection does.
         let (alive, mut all_closed) = mpsc::channel::<Infallible>(1);
         loop {
             let accepted = tokio::select! {
@@ -84,7 +84,8 @@ impl Server {
             let (stream, peer, slot) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    // Out of descriptors, or a connection that died in the queue: pausing lets others end.
+                    // The process is out of file descriptors, or the connection died in the queue. Back off so that others can
+                    // close.
                     tracing::warn!(%error, "could not accept a connection");
                     tokio::time::sleep(std::time::Duration::from_millis(50)).await;
                     continue;
@@ -105,12 +106,12 @@ impl Server {
         }
         drop((listener, alive));
         if tokio::time::timeout(limits.shutdown_timeout, all_closed.recv()).await.is_err() {
-            tracing::warn!(requests = self.service.running(), "stopped with requests still running");
+            tracing::warn!(requests = self.service.running(), "shutdown timed out with requests still running");
         }
     }
 }
 
-/// What an open connection holds; given back when dropped, also by a panic.
+/// The resources of an open connection. They are released on drop, even after a panic.
 struct Open {
     _counted: Counted,
     _slot: OwnedSemaphorePermit,
@@ -131,7 +132,7 @@ async fn serve_accepted(
     let timeout = service.shared().config.limits.header_timeout;
     let shaken = tokio::select! {
         shaken = tokio::time::timeout(timeout, handshake.accept(stream)) => shaken,
-        // Nobody who has not even come in is waited for.
+        // Shutdown does not wait for a handshake.
         () = stopped(&mut stop) => return,
     };
     match shaken {
@@ -139,16 +140,16 @@ async fn serve_accepted(
         Ok(Ok(Shaken { stream, protocol: Protocol::Http2 })) => http2::serve(stream, Some(peer), service, stop).await,
         Ok(Err(error)) => {
             service.metrics().handshakes_failed.add(1);
-            tracing::debug!(%error, "a handshake failed");
+            tracing::debug!(%error, "TLS handshake failed");
         }
         Err(_) => {
             service.metrics().timed_out(WaitedFor::Handshake);
-            tracing::debug!("a handshake took too long");
+            tracing::debug!("TLS handshake timed out");
         }
     }
 }
 
-/// Counts a connection as open.
+/// Counts a connection in the open connections gauge.
 struct Counted(S3Service);
 
 impl Counted {
@@ -170,12 +171,13 @@ async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> io::Result<(T
     Ok((stream, peer, slot))
 }
 
-/// Waits until `stop` holds true, or nobody is left to say so.
+/// Waits until `stop` is set or its sender is dropped.
 pub(super) async fn stopped(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-/// Serves HTTP/1.1 on one connection until it is closed, or `stop` holds true and the running request is answered. `peer` is for the log.
+/// Serves HTTP/1.1 on one connection until it closes, or until `stop` is set and the current request has finished. `peer` is the
+/// client's address.
 pub async fn serve_connection(
     stream: impl Connection + 'static,
     peer: Option<SocketAddr>,
@@ -185,7 +187,7 @@ pub async fn serve_connection(
     http1::serve(stream, peer, service, stop).await;
 }
 
-/// Serves HTTP/2, which the client begins with at once, on one connection, as [`serve_connection`] does HTTP/1.1.
+/// Like [`serve_connection`], for HTTP/2 with prior knowledge.
 pub async fn serve_http2_connection(
     stream: impl Connection + 'static,
     peer: Option<SocketAddr>,

@@ -1,7 +1,7 @@
-//! One request: authenticated, then authorised, then done.
+//! Handles one request: admits, authenticates, authorizes and executes it.
 //!
-//! The order is a guarantee: no operation sees a request before its signature was verified and the [`Authorizer`] has allowed it, and the
-//! body is not read (a client that waits for `100 Continue` is not told to go on) before that.
+//! No operation runs before the signature is verified and the [`Authorizer`] has allowed it. Until then the body is not read, so
+//! `100 Continue` is not sent.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -33,51 +33,51 @@ use crate::error::{S3Error, S3Result, code};
 use crate::observe::{AccessLog, Notes, Observed, OperationLabel, RequestMetrics, WaitedFor};
 use crate::operation;
 
-/// Serves S3 from a store.
+/// Serves the S3 API from an object store.
 #[derive(Clone)]
 pub struct S3Service(Arc<Shared>);
 
-/// What all requests share.
+/// The state shared by all requests.
 pub struct Shared {
-    /// The objects.
+    /// The object store.
     pub store: Arc<dyn ObjectStore>,
-    /// Who may do what.
+    /// Decides which requests are allowed.
     pub authorizer: Arc<dyn Authorizer>,
-    /// How the front behaves.
+    /// The service's configuration.
     pub config: Config,
-    /// The time.
+    /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// The tenant of unsigned requests.
+    /// The tenant of anonymous requests.
     pub default_tenant: TenantId,
-    /// What requests came to.
+    /// The request metrics.
     pub metrics: RequestMetrics,
     pub(crate) access_log: OnceLock<AccessLog>,
     authenticator: Authenticator,
     request_ids: RequestIds,
     admission: Arc<Admission>,
-    /// What computes the digests of large bodies.
+    /// The threads that hash large bodies.
     pub(crate) digests: Option<DigestThreads>,
-    /// Places for connections of HTTP/2 with large windows.
+    /// Permits for HTTP/2 connections with enlarged windows.
     pub(crate) wide_windows: Arc<Semaphore>,
-    /// Bytes of answers whose requests no longer count as running, on all connections of HTTP/2.
+    /// The byte budget, across all HTTP/2 connections, for buffered responses that have released their request's permit.
     pub(crate) made_answers: Arc<Semaphore>,
-    /// Places for forms whose sender is not known yet. Anybody can send one, and its fields say who it is.
+    /// Permits for POST Object uploads that are not yet authenticated. Their credentials are in the body.
     pub(crate) unknown_forms: Arc<Admission>,
-    /// When the log was last told of overload.
+    /// When overload was last logged.
     warned_at: Mutex<Option<Duration>>,
 }
 
-/// What answers may hold whose requests no longer count as running, bytes. Further ones keep their requests' places.
+/// The size of [`Shared::made_answers`]. Responses beyond it keep their request's permit.
 const MADE_ANSWERS_BYTES_MAX: usize = 64 << 20;
 
-/// One of so many places for requests is for forms whose sender is not known yet.
+/// Unauthenticated POST Object uploads get this fraction (1/n) of the request limits.
 const UNKNOWN_FORMS_SHARE: usize = 8;
 
-/// What a request that runs holds, until its answer is out.
+/// The admission permit that a request holds until its response has been sent.
 pub type RequestPermit = Admitted;
 
 impl S3Service {
-    /// A service.
+    /// Creates the service.
     #[must_use]
     pub fn new(
         store: Arc<dyn ObjectStore>,
@@ -100,7 +100,7 @@ impl S3Service {
                 wait_max: config.limits.request_wait_max,
             }),
             digests: DigestThreads::start(config.limits.digest_threads).unwrap_or_else(|error| {
-                tracing::warn!(%error, "there are no threads for digests: each request computes its own");
+                tracing::warn!(%error, "could not start the digest threads; each request will hash its own body");
                 None
             }),
             wide_windows: Arc::new(Semaphore::new(config.limits.http2.wide_windows_max())),
@@ -118,42 +118,42 @@ impl S3Service {
         }))
     }
 
-    /// What all requests share.
+    /// Returns the state shared by all requests.
     #[must_use]
     pub fn shared(&self) -> &Shared {
         &self.0
     }
 
-    /// What requests came to since the start.
+    /// Returns the request metrics since startup.
     #[must_use]
     pub fn metrics(&self) -> &RequestMetrics {
         &self.0.metrics
     }
 
-    /// Has requests told from now on. The first log that is given stays.
+    /// Enables the access log. Only the first call has an effect.
     pub fn set_access_log(&self, log: AccessLog) {
         let _ = self.0.access_log.set(log);
     }
 
-    /// How many requests are running.
+    /// Returns the number of running requests.
     #[must_use]
     pub fn running(&self) -> usize {
         self.0.admission.running()
     }
 
-    /// How many requests wait until they may run.
+    /// Returns the number of queued requests.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.0.admission.waiting()
     }
 
-    /// What bodies on their way in may hold outside the store now, bytes.
+    /// Returns the memory currently reserved for incoming bodies.
     #[must_use]
     pub fn body_bytes(&self) -> u64 {
         self.0.admission.bytes()
     }
 
-    /// Answers a request, which came from `peer` where that is known. Every failure becomes an answer.
+    /// Handles a request from `peer`. Every error becomes an error response.
     pub async fn call(&self, peer: Option<SocketAddr>, request: Request<Inbound>) -> S3Response {
         let shared = &*self.0;
         let request_id = shared.request_ids.next();
@@ -175,14 +175,14 @@ impl S3Service {
         let (mut response, error) = match outcome {
             Ok(response) => (response, None),
             Err(error) => {
-                // Of those for whom there is no room the log is told together.
+                // Overload is logged in aggregate, not per request.
                 if permit.is_some() && *error.code() != code::SLOW_DOWN {
                     log(&error, &parts, &request_id);
                 }
                 if *error.code() == code::REQUEST_TIMEOUT {
                     shared.metrics.timed_out(WaitedFor::Body);
                 }
-                // A page is told why, too.
+                // Errors need CORS headers too, or the page cannot read them.
                 if permit.is_some()
                     && about.get().is_none()
                     && parts.headers.contains_key(ORIGIN)
@@ -200,14 +200,14 @@ impl S3Service {
         }
         let record = observed.answered(response.status(), error.as_ref(), inbound.received(), is_stream, permit);
         response.body_mut().hold(record);
-        // `100 Continue` was sent if and only if there was a body and it was asked for.
+        // `100 Continue` was sent exactly if there is a body and the handler polled it.
         let was_continued = had_body && inbound.is_polled();
         if !expects_continue || was_continued {
             shared.leave(inbound);
         }
         let headers = response.headers_mut();
         if is_head && error.is_some() {
-            // Clients look here for where to go on, as AWS says it to whoever may not see the bucket, too.
+            // Clients discover the region from this header. AWS also sends it when access is denied.
             response::set(headers, HeaderName::from_static("x-amz-bucket-region"), shared.config.region.clone());
         }
         if let Some(rules) = about
@@ -218,8 +218,8 @@ impl S3Service {
             cors::apply(rules, &parts.method, &parts.headers, headers);
         }
         if expects_continue && !was_continued {
-            // What the client sends next is the body or another request, depending on whether it went on waiting. And botocore (1.43), having
-            // got a final answer where it waited for `100 Continue`, misreads the next one on the same connection.
+            // The next bytes could be the body or a new request, depending on whether the client kept waiting. Also, botocore
+            // 1.43 misreads the next response on a connection where it got a final status instead of `100 Continue`.
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response::set(headers, HeaderName::from_static("x-amz-request-id"), request_id.as_str().to_owned());
@@ -230,13 +230,13 @@ impl S3Service {
 }
 
 impl Shared {
-    /// Checks signatures.
+    /// Returns the signature verifier.
     #[must_use]
     pub fn authenticator(&self) -> &Authenticator {
         &self.authenticator
     }
 
-    /// Waits for room.
+    /// Waits for an admission permit.
     async fn admit(&self, parts: &Parts, peer: Option<SocketAddr>, has_body: bool) -> S3Result<RequestPermit> {
         let source = peer.map_or_else(Source::others, |peer| Source::of(peer.ip()));
         let bytes = if has_body {
@@ -248,14 +248,14 @@ impl Shared {
         self.admission.admit(source, bytes).await.map_err(|refused| self.slow_down(refused))
     }
 
-    /// The answer to a request for which there is no room.
+    /// Counts a rejected request and returns its `SlowDown` error.
     pub(crate) fn slow_down(&self, _refused: Refused) -> S3Error {
         self.metrics.slowed_down.add(1);
         self.warn_of_overload();
         S3Error::new(&code::SLOW_DOWN)
     }
 
-    /// Says in the log now and then that requests are refused: a line for each would be another burden.
+    /// Logs overload at most every 10 s. A line per request would add to the load.
     fn warn_of_overload(&self) {
         const EVERY: Duration = Duration::from_secs(10);
         let now = self.clock.monotonic();
@@ -264,7 +264,7 @@ impl Shared {
             *warned_at = Some(now);
             let (running, waiting, since_start) =
                 (self.admission.running(), self.admission.waiting(), self.metrics.slowed_down.get());
-            tracing::warn!(running, waiting, since_start, "there is no room for more requests: clients are told to slow down");
+            tracing::warn!(running, waiting, since_start, "the gateway is overloaded; rejecting requests with SlowDown");
         }
     }
 
@@ -278,13 +278,13 @@ impl Shared {
     ) -> S3Result<S3Response> {
         let head_bytes_max = self.config.limits.header_bytes_max;
         if head_bytes(parts) > head_bytes_max {
-            // hyper reads up to twice its buffer before it refuses.
+            // hyper reads up to twice its buffer size before it rejects a request.
             return Err(S3Error::new(&code::REQUEST_HEADER_SECTION_TOO_LARGE).field("MaxSizeAllowed", head_bytes_max.to_string()));
         }
         let hosts = parts.headers.get_all(HOST).iter().count();
         if hosts > 1 || (hosts == 0 && parts.version == Version::HTTP_11) {
-            // RFC 9112, section 3.2: what stands before the service may have gone by another one than is looked at here.
-            return Err(S3Error::invalid_request("A request has to name its host, once."));
+            // RFC 9112, section 3.2. With several hosts, a proxy could route by a different one than the gateway uses.
+            return Err(S3Error::invalid_request("The request must have exactly one Host header."));
         }
         let query = Query::parse(parts.uri.query().unwrap_or_default())?;
         if parts.method == Method::OPTIONS {
@@ -318,7 +318,7 @@ impl Shared {
         .await
     }
 
-    /// The bucket, where the host names it.
+    /// Returns the bucket of a virtual-hosted-style request.
     pub(crate) fn virtual_bucket(&self, parts: &Parts) -> Option<String> {
         let host = match parts.headers.get(HOST) {
             Some(value) => value.to_str().ok(),
@@ -327,7 +327,7 @@ impl Shared {
         host.and_then(|host| bucket_of_host(host, &self.config.domains))
     }
 
-    /// Answers an `OPTIONS`, which browsers do not sign: by the bucket's rules alone.
+    /// Handles a CORS preflight. Browsers do not sign it, so only the bucket's rules apply.
     async fn preflight(&self, parts: &Parts) -> S3Result<S3Response> {
         let target = parse_target(self.virtual_bucket(parts), parts.uri.path())?;
         if target.bucket.is_none() {
@@ -338,8 +338,9 @@ impl Shared {
         preflight.answer(bucket.as_deref().map(operation::cors_rules).transpose()?.flatten(), target.key.is_some())
     }
 
-    /// The bucket that a request names, whoever has sent it: for its rules of CORS and nothing else. Its name is looked up in the tenant of
-    /// the key that the request claims to be signed with: the preflight of a presigned URL has that URL's query.
+    /// Looks up the request's bucket without authentication, only to evaluate its CORS rules.
+    ///
+    /// The tenant is that of the claimed access key. The preflight of a presigned URL carries that URL's query.
     async fn claimed_bucket(&self, parts: &Parts) -> Option<Arc<Bucket>> {
         let name = parse_target(self.virtual_bucket(parts), parts.uri.path()).ok()?.bucket?;
         let query = Query::parse(parts.uri.query().unwrap_or_default()).ok()?;
@@ -352,9 +353,9 @@ impl Shared {
         self.store.bucket(tenant, &name).await.ok()?
     }
 
-    /// Leaves the connection in a state in which it can serve the next request, or be closed with the client having seen its answer.
+    /// Drains the unread request body, so that the connection can be reused, or closed after the client has seen the response.
     fn leave(&self, inbound: Inbound) {
-        // A stream of HTTP/2 ends by itself, but a client that is told to stop together with its answer may lose the answer: curl does.
+        // HTTP/2 could simply reset the stream, but some clients, including curl, then lose the response.
         if inbound.is_at_end() {
             return;
         }
@@ -366,7 +367,7 @@ impl Shared {
     }
 }
 
-/// Bytes of the target and the headers.
+/// Returns the size of the request target and headers.
 fn head_bytes(parts: &Parts) -> usize {
     let target = parts.uri.path().len() + parts.uri.query().map_or(0, str::len);
     parts.headers.iter().fold(target, |sum, (name, value)| sum + name.as_str().len() + value.len())
@@ -374,11 +375,11 @@ fn head_bytes(parts: &Parts) -> usize {
 
 fn log(error: &S3Error, parts: &Parts, request_id: &RequestId) {
     let (request_id, code, status) = (request_id.as_str(), error.code().name, error.code().status.as_u16());
-    // The query may hold a signature: it stays out.
+    // The query is not logged, because it may contain a signature.
     let (method, path, detail) = (parts.method.as_str(), parts.uri.path(), error.log_detail().unwrap_or_default());
     if status >= 500 && status != 501 {
         tracing::warn!(request_id, method, path, code, status, detail, "request failed");
     } else {
-        tracing::debug!(request_id, method, path, code, status, detail, "request refused");
+        tracing::debug!(request_id, method, path, code, status, detail, "request rejected");
     }
 }

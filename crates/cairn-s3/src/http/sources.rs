@@ -1,4 +1,4 @@
-//! Who connections come from, and how many each has.
+//! Identifies clients by address and limits their connections.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// Whoever is counted as one: an address, or the 64 bits of an IPv6 network, of which a host has all the addresses it likes.
+/// A client for the purpose of limits: an IPv4 address or an IPv6 /64, because one host can use every address in its /64.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Source(IpAddr);
 
 impl Source {
-    /// The source of an address.
+    /// Returns the source that an address belongs to.
     #[must_use]
     pub fn of(address: IpAddr) -> Self {
         match address.to_canonical() {
@@ -20,21 +20,21 @@ impl Source {
         }
     }
 
-    /// All that are not told apart.
+    /// Returns the source shared by all clients whose address is unknown.
     #[must_use]
     pub fn others() -> Self {
         Self(Ipv6Addr::UNSPECIFIED.into())
     }
 }
 
-/// How many connections each source has.
+/// Counts the open connections of each source.
 #[derive(Debug)]
 pub struct Sources {
     each_max: usize,
     counts: Mutex<BTreeMap<Source, usize>>,
 }
 
-/// One of them. It is given back when dropped.
+/// One counted connection. Dropping it decrements the count.
 #[derive(Debug)]
 pub struct HeldConnection {
     sources: Arc<Sources>,
@@ -42,13 +42,13 @@ pub struct HeldConnection {
 }
 
 impl Sources {
-    /// So many for each.
+    /// Allows `each_max` connections per source.
     #[must_use]
     pub fn new(each_max: usize) -> Arc<Self> {
         Arc::new(Self { each_max, counts: Mutex::default() })
     }
 
-    /// Counts one more of this address, unless it has as many as it may.
+    /// Counts a new connection. Returns `None` if its source is at the limit.
     #[must_use]
     pub fn hold(self: &Arc<Self>, address: IpAddr) -> Option<HeldConnection> {
         let source = Source::of(address);

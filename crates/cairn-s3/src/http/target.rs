@@ -1,22 +1,22 @@
-//! Which bucket and key a request is about, from its host and path.
+//! Extracts the bucket and key from a request's host and path.
 //!
-//! Nothing is normalised: `//`, `.` and `..` are parts of a key like any others, and the path is decoded exactly once.
+//! The path is decoded exactly once and never normalized: `//`, `.` and `..` are ordinary parts of a key.
 
 use cairn_types::{ObjectKey, object::InvalidObjectKey};
 
 use crate::error::{S3Error, S3Result, code};
 use crate::text::{latin1, percent};
 
-/// What a request is about.
+/// The bucket and key that a request addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// The bucket's name as the client wrote it; whether it can be one is not yet known.
+    /// The bucket name as the client sent it. It has not been validated.
     pub bucket: Option<String>,
-    /// The key.
+    /// The object key.
     pub key: Option<ObjectKey>,
 }
 
-/// Reads the path. `virtual_bucket` is what [`bucket_of_host`] has found (virtual-host style); without, the path names the bucket.
+/// Parses the path. `virtual_bucket` is the result of [`bucket_of_host`]. Without it, the first path segment is the bucket.
 pub fn parse_target(virtual_bucket: Option<String>, raw_path: &str) -> S3Result<Target> {
     let path = raw_path.strip_prefix('/').unwrap_or(raw_path);
     let (bucket, raw_key) = if let Some(bucket) = virtual_bucket {
@@ -26,13 +26,13 @@ pub fn parse_target(virtual_bucket: Option<String>, raw_path: &str) -> S3Result<
         let bucket = percent::decode_path(bucket).map_err(|_| not_utf8())?;
         ((!bucket.is_empty()).then(|| bucket.into_owned()), key)
     };
-    // Decoding never lengthens, and an encoding is at most three times as long: refuse before allocating.
+    // Encoding at most triples the length, so an oversized key can be rejected before allocating.
     if raw_key.len() > ObjectKey::LENGTH_MAX * 3 {
         return Err(too_long(raw_key.len()));
     }
     let key = percent::decode_path(raw_key).map_err(|_| not_utf8())?;
     if bucket.is_none() && !key.is_empty() {
-        // A path such as `//key`: there is no bucket without a name.
+        // A path such as `//key` has an empty bucket name.
         return Err(S3Error::new(&code::INVALID_BUCKET_NAME).field("BucketName", ""));
     }
     let key = match ObjectKey::try_from(key.into_owned()) {
@@ -51,7 +51,7 @@ fn too_long(length: usize) -> S3Error {
     S3Error::new(&code::KEY_TOO_LONG).field("Size", length.to_string()).field("MaxSizeAllowed", ObjectKey::LENGTH_MAX.to_string())
 }
 
-/// The bucket of a host below one of the domains; host names have no case and perhaps a port.
+/// Returns the bucket if `host` is a subdomain of one of `domains`. Case and port are ignored.
 #[must_use]
 pub fn bucket_of_host(host: &str, domains: &[String]) -> Option<String> {
     if domains.is_empty() {
@@ -65,27 +65,27 @@ pub fn bucket_of_host(host: &str, domains: &[String]) -> Option<String> {
         let (head, tail) = host.split_at_checked(host.len().checked_sub(domain.len())?)?;
         (tail.eq_ignore_ascii_case(domain) && (head.is_empty() || head.ends_with('.'))).then_some(head)
     });
-    // Where one domain lies within another, the longer one is meant, in whatever order they were named.
+    // If several domains match, the longest wins, whatever their order.
     let bucket = before_domains.min_by_key(|head| head.len())?.strip_suffix('.')?;
     (!bucket.is_empty()).then(|| bucket.to_ascii_lowercase())
 }
 
-/// What `x-amz-copy-source` names.
+/// A parsed `x-amz-copy-source`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopySource {
-    /// The bucket's name.
+    /// The source bucket's name.
     pub bucket: String,
-    /// The key.
+    /// The source key.
     pub key: ObjectKey,
-    /// The version, as the client wrote it.
+    /// The version ID as the client sent it.
     pub version_id: Option<String>,
 }
 
-/// Reads `x-amz-copy-source`: `[/]BUCKET/KEY[?versionId=ID]`, encoded as forms are: other than in a path, `+` is a space (AWS, `CopyObject`).
+/// Parses `x-amz-copy-source`: `[/]BUCKET/KEY[?versionId=ID]`. Unlike in a path, `+` is a space (AWS, `CopyObject`).
 pub fn parse_copy_source(value: &[u8]) -> S3Result<CopySource> {
     let text = &*latin1::decode_unless_utf8(value);
     let invalid = |message: &'static str| S3Error::invalid_argument("x-amz-copy-source", text, message);
-    // A `?` of the key is encoded, so that the last one begins the version.
+    // A `?` in the key is encoded, so the last one starts the version ID.
     let (path, version_id) = match text.rsplit_once("?versionId=") {
         Some((path, version)) => (path, Some(version)),
         None => (text, None),

@@ -1,7 +1,7 @@
-//! A connection whose other side has to keep up.
+//! Enforces timeouts on a connection.
 //!
-//! By HTTP/1.1: a head comes within its time, a connection without a request is closed after some time, and what is sent has to be taken. By
-//! HTTP/2 the connection itself only sees to the last; the rest is [`super::http2`]'s. Bodies are [`Patience`]'s of [`crate::body`].
+//! For HTTP/1.1, these are the header timeout, the idle timeout and the timeout for a client that does not read. For HTTP/2, only
+//! the last is enforced here, and [`super::http2`] handles the others. [`crate::body`] times out request bodies.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -18,31 +18,31 @@ use tokio::time::{Instant, Sleep};
 use super::patience::Patience;
 use crate::observe::{RequestMetrics, WaitedFor};
 
-/// A connection on which a request runs is woken no more often than this.
+/// The minimum timer interval while a request is running.
 const BUSY_TIMER_MIN: Duration = Duration::from_secs(1);
 
-/// What a connection is doing.
+/// The state of an HTTP/1.1 connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// It waits for a request, until then.
+    /// Waiting for a request, until this deadline.
     Idle(Instant),
-    /// A head has begun, and must end by then.
+    /// Reading a request's headers, which must be complete by this deadline.
     Head(Instant),
-    /// A request runs.
+    /// A request is running.
     Busy,
 }
 
-/// How long the phases of a connection may last, and which it is in, with how many requests have begun.
+/// The timeouts of a connection, its current phase and its request count.
 #[derive(Debug)]
 pub struct Phases {
     head_timeout: Duration,
     idle_timeout: Duration,
     now: Mutex<(Phase, u64)>,
-    /// A write had to wait for the client, and not everything has gone out since.
+    /// Whether a write has blocked since the last completed flush.
     is_congested: AtomicBool,
 }
 
-/// A request that runs on a connection, until the last of these is dropped: its answer has to be out, and its body read.
+/// Keeps the connection busy. A request holds it until the response is sent and the body is read.
 #[derive(Debug)]
 pub struct Running {
     phases: Arc<Phases>,
@@ -50,7 +50,7 @@ pub struct Running {
 }
 
 impl Phases {
-    /// Of a connection that was just opened: its first request is due.
+    /// Creates the state of a new connection. The header timeout applies to its first request.
     pub fn new(head_timeout: Duration, idle_timeout: Duration) -> Arc<Self> {
         Arc::new(Self {
             head_timeout,
@@ -60,7 +60,7 @@ impl Phases {
         })
     }
 
-    /// A request begins.
+    /// Marks the start of a request.
     pub fn begin(self: &Arc<Self>) -> Arc<Running> {
         let mut now = self.now.lock();
         let number = now.1 + 1;
@@ -68,7 +68,7 @@ impl Phases {
         Arc::new(Running { phases: self.clone(), number })
     }
 
-    /// Has the connection's task look again: hyper does not come back by itself to a request that waits behind an answer.
+    /// Wakes the connection's task after congestion. hyper would not poll a request again that waits in [`Running::turn`].
     fn flushed(&self, context: &Context<'_>) {
         if self.is_congested.swap(false, Ordering::AcqRel) {
             context.waker().wake_by_ref();
@@ -84,8 +84,10 @@ impl Phases {
 }
 
 impl Running {
-    /// Waits until earlier answers no longer wait for the client. Where a request's body ends after its answer, hyper (1.12) goes on to the next one
-    /// without that, and gathers heads of answers without a bound. For the connection's own task only, which the flush wakes.
+    /// Waits until earlier responses have been flushed.
+    ///
+    /// If a request's body ends after its response, hyper 1.12 starts the next request anyway and buffers response headers
+    /// without limit. Call this only on the connection's own task, because the flush wakes only that task.
     pub async fn turn(&self) {
         poll_fn(|_| if self.phases.is_congested.load(Ordering::Acquire) { Poll::Pending } else { Poll::Ready(()) }).await;
     }
@@ -94,17 +96,17 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         let mut now = self.phases.now.lock();
-        // The next one may have begun.
+        // The next request may already have started.
         if now.1 == self.number {
             now.0 = Phase::Idle(Instant::now() + self.phases.idle_timeout);
         }
     }
 }
 
-/// The connection.
+/// A stream with timeouts.
 pub struct Paced<Stream> {
     stream: Stream,
-    /// `None`: reading has no bounds of its own.
+    /// `None` if reads have no timeout at this level.
     phases: Option<Arc<Phases>>,
     timer: Option<(Instant, Pin<Box<Sleep>>)>,
     patience: Patience,
@@ -113,7 +115,7 @@ pub struct Paced<Stream> {
 }
 
 impl<Stream> Paced<Stream> {
-    /// Holds the other side to this.
+    /// Wraps `stream`.
     pub fn new(stream: Stream, phases: Option<Arc<Phases>>, patience: Patience, service: crate::S3Service) -> Self {
         Self { stream, phases, timer: None, patience, is_shut_down: false, service }
     }
@@ -139,7 +141,7 @@ impl<Stream> Paced<Stream> {
             return Poll::Pending;
         }
         self.metrics().timed_out(WaitedFor::Reader);
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the other side does not take what is sent to it")))
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client did not read the response in time")))
     }
 }
 
@@ -158,7 +160,7 @@ impl<Stream: AsyncRead + Unpin> AsyncRead for Paced<Stream> {
         let phase = phases.now.lock().0;
         let deadline = match (phase, &me.timer) {
             (Phase::Idle(deadline) | Phase::Head(deadline), _) => deadline,
-            // hyper does not read again after an answer until something wakes it: so some timer always runs.
+            // After a response, hyper does not read again until it is woken, so a timer must always be running.
             (Phase::Busy, Some((_, timer))) if !timer.is_elapsed() => return Poll::Pending,
             (Phase::Busy, _) => Instant::now() + phases.idle_timeout.max(BUSY_TIMER_MIN),
         };
@@ -180,11 +182,11 @@ impl<Stream: AsyncRead + Unpin> AsyncRead for Paced<Stream> {
             return Poll::Pending;
         }
         if let Phase::Idle(_) = phase {
-            // As if the client had closed it, which it may do at any time.
+            // Report end of file, as if the client had closed the idle connection.
             return Poll::Ready(Ok(()));
         }
         me.metrics().timed_out(WaitedFor::Head);
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the head of a request does not come")))
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client did not send the request headers in time")))
     }
 }
 
@@ -227,8 +229,8 @@ impl<Stream: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Paced<Stream> {
         if me.phases.is_some() {
             return Poll::Ready(Ok(()));
         }
-        // By HTTP/2 clients send all the while they read. What came to a closed socket would be answered by a reset, and that takes with it
-        // what the kernel has not sent yet: so the other side closes first.
+        // HTTP/2 clients keep sending while they read. Data arriving at a closed socket triggers a TCP reset, which discards
+        // unsent response data. So wait for the client to close first.
         loop {
             let mut scratch = [std::mem::MaybeUninit::uninit(); 1024];
             let mut scratch = ReadBuf::uninit(&mut scratch);

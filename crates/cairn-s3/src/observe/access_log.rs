@@ -1,4 +1,4 @@
-//! The log of requests: which ones are told, and what of them.
+//! The access log: selects the requests to log and formats their fields.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,42 +9,43 @@ use http::Method;
 use super::line::Line;
 use crate::text::date;
 
-/// How a line is written.
+/// The format of access log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Form {
     /// `name=value name="a value"`.
     #[default]
     Logfmt,
-    /// One object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Which requests have a line.
+/// Which requests are logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Which {
-    /// None but slow ones.
+    /// Only slow requests.
     #[default]
     None,
-    /// Those that were answered with a status of 400 or more, or not answered at all.
+    /// Requests with a status of 400 or higher, and abandoned requests.
     Errors,
-    /// These, and all but `GET`, `HEAD` and `OPTIONS`.
+    /// Errors, and all requests except `GET`, `HEAD` and `OPTIONS`.
     Changes,
-    /// All.
+    /// All requests.
     All,
 }
 
-/// What is logged.
+/// The configuration of the access log.
 #[derive(Debug, Clone)]
 pub struct AccessLogConfig {
-    /// Which requests have a line.
+    /// Which requests are logged.
     pub which: Which,
-    /// How it is written.
+    /// The line format.
     pub form: Form,
-    /// Of requests that do well, one in so many has a line; 1 is all of them. Errors and slow requests are never left out.
+    /// Logs one in this many successful requests. Errors and slow requests are not sampled.
     pub one_in: u64,
-    /// A request that takes longer, and longer than its bytes explain ([`AccessLogConfig::slow_bytes_per_second`]), has a line in any case.
+    /// A request that takes longer than this, plus the allowance for its size ([`AccessLogConfig::slow_bytes_per_second`]), is
+    /// always logged.
     pub slow_after: Duration,
-    /// A request may take a second more for so many bytes of its bodies before it counts as slow.
+    /// A request gets one extra second for this many body bytes before it counts as slow.
     pub slow_bytes_per_second: u64,
 }
 
@@ -60,17 +61,17 @@ impl Default for AccessLogConfig {
     }
 }
 
-/// Takes whole lines. It is called from tasks that serve requests and must not wait: what it cannot take at once, it drops.
+/// Receives complete lines. It is called on request tasks and must not block, so it drops lines that it cannot accept at once.
 pub type Sink = Box<dyn Fn(String) + Send + Sync>;
 
-/// See the module's documentation.
+/// The access log.
 pub struct AccessLog {
     config: AccessLogConfig,
     sink: Sink,
     seen: AtomicU64,
 }
 
-/// What is known of a request when its answer begins, or when it is given up.
+/// The fields that are known when the response starts or the request is abandoned.
 pub(crate) struct Entry<'a> {
     pub wall: Duration,
     pub request_id: &'a str,
@@ -85,15 +86,15 @@ pub(crate) struct Entry<'a> {
     pub error: Option<&'static str>,
 }
 
-/// A line that is to be ended.
+/// A partial line that waits for the request to end.
 #[derive(Debug)]
 pub(crate) struct Begun {
     line: Line,
-    /// Written also where the request is not slow.
+    /// Whether the line is written even if the request is not slow.
     is_listed: bool,
 }
 
-/// How a request ended.
+/// The fields that are known when the request ends.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct End {
     pub took: Duration,
@@ -103,13 +104,14 @@ pub(crate) struct End {
 }
 
 impl AccessLog {
-    /// A log whose lines go to `sink`.
+    /// Creates a log that writes its lines to `sink`.
     #[must_use]
     pub fn new(config: AccessLogConfig, sink: Sink) -> Self {
         Self { config, sink, seen: AtomicU64::new(0) }
     }
 
-    /// Whether a request may get a line; where it may not, no [`Entry`] need be made. `may_become_slow`: its answer is not at its end.
+    /// Returns `None` if the request will not be logged, so that no [`Entry`] is built. Otherwise returns whether it is logged
+    /// even if it is not slow. `may_become_slow` means that the response is still streaming.
     pub(crate) fn decide(&self, method: &Method, status: u16, so_far: &End, may_become_slow: bool) -> Option<bool> {
         let is_error = status >= 400;
         let is_read = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);

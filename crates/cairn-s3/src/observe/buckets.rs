@@ -1,7 +1,7 @@
-//! Numbers by bucket, for a bounded number of buckets; the others share one.
+//! Per-bucket metrics for a limited number of buckets.
 //!
-//! A bucket's name has a place from its first request on until the process ends: a place is never given to another name, so that whoever counts
-//! needs no lock. Where all places are taken, further buckets are counted together.
+//! A bucket name keeps its slot from its first request until the process exits, so counting needs no lock. Once all slots are
+//! taken, additional buckets are counted together.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,14 +13,14 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::StatusCounts;
 
-/// What requests of one bucket came to.
+/// The request counters of one bucket.
 #[derive(Debug, Default)]
 pub struct BucketCounts {
-    /// How they ended.
+    /// Requests by outcome.
     pub outcomes: StatusCounts,
-    /// Bytes of bodies that were received.
+    /// Request body bytes.
     pub received_bytes: Counter,
-    /// Bytes of bodies that were sent.
+    /// Response body bytes.
     pub sent_bytes: Counter,
 }
 
@@ -30,22 +30,22 @@ struct Place {
     counts: BucketCounts,
 }
 
-/// Where a bucket is counted.
+/// Identifies the counters for a request's bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum BucketSlot {
-    /// Nowhere: the request was about no bucket, or about none that the sender may use.
+    /// The request addressed no bucket, or one that the client may not access.
     #[default]
     None,
-    /// With all those that have no place of their own.
+    /// The counters shared by all buckets without a slot.
     Other,
-    /// In this place.
+    /// The index of the bucket's own slot.
     Own(u32),
 }
 
-/// See the module's documentation.
+/// A lock-free hash table of per-bucket counters.
 #[derive(Debug)]
 pub struct BucketTable {
-    /// Twice as many as are given out, so that a search is short.
+    /// At least twice `buckets_max` entries, to keep probe sequences short.
     places: Box<[Place]>,
     taken: AtomicUsize,
     buckets_max: usize,
@@ -53,7 +53,7 @@ pub struct BucketTable {
 }
 
 impl BucketTable {
-    /// For so many buckets.
+    /// Creates a table for up to `buckets_max` buckets.
     #[must_use]
     pub fn new(buckets_max: usize) -> Self {
         let count = if buckets_max == 0 { 0 } else { buckets_max.saturating_mul(2).next_power_of_two() };
@@ -61,7 +61,7 @@ impl BucketTable {
         Self { places, taken: AtomicUsize::new(0), buckets_max, other: BucketCounts::default() }
     }
 
-    /// Where a bucket is counted; it gets a place where one is left.
+    /// Returns a bucket's slot, and allocates one if any is free.
     pub fn slot(&self, bucket: &Bucket) -> BucketSlot {
         let mask = self.places.len().wrapping_sub(1);
         let start = xxh64(bucket.name.as_str().as_bytes(), bucket.tenant.0) as usize & mask;
@@ -89,7 +89,7 @@ impl BucketTable {
             && self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
     }
 
-    /// The numbers of a slot.
+    /// Returns the counters of a slot.
     #[must_use]
     pub fn get(&self, slot: BucketSlot) -> Option<&BucketCounts> {
         match slot {
@@ -99,7 +99,7 @@ impl BucketTable {
         }
     }
 
-    /// The buckets that have a place, each with its numbers.
+    /// Returns the buckets that have a slot, with their counters.
     pub fn each(&self) -> impl Iterator<Item = (TenantId, &BucketName, &BucketCounts)> {
         self.places.iter().filter_map(|place| {
             let (tenant, name) = place.name.get()?;
@@ -107,7 +107,7 @@ impl BucketTable {
         })
     }
 
-    /// The numbers of all others.
+    /// Returns the counters shared by all other buckets.
     #[must_use]
     pub fn other(&self) -> &BucketCounts {
         &self.other
@@ -149,7 +149,7 @@ mod tests {
         assert!(slots.iter().all(|slot| matches!(slot, BucketSlot::Own(_))), "{slots:?}");
         assert!(slots[0] != slots[1] && slots[1] != slots[2] && slots[0] != slots[2]);
         assert_eq!(table.slot(&bucket(5)), BucketSlot::Other);
-        assert_eq!(ids.map(|id| table.slot(&bucket(id))), slots, "a place is kept");
+        assert_eq!(ids.map(|id| table.slot(&bucket(id))), slots, "a bucket keeps its slot");
         table.get(slots[1]).unwrap().outcomes.count(Outcome::Status(204));
         table.get(BucketSlot::Other).unwrap().outcomes.count(Outcome::Status(404));
         let named: Vec<(String, u64)> = table
@@ -165,9 +165,9 @@ mod tests {
     fn numbers_go_by_the_name_that_a_bucket_has_now() {
         let table = BucketTable::new(64);
         let first = table.slot(&bucket(1));
-        assert_eq!(table.slot(&Bucket { id: BucketId(9), ..bucket(1) }), first, "made again, it takes no other place");
+        assert_eq!(table.slot(&Bucket { id: BucketId(9), ..bucket(1) }), first, "a recreated bucket reuses its slot");
         assert_ne!(table.slot(&Bucket { tenant: TenantId(2), ..bucket(1) }), first);
-        // Had back from the trash under other names: so many that some begin their search at the same place.
+        // The same bucket is restored from the trash under enough other names to cause hash collisions.
         for name in 2..=63 {
             table.slot(&Bucket { id: BucketId(1), ..bucket(name) });
         }

@@ -1,13 +1,13 @@
-//! One line of the log of requests, as JSON or logfmt: a line whatever names hold.
+//! Formats one access log line as JSON or logfmt. No value can break it into several lines.
 
 use std::fmt::Write;
 
 use super::access_log::Form;
 
-/// The most characters of a text from a client that a line shows.
+/// The number of characters after which a value is truncated.
 const TEXT_LENGTH_MAX: usize = 256;
 
-/// A line as it grows.
+/// A line under construction.
 #[derive(Debug)]
 pub struct Line {
     text: String,
@@ -15,12 +15,12 @@ pub struct Line {
 }
 
 impl Line {
-    /// An empty one.
+    /// Creates an empty line.
     pub fn new(form: Form) -> Self {
         Self { text: String::with_capacity(384), form }
     }
 
-    /// Adds a text; what is longer than [`TEXT_LENGTH_MAX`] is cut, and ends in `…`.
+    /// Adds a text field. A value longer than [`TEXT_LENGTH_MAX`] is truncated and ends in `…`.
     pub fn text(&mut self, name: &str, value: &str) -> &mut Self {
         self.name(name);
         let is_quoted = self.form == Form::Json || !is_plain(value);
@@ -40,28 +40,28 @@ impl Line {
         self
     }
 
-    /// Adds a number.
+    /// Adds a numeric field.
     pub fn number(&mut self, name: &str, value: u64) -> &mut Self {
         self.name(name);
         let _ = write!(self.text, "{value}");
         self
     }
 
-    /// Adds a time as milliseconds with their thousandths.
+    /// Adds a duration in milliseconds with three decimals.
     pub fn milliseconds(&mut self, name: &str, microseconds: u128) -> &mut Self {
         self.name(name);
         let _ = write!(self.text, "{}.{:03}", microseconds / 1000, microseconds % 1000);
         self
     }
 
-    /// Adds that something is so.
+    /// Adds a field with the value `true`.
     pub fn mark(&mut self, name: &str) -> &mut Self {
         self.name(name);
         self.text.push_str("true");
         self
     }
 
-    /// The line with its end.
+    /// Returns the line, including its newline.
     pub fn finish(mut self) -> String {
         self.text.push_str(if self.form == Form::Json { "}\n" } else { "\n" });
         self.text
@@ -82,8 +82,8 @@ impl Line {
         }
     }
 
-    /// Escapes as JSON does (RFC 8259, section 7), and besides whatever ends lines, moves a terminal's cursor or turns the direction of
-    /// writing. logfmt has no standard; its readers take a quoted text as JSON's.
+    /// Escapes as JSON does (RFC 8259, section 7), plus anything that ends a line, moves a terminal's cursor or changes the text
+    /// direction. logfmt has no standard, but its parsers read quoted values as JSON strings.
     fn character(&mut self, character: char) {
         match character {
             '"' => self.text.push_str("\\\""),
@@ -102,14 +102,14 @@ impl Line {
     }
 }
 
-/// Whether logfmt needs no quotes.
+/// Whether the value needs no quotes in logfmt.
 fn is_plain(value: &str) -> bool {
     !value.is_empty()
         && value.len() <= TEXT_LENGTH_MAX
         && value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~/:+@,;*()[]".contains(&byte))
 }
 
-/// Control characters, separators of lines and paragraphs, marks of direction and joiners, and the mark of byte order.
+/// Whether a character is invisible: a control character, a line or paragraph separator, a direction mark, a joiner or a BOM.
 fn is_hidden(character: char) -> bool {
     character.is_control()
         || matches!(character,

@@ -1,13 +1,13 @@
-//! What is seen of requests from outside: numbers for monitoring, and a line in a log.
+//! Request metrics and the access log.
 //!
-//! What it guarantees:
+//! Guarantees:
 //!
-//! - counting a request is a dozen relaxed atomic additions and two looks at the clock: no lock, no allocation, whatever was asked;
-//! - nothing that a client chooses becomes a label: operations are those of a fixed list, and buckets are those that exist and that
-//!   the sender may use, up to a bound;
-//! - a line holds no secret and nothing computed from one: no header but `User-Agent`, and no query at all (a presigned URL's holds its
-//!   signature). It is one line, whatever names hold;
-//! - a reader of lines that is slow or stuck never makes a request wait.
+//! - Counting a request takes about a dozen relaxed atomic additions and two clock reads, with no lock and no allocation.
+//! - Clients cannot create label values. Operations come from a fixed list. Buckets must exist and be accessible to the client,
+//!   and their number is limited.
+//! - A log line contains no secret and nothing derived from one. The only header in it is `User-Agent`. The query is omitted,
+//!   because it can hold a signature. A line is never split, whatever names contain.
+//! - A slow or stuck log reader never blocks a request.
 
 pub mod access_log;
 mod buckets;
@@ -25,35 +25,35 @@ pub use access_log::{AccessLog, AccessLogConfig, Form, Which};
 pub use buckets::{BucketCounts, BucketSlot, BucketTable};
 pub(crate) use record::{Notes, Observed, RequestRecord};
 
-/// How requests ended.
+/// How a request ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// With a status of this hundred: 2 to 5.
+    /// The gateway responded with this HTTP status.
     Status(u16),
-    /// The client went away before there was an answer.
+    /// The client disconnected before the response.
     Abandoned,
 }
 
 /// The labels of [`Outcome`], in the order of [`StatusCounts`].
 pub const OUTCOMES: [&str; 5] = ["2xx", "3xx", "4xx", "5xx", "abandoned"];
 
-/// What was waited for in vain.
+/// What the gateway was waiting for when a client timed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WaitedFor {
-    /// The end of a handshake.
+    /// The TLS handshake.
     Handshake,
-    /// A request's head.
+    /// The request headers.
     Head,
-    /// More of a request's body.
+    /// The request body.
     Body,
-    /// Somebody who takes the answer.
+    /// The client, to read the response.
     Reader,
 }
 
 /// The labels of [`WaitedFor`], in its order.
 pub const WAITED_FOR: [&str; 4] = ["handshake", "head", "body", "reader"];
 
-/// Requests by outcome.
+/// Request counters by outcome.
 #[derive(Debug, Default)]
 pub struct StatusCounts([Counter; OUTCOMES.len()]);
 
@@ -68,22 +68,22 @@ impl StatusCounts {
         }
     }
 
-    /// Each outcome's label with its count.
+    /// Returns each outcome's label and count.
     pub fn each(&self) -> impl Iterator<Item = (&'static str, u64)> {
         OUTCOMES.into_iter().zip(self.0.iter().map(Counter::get))
     }
 }
 
-/// What requests of one operation came to.
+/// The metrics of one operation.
 #[derive(Debug)]
 pub struct OperationCounts {
-    /// How they ended.
+    /// Requests by outcome.
     pub outcomes: StatusCounts,
-    /// From the end of the request's head to the end of the answer, microseconds.
+    /// The time from the end of the request headers to the end of the response, in microseconds.
     pub times: Histogram,
-    /// Bytes of bodies that were received, as they came over the connection.
+    /// Request body bytes, before decoding.
     pub received_bytes: Counter,
-    /// Bytes of bodies that were sent.
+    /// Response body bytes.
     pub sent_bytes: Counter,
 }
 
@@ -98,24 +98,24 @@ impl OperationCounts {
     }
 }
 
-/// What requests came to since the start.
+/// The request metrics since startup.
 pub struct RequestMetrics {
     operations: [OperationCounts; OperationLabel::ALL.len()],
-    /// Requests of buckets that exist and that the sender may use.
+    /// Per-bucket metrics, for buckets that exist and that the client may access.
     pub buckets: BucketTable,
-    /// Requests that were told to slow down because there were too many at once.
+    /// Requests rejected with `SlowDown` by admission control.
     pub slowed_down: Counter,
-    /// Answers whose body broke off: damage that could not be made good, or a client that went away.
+    /// Responses whose body was aborted, because of unrecoverable corruption or because the client disconnected.
     pub broken_off: Counter,
-    /// Connections that were closed at once because their source had as many as it may.
+    /// Connections closed because their source was at its limit.
     pub connections_refused: Counter,
-    /// Handshakes that came to nothing.
+    /// Failed TLS handshakes.
     pub handshakes_failed: Counter,
     timeouts: [Counter; WAITED_FOR.len()],
     connections: AtomicU64,
 }
 
-/// What one request came to.
+/// The measurements of one request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sum {
     pub label: OperationLabel,
@@ -127,7 +127,7 @@ pub(crate) struct Sum {
 }
 
 impl RequestMetrics {
-    /// With numbers of their own for so many buckets.
+    /// Creates metrics with separate counters for up to `buckets_max` buckets.
     #[must_use]
     pub fn new(buckets_max: usize) -> Self {
         Self {
@@ -142,18 +142,18 @@ impl RequestMetrics {
         }
     }
 
-    /// Each operation with what its requests came to.
+    /// Returns each operation's label and metrics.
     pub fn operations(&self) -> impl Iterator<Item = (&'static str, &OperationCounts)> {
         OperationLabel::ALL.into_iter().map(OperationLabel::name).zip(&self.operations)
     }
 
-    /// Connections that are open now.
+    /// Returns the number of open connections.
     #[must_use]
     pub fn connections(&self) -> u64 {
         self.connections.load(Ordering::Relaxed)
     }
 
-    /// What was waited for in vain, with how often.
+    /// Returns each kind of timeout and its count.
     pub fn timeouts(&self) -> impl Iterator<Item = (&'static str, u64)> {
         WAITED_FOR.into_iter().zip(self.timeouts.iter().map(Counter::get))
     }

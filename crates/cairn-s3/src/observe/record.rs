@@ -1,4 +1,4 @@
-//! One request on its way through: what is noted of it, and that its end is counted and told, however it ends.
+//! Tracks one request, so that it is counted and logged however it ends.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,21 +16,21 @@ use crate::http::service::{RequestPermit, Shared};
 use crate::http::target::parse_target;
 use crate::text::latin1;
 
-/// The status that the log tells where the client went away before there was an answer (no such status is ever sent).
+/// The status logged if the client disconnected before the response. It is never sent.
 const STATUS_ABANDONED: u16 = 499;
 
-/// What is learnt of a request while it is handled.
+/// The details that become known while a request is handled.
 #[derive(Default)]
 pub(crate) struct Notes {
-    /// What it asks.
+    /// The operation, once the request is routed.
     pub operation: Option<OperationLabel>,
-    /// The bucket, where it exists and the sender may use it.
+    /// The bucket, if it exists and the client may access it.
     pub bucket: BucketSlot,
-    /// The key that signed it.
+    /// The access key that signed the request.
     pub key: Option<Arc<AccessKey>>,
 }
 
-/// A request that is handled. Dropped before it is answered, it was abandoned.
+/// A request that is being handled. If it is dropped before it has a response, it counts as abandoned.
 pub(crate) struct Observed<'a> {
     shared: &'a Arc<Shared>,
     parts: &'a Parts,
@@ -41,14 +41,14 @@ pub(crate) struct Observed<'a> {
     is_answered: bool,
 }
 
-/// A request whose answer is on its way out.
+/// A request whose response is being sent.
 pub(crate) struct RequestRecord {
     shared: Arc<Shared>,
     request_id: RequestId,
     started: Duration,
     sum: Sum,
     line: Option<Begun>,
-    /// Counts it as running.
+    /// Keeps the request counted as running.
     permit: Option<RequestPermit>,
     is_whole: bool,
 }
@@ -59,7 +59,7 @@ impl<'a> Observed<'a> {
         Self { shared, parts, request_id, peer, started, notes: Notes::default(), is_answered: false }
     }
 
-    /// The answer is known; `is_stream`: sending it may take long.
+    /// Records the response. `is_stream` means that sending it may take long.
     pub fn answered(
         mut self,
         status: StatusCode,
@@ -71,7 +71,7 @@ impl<'a> Observed<'a> {
         self.is_answered = true;
         let took = self.took();
         let outcome = Outcome::Status(status.as_u16());
-        // What there is not is nobody's fault here, whatever else the request asked.
+        // A 501 is not a server failure, so it does not count against the operation's error rate.
         let label = if status == StatusCode::NOT_IMPLEMENTED { OperationLabel::NotImplemented } else { self.label() };
         RequestRecord {
             shared: Arc::clone(self.shared),
@@ -96,7 +96,7 @@ impl<'a> Observed<'a> {
         let log = self.shared.access_log.get()?;
         let is_listed = log.decide(&self.parts.method, status, so_far, is_stream)?;
         let target = parse_target(self.shared.virtual_bucket(self.parts), self.parts.uri.path()).ok();
-        // Who claimed to have signed a request that was refused, where the error says it.
+        // For a rejected request, log the access key ID that it claimed, if the error names one.
         let claimed = || error?.fields().iter().find(|(name, _)| *name == "AWSAccessKeyId").map(|(_, value)| value.as_str());
         let user_agent = self.parts.headers.get(USER_AGENT).map(|value| latin1::decode_unless_utf8(value.as_bytes()));
         let entry = Entry {
@@ -134,22 +134,22 @@ impl Drop for Observed<'_> {
 }
 
 impl RequestRecord {
-    /// What the client was told to name it by.
+    /// Returns the request's ID.
     pub fn request_id(&self) -> RequestId {
         self.request_id
     }
 
-    /// So many bytes of the answer's body went out.
+    /// Counts response body bytes that were sent.
     pub fn sent(&mut self, bytes: usize) {
         self.sum.sent += bytes as u64;
     }
 
-    /// Its place among the requests that run, which is free again when the caller drops it.
+    /// Takes the request's permit. The caller releases it by dropping it.
     pub fn take_place(&mut self) -> Option<RequestPermit> {
         self.permit.take()
     }
 
-    /// All of the answer's body went out.
+    /// Records that the whole response body was sent.
     pub fn is_whole(&mut self) {
         self.is_whole = true;
     }

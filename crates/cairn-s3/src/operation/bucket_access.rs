@@ -1,8 +1,7 @@
-//! `GetPublicAccessBlock`, `GetBucketOwnershipControls` and what sets and deletes them.
+//! The Block Public Access and Object Ownership configurations of a bucket.
 //!
-//! Nothing is ever public here, and everything belongs to its bucket's owner, whatever these say: what would make it otherwise (access
-//! lists, policies) is refused. They are kept because tools that manage buckets read what they wrote, and wait until what they deleted is
-//! gone.
+//! They have no effect: ACLs and policies are rejected, so nothing is public and the bucket owner owns every object. They are
+//! stored because provisioning tools read back what they wrote, and wait until a deleted configuration is gone.
 
 use cairn_store::api::{Bucket, ObjectOwnership, PublicAccessBlock};
 use http::StatusCode;
@@ -41,7 +40,7 @@ pub(super) async fn delete_block(call: &Call<'_>, bucket: &Bucket) -> S3Result<S
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
-/// Reads a `PublicAccessBlockConfiguration`; what it does not speak of is not blocked.
+/// Parses a `PublicAccessBlockConfiguration`. Missing settings are false.
 pub fn parse_public_access_block(document: &[u8]) -> S3Result<PublicAccessBlock> {
     let root = reader::parse(document, "PublicAccessBlockConfiguration")?;
     if root.children.is_empty() {
@@ -67,14 +66,14 @@ fn is_true(root: &Element, name: &str) -> S3Result<bool> {
 
 // -- ownership ------------------------------------------------------------------------------------------------------------------
 
-/// What S3 calls the kinds of ownership.
+/// The S3 names of the ownership settings.
 const OWNERSHIPS: &[(&str, ObjectOwnership)] = &[
     ("BucketOwnerEnforced", ObjectOwnership::BucketOwnerEnforced),
     ("BucketOwnerPreferred", ObjectOwnership::BucketOwnerPreferred),
     ("ObjectWriter", ObjectOwnership::ObjectWriter),
 ];
 
-/// The ownership of this name.
+/// Parses an ownership setting.
 pub(super) fn ownership_named(name: &str) -> Option<ObjectOwnership> {
     OWNERSHIPS.iter().find(|(known, _)| *known == name).map(|(_, ownership)| *ownership)
 }

@@ -1,4 +1,4 @@
-//! `GetBucketCors`, `PutBucketCors`, `DeleteBucketCors`. What the rules come to is decided in [`crate::http::cors`].
+//! `GetBucketCors`, `PutBucketCors` and `DeleteBucketCors`. [`crate::http::cors`] evaluates the rules.
 
 use cairn_store::api::{Bucket, BucketConfigChange, CorsMethod, CorsRecord, CorsRule, StoreError};
 use http::{HeaderName, StatusCode};
@@ -9,11 +9,11 @@ use crate::http::response::{self, S3Response};
 use crate::xml::reader::{self, Element};
 use crate::xml::writer::XmlWriter;
 
-/// The most rules of a bucket (AWS).
+/// AWS's limit on the number of rules.
 pub const RULES_MAX: usize = 100;
-/// The longest document, bytes (AWS).
+/// AWS's limit on the size of the configuration.
 pub const DOCUMENT_BYTES_MAX: usize = 64 << 10;
-/// The longest name of a rule, characters (AWS).
+/// AWS's limit on the length of a rule ID.
 pub const ID_CHARACTERS_MAX: usize = 255;
 
 /// The bucket's CORS rules, from the settings cache.
@@ -61,7 +61,7 @@ pub(super) async fn delete(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Respo
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
-/// Reads a `CORSConfiguration`.
+/// Parses a `CORSConfiguration`.
 pub fn parse_cors(document: &[u8]) -> S3Result<CorsRecord> {
     let root = reader::parse(document, "CORSConfiguration")?;
     let rules: Vec<CorsRule> = root.children_named("CORSRule").take(RULES_MAX + 1).map(parse_rule).collect::<S3Result<_>>()?;
@@ -84,7 +84,7 @@ fn parse_rule(rule: &Element) -> S3Result<CorsRule> {
             return Err(S3Error::invalid_request(format!("{name} \"{pattern}\" can not have more than one wildcard.")));
         }
     }
-    // An empty name is a pattern that no header fits.
+    // An empty pattern is valid and matches no header.
     let is_name = |pattern: &String| pattern.is_empty() || HeaderName::from_bytes(pattern.as_bytes()).is_ok();
     if let Some(header) = allowed_headers.iter().find(|pattern| !is_name(pattern)) {
         return Err(S3Error::invalid_request(format!("AllowedHeader \"{header}\" contains invalid character.")));
@@ -113,7 +113,7 @@ fn parse_rule(rule: &Element) -> S3Result<CorsRule> {
     }
     let max_age_seconds = match rule.child_text("MaxAgeSeconds") {
         None | Some("") => None,
-        // AWS keeps a number of 31 bits.
+        // AWS stores a signed 32-bit integer.
         Some(text) => Some(text.parse().ok().filter(|seconds| i32::try_from(*seconds).is_ok()).ok_or_else(reader::malformed)?),
     };
     Ok(CorsRule { id, allowed_origins, allowed_methods, allowed_headers, expose_headers, max_age_seconds })

@@ -29,7 +29,7 @@ pub(super) async fn put(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
     Ok(response::empty(StatusCode::OK))
 }
 
-/// Reads a `VersioningConfiguration`.
+/// Parses a `VersioningConfiguration`.
 pub fn parse_versioning(document: &[u8]) -> S3Result<Versioning> {
     let root = reader::parse(document, "VersioningConfiguration")?;
     if root.child_text("MfaDelete").is_some_and(|text| !matches!(text, "" | "Disabled")) {

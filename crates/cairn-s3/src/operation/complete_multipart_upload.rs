@@ -1,8 +1,8 @@
-//! `CompleteMultipartUpload`: the parts that the client names are held against those that were stored, the object's entity tag and checksum
-//! are made from theirs, and the store commits exactly these parts or none.
+//! `CompleteMultipartUpload`. It validates the client's part list against the stored parts, derives the object's ETag and
+//! checksum, and commits exactly those parts or nothing.
 //!
-//! AWS may answer 200 first and an error in the body, because completing takes it minutes. Here it is one commit that costs by the number
-//! of parts, so that errors have their status.
+//! AWS may send 200 and then an error in the body, because completion can take it minutes. Here completion is one commit whose
+//! cost depends only on the part count, so errors have their proper status.
 
 use cairn_store::api::{Bucket, CompleteUpload, Digests, Part, StoreError, Upload, UploadName, UploadState, Written};
 use cairn_types::{Checksum, ChecksumAlgorithm, ChecksumType, ETag};
@@ -18,27 +18,27 @@ use crate::text::base64;
 use crate::xml::reader;
 use crate::xml::writer::XmlWriter;
 
-/// The most parts of an upload (AWS).
+/// AWS's limit on the number of parts.
 pub const PARTS_MAX: usize = 10_000;
 
-/// How often the parts are read anew when they change under a completion.
+/// How many times completion is attempted if the parts change concurrently.
 const ATTEMPTS: u32 = 3;
 
-/// A part as the client names it.
+/// An entry in the client's part list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedPart {
-    /// 1 to 10,000.
+    /// The part number, from 1 to 10,000.
     pub part_number: u32,
-    /// Its entity tag as text; what is none matches no part.
+    /// The ETag as sent. An invalid ETag matches no part.
     pub etag: String,
-    /// Its checksums.
+    /// The checksums that the client lists for the part.
     pub checksums: Vec<Checksum>,
 }
 
 pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let upload_name = UploadName { bucket: bucket.id, key: call.key()?.clone(), upload_id: call.upload_id()? };
     let condition = write_condition(call.headers)?;
-    // Two checksums are wrong whatever the upload is.
+    // Reject multiple checksums before looking up the upload.
     headers::claimed(call.headers)?;
     let document = call.list_document().await?;
     let named = parse_part_list(&document)?;
@@ -46,7 +46,7 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
     loop {
         let (upload, stored) = match call.store().upload_for_completion(upload_name.clone()).await? {
             UploadState::Open(upload, parts) => (upload, parts),
-            // Who asks again did not hear the answer; who names other parts is told that theirs are no object.
+            // The same parts mean a retry after a lost response. With other parts, the upload no longer exists.
             UploadState::Completed(written) if is_of(&named, &written) => return Ok(answer(call, bucket, &written)),
             UploadState::Completed(_) => return Err(StoreError::NoSuchUpload.into()),
         };
@@ -68,14 +68,14 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
     }
 }
 
-/// Whether an object was made of these parts: its entity tag is made of theirs.
+/// Whether the object was assembled from these parts, judging by its ETag.
 fn is_of(named: &[NamedPart], written: &Written) -> bool {
     let etags: Option<Vec<ETag>> = named.iter().map(|part| parse_etag(&part.etag)).collect();
     etags.is_some_and(|etags| multipart::combine_etags(&etags) == written.etag)
 }
 
 impl Call<'_> {
-    /// The list of parts. The checksum in the headers is the object's, not the list's.
+    /// Reads the part list. A checksum header describes the object and not this body, so only `Content-MD5` is verified.
     async fn list_document(&mut self) -> S3Result<bytes::Bytes> {
         let mut own = HeaderMap::new();
         if let Some(value) = self.headers.get("content-md5") {
@@ -88,7 +88,7 @@ impl Call<'_> {
     }
 }
 
-/// Reads a `CompleteMultipartUpload`.
+/// Parses a `CompleteMultipartUpload` document.
 pub fn parse_part_list(document: &[u8]) -> S3Result<Vec<NamedPart>> {
     if document.is_empty() {
         return Err(reader::malformed());
@@ -131,7 +131,7 @@ fn invalid_checksum(part_number: u32) -> S3Error {
     S3Error::invalid_argument("PartNumber", part_number.to_string(), "Invalid Base64 or multiple checksums present in request")
 }
 
-/// Holds the kind of checksum that the request names against the upload's. One that was begun without has none.
+/// Checks the request's checksum type against the upload's. An upload created without an algorithm has no type.
 fn check_kind(headers: &HeaderMap, upload: &Upload) -> S3Result<()> {
     let Some(value) = headers.get("x-amz-checksum-type") else { return Ok(()) };
     let claimed = headers::parse_kind(value.as_bytes()).ok_or_else(|| headers::invalid_value("x-amz-checksum-type"))?;
@@ -145,7 +145,7 @@ fn check_kind(headers: &HeaderMap, upload: &Upload) -> S3Result<()> {
     )))
 }
 
-/// Holds the checksums in the list against what the upload was created with (AWS: a composite checksum needs those of all parts).
+/// Checks the listed checksums against the upload's algorithm. A composite checksum requires one for every part, as on AWS.
 fn check_named(named: &[NamedPart], upload: &Upload) -> S3Result<()> {
     let Some((algorithm, kind)) = upload.checksum else { return Ok(()) };
     for part in named {
@@ -169,7 +169,7 @@ fn check_named(named: &[NamedPart], upload: &Upload) -> S3Result<()> {
     Ok(())
 }
 
-/// The stored parts that were named, if they are what the client says and large enough.
+/// Returns the stored parts that the client listed, after validating their ETags, checksums and sizes.
 fn select<'p>(call: &Call<'_>, named: &[NamedPart], stored: &'p [Part]) -> S3Result<Vec<&'p Part>> {
     let mut parts = Vec::with_capacity(named.len());
     for name in named {
@@ -184,8 +184,8 @@ fn select<'p>(call: &Call<'_>, named: &[NamedPart], stored: &'p [Part]) -> S3Res
         if parse_etag(&name.etag) != Some(part.etag) {
             return Err(invalid());
         }
-        // Parts of an upload without an algorithm keep the default checksum only. SDKs name there the one that they sent with the part, which was
-        // held against its bytes then, and the entity tag says that it is this part still. (AWS refuses such a list.)
+        // An upload without an algorithm stores only the default checksum, but SDKs list the checksum that they sent with the
+        // part. That one was verified on upload, and the ETag proves that the part is unchanged. AWS rejects such a list.
         let is_own =
             |claimed: &Checksum| part.checksum.is_none_or(|own| claimed.algorithm() != own.algorithm() || *claimed == own);
         if !name.checksums.iter().all(is_own) {
@@ -224,7 +224,7 @@ fn select<'p>(call: &Call<'_>, named: &[NamedPart], stored: &'p [Part]) -> S3Res
 
 fn digests(headers: &HeaderMap, upload: &Upload, parts: &[&Part]) -> S3Result<Digests> {
     let etags: Vec<ETag> = parts.iter().map(|part| part.etag).collect();
-    // Without a choice at the beginning, AWS's default: every part has it.
+    // If the upload selected no algorithm, every part has the default checksum.
     let kind = upload.checksum.or(Some((DEFAULT_CHECKSUM, ChecksumType::FullObject)));
     let known: Vec<_> = parts.iter().map(|part| (part.checksum, part.length)).collect();
     let checksum = kind.and_then(|(algorithm, kind)| multipart::combine_checksums(algorithm, kind, &known));
@@ -234,7 +234,8 @@ fn digests(headers: &HeaderMap, upload: &Upload, parts: &[&Part]) -> S3Result<Di
         if let Some((own, _)) = upload.checksum.filter(|(own, _)| *own != algorithm) {
             return Err(differs_from_computed(own));
         }
-        // One that is not kept is computed from the parts where it can be; else there is nothing to hold the promise against (AWS ignores it).
+        // Derive a checksum of another algorithm from the parts if possible. Otherwise it cannot be verified, and AWS ignores it
+        // too.
         let own = checksum
             .filter(|own| own.algorithm() == algorithm)
             .or_else(|| multipart::combine_checksums(algorithm, ChecksumType::FullObject, &known));
@@ -251,7 +252,7 @@ fn differs_from_computed(algorithm: ChecksumAlgorithm) -> S3Error {
     S3Error::with_message(&code::BAD_DIGEST, format!("The {name} you specified did not match the calculated checksum."))
 }
 
-/// An object's checksum as clients write it: a composite one with or without its number of parts.
+/// Parses an object's checksum. A composite checksum may have a part count suffix.
 fn parse_object_checksum(algorithm: ChecksumAlgorithm, value: &[u8]) -> Option<(Vec<u8>, Option<u32>)> {
     let text = std::str::from_utf8(value).ok()?.trim();
     let (text, count) = match text.split_once('-') {

@@ -1,6 +1,7 @@
-//! `CopyObject`: a new version that refers to the source's bytes (rule B5). It costs the same for a byte and for a terabyte, so that AWS's
-//! bound of 5 GiB is not needed; the copy keeps its source's entity tag, also where that is one of a multipart upload. Between buckets of two catalog
-//! databases the bytes are copied, and the bound holds.
+//! `CopyObject`. The new version references the source's data (rule B5), so the cost does not depend on the size and AWS's 5 GiB
+//! limit is unnecessary. The copy keeps the source's ETag, even a multipart one.
+//!
+//! The limit applies if the data must be read: between buckets in different catalog databases, or to compute a new checksum.
 
 use cairn_store::api::{Bucket, CopyObject, ObjectHead, StoreError, Written};
 use cairn_types::{Checksum, ChecksumAlgorithm, ChecksumType};
@@ -15,7 +16,7 @@ use crate::http::response::{self, S3Response};
 use crate::text::date;
 use crate::xml::writer::XmlWriter;
 
-/// The longest object whose bytes one request reads (AWS: 5 GiB).
+/// The size limit for a copy that reads the data (AWS: 5 GiB).
 const COPIED_BYTES_MAX: u64 = 5 << 30;
 
 pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
@@ -38,7 +39,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     let source = Source::find(call).await?;
     let key = call.key()?;
     let is_same = source.bucket.id == bucket.id && source.name.key == *key && source.version_id.is_none();
-    // That a class is named is change enough, also where it is the one that the object has (AWS).
+    // On AWS, naming a storage class counts as a change even if the object already has it.
     let names_class = call.headers.contains_key("x-amz-storage-class");
     if is_same && !replaces && !names_class && new_metadata.website_redirect_location.is_none() {
         return Err(S3Error::invalid_request(
@@ -56,7 +57,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
             )));
         }
         let mut metadata = if replaces { new_metadata.clone() } else { head.metadata.clone() };
-        // It is never copied (AWS).
+        // AWS never copies the redirect location.
         metadata.website_redirect_location.clone_from(&new_metadata.website_redirect_location);
         // Extended attributes describe one version, so they come from the request too.
         metadata.attributes.clone_from(&new_metadata.attributes);
@@ -71,7 +72,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
                 checksum,
                 condition: condition.clone(),
                 lock,
-                // Never the source's (AWS).
+                // AWS never copies the storage class.
                 storage_class: storage_class(call.headers),
             };
             call.store().copy_object(request).await
@@ -84,13 +85,14 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     }
 }
 
-/// The algorithm whose checksum has to be computed: the one that was asked for, unless the source has that of its whole content (AWS: a copy's is).
+/// Returns the requested algorithm if its checksum must be computed. A copy has a full-object checksum, as on AWS, so only such a
+/// checksum of the source can be reused.
 fn new_algorithm(head: &ObjectHead, asked: Option<ChecksumAlgorithm>) -> Option<ChecksumAlgorithm> {
     let has = |own: Checksum, asked| own.algorithm() == asked && own.checksum_type() == ChecksumType::FullObject;
     asked.filter(|asked| head.checksum.is_none_or(|own| !has(own, *asked)))
 }
 
-/// The source's checksum, or the one that was asked for.
+/// Returns the source's checksum, or computes the requested one.
 async fn checksum(
     call: &Call<'_>,
     source: &Source,
@@ -114,7 +116,7 @@ fn answer(head: &ObjectHead, written: &Written) -> S3Response {
     }
     writer.close("CopyObjectResult");
     let mut response = response::xml(writer);
-    // Of a copy AWS tells `null`, too.
+    // For a copy, AWS also reports the version ID `null`.
     object_headers::set_version(response.headers_mut(), written.version_id, written.versioning);
     Source::set_version(response.headers_mut(), head);
     response

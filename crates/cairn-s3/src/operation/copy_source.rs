@@ -1,4 +1,4 @@
-//! The source of a copy: found, allowed, held against its conditions, and read where its digests are not known.
+//! The source of a copy: lookup, authorization, preconditions and digests.
 
 use std::future::poll_fn;
 use std::ops::Range;
@@ -18,10 +18,10 @@ use crate::http::condition::{COPY_SOURCE_CONDITIONS, Verdict, evaluate_read, pre
 use crate::http::response;
 use crate::http::target::{self, parse_copy_source};
 
-/// How often a copy is begun anew when its source changes under it.
+/// How many times a copy is attempted if its source changes concurrently.
 pub(super) const ATTEMPTS: u32 = 3;
 
-/// Where a copy takes its bytes from.
+/// The object that a copy reads from.
 pub(super) struct Source {
     pub(super) bucket: Arc<Bucket>,
     pub(super) name: target::CopySource,
@@ -29,7 +29,7 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Reads `x-amz-copy-source` and finds its bucket, if the sender may read there.
+    /// Parses `x-amz-copy-source`, looks up its bucket and authorizes the read.
     pub(super) async fn find(call: &Call<'_>) -> S3Result<Self> {
         let name = parse_copy_source(call.header("x-amz-copy-source").unwrap_or_default())?;
         if !BucketName::is_valid(&name.bucket) {
@@ -47,7 +47,7 @@ impl Source {
         GetObject { bucket: self.bucket.id, key: self.name.key.clone(), version_id, part_number: None }
     }
 
-    /// The version, if the conditions hold.
+    /// Returns the source's metadata if the preconditions hold.
     pub(super) async fn head(&self, call: &Call<'_>) -> S3Result<ObjectHead> {
         let head = call.store().head_object(self.request(self.version_id)).await.map_err(|error| match error {
             StoreError::IsDeleteMarker { .. } if self.version_id.is_some() => S3Error::invalid_request(
@@ -64,7 +64,7 @@ impl Source {
         match evaluate_read(call.headers, &COPY_SOURCE_CONDITIONS, head.etag, head.last_modified_ms / 1000, call.now_seconds()) {
             Verdict::Proceed => Ok(head),
             Verdict::PreconditionFailed(condition) => Err(precondition_failed(condition)),
-            // A copy has no 304.
+            // A copy returns 412 instead of 304.
             Verdict::NotModified if call.headers.contains_key(COPY_SOURCE_CONDITIONS.if_none_match) => {
                 Err(precondition_failed(COPY_SOURCE_CONDITIONS.if_none_match))
             }
@@ -72,12 +72,12 @@ impl Source {
         }
     }
 
-    /// The very version that was described, for the store to refer to.
+    /// Identifies the exact revision that `head` describes, for the store to reference.
     pub(super) fn version(&self, head: &ObjectHead) -> SourceVersion {
         SourceVersion { bucket: self.bucket.id, key: self.name.key.clone(), version_id: head.version_id, revision: head.revision }
     }
 
-    /// Computes the digests of a range by reading it. The store refers to the bytes; they are not written again.
+    /// Reads a range to compute its digests. The data is not written again, because the store references it.
     pub(super) async fn digest(
         &self,
         call: &Call<'_>,
@@ -114,13 +114,13 @@ impl Source {
             ObjectContent::Chunks(_) => {}
         }
         if read != length {
-            return Err(StoreError::Internal("the source of a copy is shorter than it said".to_owned()));
+            return Err(StoreError::Internal("the copy source is shorter than its recorded length".to_owned()));
         }
         let computed = poll_fn(|context| hashers.poll_finish(context)).await;
         Ok(Digests { etag: ETag::of_bytes(computed.md5.unwrap_or_default()), checksum: computed.checksum })
     }
 
-    /// Says which version was copied, where it has an id (AWS does not tell `null`).
+    /// Sets `x-amz-copy-source-version-id`. AWS omits it for the `null` version.
     pub(super) fn set_version(headers: &mut HeaderMap, head: &ObjectHead) {
         if head.versioning != Versioning::Unversioned && head.version_id != VersionId::Null {
             response::set(headers, HeaderName::from_static("x-amz-copy-source-version-id"), head.version_id.to_string());

@@ -14,7 +14,7 @@ use crate::feature;
 use crate::http::response::{self, S3Response};
 use crate::xml::reader;
 
-/// Where `CreateBucket` behaves as it did before there were others.
+/// The region in which AWS keeps the legacy behaviour of `CreateBucket`.
 const OLDEST_REGION: &str = "us-east-1";
 
 pub(super) async fn run(call: &mut Call<'_>) -> S3Result<S3Response> {
@@ -27,7 +27,7 @@ pub(super) async fn run(call: &mut Call<'_>) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     let NewBucket { location, tags } = parse_configuration(&document)?;
     if let Some(location) = location.filter(|location| !is_accepted_location(call, location)) {
-        // The oldest region knows every place; the others know themselves (AWS, "CreateBucket").
+        // AWS returns a different error in us-east-1 than in other regions.
         if call.shared.config.region != OLDEST_REGION {
             let message = format!(
                 "The {location} location constraint is incompatible for the region specific endpoint this request was sent to."
@@ -36,7 +36,7 @@ pub(super) async fn run(call: &mut Call<'_>) -> S3Result<S3Response> {
         }
         return Err(S3Error::new(&code::INVALID_LOCATION_CONSTRAINT).field("LocationConstraint", location));
     }
-    // What S3 does not know was refused before.
+    // An invalid value has already been rejected.
     let ownership = call.header("x-amz-object-ownership").and_then(|name| ownership_named(std::str::from_utf8(name).ok()?));
     let is_locked = call.header("x-amz-bucket-object-lock-enabled").is_some_and(|value| value.eq_ignore_ascii_case(b"true"));
     let lock = is_locked.then(LockConfiguration::default);
@@ -45,15 +45,15 @@ pub(super) async fn run(call: &mut Call<'_>) -> S3Result<S3Response> {
     let request = CreateBucket { tenant: call.tenant(), name, owner, tags, object_ownership, lock };
     match call.store().create_bucket(request).await {
         Ok(_) => {}
-        // "If you re-create an existing bucket that you already own in us-east-1, Amazon S3 returns 200 OK" (AWS, "CreateBucket", errors).
-        // Not where it would be told that it has tags or controls now which nobody set.
+        // "If you re-create an existing bucket that you already own in us-east-1, Amazon S3 returns 200 OK" (AWS,
+        // "CreateBucket"). If the request has tags or settings, 200 would falsely claim that they were applied.
         Err(StoreError::BucketExists { owner: other })
             if other == owner && is_plain && call.shared.config.region == OLDEST_REGION => {}
         Err(StoreError::BucketExists { owner: other }) => {
             let code = if other == owner { &code::BUCKET_ALREADY_OWNED_BY_YOU } else { &code::BUCKET_ALREADY_EXISTS };
             return Err(S3Error::new(code).field("BucketName", call.bucket_name));
         }
-        // The tenant's, for it has no bucket yet whose quota it could be.
+        // The bucket does not exist yet, so this is the tenant's quota.
         Err(StoreError::QuotaExceeded) => return Err(S3Error::new(&code::TOO_MANY_BUCKETS)),
         Err(error) => return Err(error.into()),
     }
@@ -79,7 +79,10 @@ fn is_accepted_location(call: &Call<'_>, location: &str) -> bool {
         || Some(location) == auth::claimed_region(call.query, authorization)
 }
 
-/// Many tools make sure of a bucket before they write into it. Whoever may write into this one is told that it is there; others learn nothing.
+/// Returns the error for a client that may not create buckets.
+///
+/// Many tools create a bucket before they write to it. A client that may write to this bucket learns that it exists, and others
+/// learn nothing.
 async fn refused(call: &Call<'_>) -> S3Result<S3Error> {
     let found = call.store().bucket(call.tenant(), call.bucket_name).await?;
     let may_write = found.is_some_and(|found| call.is_allowed(Action::PutObject, Some(&found), None));
@@ -90,16 +93,16 @@ async fn refused(call: &Call<'_>) -> S3Result<S3Error> {
     })
 }
 
-/// What a `CreateBucketConfiguration` asks for.
+/// A parsed `CreateBucketConfiguration`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct NewBucket {
-    /// Where it shall be; `None` where no place is named.
+    /// The `LocationConstraint`, unless it is missing or empty.
     pub location: Option<String>,
-    /// Its tags.
+    /// The bucket's tags.
     pub tags: Tags,
 }
 
-/// Reads a `CreateBucketConfiguration`, which need not be there.
+/// Parses a `CreateBucketConfiguration`. An empty body is valid.
 pub fn parse_configuration(document: &[u8]) -> S3Result<NewBucket> {
     if document.is_empty() {
         return Ok(NewBucket::default());

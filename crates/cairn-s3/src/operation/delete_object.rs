@@ -14,7 +14,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     if call.headers.contains_key(http::header::IF_NONE_MATCH) {
         return Err(crate::error::S3Error::header_not_implemented("If-None-Match", &feature::OTHER_CONDITIONS));
     }
-    // About the current version, whichever version is named (AWS, "How to perform conditional deletes").
+    // The condition applies to the current version, even if another is named (AWS, "How to perform conditional deletes").
     let target = DeleteTarget {
         key: call.key()?.clone(),
         version_id: call.version_id()?,

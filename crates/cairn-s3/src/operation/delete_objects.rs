@@ -1,4 +1,4 @@
-//! `DeleteObjects`: up to 1,000 at once, each its own success or failure.
+//! `DeleteObjects`. It deletes up to 1,000 objects, and each succeeds or fails independently.
 
 use cairn_store::api::{Bucket, DeleteTarget, Deleted, WriteCondition};
 use cairn_types::{ObjectKey, VersionId, object::InvalidObjectKey};
@@ -13,33 +13,33 @@ use crate::http::response::{self, S3Response};
 use crate::xml::reader::{self, Element};
 use crate::xml::writer::XmlWriter;
 
-/// The most objects of one request (AWS).
+/// AWS's limit on the number of objects per request.
 pub const OBJECTS_MAX: usize = 1000;
 
-/// What a `Delete` asks for.
+/// A parsed `Delete` document.
 #[derive(Debug)]
 pub struct DeleteRequest {
-    /// Whether only failures are answered.
+    /// Whether the response lists only the failures.
     pub is_quiet: bool,
-    /// The objects.
+    /// The objects to delete.
     pub targets: Vec<NamedTarget>,
 }
 
-/// One object as the client named it.
+/// An entry in a `Delete` document.
 #[derive(Debug)]
 pub struct NamedTarget {
-    /// Its key as text.
+    /// The key as sent.
     pub key: String,
-    /// Its version as text.
+    /// The version ID as sent.
     pub version_id: Option<String>,
-    /// What to delete, or why that cannot be.
+    /// The validated target, or the error to report for this entry.
     pub target: Result<DeleteTarget, S3Error>,
 }
 
 pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let promised = Promised::parse(call.headers)?;
     if promised.md5.is_none() && promised.checksum.is_none() {
-        // Deleting the wrong things because of a flipped bit cannot be taken back.
+        // A digest is required, because a flipped bit could irreversibly delete the wrong object.
         return Err(S3Error::invalid_request("Missing required header for this request: Content-MD5 OR x-amz-checksum-*"));
     }
     let document = call.document(call.limits().xml_bytes_max).await?;
@@ -99,7 +99,7 @@ fn write_deleted(writer: &mut XmlWriter, key: &str, named: Option<&str>, deleted
     writer.close("Deleted");
 }
 
-/// Reads a `Delete`.
+/// Parses a `Delete` document.
 pub fn parse_delete(document: &[u8]) -> S3Result<DeleteRequest> {
     if document.is_empty() {
         return Err(S3Error::new(&code::MISSING_REQUEST_BODY));

@@ -1,11 +1,11 @@
-//! `GetBucketLocation`. For `us-east-1` AWS answers an empty constraint, and clients rely on it.
+//! `GetBucketLocation`. AWS returns an empty constraint for `us-east-1`, and clients rely on that.
 
 use super::Call;
 use crate::error::S3Result;
 use crate::http::response::{self, S3Response};
 use crate::xml::writer::XmlWriter;
 
-#[allow(clippy::unnecessary_wraps, reason = "operations are alike")]
+#[allow(clippy::unnecessary_wraps, reason = "all handlers return a result")]
 pub(super) fn run(call: &Call<'_>) -> S3Result<S3Response> {
     let mut writer = XmlWriter::new(160);
     writer.open_root("LocationConstraint");

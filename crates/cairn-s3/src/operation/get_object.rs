@@ -1,4 +1,4 @@
-//! `GetObject` and `HeadObject`: conditions, then a range or a part, then the bytes.
+//! `GetObject` and `HeadObject`. They evaluate the preconditions, select a range or part, and return the data.
 
 use std::ops::Range;
 
@@ -17,7 +17,7 @@ use crate::http::condition::{READ_CONDITIONS, Verdict, evaluate_read, preconditi
 use crate::http::range::RangeRequest;
 use crate::http::response::{self, ResponseBody, S3Response, header_value};
 
-/// What a request wants of an object.
+/// Whether the response includes the object's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wants {
     /// `GetObject`.
@@ -26,7 +26,7 @@ pub(super) enum Wants {
     Head,
 }
 
-/// Parameters that replace a header of the answer.
+/// The query parameters that override response headers.
 const OVERRIDES: [(&str, HeaderName); 6] = [
     ("response-cache-control", CACHE_CONTROL),
     ("response-content-disposition", CONTENT_DISPOSITION),
@@ -96,7 +96,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, wants: Wants) -> S3Res
         for (name, header) in &OVERRIDES {
             if let Some(value) = call.query.get_filled(name) {
                 let value = header_value(value.to_owned())
-                    .ok_or_else(|| S3Error::invalid_argument(name, value, "The value cannot be a header."))?;
+                    .ok_or_else(|| S3Error::invalid_argument(name, value, "The parameter is not a valid HTTP header value."))?;
                 headers.insert(header.clone(), value);
             }
         }
@@ -110,7 +110,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, wants: Wants) -> S3Res
     Ok(response)
 }
 
-/// The bytes that were asked for; `None` for all.
+/// Returns the requested byte range, or `None` for the whole object.
 fn requested_range(call: &Call<'_>, head: &ObjectHead) -> S3Result<Option<Range<u64>>> {
     if let Some(part) = &head.part {
         return Ok(Some(part.range.clone()));
@@ -128,7 +128,7 @@ fn requested_range(call: &Call<'_>, head: &ObjectHead) -> S3Result<Option<Range<
     Ok((!range.is_empty()).then_some(range))
 }
 
-/// The error for a part that the object does not have, which says how many it has.
+/// Returns the error for a part number that is out of range, including the actual part count.
 async fn no_such_part(call: &Call<'_>, bucket: &Bucket, version_id: Option<VersionId>, part_number: u32) -> S3Error {
     let error = S3Error::new(&code::INVALID_PART_NUMBER).field("PartNumberRequested", part_number.to_string());
     let Ok(key) = call.key().cloned() else { return error };
@@ -139,18 +139,18 @@ async fn no_such_part(call: &Call<'_>, bucket: &Bucket, version_id: Option<Versi
     }
 }
 
-/// Where the client asked for checksums and all of the object is answered: the object's.
+/// Sets the checksum of the returned object or part, if the client asked for it.
 fn set_checksum(call: &Call<'_>, headers: &mut HeaderMap, head: &ObjectHead, is_partial: bool) {
     if !call.header("x-amz-checksum-mode").is_some_and(|mode| mode.eq_ignore_ascii_case(b"ENABLED")) {
         return;
     }
     match &head.part {
-        // The part's own: a client that checks what it reads must not take the object's for that of a part.
+        // Use the part's checksum, because the client verifies it against the bytes that it receives.
         Some(part) if head.checksum.is_some_and(|whole| whole.part_count() > 0) => {
             object_headers::set_checksum_of_part(headers, part.checksum.as_ref());
         }
         Some(part) if part.part_count > 1 => object_headers::set_checksum(headers, part.checksum.as_ref()),
-        // Nor for that of a range.
+        // A range has no checksum.
         _ if is_partial => {}
         _ => object_headers::set_checksum(headers, head.checksum.as_ref()),
     }
@@ -163,7 +163,7 @@ fn body(content: ObjectContent, range: Range<u64>, length: u64) -> S3Result<Resp
             let (start, end) = (usize::try_from(range.start), usize::try_from(range.end));
             let inside = matches!((&start, &end), (Ok(start), Ok(end)) if start <= end && *end <= bytes.len());
             let (Ok(start), Ok(end), true) = (start, end, inside) else {
-                return Err(S3Error::new(&code::INTERNAL_ERROR).detail("inline bytes are shorter than their object"));
+                return Err(S3Error::new(&code::INTERNAL_ERROR).detail("the inline data is shorter than the object's length"));
             };
             let bytes: Bytes = bytes.slice(start..end);
             ResponseBody::whole(bytes)

@@ -1,4 +1,4 @@
-//! `GetObjectAttributes`: what is known of a version, without its bytes and without its headers.
+//! `GetObjectAttributes`. It returns a version's ETag, checksum, parts, storage class and size.
 
 use cairn_store::api::{Bucket, FoundParts, GetObject, ObjectHead, ObjectParts, Page, StoreError};
 use http::HeaderMap;
@@ -11,7 +11,7 @@ use crate::http::response::{self, S3Response};
 use crate::text::base64;
 use crate::xml::writer::XmlWriter;
 
-/// What a request wants to know.
+/// An attribute that the client can request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Attribute {
     ETag,
@@ -21,7 +21,7 @@ enum Attribute {
     ObjectSize,
 }
 
-/// Reads `x-amz-object-attributes`.
+/// Parses `x-amz-object-attributes`.
 fn parse_wanted(headers: &HeaderMap) -> S3Result<Vec<Attribute>> {
     const NAME: &str = "x-amz-object-attributes";
     let mut wanted = Vec::new();
@@ -44,7 +44,7 @@ fn parse_wanted(headers: &HeaderMap) -> S3Result<Vec<Attribute>> {
     Ok(wanted)
 }
 
-/// A number in a header: 0 to 2^31-1.
+/// Parses a header as an integer from 0 to 2^31-1.
 fn number(call: &Call<'_>, name: &'static str, default: u32) -> S3Result<u32> {
     let Some(value) = call.header(name) else { return Ok(default) };
     let text = String::from_utf8_lossy(value);
@@ -92,14 +92,14 @@ fn write(writer: &mut XmlWriter, wanted: &[Attribute], found: &FoundParts, after
     let head: &ObjectHead = &found.head;
     let wants = |attribute| wanted.contains(&attribute);
     if wants(Attribute::ETag) {
-        // Without quotes, here only (AWS).
+        // AWS omits the quotes in this operation only.
         writer.value("ETag", head.etag);
     }
     if wants(Attribute::Checksum)
         && let Some(checksum) = &head.checksum
     {
         writer.open("Checksum");
-        // Without the number of parts, here only (AWS).
+        // AWS omits the part count in this operation only.
         writer.text(checksum_headers::element_name(checksum.algorithm()), &base64::encode(checksum.value()));
         writer.text("ChecksumType", checksum.checksum_type().name());
         writer.close("Checksum");
@@ -107,7 +107,7 @@ fn write(writer: &mut XmlWriter, wanted: &[Attribute], found: &FoundParts, after
     if wants(Attribute::ObjectParts) && found.part_count > 0 {
         writer.open("ObjectParts");
         writer.value("PartsCount", found.part_count);
-        // The parts themselves also where the object's checksum is not made of theirs: AWS leaves them out then.
+        // Unlike AWS, list the parts even if the object's checksum is not composite.
         writer.value("PartNumberMarker", after);
         writer.value("NextPartNumberMarker", found.page.entries.last().map_or(0, |part| part.part_number));
         writer.value("MaxParts", limit);

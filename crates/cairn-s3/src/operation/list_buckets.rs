@@ -1,4 +1,4 @@
-//! `ListBuckets`: the buckets that the key may see.
+//! `ListBuckets`. It returns the buckets that the access key may list.
 
 use std::sync::Arc;
 
@@ -11,9 +11,9 @@ use crate::http::response::{self, S3Response};
 use crate::text::{base64, date};
 use crate::xml::writer::XmlWriter;
 
-/// The most buckets that AWS lists at once.
+/// AWS's limit on the page size.
 const BUCKETS_MAX: u32 = 10_000;
-/// Buckets asked of the store at once: most may be others'.
+/// The page size for store queries. It is independent of the request's limit, because most buckets may be filtered out.
 const PAGE: u32 = 1000;
 
 pub(super) async fn run(call: &Call<'_>) -> S3Result<S3Response> {

@@ -13,7 +13,7 @@ use crate::xml::writer::XmlWriter;
 pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let listing = Listing::parse(call, "max-uploads")?;
     let key_marker = call.query.get_filled("key-marker");
-    // Without a key it means nothing (AWS ignores it).
+    // AWS ignores the upload ID marker if there is no key marker.
     let upload_marker = call.query.get_filled("upload-id-marker").filter(|_| key_marker.is_some());
     let after = match (key_marker, upload_marker) {
         (None, _) => None,
@@ -42,7 +42,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     writer.text("Bucket", bucket.name.as_str());
     writer.text("KeyMarker", &listing.show(key_marker.unwrap_or_default()));
     writer.text("UploadIdMarker", upload_marker.unwrap_or_default());
-    // Of a page that is the last one too, the last upload (AWS).
+    // AWS sets the next markers to the last upload, even on the final page.
     let mut uploads = page.entries.iter().filter_map(|entry| match entry {
         ListEntry::Item(upload) => Some(upload),
         ListEntry::Prefix(_) => None,

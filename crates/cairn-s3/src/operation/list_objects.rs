@@ -9,7 +9,7 @@ use crate::http::response::{self, S3Response};
 use crate::text::{base64, date};
 use crate::xml::writer::XmlWriter;
 
-/// Which of the two.
+/// The version of the listing API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Version {
     /// `ListObjects`.
@@ -23,7 +23,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, version: Version) -> S
     let token = call.query.get("continuation-token");
     let after = match version {
         Version::One => call.query.get_filled("marker").map(|marker| listing.position(marker)),
-        // An empty one begins at the start; AWS refuses it, and clients that send one exist.
+        // An empty token starts at the beginning. AWS rejects it, but some clients send one.
         Version::Two => match token.filter(|token| !token.is_empty()) {
             Some(token) => Some(parse_token(token)?),
             None => call.query.get_filled("start-after").map(|marker| listing.position(marker)),
@@ -103,7 +103,7 @@ fn write_object(writer: &mut XmlWriter, listing: &Listing<'_>, object: &ObjectSu
     writer.close("Contents");
 }
 
-/// Says where the next page begins: `k` and a key, or `p` and a folder, in Base64.
+/// Builds the continuation token for the page after `entry`: `k` and a key, or `p` and a common prefix, in Base64.
 fn token_behind(entry: &ListEntry<ObjectSummary>) -> String {
     let text = match entry {
         ListEntry::Item(object) => format!("k{}", object.key),

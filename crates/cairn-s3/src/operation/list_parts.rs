@@ -38,7 +38,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     write_account(&mut writer, "Owner", bucket.owner, &bucket.owner_name);
     writer.text("StorageClass", upload.storage_class.name());
     writer.value("PartNumberMarker", after);
-    // AWS describes it for truncated lists, and the AWS SDK for JavaScript asks for pages for as long as it is there.
+    // AWS documents this only for truncated lists, and the JavaScript SDK keeps paginating while it is present.
     if let Some(last) = page.entries.last().filter(|_| page.is_truncated) {
         writer.value("NextPartNumberMarker", last.part_number);
     }
@@ -51,7 +51,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
         writer.bytes("LastModified", &date::iso8601_whole_seconds(part.last_modified_ms));
         writer.etag("ETag", part.etag);
         writer.value("Size", part.length);
-        // Of an upload that was begun without an algorithm, AWS tells none.
+        // AWS reports no part checksums for an upload that was created without an algorithm.
         if let Some(checksum) = part.checksum.as_ref().filter(|_| upload.checksum.is_some()) {
             writer.text(headers::element_name(checksum.algorithm()), &to_text(checksum));
         }

@@ -1,4 +1,4 @@
-//! What listings have in common: their parameters and how they show keys.
+//! The parameters and key encoding shared by the list operations.
 
 use std::borrow::Cow;
 
@@ -11,21 +11,21 @@ use crate::error::{S3Error, S3Result};
 use crate::text::percent;
 use crate::xml::writer::XmlWriter;
 
-/// The most entries of an answer (AWS).
+/// AWS's limit on the page size.
 pub(super) const ENTRIES_MAX: u32 = 1000;
 
-/// The parameters that every listing of keys has.
+/// The parameters of every key listing.
 pub(super) struct Listing<'a> {
     pub(super) prefix: &'a str,
     pub(super) delimiter: Option<&'a str>,
-    /// As it is answered; what is asked of the store is this. 0 asks for nothing.
+    /// The effective page size. With 0, the store is not queried.
     pub(super) limit: u32,
     /// `encoding-type=url`.
     pub(super) is_encoded: bool,
 }
 
 impl<'a> Listing<'a> {
-    /// Reads them; `limit_name` is `max-keys` or `max-uploads`.
+    /// Parses the parameters. `limit_name` is `max-keys` or `max-uploads`.
     pub(super) fn parse(call: &Call<'a>, limit_name: &'static str) -> S3Result<Self> {
         let query = call.query;
         let is_encoded = match query.get("encoding-type") {
@@ -43,12 +43,12 @@ impl<'a> Listing<'a> {
         })
     }
 
-    /// A key or prefix as it is shown.
+    /// Encodes a key or prefix according to `encoding-type`.
     pub(super) fn show<'t>(&self, text: &'t str) -> Cow<'t, str> {
         if self.is_encoded { percent::encode(text, true) } else { Cow::Borrowed(text) }
     }
 
-    /// Where a listing goes on that was given a key, or a folder that it has shown.
+    /// Converts a marker, which is a key or a common prefix from an earlier page, to a position in the listing.
     pub(super) fn position(&self, marker: &str) -> ListPosition {
         let is_folder = self.delimiter.is_some_and(|delimiter| {
             marker
@@ -79,7 +79,7 @@ impl<'a> Listing<'a> {
     }
 }
 
-/// A number of entries: 0 to 2^31-1, answered with at most 1,000.
+/// Parses a page size from 0 to 2^31-1 and caps it at 1,000.
 pub(super) fn parse_limit(call: &Call<'_>, name: &'static str) -> S3Result<u32> {
     let Some(text) = call.query.get_filled(name) else { return Ok(ENTRIES_MAX) };
     match text.parse::<i64>() {
@@ -91,7 +91,7 @@ pub(super) fn parse_limit(call: &Call<'_>, name: &'static str) -> S3Result<u32> 
     }
 }
 
-/// The checksum's algorithm and kind.
+/// Writes the checksum's algorithm and type.
 pub(super) fn write_checksum_kind(writer: &mut XmlWriter, checksum: Option<(ChecksumAlgorithm, ChecksumType)>) {
     if let Some((algorithm, kind)) = checksum {
         writer.text("ChecksumAlgorithm", algorithm.name());
@@ -99,7 +99,7 @@ pub(super) fn write_checksum_kind(writer: &mut XmlWriter, checksum: Option<(Chec
     }
 }
 
-/// An account as owner or initiator.
+/// Writes an `Owner` or `Initiator` element.
 pub(super) fn write_account(writer: &mut XmlWriter, element: &str, id: cairn_types::AccountId, name: &str) {
     writer.open(element);
     writer.value("ID", id);

@@ -1,4 +1,4 @@
-//! The headers that an object keeps, read from a request.
+//! Extracts the headers that are stored with an object.
 
 use bytes::Bytes;
 use cairn_types::ObjectMetadata;
@@ -7,14 +7,15 @@ use http::header::{CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT
 
 use crate::error::{S3Error, S3Result, code};
 
-/// Reads them. User metadata counts by the bytes of names and values together, without `x-amz-meta-` (AWS, "Working with object metadata").
+/// Parses the headers. The size of user metadata is that of its names and values, without `x-amz-meta-` (AWS, "Working with
+/// object metadata").
 pub(super) fn parse(headers: &HeaderMap, user_bytes_max: usize) -> S3Result<ObjectMetadata> {
     let one =
         |name| headers.get(name).map(http::HeaderValue::as_bytes).filter(|value| !value.is_empty()).map(Bytes::copy_from_slice);
     let mut user: Vec<(Bytes, Bytes)> = Vec::new();
     for name in headers.keys() {
         let Some(short) = name.as_str().strip_prefix("x-amz-meta-") else { continue };
-        // Several headers of a name are one with commas between (RFC 9110, section 5.3).
+        // Repeated headers are joined with commas (RFC 9110, section 5.3).
         let values: Vec<&[u8]> = headers.get_all(name).iter().map(http::HeaderValue::as_bytes).collect();
         user.push((Bytes::copy_from_slice(short.as_bytes()), values.join(&b","[..]).into()));
     }
@@ -48,15 +49,15 @@ pub(super) fn parse(headers: &HeaderMap, user_bytes_max: usize) -> S3Result<Obje
     })
 }
 
-/// `Content-Encoding` without `aws-chunked`, which is a coding of the request and not of the object (AWS, "Signature Calculations …
-/// Transferring Payload in Multiple Chunks").
+/// Returns `Content-Encoding` without `aws-chunked`, which describes the request and not the object (AWS, "Transferring Payload
+/// in Multiple Chunks").
 fn content_encoding(headers: &HeaderMap) -> Option<Bytes> {
     let mut values = headers.get_all(CONTENT_ENCODING).iter();
     let first = values.next()?;
     let is_aws_chunked = |coding: &[u8]| coding.eq_ignore_ascii_case(b"aws-chunked");
     let mut others = headers.get_all(CONTENT_ENCODING).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     if values.next().is_none() && !others.any(|coding| is_aws_chunked(coding.trim_ascii())) {
-        // As it came.
+        // Store the value unchanged.
         return Some(Bytes::copy_from_slice(first.as_bytes())).filter(|value| !value.is_empty());
     }
     let codings: Vec<&[u8]> = headers

@@ -1,7 +1,7 @@
-//! S3's operations: which one a request is, what it needs, and one file for each.
+//! The S3 operations. [`table`] declares them, [`route()`] selects one for a request, and each handler has its own file.
 //!
-//! What Cairn does not do answers `NotImplemented`, never a wrong success; what AWS answers for a bucket on which nothing was configured
-//! is answered where it is the truth here too (see [`unconfigured`]).
+//! An unsupported operation returns `NotImplemented` and never a false success. For a configuration that Cairn does not store, it
+//! returns AWS's default response if that is accurate (see [`unconfigured`]).
 
 mod abort_multipart_upload;
 mod bucket_access;
@@ -72,44 +72,44 @@ use crate::http::service::{RequestPermit, Shared};
 use crate::http::target::Target;
 use crate::observe::Notes;
 
-/// A request whose sender is known.
+/// An authenticated request.
 pub struct Incoming<'a> {
-    /// What all requests share.
+    /// The state shared by all requests.
     pub shared: &'a Shared,
-    /// Method, target and headers.
+    /// The method, target and headers.
     pub parts: &'a Parts,
-    /// The query.
+    /// The parsed query.
     pub query: &'a Query<'a>,
-    /// Who sends it, and how the body is vouched for.
+    /// The access key and the payload mode.
     pub authenticated: Authenticated,
-    /// Which bucket and key.
+    /// The bucket and key.
     pub target: Target,
-    /// The body.
+    /// The request body.
     pub inbound: &'a mut Inbound,
-    /// What it may hold.
+    /// The request's admission permit.
     pub permit: &'a RequestPermit,
-    /// Set to the bucket that the answer is about, for the headers of CORS.
+    /// Receives the bucket whose CORS rules apply to the response.
     pub about: &'a OnceLock<Arc<Bucket>>,
-    /// What is told of it.
+    /// Receives the details for metrics and the access log.
     pub(crate) notes: &'a mut Notes,
 }
 
-/// A request that was allowed, as operations see it.
+/// A request as handlers see it.
 struct Call<'a> {
     shared: &'a Shared,
     parts: &'a Parts,
-    /// The request's headers, and those that a presigned URL carries in its query.
+    /// The request's headers plus those in a presigned URL's query, without the empty optional ones.
     headers: &'a HeaderMap,
     query: &'a Query<'a>,
     authenticated: Authenticated,
-    /// The bucket's name as the client wrote it; empty for an operation on none.
+    /// The bucket name as the client sent it. Empty for `ListBuckets`.
     bucket_name: &'a str,
     key: Option<ObjectKey>,
     inbound: &'a mut Inbound,
     permit: &'a RequestPermit,
 }
 
-/// Finds the operation, has it allowed, and runs it.
+/// Routes, authorizes and executes a request.
 pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
     let Incoming { shared, parts, query, authenticated, target, inbound, permit, notes, about } = incoming;
     let merged = unsupported::hoisted_headers(parts, query)?;
@@ -121,7 +121,7 @@ pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
     let mut call = Call { shared, parts, headers, query, authenticated, bucket_name, key: target.key, inbound, permit };
     if call.authenticated.payload.is_streaming() && !operation.takes_object_bytes() {
         return Err(S3Error::invalid_request(
-            "The value of x-amz-content-sha256 header is invalid: streaming is for object data.",
+            "The value of x-amz-content-sha256 header is invalid: only PutObject and UploadPart can be streamed.",
         ));
     }
     operation.dispatch(&mut call, notes, about).await
@@ -155,7 +155,7 @@ impl Call<'_> {
         self.authenticated.key.as_deref()
     }
 
-    /// The tenant in which names are resolved.
+    /// Returns the tenant in which bucket names are resolved.
     fn tenant(&self) -> TenantId {
         self.access_key().map_or(self.shared.default_tenant, |key| key.tenant)
     }
@@ -172,12 +172,12 @@ impl Call<'_> {
         if self.is_allowed(action, bucket, key) { Ok(()) } else { Err(S3Error::new(&code::ACCESS_DENIED)) }
     }
 
-    /// The bucket of the request, if the sender may do this to it. Who may not learns nothing of whether it exists.
+    /// Returns the request's bucket if `action` is allowed. A client that is denied does not learn whether the bucket exists.
     async fn allowed_bucket(&self, action: Action) -> S3Result<Arc<Bucket>> {
         self.find_bucket(self.bucket_name, action, self.key.as_ref(), "x-amz-expected-bucket-owner").await
     }
 
-    /// Another bucket, for the source of a copy.
+    /// Like [`Self::allowed_bucket`], for any bucket, such as the source of a copy.
     async fn find_bucket(
         &self,
         name: &str,
@@ -203,18 +203,18 @@ impl Call<'_> {
         self.key.as_ref().ok_or_else(|| S3Error::new(&code::METHOD_NOT_ALLOWED))
     }
 
-    /// `versionId` of the query.
+    /// Parses the `versionId` parameter.
     fn version_id(&self) -> S3Result<Option<VersionId>> {
         self.query.get("versionId").map(parse_version_id).transpose()
     }
 
-    /// `uploadId` of the query. One that cannot be is one that does not exist.
+    /// Parses the `uploadId` parameter. A malformed ID is reported as `NoSuchUpload`.
     fn upload_id(&self) -> S3Result<UploadId> {
         let text = self.query.get("uploadId").unwrap_or_default();
         UploadId::parse(text).ok_or_else(|| S3Error::new(&code::NO_SUCH_UPLOAD).field("UploadId", text))
     }
 
-    /// `partNumber` of the query.
+    /// Parses the `partNumber` parameter.
     fn part_number(&self) -> S3Result<u32> {
         let text = self.query.get("partNumber").unwrap_or_default();
         parse_part_number(text).ok_or_else(|| {
@@ -227,12 +227,12 @@ impl Call<'_> {
         origin::absolute_url(&self.parts.headers, self.shared.config.is_tls, path)
     }
 
-    /// The time, in seconds since 1970.
+    /// Returns the wall-clock time in Unix seconds.
     fn now_seconds(&self) -> u64 {
         self.shared.clock.wall().as_secs()
     }
 
-    /// How many bytes the body decodes to; `None` where the request does not say.
+    /// Returns the decoded length of the body, or `None` if the request does not declare it.
     fn body_length(&self) -> S3Result<Option<u64>> {
         let name =
             if self.authenticated.payload.is_streaming() { "x-amz-decoded-content-length" } else { CONTENT_LENGTH.as_str() };
@@ -244,14 +244,14 @@ impl Call<'_> {
         digits.and_then(|text| text.parse().ok()).map(Some).ok_or_else(|| S3Error::new(&code::MISSING_CONTENT_LENGTH))
     }
 
-    /// Whether [`Self::body_length`] goes by a header, and not by the lack of one.
+    /// Whether [`Self::body_length`] comes from a header, as opposed to being inferred as 0.
     fn is_length_said(&self) -> bool {
         self.authenticated.payload.is_streaming() || self.headers.contains_key(CONTENT_LENGTH)
     }
 
-    /// The body of an object or part.
+    /// Returns the verified body of an object or part.
     fn object_body(&mut self, promised: Promised, default_checksum: Option<ChecksumAlgorithm>) -> S3Result<VerifiedBody<'_>> {
-        // `Content-Length: 0` has to be said, too (AWS).
+        // AWS requires `Content-Length` even for an empty object.
         let is_said = self.is_length_said();
         let length = self.body_length()?.filter(|_| is_said).ok_or_else(|| S3Error::new(&code::MISSING_CONTENT_LENGTH))?;
         let size_max = self.limits().put_bytes_max.min(self.limits().object_bytes_max);
@@ -286,27 +286,26 @@ impl Call<'_> {
         VerifiedBody::new(self.inbound, expectations).computed_by(self.shared.digests.as_ref())
     }
 
-    /// The body of a request that is XML, verified.
+    /// Reads and verifies an XML request body.
     async fn document(&mut self, bytes_max: usize) -> S3Result<Bytes> {
         let promised = Promised::parse(self.headers)?;
         let length = self.body_length()?.ok_or_else(|| S3Error::new(&code::MISSING_CONTENT_LENGTH))?;
         self.read_document(length, promised, bytes_max).await
     }
 
-    /// Reads a body that is parsed as a whole. It counts with all its length as memory of bodies, and not only with what may be on its way, as the
-    /// bytes of objects do.
+    /// Reads a whole body into memory. Its full length counts against the body memory limit, unlike streamed object data.
     async fn read_document(&mut self, length: u64, promised: Promised, bytes_max: usize) -> S3Result<Bytes> {
         if length <= bytes_max as u64 {
             self.permit.hold(length).await.map_err(|refused| self.shared.slow_down(refused))?;
         }
         let is_said = self.is_length_said();
         self.body(length, promised, false, None).read_all(bytes_max).await.map_err(|error| {
-            // By HTTP/2 no header tells a body without a length from none: that shows when bytes come.
+            // In HTTP/2, a body without a length cannot be distinguished from no body until data arrives.
             if !is_said && *error.code() == code::INCOMPLETE_BODY { S3Error::new(&code::MISSING_CONTENT_LENGTH) } else { error }
         })
     }
 
-    /// Adds to an error what AWS says with it.
+    /// Adds the fields that AWS includes with this error code.
     fn explain(&self, error: S3Error) -> S3Error {
         let key = || self.key.as_ref().map(ToString::to_string).unwrap_or_default();
         let resource_type = match (error.delete_marker(), &self.key) {
@@ -321,7 +320,7 @@ impl Call<'_> {
             "NoSuchKey" => error.field("Key", key()),
             "NoSuchVersion" => error.field("Key", key()).field("VersionId", self.query.get("versionId").unwrap_or_default()),
             "NoSuchBucket" | "BucketNotEmpty" => error.field("BucketName", self.bucket_name),
-            // Of a write: a read names the one of its four conditions that failed.
+            // Only writes get here, because a read already names the condition that failed.
             "PreconditionFailed" => {
                 let is_absence = self.headers.contains_key(http::header::IF_NONE_MATCH);
                 error.field("Condition", if is_absence { "If-None-Match" } else { "If-Match" })
@@ -333,13 +332,13 @@ impl Call<'_> {
     }
 }
 
-/// An answer of 405 for a version that is a delete marker and was asked for by its id; of 404 for the current one.
+/// Returns 405 for a delete marker that was requested by version ID, and 404 for one that is the current version.
 fn delete_marker_error(version_id: VersionId, last_modified_ms: u64, was_named: bool) -> S3Error {
     let code = if was_named { &code::METHOD_NOT_ALLOWED } else { &code::NO_SUCH_KEY };
     S3Error::new(code).about_delete_marker(DeleteMarker { version_id, last_modified_ms })
 }
 
-/// The error of a store operation on whose way a body was read.
+/// Converts the error of a store operation that read `body`, recovering the body's own error if that was the cause.
 fn body_or_store_error(body: &mut VerifiedBody<'_>, error: StoreError) -> S3Error {
     match error {
         StoreError::Body(failed) => body.failure(failed),

@@ -1,4 +1,4 @@
-//! What answers say of an object in their headers.
+//! The response headers that describe an object.
 
 use bytes::Bytes;
 use cairn_store::api::{ObjectHead, StorageClass, Versioning, Written};
@@ -11,22 +11,21 @@ use crate::checksum::{headers as checksum_headers, to_text};
 use crate::http::response::{set, set_etag, set_last_modified};
 use crate::text::encoded_word;
 
-/// Sets `x-amz-version-id`, in buckets whose versioning was ever enabled.
+/// Sets `x-amz-version-id` if versioning has ever been enabled on the bucket.
 pub(super) fn set_version(headers: &mut HeaderMap, version_id: VersionId, versioning: Versioning) {
     if versioning != Versioning::Unversioned {
         set(headers, HeaderName::from_static("x-amz-version-id"), version_id.to_string());
     }
 }
 
-/// Sets `x-amz-version-id` in the answer to a write, where versioning gave the version an id: `null` is not one (AWS tells it only of
-/// versions that are there).
+/// Sets `x-amz-version-id` in the response to a write. AWS omits the `null` version ID there.
 pub(super) fn set_new_version(headers: &mut HeaderMap, version_id: VersionId, versioning: Versioning) {
     if version_id != VersionId::Null {
         set_version(headers, version_id, versioning);
     }
 }
 
-/// Sets a checksum's header and its kind.
+/// Sets the checksum and its type.
 pub(super) fn set_checksum(headers: &mut HeaderMap, checksum: Option<&Checksum>) {
     if let Some(checksum) = checksum {
         set(headers, HeaderName::from_static(checksum_headers::header_name(checksum.algorithm())), to_text(checksum));
@@ -34,7 +33,7 @@ pub(super) fn set_checksum(headers: &mut HeaderMap, checksum: Option<&Checksum>)
     }
 }
 
-/// Sets the checksum of one part of an object whose own is a composite one.
+/// Sets the checksum of one part of an object that has a composite checksum.
 pub(super) fn set_checksum_of_part(headers: &mut HeaderMap, checksum: Option<&Checksum>) {
     if checksum.is_some() {
         set_checksum(headers, checksum);
@@ -42,14 +41,14 @@ pub(super) fn set_checksum_of_part(headers: &mut HeaderMap, checksum: Option<&Ch
     }
 }
 
-/// Sets what the answer to a write says.
+/// Sets the headers of a successful write.
 pub(super) fn set_written(headers: &mut HeaderMap, written: &Written) {
     set_etag(headers, written.etag);
     set_new_version(headers, written.version_id, written.versioning);
     set_checksum(headers, written.checksum.as_ref());
 }
 
-/// Sets what a 304 repeats.
+/// Sets the headers that a 304 response also has.
 pub(super) fn set_validators(headers: &mut HeaderMap, head: &ObjectHead) {
     set_etag(headers, head.etag);
     set_last_modified(headers, head.last_modified_ms);
@@ -58,7 +57,7 @@ pub(super) fn set_validators(headers: &mut HeaderMap, head: &ObjectHead) {
     set_optional(headers, EXPIRES, head.metadata.expires.as_ref());
 }
 
-/// Sets everything an object has to say of itself.
+/// Sets all metadata headers of an object.
 pub(super) fn set_object(headers: &mut HeaderMap, head: &ObjectHead) {
     let metadata = &head.metadata;
     set_validators(headers, head);

@@ -1,5 +1,5 @@
-//! Object Lock: what sets and tells it of buckets and versions, and the headers by which a write locks what it makes (AWS, "Locking objects with
-//! Object Lock"). The catalog enforces it (K3).
+//! The Object Lock operations on buckets and versions, and the lock headers of writes (AWS, "Locking objects with Object Lock").
+//! The catalog enforces the locks (K3).
 
 use cairn_store::api::{
     Bucket, ChangeObject, DefaultRetention, GetObject, LegalHold, LockConfiguration, LockRefusal, ObjectHead, ObjectLock,
@@ -53,7 +53,7 @@ pub(super) async fn put_configuration(call: &mut Call<'_>, bucket: &Bucket) -> S
     Ok(response::empty(StatusCode::OK))
 }
 
-/// Reads an `ObjectLockConfiguration`.
+/// Parses an `ObjectLockConfiguration`.
 pub fn parse_lock_configuration(document: &[u8]) -> S3Result<LockConfiguration> {
     let root = reader::parse(document, "ObjectLockConfiguration")?;
     if root.child_text("ObjectLockEnabled") != Some("Enabled") {
@@ -120,7 +120,7 @@ pub(super) async fn put_retention(call: &mut Call<'_>, bucket: &Bucket) -> S3Res
     change(call, bucket, VersionChange::Retention { retention, bypasses_governance }).await
 }
 
-/// Reads a `Retention`; one that is empty takes a retention away.
+/// Parses a `Retention`. An empty document removes the retention.
 pub fn parse_retention(document: &[u8]) -> S3Result<Option<Retention>> {
     let root = reader::parse(document, "Retention")?;
     if root.children.is_empty() {
@@ -150,7 +150,7 @@ pub(super) async fn put_legal_hold(call: &mut Call<'_>, bucket: &Bucket) -> S3Re
     change(call, bucket, VersionChange::LegalHold(is_on)).await
 }
 
-/// Reads a `LegalHold`: whether it is on.
+/// Parses a `LegalHold` and returns whether it is on.
 pub fn parse_legal_hold(document: &[u8]) -> S3Result<bool> {
     match reader::parse(document, "LegalHold")?.child_text("Status") {
         Some("ON") => Ok(true),
@@ -169,13 +169,13 @@ fn status_of(hold: LegalHold) -> Option<&'static str> {
 
 // -- headers --------------------------------------------------------------------------------------------------------------------
 
-/// Whether versions that are retained in governance mode may be removed, or retained for less: whoever asks for it and may not is held to the retention.
+/// Whether the request bypasses governance mode. If the client asks for it without permission, the retention simply applies.
 pub(super) fn bypasses_governance(call: &Call<'_>, bucket: &Bucket) -> bool {
     let is_asked = call.header(BYPASS).is_some_and(|value| value.eq_ignore_ascii_case(b"true"));
     is_asked && call.is_allowed(Action::BypassGovernanceRetention, Some(bucket), None)
 }
 
-/// How a write asks what it makes to be locked.
+/// Parses and authorizes the lock headers of a write.
 pub(super) fn of_write(call: &Call<'_>, bucket: &Bucket) -> S3Result<Option<ObjectLock>> {
     let text = |name: &str| call.header(name).map(|value| String::from_utf8_lossy(value).into_owned());
     let (mode, until, hold) = (text(MODE), text(UNTIL), text(LEGAL_HOLD));
@@ -209,7 +209,7 @@ pub(super) fn of_write(call: &Call<'_>, bucket: &Bucket) -> S3Result<Option<Obje
     Ok((retention.is_some() || hold.is_some()).then_some(ObjectLock { retention, legal_hold }))
 }
 
-/// Tells how a version is locked.
+/// Sets the headers that report a version's lock.
 pub(super) fn set_headers(headers: &mut HeaderMap, lock: Option<ObjectLock>) {
     let Some(ObjectLock { retention, legal_hold }) = lock else { return };
     if let Some(Retention { mode, until }) = retention {

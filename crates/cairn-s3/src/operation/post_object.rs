@@ -1,7 +1,7 @@
-//! `POST` of a form to a bucket: how browsers upload files (AWS, "POST Object").
+//! `PostObject`: browser-based uploads with an HTML form (AWS, "POST Object").
 //!
-//! The form itself is signed, not the request: its policy says what may be uploaded, and everything in the form is held against it before
-//! a byte of the file is stored. The file goes the way of every other body.
+//! The signature covers the form's policy, not the request. Every field is validated against the policy before any of the file is
+//! stored. The file is then streamed and verified like any other body.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -30,14 +30,14 @@ use crate::observe::Notes;
 use crate::text::percent;
 use crate::xml::writer::XmlWriter;
 
-/// Fields that are headers of a `PUT`.
+/// The fields that correspond to standard `PUT` headers.
 const HEADERS: &[&str] =
     &["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "content-md5", "expires"];
 
-/// Fields that vouch for the form and are about nothing else.
+/// The fields that only authenticate the form.
 const SIGNATURE: &[&str] = &["x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature", "x-amz-security-token"];
 
-/// A form's fields; names in lower case.
+/// A form's fields, with lower-case names.
 struct Form(BTreeMap<String, String>);
 
 impl Fields for Form {
@@ -51,8 +51,9 @@ impl Fields for Form {
 }
 
 impl Form {
-    /// Takes the fields, with the file's name where they ask for it: what stands behind the last slash of what was sent (AWS, "HTML form
-    /// fields"). Where none was, they stay as they are. Its copies together may be as long as a form's head.
+    /// Collects the fields and replaces `${filename}` with the last path component of the file's name (AWS, "HTML form fields").
+    ///
+    /// Without a file name, the fields are unchanged. The substitutions together may add at most `head_bytes_max` bytes.
     fn new(head: FormHead, head_bytes_max: usize) -> S3Result<Self> {
         const FILE_NAME: &str = "${filename}";
         let file_name = head.file_name.rsplit(['/', '\\']).next().filter(|name| !name.is_empty());
@@ -68,7 +69,7 @@ impl Form {
                 None => value,
             };
             if fields.insert(name.clone(), value).is_some() {
-                // Which of two was signed, and which counts, nobody should have to guess.
+                // It would be ambiguous which of the two the policy covers.
                 return Err(S3Error::invalid_request(format!("The form has two fields named '{name}'.")));
             }
         }
@@ -89,7 +90,7 @@ impl Form {
         })
     }
 
-    /// The headers that a `PUT` of the same would have.
+    /// Returns the headers of the equivalent `PUT`.
     fn headers(&self) -> S3Result<HeaderMap> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.0 {
@@ -97,10 +98,11 @@ impl Form {
                 "acl" => "x-amz-acl",
                 name if SIGNATURE.contains(&name) => continue,
                 name if HEADERS.contains(&name) || name.starts_with("x-amz-") => name,
-                // What means nothing here, means nothing (AWS); the policy has allowed it.
+                // Like AWS, ignore other fields. The policy must still allow them.
                 _ => continue,
             };
-            let invalid = || S3Error::invalid_argument("field", name, "The field cannot be a header.");
+            let invalid =
+                || S3Error::invalid_argument("field", name, "The form field is not a valid HTTP header name and value.");
             let header = HeaderName::from_bytes(header.as_bytes()).map_err(|_| invalid())?;
             let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
             headers.insert(header, value);
@@ -108,7 +110,7 @@ impl Form {
         Ok(empty_headers::remove(Cow::Owned(headers)).into_owned())
     }
 
-    /// Where the browser is sent afterwards; what is no address means nothing (AWS).
+    /// Returns the URL to redirect to on success. Like AWS, ignores a value that is not a URL.
     fn redirect(&self) -> Option<&str> {
         let target = ["success_action_redirect", "redirect"]
             .into_iter()
@@ -121,7 +123,7 @@ impl Form {
 
 pub(super) async fn run(call: &mut Call<'_>, notes: &mut Notes, about: &OnceLock<Arc<Bucket>>) -> S3Result<S3Response> {
     if call.authenticated.key.is_some() || call.authenticated.payload != PayloadMode::Unsigned {
-        // Whatever was signed beside the form would have to be held against it.
+        // A request signature would have to be verified against the body too.
         return Err(S3Error::not_implemented("A form inside a signed request", &feature::SIGNED_POST));
     }
     let content_type = call.parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -133,7 +135,7 @@ pub(super) async fn run(call: &mut Call<'_>, notes: &mut Notes, about: &OnceLock
     let limits = &shared.config.limits;
     let decoder = FormDecoder::new(&boundary, limits.form_head_bytes_max);
     let head = {
-        // Who sends nothing after a form's beginning needs no key to keep a place: so these are few, and not for long.
+        // A client without credentials could hold a permit by stalling here, so these reads have their own limit and timeout.
         let place = shared.unknown_forms.admit(call.permit.source(), 0).await;
         let _place = place.map_err(|refused| shared.slow_down(refused))?;
         let reading = FormInbound::read_head(call.inbound, decoder, limits.body_idle_timeout);
@@ -142,7 +144,7 @@ pub(super) async fn run(call: &mut Call<'_>, notes: &mut Notes, about: &OnceLock
     let (head, file) = head.map_err(|_| S3Error::new(&code::REQUEST_TIMEOUT))??;
     let mut file = Inbound::from_form(file);
     let outcome = upload(call, notes, about, head, &mut file, form_length).await;
-    // What follows the file is dropped as any body that nobody wants.
+    // Anything after the file is drained like any other unread body.
     *call.inbound = file.out_of_form();
     outcome
 }
@@ -177,7 +179,7 @@ async fn upload(
     }
     let bucket = call.allowed_bucket(Operation::PostObject.action(false)).await?;
     notes.bucket = shared.metrics.buckets.slot(&bucket);
-    // A form without a policy was allowed without one: anybody may write here.
+    // A form without a policy gets here only if the authorizer allows anonymous writes.
     let policy = form.value("policy").map(Policy::parse).transpose()?;
     if let Some(policy) = &policy {
         policy.check(&form, bucket.name.as_str(), now)?;
@@ -194,7 +196,7 @@ async fn upload(
     let most = most.min(limits.put_bytes_max).min(limits.object_bytes_max);
     let others_max = 2 * limits.form_head_bytes_max as u64;
     if form_length.saturating_sub(others_max) > most {
-        // Not after all of it was read.
+        // Reject the upload before reading it.
         return Err(too_large(form_length, most));
     }
     WidenWindows::of_allowed(call.parts);
@@ -224,7 +226,7 @@ async fn upload(
     Ok(answer(&form, &bucket, &key, &written, &location))
 }
 
-/// What the form promises of the file, and which checksum it gets where it promises none. A form has no trailer.
+/// Returns the digests that the form declares, and the checksum algorithm to use if it declares none. Forms have no trailer.
 fn checksum(headers: &HeaderMap) -> S3Result<(Promised, ChecksumAlgorithm)> {
     let promised = Promised::parse(headers)?;
     let wanted = requested(headers)?.map(|(algorithm, _)| algorithm);
@@ -235,7 +237,7 @@ fn checksum(headers: &HeaderMap) -> S3Result<(Promised, ChecksumAlgorithm)> {
     }
 }
 
-/// The object's address.
+/// Returns the object's URL.
 fn location(call: &Call<'_>, key: &ObjectKey) -> String {
     call.absolute_url(&format!("{}/{}", call.parts.uri.path().trim_end_matches('/'), percent::encode(key.as_str(), true)))
 }

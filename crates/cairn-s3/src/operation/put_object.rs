@@ -11,7 +11,7 @@ use crate::error::S3Result;
 use crate::http::condition::write_condition;
 use crate::http::response::{self, S3Response};
 
-/// What AWS computes where a client promises nothing.
+/// The checksum that AWS computes if the client declares none.
 pub(super) const DEFAULT_CHECKSUM: ChecksumAlgorithm = ChecksumAlgorithm::Crc64Nvme;
 
 pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {

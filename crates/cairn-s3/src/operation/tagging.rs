@@ -1,5 +1,5 @@
-//! Tags of objects and buckets: `PutObjectTagging`, `GetBucketTagging` and the like, and the tags that a write brings along in
-//! `x-amz-tagging` (AWS, "Categorizing your objects using tags").
+//! The tagging operations on objects and buckets, and the `x-amz-tagging` header of writes (AWS, "Categorizing your objects using
+//! tags").
 
 use cairn_store::api::{Bucket, BucketConfigChange, BucketTagsRecord, ChangeObject, GetObject, StoreError, Tags, VersionChange};
 use http::StatusCode;
@@ -12,23 +12,23 @@ use crate::http::response::{self, S3Response};
 use crate::xml::reader;
 use crate::xml::writer::XmlWriter;
 
-/// The most tags of an object (AWS).
+/// AWS's limit on the number of tags per object.
 pub const OBJECT_TAGS_MAX: usize = 10;
-/// The most tags of a bucket (AWS).
+/// AWS's limit on the number of tags per bucket.
 pub const BUCKET_TAGS_MAX: usize = 50;
-/// The longest name of a tag, characters (AWS).
+/// AWS's limit on the length of a tag key.
 pub const TAG_KEY_CHARACTERS_MAX: usize = 128;
-/// The longest value of a tag, characters (AWS).
+/// AWS's limit on the length of a tag value.
 pub const TAG_VALUE_CHARACTERS_MAX: usize = 256;
 
-/// What tags are on: AWS words some of its errors after that.
+/// The kind of resource being tagged. AWS's limits and messages depend on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TagsOf {
     /// An object.
     Object,
-    /// A bucket.
+    /// An existing bucket.
     Bucket,
-    /// A bucket that is being made.
+    /// A bucket in `CreateBucket`.
     NewBucket,
 }
 
@@ -62,7 +62,7 @@ async fn tag_object(call: &Call<'_>, bucket: &Bucket, tags: Tags, status: Status
     Ok(answer)
 }
 
-/// A delete marker has no tags and no locks, whether it was named or is the current version (AWS).
+/// Converts a store error. A delete marker has no tags or locks, so AWS returns 405 even if it is the current version.
 pub(super) fn about_version(error: StoreError) -> S3Error {
     match error {
         StoreError::IsDeleteMarker { version_id, last_modified_ms } => delete_marker_error(version_id, last_modified_ms, true),
@@ -70,7 +70,7 @@ pub(super) fn about_version(error: StoreError) -> S3Error {
     }
 }
 
-/// The tags that a write brings along. Who may write and not tag is refused.
+/// Parses the `x-amz-tagging` header of a write. Setting tags also requires permission to tag.
 pub(super) fn of_write(call: &Call<'_>, bucket: &Bucket) -> S3Result<Tags> {
     let Some(value) = call.header("x-amz-tagging") else { return Ok(Tags::new()) };
     let tags = parse_tagging_header(value)?;
@@ -80,7 +80,7 @@ pub(super) fn of_write(call: &Call<'_>, bucket: &Bucket) -> S3Result<Tags> {
     Ok(tags)
 }
 
-/// Whether a copy brings its own tags, or keeps its source's. With `COPY`, `x-amz-tagging` means nothing (AWS).
+/// Whether a copy replaces the source's tags. With `COPY`, AWS ignores `x-amz-tagging`.
 pub(super) fn copy_replaces(call: &Call<'_>) -> S3Result<bool> {
     match call.header("x-amz-tagging-directive") {
         None | Some(b"COPY") => Ok(false),
@@ -120,7 +120,7 @@ pub(super) async fn delete_bucket(call: &Call<'_>, bucket: &Bucket) -> S3Result<
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
-// -- what is written and read ---------------------------------------------------------------------------------------------------
+// -- parsing and serialization ----------------------------------------------------------------------------------------------
 
 fn document_of(tags: &Tags) -> XmlWriter {
     let mut writer = XmlWriter::new(128 + tags.len() * 96);
@@ -137,14 +137,14 @@ fn document_of(tags: &Tags) -> XmlWriter {
     writer
 }
 
-/// Reads a `Tagging`.
+/// Parses a `Tagging` document.
 pub fn parse_tagging(document: &[u8], of: TagsOf) -> S3Result<Tags> {
     let root = reader::parse(document, "Tagging")?;
-    // Without a set, AWS takes it for an empty one.
+    // AWS treats a missing `TagSet` as empty.
     root.child("TagSet").map_or_else(|| Ok(Tags::new()), |set| parse_tag_set(set, of))
 }
 
-/// Reads the tags in an element.
+/// Parses the `Tag` children of an element.
 pub(super) fn parse_tag_set(set: &reader::Element, of: TagsOf) -> S3Result<Tags> {
     let tag = |tag: &reader::Element| -> S3Result<(String, String)> {
         let text = |name: &str| tag.child_text(name).map(str::to_owned).ok_or_else(reader::malformed);
@@ -153,7 +153,7 @@ pub(super) fn parse_tag_set(set: &reader::Element, of: TagsOf) -> S3Result<Tags>
     checked(set.children_named("Tag").map(tag).collect::<S3Result<_>>()?, of)
 }
 
-/// Reads `x-amz-tagging`: names and values as in the query of a URL.
+/// Parses `x-amz-tagging`, which is encoded like a URL query.
 pub fn parse_tagging_header(value: &[u8]) -> S3Result<Tags> {
     let invalid = || {
         S3Error::invalid_argument(
@@ -163,7 +163,7 @@ pub fn parse_tagging_header(value: &[u8]) -> S3Result<Tags> {
         )
     };
     let text = std::str::from_utf8(value).map_err(|_| invalid())?;
-    // In what is encoded, one `=` stands between name and value, and no other.
+    // A `=` inside a key or value must be encoded.
     if text.split('&').any(|pair| pair.matches('=').count() > 1) {
         return Err(invalid());
     }
@@ -184,7 +184,7 @@ fn duplicate(tags: &Tags) -> Option<&str> {
     })
 }
 
-/// Tags in the order of their names, if they can be tags.
+/// Validates the tags and sorts them by key.
 fn checked(mut tags: Tags, of: TagsOf) -> S3Result<Tags> {
     let (count_max, too_many, reserved) = match of {
         TagsOf::Object => (OBJECT_TAGS_MAX, "Object tags cannot be greater than 10", "Your TagKey cannot be prefixed with aws:"),
@@ -223,7 +223,8 @@ fn checked(mut tags: Tags, of: TagsOf) -> S3Result<Tags> {
     Ok(tags)
 }
 
-/// Letters and numbers of any language, spaces, and `+ - = . _ : / @` (AWS, "Object key-value tag restrictions").
+/// Checks the length and the characters: Unicode letters and digits, spaces, and `+ - = . _ : / @` (AWS, "Object key-value tag
+/// restrictions").
 fn can_stand_in_a_tag(text: &str, characters_max: usize) -> bool {
     let is_allowed = |character: char| {
         character.is_alphanumeric()

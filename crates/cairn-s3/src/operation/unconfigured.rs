@@ -1,5 +1,7 @@
-//! Configuration that no bucket here has. Clients ask for it by default (`terraform`, `mc`, backup tools), and AWS has an answer for
-//! buckets on which nothing was configured; where that answer is the truth here as well, it is given. Setting any of it to something else is `NotImplemented`.
+//! Default responses for bucket configurations that Cairn does not store.
+//!
+//! Terraform, `mc` and backup tools read these configurations by default. Where AWS's response for an unconfigured bucket is also
+//! true for Cairn, they get that response. Setting a configuration to anything but its default returns `NotImplemented`.
 
 use cairn_store::api::{Bucket, GetObject, StoreError};
 use http::StatusCode;
@@ -11,46 +13,46 @@ use crate::http::response::{self, S3Response};
 use crate::xml::reader;
 use crate::xml::writer::XmlWriter;
 
-/// What was asked for.
+/// The response to a request about a configuration that Cairn does not store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unconfigured {
-    /// Something that is not there.
+    /// A read fails with this "not found" code.
     Absent(&'static Code),
-    /// Something to be removed that is not there: done.
+    /// A delete succeeds, because there is nothing to delete.
     AlreadyRemoved,
-    /// `GetBucketAcl`, `GetObjectAcl`: the owner has full control, and access lists are disabled.
+    /// `GetBucketAcl`, `GetObjectAcl`: the owner has full control, and ACLs are disabled.
     Acl,
-    /// `GetBucketAbac`: tags give nobody a right.
+    /// `GetBucketAbac`: disabled.
     Abac,
-    /// `GetBucketRequestPayment`: nobody else pays.
+    /// `GetBucketRequestPayment`: the owner pays.
     RequestPayment,
-    /// A configuration that is empty; the element's name.
+    /// A read returns an empty document with this root element.
     Empty(&'static str),
-    /// Configurations with names, of which there are none; the element's name for the list of them.
+    /// A read of configurations with IDs returns an empty list with this root element.
     NoneNamed(&'static str),
-    /// One of them is to be removed.
+    /// A delete of a configuration with an ID fails with `NoSuchConfiguration`.
     NotNamed,
-    /// A configuration to be set to what always holds here: done. To anything else: not implemented.
+    /// A write succeeds only if it sets the default.
     Settle(Settled),
 }
 
-/// What always holds, and may be asked for.
+/// A configuration that may be set only to its default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Settled {
-    /// `PutBucketAcl`, `PutObjectAcl`: the owner has full control, and nobody else anything.
+    /// `PutBucketAcl`, `PutObjectAcl`: only the owner has access.
     Acl,
-    /// `PutBucketAbac`: tags give nobody a right.
+    /// `PutBucketAbac`: disabled.
     Abac,
-    /// `PutBucketLogging`: requests are not logged into buckets.
+    /// `PutBucketLogging`: no target bucket.
     Logging,
-    /// `PutBucketNotificationConfiguration`: nobody is told of anything.
+    /// `PutBucketNotificationConfiguration`: no destinations.
     Notification,
     /// `PutBucketRequestPayment`: the owner pays.
     RequestPayment,
 }
 
 impl Unconfigured {
-    /// Whether it wants to change something.
+    /// Whether the request is a write or a delete.
     #[must_use]
     pub fn is_change(self) -> bool {
         matches!(self, Self::AlreadyRemoved | Self::NotNamed | Self::Settle(_))
@@ -59,7 +61,7 @@ impl Unconfigured {
 
 pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket, what: Unconfigured) -> S3Result<S3Response> {
     let version = match &call.key {
-        // What is said of an object is said of one that exists.
+        // An object subresource requires the object to exist.
         Some(key) => {
             let version_id = call.version_id()?;
             let request = GetObject { bucket: bucket.id, key: key.clone(), version_id, part_number: None };
@@ -124,7 +126,7 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket, what: Unconfigured
     Ok(answer)
 }
 
-/// Answers success only where what is asked for is what holds already.
+/// Succeeds only if the request sets the configuration to its default.
 async fn settle(call: &mut Call<'_>, bucket: &Bucket, what: Settled) -> S3Result<S3Response> {
     let (operation, feature, root_name) = match what {
         Settled::Acl => return settle_acl(call, bucket).await,
@@ -147,8 +149,7 @@ async fn settle(call: &mut Call<'_>, bucket: &Bucket, what: Settled) -> S3Result
     if is_default { Ok(response::empty(StatusCode::OK)) } else { Err(S3Error::not_implemented(operation, feature)) }
 }
 
-/// `PutBucketAcl`, `PutObjectAcl`: a canned list that gives nobody else anything, or the same as a document. (Headers that say anything
-/// else were refused before.)
+/// Accepts a canned ACL or a document that grants access only to the owner. Headers with other grants have already been rejected.
 async fn settle_acl(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let is_canned = call.header("x-amz-acl").is_some();
     let document = call.document(call.limits().xml_bytes_max).await?;
@@ -162,7 +163,7 @@ async fn settle_acl(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response
             let list = root.child("AccessControlList").filter(|_| root.child("Owner").is_some()).ok_or_else(malformed)?;
             let owner = bucket.owner.to_string();
             if list.child("Grant").is_none() {
-                // The owner would have no right either.
+                // An empty list would take away the owner's access too.
                 return Err(S3Error::new(&code::ACCESS_CONTROL_LIST_NOT_SUPPORTED));
             }
             for grant in list.children_named("Grant") {

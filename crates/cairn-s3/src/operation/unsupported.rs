@@ -1,4 +1,5 @@
-//! Headers that change what an operation means and that Cairn does not act upon: refused, never ignored.
+//! Rejects headers that would change an operation's meaning and that Cairn does not support. Also reads headers from presigned
+//! URLs.
 
 use cairn_store::api::StorageClass;
 use http::request::Parts;
@@ -53,13 +54,13 @@ fn check_value(name: &str, value: &[u8], operation: Operation) -> S3Result<()> {
     Err(error)
 }
 
-/// The storage class that a write names, after [`refuse`].
+/// Returns the storage class of a write that has passed [`refuse`].
 pub(super) fn storage_class(headers: &HeaderMap) -> StorageClass {
     let named = headers.get("x-amz-storage-class").and_then(|value| value.to_str().ok());
     StorageClass::ALL.into_iter().find(|class| Some(class.name()) == named).unwrap_or_default()
 }
 
-/// The error of a request to give anybody else anything.
+/// Returns the error for a request that grants access to anyone but the owner.
 pub(super) fn no_access_lists(operation: Operation) -> S3Error {
     S3Error::new(match operation {
         Operation::CreateBucket => &code::INVALID_BUCKET_ACL_WITH_OBJECT_OWNERSHIP,
@@ -67,7 +68,7 @@ pub(super) fn no_access_lists(operation: Operation) -> S3Error {
     })
 }
 
-/// Refuses a request with a header that would have to be acted upon.
+/// Rejects a request with an unsupported header or header value.
 pub(super) fn refuse(headers: &HeaderMap, operation: Operation) -> S3Result<()> {
     for (name, value) in headers {
         let name = name.as_str();
@@ -96,11 +97,12 @@ pub(super) fn refuse(headers: &HeaderMap, operation: Operation) -> S3Result<()> 
     Ok(())
 }
 
-/// The parameters of a presigned URL that are headers in disguise: clients that presign put `x-amz-*` headers into the query, and AWS reads
-/// them there. They are signed with the rest of the query. `None` where there are none.
+/// Returns the request's headers plus those in a presigned URL's query, or `None` if the query has none.
 ///
-/// Digests are left out, as AWS leaves them out: a URL is signed before there is a body, and by default the AWS SDK for JavaScript puts the
-/// CRC32 of nothing there (aws-sdk-js-v3, issue 6994), which no upload could meet. Who wants a digest to bind signs it as a header.
+/// SDKs move `x-amz-*` headers into the query when they presign, and AWS reads them there. The signature covers them.
+///
+/// Like AWS, this ignores digests in the query. A URL is signed before the body exists, and by default the JavaScript SDK adds
+/// the CRC32 of an empty body (aws-sdk-js-v3, issue 6994). To enforce a digest, a client signs it as a header.
 pub(super) fn hoisted_headers(parts: &Parts, query: &Query<'_>) -> S3Result<Option<HeaderMap>> {
     const SIGNATURE: &[&str] = &[
         "x-amz-algorithm",
@@ -119,9 +121,9 @@ pub(super) fn hoisted_headers(parts: &Parts, query: &Query<'_>) -> S3Result<Opti
     let mut merged: Option<HeaderMap> = None;
     for (name, value) in query.iter() {
         let lower = name.to_ascii_lowercase();
-        // Version 2 signs these two from the query as well.
+        // Signature Version 2 also signs these two from the query.
         let is_v2_header = is_v2 && matches!(name, "content-md5" | "content-type");
-        // Version 4 signs all of the query; AWS heeds conditions there.
+        // Signature Version 4 signs the whole query, and AWS evaluates preconditions in it.
         let is_condition = !is_v2 && matches!(lower.as_str(), "if-match" | "if-none-match");
         if (!lower.starts_with("x-amz-") && !is_v2_header && !is_condition)
             || SIGNATURE.contains(&lower.as_str())
@@ -129,7 +131,8 @@ pub(super) fn hoisted_headers(parts: &Parts, query: &Query<'_>) -> S3Result<Opti
         {
             continue;
         }
-        let invalid = || S3Error::invalid_argument("query", name, "This parameter cannot be read as a header.");
+        let invalid =
+            || S3Error::invalid_argument("query", name, "The query parameter is not a valid HTTP header name and value.");
         let name = HeaderName::from_bytes(lower.as_bytes()).map_err(|_| invalid())?;
         let value = HeaderValue::from_str(value).map_err(|_| invalid())?;
         let headers = merged.get_or_insert_with(|| parts.headers.clone());
@@ -140,7 +143,7 @@ pub(super) fn hoisted_headers(parts: &Parts, query: &Query<'_>) -> S3Result<Opti
     Ok(merged)
 }
 
-/// Whether a header promises something of the body's bytes.
+/// Whether a header declares a checksum of the body.
 pub(super) fn is_digest(name: &str) -> bool {
     name == "x-amz-sdk-checksum-algorithm"
         || name.strip_prefix("x-amz-checksum-").is_some_and(|of| !matches!(of, "algorithm" | "mode" | "type"))

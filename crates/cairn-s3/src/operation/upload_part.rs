@@ -29,7 +29,7 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
         return Err(mismatch(algorithm, "null"));
     }
     let shared = call.shared;
-    // An upload that was begun without an algorithm makes an object with AWS's default, whatever its parts are sent with.
+    // An upload created without an algorithm stores AWS's default checksum, whatever checksum the part is sent with.
     let mut body =
         call.object_body(promised, Some(wanted.unwrap_or(DEFAULT_CHECKSUM)))?.keeping(wanted.unwrap_or(DEFAULT_CHECKSUM));
     let outcome = shared.store.upload_part(UploadPart { upload: upload_name, part_number }, &mut body).await;

@@ -1,5 +1,5 @@
-//! `UploadPartCopy`: a part that refers to a range of another object. The range is read once for its digests, and not written again; all of
-//! an object whose digests are known is not even read.
+//! `UploadPartCopy`. The part references a range of another object, which is read once to compute its digests and is not written
+//! again. A whole object with known digests is not read at all.
 
 use std::ops::Range;
 
@@ -44,7 +44,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     }
 }
 
-/// `bytes=FIRST-LAST`, both given; nothing is ignored here.
+/// Parses `bytes=FIRST-LAST`. Unlike with `Range`, any other value is an error.
 fn parse_range(value: &[u8]) -> S3Result<(u64, u64)> {
     match RangeRequest::parse(value) {
         Some(RangeRequest::From(first, Some(last))) => Ok((first, last)),
@@ -61,7 +61,7 @@ fn resolve(requested: Option<(u64, u64)>, length: u64) -> S3Result<Range<u64>> {
     match requested {
         None => Ok(0..length),
         Some((first, last)) if last < length => Ok(first..last + 1),
-        // AWS tells a range that ends behind the source from one that begins there.
+        // AWS distinguishes a range that ends past the source from one that starts past it.
         Some((first, last)) if first < length => Err(S3Error::invalid_argument(
             "x-amz-copy-source-range",
             format!("bytes={first}-{last}"),

@@ -27,7 +27,7 @@ fn put(out: &mut [u8], at: usize, digits: usize, value: impl Into<i16>) {
     }
 }
 
-/// RFC 9110's preferred form, `Sun, 06 Nov 1994 08:49:37 GMT`, always 29 bytes.
+/// Formats Unix seconds as an HTTP date: `Sun, 06 Nov 1994 08:49:37 GMT`.
 #[must_use]
 pub fn http(seconds: u64) -> [u8; 29] {
     const WEEKDAYS: [&[u8; 3]; 7] = [b"Sun", b"Mon", b"Tue", b"Wed", b"Thu", b"Fri", b"Sat"];
@@ -45,7 +45,7 @@ pub fn http(seconds: u64) -> [u8; 29] {
     out
 }
 
-/// `2013-05-24T00:00:00.000Z`, always 24 bytes.
+/// Formats Unix milliseconds as `2013-05-24T00:00:00.000Z`.
 #[must_use]
 pub fn iso8601(milliseconds: u64) -> [u8; 24] {
     let civil = to_civil(milliseconds / 1000);
@@ -60,14 +60,14 @@ pub fn iso8601(milliseconds: u64) -> [u8; 24] {
     out
 }
 
-/// A moment as S3 shows it of objects and buckets: in whole seconds, written with milliseconds that are none. So a listing says what
-/// `Last-Modified` says, which tools hold against each other (`aws s3 sync --exact-timestamps`).
+/// Like [`iso8601`], truncated to whole seconds. Listings must agree with `Last-Modified`, because tools compare the two (`aws s3
+/// sync --exact-timestamps`).
 #[must_use]
 pub fn iso8601_whole_seconds(milliseconds: u64) -> [u8; 24] {
     iso8601(milliseconds - milliseconds % 1000)
 }
 
-/// `20130524T000000Z`, always 16 bytes; its first 8 are the date of a SigV4 scope.
+/// Formats Unix seconds as `20130524T000000Z`. The first 8 bytes are the date of a credential scope.
 #[must_use]
 pub fn compact(seconds: u64) -> [u8; 16] {
     let civil = to_civil(seconds);
@@ -81,7 +81,7 @@ pub fn compact(seconds: u64) -> [u8; 16] {
     out
 }
 
-/// Seconds since 1970 behind [`compact`]'s form; `None` for anything else.
+/// Parses the format of [`compact`] into Unix seconds.
 #[must_use]
 pub fn parse_compact(text: &[u8]) -> Option<u64> {
     let text: &[u8; 16] = text.try_into().ok()?;
@@ -94,7 +94,7 @@ pub fn parse_compact(text: &[u8]) -> Option<u64> {
     civil.duration_since(EPOCH).as_secs().try_into().ok()
 }
 
-/// Milliseconds since 1970 behind [`iso8601`]'s form, with any fraction of a second or none, in UTC or with an offset (RFC 3339); `None` for anything else.
+/// Parses an RFC 3339 timestamp into Unix milliseconds. The fraction is optional, and the zone is `Z` or an offset.
 #[must_use]
 pub fn parse_iso8601(text: &str) -> Option<u64> {
     let (local, offset_minutes) = if let Some(local) = text.strip_suffix('Z') {
@@ -122,18 +122,18 @@ pub fn parse_iso8601(text: &str) -> Option<u64> {
     let compact: String = whole.chars().filter(|character| !matches!(character, '-' | ':')).chain(['Z']).collect();
     let seconds = parse_compact(compact.as_bytes())?.checked_add_signed(-offset_minutes * 60)?;
     let thousandths = fraction.bytes().chain(*b"00").take(3).fold(0, |value, digit| value * 10 + u64::from(digit - b'0'));
-    // An offset can lead into a year that cannot be written: it would be answered as the year 0.
+    // An offset can push the time past the year 9999, which could not be formatted again.
     (seconds <= SECONDS_MAX).then_some(seconds * 1000 + thousandths)
 }
 
-/// Seconds since 1970 behind any of RFC 9110's three forms; `None` for anything else or dates before 1970.
+/// Parses any of the three HTTP date formats into Unix seconds. Returns `None` for dates before 1970.
 #[must_use]
 pub fn parse_http(text: &str) -> Option<u64> {
     httpdate::parse_http_date(text).ok()?.duration_since(std::time::UNIX_EPOCH).ok().map(|since| since.as_secs())
 }
 
-/// As [`parse_http`], and with the zone written as mail does it (RFC 5322, section 3.3), which is how botocore writes the `Date` that it
-/// signs. Only for UTC.
+/// Like [`parse_http`], but also accepts UTC written as in RFC 5322, section 3.3. botocore writes the `Date` that it signs that
+/// way.
 #[must_use]
 pub fn parse_mail(text: &str) -> Option<u64> {
     let zone = ["-0000", "+0000", "UTC"].into_iter().find_map(|zone| text.strip_suffix(zone));

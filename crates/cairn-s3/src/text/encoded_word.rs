@@ -1,12 +1,12 @@
-//! User metadata that a header cannot show as it is: "encoded words" (RFC 2047), as AWS answers with them ("Working with object metadata":
-//! "If the metadata contains unprintable characters, it is returned as RFC 2047 encoded").
+//! Encodes user metadata as RFC 2047 encoded words, as AWS does ("Working with object metadata": "If the metadata contains
+//! unprintable characters, it is returned as RFC 2047 encoded").
 
 use bytes::Bytes;
 
 use super::{base64, hexadecimal, latin1};
 
-/// A value of user metadata as it is answered: as it is where that is printable ASCII, else as one encoded word of its UTF-8. What came as an
-/// encoded word is shown by the same rule: one that holds printable ASCII only is shown as that text.
+/// Returns the response header value for stored user metadata: the text itself if it is printable ASCII, and otherwise one UTF-8
+/// encoded word. A value that was uploaded as an encoded word is decoded first.
 #[must_use]
 pub fn show(value: &Bytes) -> Bytes {
     let decoded = decode(value);
@@ -22,7 +22,7 @@ fn is_printable(text: &[u8]) -> bool {
     text.iter().all(|byte| matches!(byte, 0x20..=0x7e | b'\t'))
 }
 
-/// Quoted where most characters need no quoting, else in Base64 (observed of AWS, which follows Java's mail library here).
+/// Uses Q encoding if most characters are plain ASCII, and Base64 otherwise. AWS was observed to do this, like JavaMail.
 fn encode(text: &str) -> String {
     let is_plain = |character: &char| matches!(character, ' '..='~' | '\t' | '\r' | '\n');
     let plain = text.chars().filter(is_plain).count();
@@ -45,7 +45,7 @@ fn encode(text: &str) -> String {
     out
 }
 
-/// The bytes of a value that is one encoded word in UTF-8, and nothing beside it.
+/// Decodes a value that consists of exactly one UTF-8 encoded word.
 fn decode(value: &[u8]) -> Option<Vec<u8>> {
     let word = value.strip_prefix(b"=?")?.strip_suffix(b"?=")?;
     let mut parts = word.splitn(3, |byte| *byte == b'?');
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn what_a_header_can_show_is_shown_as_it_is() {
         let shown = |value: &str| String::from_utf8(show(&Bytes::copy_from_slice(value.as_bytes())).to_vec()).unwrap();
-        // The expected values of the words are those that AWS was seen to answer.
+        // The expected encoded words were observed from AWS.
         for (value, expected) in [
             ("plain =_? text", "plain =_? text"),
             ("=?UTF-8?B?YWJj?=", "abc"),
@@ -88,7 +88,7 @@ mod tests {
             ("test_—_file%E2%80%94_é_2?.pdf", "=?UTF-8?Q?test=5F=E2=80=94=5Ffile%E2%80%94=5F=C3=A9=5F2=3F.pdf?="),
             ("=?UTF-8?B?AAECAw==?=", "=?UTF-8?B?AAECAw==?="),
             ("\u{fffd}\u{fffd}", "=?UTF-8?B?77+977+9?="),
-            // What is no whole word of UTF-8 is a text like any other.
+            // Anything but one complete UTF-8 encoded word is plain text.
             ("=?UTF-8?B?=GGG?=", "=?UTF-8?B?=GGG?="),
             ("=?UTF-8?X?abc?=", "=?UTF-8?X?abc?="),
             ("=?ISO-8859-1?Q?abc?=", "=?ISO-8859-1?Q?abc?="),

@@ -1,5 +1,4 @@
-//! Small text codecs: hexadecimal, Base64, percent-encoding and dates. They allocate only what they return, and never panic on any
-//! input.
+//! Text encodings with S3's rules, built on libraries where one exists. None of these functions panics on any input.
 
 pub mod base64;
 pub mod date;

@@ -1,5 +1,5 @@
-//! Percent-encoding as S3 and SigV4 use it: `A-Z a-z 0-9 - . _ ~` stand for themselves, everything else is `%XX` in upper case, and `/`
-//! stands for itself in paths (AWS, "Create a signed request", `UriEncode`).
+//! Percent-encoding for S3 and Signature Version 4 (AWS, "Create a signed request", `UriEncode`). Every byte except `A-Z a-z 0-9
+//! - . _ ~` becomes upper-case `%XX`, and paths also keep `/`.
 
 use std::borrow::Cow;
 

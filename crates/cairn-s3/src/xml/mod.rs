@@ -1,4 +1,4 @@
-//! XML: the only place in Cairn that knows it.
+//! Reads and writes S3's XML documents.
 
 pub mod reader;
 pub mod writer;

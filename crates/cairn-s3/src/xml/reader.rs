@@ -1,71 +1,72 @@
-//! Reads the XML that clients send: small documents, strictly bounded. No document types, no entities but XML's own five and characters by
-//! number, so that nothing expands and nothing is fetched.
+//! Parses XML request bodies, with strict limits. DTDs are rejected, and only the five predefined entities and character
+//! references are resolved, so nothing is expanded or fetched.
 
 use quick_xml::Reader;
 use quick_xml::events::{BytesRef, BytesStart, Event};
 
 use crate::error::{S3Error, code};
 
-/// The deepest element of any S3 request lies at 6.
+/// The nesting limit. The deepest S3 request has 6 levels.
 pub const DEPTH_MAX: usize = 8;
-/// S3's requests need no attributes beside namespaces.
+/// The attribute limit per element. S3 requests need only namespace attributes.
 pub const ATTRIBUTES_MAX: usize = 8;
-/// 10,000 parts with a number, an entity tag and up to 6 checksums.
+/// The element limit. It fits 10,000 parts, each with a number, an ETag and up to 6 checksums.
 pub const ELEMENTS_MAX: usize = 90_000;
 
-/// An element. Namespaces and attributes are dropped: clients send S3's namespace, another one, or none.
+/// An XML element. Namespaces and attributes are dropped, because clients send S3's namespace, another one, or none.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Element {
-    /// Its name without a prefix.
+    /// The local name.
     pub name: String,
-    /// Its own text, every character of it; nothing where there are elements in it.
+    /// The exact text content. Empty if the element has children.
     pub text: String,
-    /// The elements in it, in order.
+    /// The child elements, in document order.
     pub children: Vec<Element>,
 }
 
 impl Element {
-    /// The first child of a name.
+    /// Returns the first child with this name.
     #[must_use]
     pub fn child(&self, name: &str) -> Option<&Element> {
         self.children.iter().find(|child| child.name == name)
     }
 
-    /// Its text without line ends and tabs around it, which people put there: for words and numbers. Not for keys, which may begin and end with
-    /// anything: without its last character, `Icon\r` is another object.
+    /// Returns the text without surrounding newlines and tabs, for keywords and numbers in indented documents.
+    ///
+    /// Never use this for object keys: `Icon\r` and `Icon` are different objects.
     #[must_use]
     pub fn word(&self) -> &str {
         let trimmed = self.text.trim_matches(|character| matches!(character, '\n' | '\r' | '\t'));
         if trimmed.trim().is_empty() && trimmed.len() != self.text.len() { "" } else { trimmed }
     }
 
-    /// The [`Element::word`] of the first child of a name.
+    /// Returns the [`Element::word`] of the first child with this name.
     #[must_use]
     pub fn child_text(&self, name: &str) -> Option<&str> {
         self.child(name).map(Element::word)
     }
 
-    /// All children of a name.
+    /// Returns all children with this name.
     pub fn children_named(&self, name: &str) -> impl Iterator<Item = &Element> {
         self.children.iter().filter(move |child| child.name == name)
     }
 }
 
-/// `MalformedXML`.
+/// Returns the `MalformedXML` error.
 #[must_use]
 pub fn malformed() -> S3Error {
     S3Error::new(&code::MALFORMED_XML)
 }
 
-/// Reads a document whose root has this name.
+/// Parses a document whose root element is `root`.
 pub fn parse(document: &[u8], root: &str) -> Result<Element, S3Error> {
     let element = parse_any(document).ok_or_else(malformed)?;
     if element.name == root { Ok(element) } else { Err(malformed()) }
 }
 
-/// Reads a document; `None` for whatever is wrong with it.
+/// Parses a document. Returns `None` if it is invalid or exceeds a limit.
 fn parse_any(document: &[u8]) -> Option<Element> {
-    // quick-xml reads bytes; that they are UTF-8 is for us to say.
+    // quick-xml does not validate UTF-8.
     let document = std::str::from_utf8(document).ok()?;
     let document = document.strip_prefix('\u{feff}').unwrap_or(document);
     let mut reader = Reader::from_str(document);
@@ -118,7 +119,7 @@ fn begin(start: &BytesStart<'_>) -> Option<Element> {
 }
 
 fn end(mut element: Element, open: &mut [Element], root: &mut Option<Element>) {
-    // What lies between elements is nobody's.
+    // Text between child elements is ignored.
     if !element.children.is_empty() {
         element.text = String::new();
     }

@@ -1,17 +1,17 @@
-//! Writes answers. Nothing gets between a text and its escaping: elements can only be written through here.
+//! Writes XML responses. All elements go through this writer, so text is always escaped.
 
 use std::fmt::Display;
 use std::io::Write as _;
 
 use bytes::Bytes;
 
-/// S3's namespace.
+/// The S3 XML namespace.
 pub const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
-/// What [`XmlWriter::excerpt`] writes of a text at most, escapes included.
+/// The most that [`XmlWriter::excerpt`] writes, after escaping.
 const EXCERPT_BYTES_MAX: usize = 8 << 10;
 
-/// What is written for a byte that cannot stand for itself; empty where that is its number.
+/// Returns the escape sequence for a byte, or `None` if it needs none. An empty sequence means a numeric character reference.
 #[inline]
 fn escape_of(byte: u8) -> Option<&'static [u8]> {
     Some(match byte {
@@ -19,21 +19,21 @@ fn escape_of(byte: u8) -> Option<&'static [u8]> {
         b'<' => b"&lt;",
         b'>' => b"&gt;",
         b'"' => b"&quot;",
-        // Readers turn a plain one into a line feed. The other controls are not XML at all; AWS writes them so, and clients that have
-        // such keys ask for `encoding-type=url`.
+        // Parsers normalize a literal CR to LF. The other control characters are not valid XML. AWS writes them as references
+        // anyway, and clients with such keys use `encoding-type=url`.
         b'\r' => b"&#13;",
         0..=8 | 11 | 12 | 14..=31 => &[],
         _ => return None,
     })
 }
 
-/// An XML document in the making.
+/// Builds an XML document.
 pub struct XmlWriter {
     out: Vec<u8>,
 }
 
 impl XmlWriter {
-    /// A document with a declaration, and room for so many bytes.
+    /// Starts a document with an XML declaration and reserves `capacity` bytes.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
         let mut out = Vec::with_capacity(capacity + 64);
@@ -41,7 +41,7 @@ impl XmlWriter {
         Self { out }
     }
 
-    /// Begins the root element, in S3's namespace.
+    /// Opens the root element in the S3 namespace.
     pub fn open_root(&mut self, name: &str) {
         self.out.push(b'<');
         self.out.extend_from_slice(name.as_bytes());
@@ -50,28 +50,28 @@ impl XmlWriter {
         self.out.extend_from_slice(b"\">");
     }
 
-    /// Begins an element.
+    /// Opens an element.
     pub fn open(&mut self, name: &str) {
         self.out.push(b'<');
         self.out.extend_from_slice(name.as_bytes());
         self.out.push(b'>');
     }
 
-    /// Ends an element.
+    /// Closes an element.
     pub fn close(&mut self, name: &str) {
         self.out.extend_from_slice(b"</");
         self.out.extend_from_slice(name.as_bytes());
         self.out.push(b'>');
     }
 
-    /// An element with a text.
+    /// Writes an element with escaped text.
     pub fn text(&mut self, name: &str, text: &str) {
         self.open(name);
         self.escaped(text.as_bytes());
         self.close(name);
     }
 
-    /// An element with a text that may repeat whatever a client has sent: one that takes more room than any key is cut, and ends in `…`.
+    /// Writes an element that may echo client input. Text longer than any key is truncated and ends in `…`.
     pub fn excerpt(&mut self, name: &str, text: &str) {
         let mut written_bytes = 0;
         let beyond = text.char_indices().find(|(_, character)| {
@@ -85,41 +85,41 @@ impl XmlWriter {
         }
     }
 
-    /// The text of the element that is open.
+    /// Writes escaped text into the open element.
     pub fn content(&mut self, text: &str) {
         self.escaped(text.as_bytes());
     }
 
-    /// An element with a text of bytes that are UTF-8.
+    /// Writes an element with escaped text, given as UTF-8 bytes.
     pub fn bytes(&mut self, name: &str, text: &[u8]) {
         self.open(name);
         self.escaped(text);
         self.close(name);
     }
 
-    /// An element with a value whose text needs no escaping: numbers, booleans, ids.
+    /// Writes an element whose value needs no escaping, such as a number, a boolean or an ID.
     pub fn value(&mut self, name: &str, value: impl Display) {
         self.open(name);
-        // Writing to memory does not fail.
+        // Writing to a `Vec` cannot fail.
         let _ = write!(self.out, "{value}");
         self.close(name);
     }
 
-    /// An element with an entity tag in quotes.
+    /// Writes an element with a quoted ETag.
     pub fn etag(&mut self, name: &str, etag: impl Display) {
         self.open(name);
         let _ = write!(self.out, "&quot;{etag}&quot;");
         self.close(name);
     }
 
-    /// An element with a text, where there is one.
+    /// Writes an element if `text` is present.
     pub fn optional(&mut self, name: &str, text: Option<&str>) {
         if let Some(text) = text {
             self.text(name, text);
         }
     }
 
-    /// The document.
+    /// Returns the document.
     #[must_use]
     pub fn finish(self) -> Bytes {
         Bytes::from(self.out)

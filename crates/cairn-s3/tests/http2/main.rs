@@ -1,6 +1,6 @@
-//! HTTP/2: everything that is asked by HTTP/1.1 elsewhere, and what is its own.
+//! HTTP/2 tests. This program also runs most of the HTTP/1.1 suite over HTTP/2.
 
-#![allow(clippy::duplicate_mod, reason = "each program brings what it shares with the others")]
+#![allow(clippy::duplicate_mod, reason = "both test programs include the shared modules")]
 
 #[path = "../suite/common.rs"]
 mod common;
@@ -34,7 +34,7 @@ mod tagging;
 #[path = "../suite/unconfigured.rs"]
 mod unconfigured;
 
-/// How long anything may take that has to happen.
+/// The timeout for anything that is expected to happen.
 const SOON: Duration = Duration::from_secs(30);
 
 async fn open(fixture: &Fixture) -> Connection {
@@ -50,11 +50,11 @@ fn signed(fixture: &Fixture, request: &S3Request) -> Vec<u8> {
 async fn requests_share_a_connection_and_a_slow_one_stops_none() {
     let fixture = Fixture::start().await;
     let mut connection = open(&fixture).await;
-    // A body that never comes whole.
+    // A request whose body stalls.
     let (head, body) = request(&signed(&fixture, &object("PUT", "slow").body("hello"))).unwrap();
     let (slow, mut sending) = connection.begin(head, true).await.unwrap();
     sending.send_data(body.slice(..4), false).unwrap();
-    // And an answer that nobody reads.
+    // A response that is never read.
     fixture.put("large", vec![7; 1 << 20]).await;
     let (head, _) = request(&signed(&fixture, &object("GET", "large"))).unwrap();
     let (unread, _) = connection.begin(head, false).await.unwrap();
@@ -70,11 +70,11 @@ async fn requests_share_a_connection_and_a_slow_one_stops_none() {
     });
     let texts = futures::future::join_all(many).await;
     assert_eq!(texts, (0..50).map(|number| format!("k{number}")).collect::<Vec<_>>());
-    // The slow one is told, and its connection goes on.
+    // The stalled upload gets an error, and the connection stays usable.
     let answer = read_answer(slow).await.unwrap();
     assert_eq!((answer.status, answer.code()), (400, "RequestTimeout".to_owned()));
     assert_eq!(connection.send(&signed(&fixture, &object("GET", "slow"))).await.unwrap().status, 404);
-    // So does that of the reader who takes nothing.
+    // The same holds for the stalled download.
     let mut body = unread.into_body();
     let mut read = 0;
     let broken = tokio::time::timeout(SOON, async {
@@ -128,16 +128,16 @@ async fn a_refused_body_is_not_read_for_ever_and_costs_no_connection() {
     for _ in 0..20 {
         let (answering, mut sending) = connection.begin(head.clone(), true).await.unwrap();
         sending.send_data(body.slice(..1000), false).unwrap();
-        // The answer comes although the body does not. Told to stop at the same time, a client may lose it (curl 7.88).
+        // The response arrives without the body being sent. A simultaneous reset could make the client lose it (curl 7.88).
         assert_eq!(read_answer(answering).await.unwrap().code(), "InvalidAccessKeyId");
         let reset = std::future::poll_fn(|context| sending.poll_reset(context));
         assert!(tokio::time::timeout(Duration::from_millis(50), reset).await.is_err());
-        // Who sends on is told to stop after a while, without an error.
+        // A client that keeps sending eventually gets a reset with `NO_ERROR`.
         sending.send_data(body.slice(1000..), false).unwrap();
         let reset = std::future::poll_fn(|context| sending.poll_reset(context));
         assert_eq!(tokio::time::timeout(SOON, reset).await.unwrap().unwrap(), h2::Reason::NO_ERROR);
     }
-    // All of what was sent has been given back to the connection's window: a body that needs all of it arrives.
+    // The discarded data was returned to the connection window, so a body that needs the whole window succeeds.
     let whole = signed(&fixture, &object("PUT", "k").body(vec![1; 1 << 20]));
     assert_eq!(tokio::time::timeout(SOON, connection.send(&whole)).await.unwrap().unwrap().status, 200);
 }
@@ -166,13 +166,13 @@ async fn heads_are_bounded() {
     assert_eq!(status(format!("GET / HTTP/1.1\r\nhost: a\r\n{many}\r\n").into_bytes()).await.unwrap(), 431);
     let long = format!("GET / HTTP/1.1\r\nhost: a\r\nx: {}\r\n\r\n", "y".repeat(100_000));
     assert!(matches!(status(long.into_bytes()).await, Ok(431) | Err(_)));
-    // RFC 9113, section 8.3.1: the authority and the host are the same.
+    // RFC 9113, section 8.3.1: `:authority` and `Host` must match.
     let mut connection = open(&fixture).await;
     let (mut head, _) = request(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     head.headers_mut().insert("host", "b".parse().unwrap());
     let (answering, _) = connection.begin(head, false).await.unwrap();
     assert_eq!(read_answer(answering).await.unwrap().status, 400);
-    // A length that is not that of the body.
+    // `Content-Length` does not match the body.
     let (head, _) = request(&signed(&fixture, &object("PUT", "k").body("hello"))).unwrap();
     let (answering, mut sending) = connection.begin(head, true).await.unwrap();
     sending.send_data("hello, and more".into(), true).unwrap();
@@ -198,7 +198,7 @@ async fn too_many_requests_are_told_to_slow_down_and_the_connection_goes_on() {
         tokio::task::yield_now().await;
     }
     let get = signed(&fixture, &object("GET", "k"));
-    // The first to come waits in vain, the others are refused at once; all are told when to come again.
+    // The first request is queued and times out, and the others are rejected at once. All get `Retry-After`.
     let many = (0..10).map(|_| {
         let (mut connection, get) = (connection.clone(), get.clone());
         async move { connection.send(&get).await.unwrap() }
@@ -225,20 +225,20 @@ async fn streams_are_bounded_and_the_bound_is_told() {
     driving.abort();
 }
 
-/// A client whose connection tells how it ended.
+/// Connects a client, and returns the task that reports how the connection ended.
 async fn connect(fixture: &Fixture) -> (h2::client::SendRequest<bytes::Bytes>, JoinHandle<Result<(), h2::Error>>) {
     let stream = TcpStream::connect(fixture.client.address).await.unwrap();
     let (sender, connection) = h2::client::handshake(stream).await.unwrap();
     (sender, tokio::spawn(connection))
 }
 
-/// The last words are lost where the client was still writing when the connection was closed.
+/// Whether the server ended the connection for abuse. Its `GOAWAY` is lost if the client was still writing.
 async fn is_calmed(driving: JoinHandle<Result<(), h2::Error>>) -> bool {
     let end = tokio::time::timeout(SOON, driving).await.unwrap().unwrap();
     end.is_err_and(|error| error.reason().is_none_or(|reason| reason == h2::Reason::ENHANCE_YOUR_CALM))
 }
 
-/// "Rapid reset" (CVE-2023-44487): requests that are taken back right after their head, before they are begun.
+/// "Rapid reset" (CVE-2023-44487): each stream is reset right after its headers, before the request starts.
 #[tokio::test]
 async fn who_takes_back_many_requests_at_once_loses_the_connection_and_others_do_not_notice() {
     let fixture = Fixture::start().await;
@@ -254,11 +254,11 @@ async fn who_takes_back_many_requests_at_once_loses_the_connection_and_others_do
         tokio::task::yield_now().await;
     }
     assert!(is_calmed(driving).await && sent < 100_000, "{sent}");
-    assert_eq!(fixture.service.running(), 0, "what was taken back does not run");
+    assert_eq!(fixture.service.running(), 0, "reset requests are dropped");
     assert_eq!(other.send(&signed(&fixture, &object("GET", "k"))).await.unwrap().status, 404);
 }
 
-/// The same once they run, which is what `h2` does not count.
+/// The same for requests that have started, which `h2` does not count.
 #[tokio::test]
 async fn who_takes_back_many_requests_that_run_loses_the_connection() {
     let http2 = Http2Limits { resets_max: 20, ..Http2Limits::default() };
@@ -282,7 +282,7 @@ async fn who_takes_back_many_requests_that_run_loses_the_connection() {
     assert!(is_calmed(driving).await);
 }
 
-/// Frames by hand: what no client would send.
+/// A connection that writes raw frames, including those that no real client sends.
 struct Frames(TcpStream);
 
 impl Frames {
@@ -304,7 +304,7 @@ impl Frames {
         self.0.write_all(&frame).await
     }
 
-    /// Writes the same frame until the server has enough; how many.
+    /// Repeats a frame until the server closes the connection. Returns how many were written.
     async fn flood(mut self, count_max: usize, kind: u8, flags: u8, stream: u32, payload: &[u8]) -> usize {
         for count in 0..count_max {
             let mut got = [0; 4096];
@@ -317,7 +317,7 @@ impl Frames {
         count_max
     }
 
-    /// Reads a frame: its kind, its flags, its stream and its payload.
+    /// Reads a frame and returns its type, flags, stream and payload.
     async fn read(&mut self) -> (u8, u8, u32, Vec<u8>) {
         let mut head = [0; 9];
         tokio::time::timeout(SOON, self.0.read_exact(&mut head)).await.unwrap().unwrap();
@@ -327,20 +327,20 @@ impl Frames {
         (head[3], head[4], u32::from_be_bytes(head[5..9].try_into().unwrap()), payload)
     }
 
-    /// Whether the server closes before long.
+    /// Whether the server closes the connection before the timeout.
     async fn is_closed(&mut self) -> bool {
         let mut rest = Vec::new();
         tokio::time::timeout(SOON, self.0.read_to_end(&mut rest)).await.is_ok()
     }
 }
 
-/// "CONTINUATION flood" (CVE-2024-27316): a head that never ends, in pieces that say nothing.
+/// "CONTINUATION flood" (CVE-2024-27316): a header block that never ends.
 #[tokio::test]
 async fn a_head_in_endless_pieces_ends_the_connection() {
     const HEADERS: u8 = 1;
     const CONTINUATION: u8 = 9;
     let fixture = Fixture::start().await;
-    // `:method: GET` of the static table, and then a header that is never in the table.
+    // `:method: GET` from the static table, followed by a never-indexed header.
     for piece in [&[][..], &b"\x00\x01x\x01y"[..]] {
         let mut frames = Frames::open(&fixture).await;
         frames.write(HEADERS, 0, 1, b"\x82").await.unwrap();
@@ -350,8 +350,7 @@ async fn a_head_in_endless_pieces_ends_the_connection() {
     assert_eq!(fixture.put("k", "x").await.status, 200);
 }
 
-/// Clients send on until they have heard that they need not: what comes after a refusal is no fault, however often that happens, and the
-/// connection's window gets it back.
+/// Clients keep sending until they see the rejection. That data is never an error, and it is returned to the connection window.
 #[tokio::test]
 async fn bodies_that_come_after_their_refusal_cost_no_connection() {
     const DATA: u8 = 0;
@@ -361,7 +360,7 @@ async fn bodies_that_come_after_their_refusal_cost_no_connection() {
     const GOAWAY: u8 = 7;
     const WINDOW_UPDATE: u8 = 8;
     const REFUSED: u32 = 200;
-    // Told to stop at once: what comes then is on streams that are over.
+    // Without draining, the late data arrives on closed streams.
     let limits = Limits { drain_timeout: Duration::ZERO, ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
     let mut frames = Frames::open(&fixture).await;
@@ -401,7 +400,7 @@ async fn bodies_that_come_after_their_refusal_cost_no_connection() {
     }
 }
 
-/// A client may open large windows and read nothing: what is held for it is bounded, over all its requests.
+/// A client may open large windows and read nothing. The data buffered for all its streams together is bounded.
 #[tokio::test]
 async fn answers_that_nobody_reads_are_not_piled_up() {
     let limits = Limits { body_idle_timeout: SOON * 100, ..small_limits() };
@@ -419,10 +418,10 @@ async fn answers_that_nobody_reads_are_not_piled_up() {
         ended = connection.as_mut() => panic!("{ended:?}"),
         answer = first => assert_eq!(answer.unwrap().status(), 200),
     }
-    // From here on nothing is read. 24 MB are more than the kernel takes by itself: some of the requests go on running.
+    // The client now stops reading. 24 MB exceeds the kernel's buffers, so some requests keep running.
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert!(fixture.service.running() > 0);
-    // And once it is read, all of it comes.
+    // Once the client reads again, everything arrives.
     let read = futures::future::join_all(answers.into_iter().map(|(answering, _)| read_answer(answering)));
     let answers = tokio::select! {
         ended = connection => panic!("{ended:?}"),
@@ -431,7 +430,7 @@ async fn answers_that_nobody_reads_are_not_piled_up() {
     assert!(answers.into_iter().all(|answer| answer.unwrap().body.len() == 200_000));
 }
 
-/// A client with a window of this size, which holds for each answer.
+/// Connects a client with this stream window.
 async fn connect_with_window(fixture: &Fixture, bytes: u32) -> h2::client::SendRequest<bytes::Bytes> {
     let stream = TcpStream::connect(fixture.client.address).await.unwrap();
     let mut builder = h2::client::Builder::new();
@@ -441,13 +440,13 @@ async fn connect_with_window(fixture: &Fixture, bytes: u32) -> h2::client::SendR
     sender
 }
 
-/// Refusals need no key, and a client that takes none of them can have as many as it likes.
+/// Errors need no credentials, so a client that reads none could cause any number of them.
 #[tokio::test]
 async fn answers_that_are_made_and_not_taken_keep_no_places() {
     let limits = Limits { requests_max: 4, request_wait_max: SOON / 3, body_idle_timeout: SOON * 100, ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
     let mut sender = connect_with_window(&fixture, 0).await;
-    // Each repeats its path: together they are more than is kept for a connection.
+    // Each error echoes its path, so together they exceed the connection's budget.
     let (head, _) = request(format!("GET /{} HTTP/1.1\r\nhost: a\r\n\r\n", "/".repeat(8000)).as_bytes()).unwrap();
     let mut untaken = Vec::new();
     for _ in 0..100 {
@@ -466,7 +465,7 @@ async fn answers_that_are_made_and_not_taken_keep_no_places() {
     assert_eq!(open(&fixture).await.send(&signed(&fixture, &object("GET", "k"))).await.unwrap().status, 404);
 }
 
-/// Whether so many bytes may soon be sent at once.
+/// Whether the window opens to this size before the timeout.
 async fn may_send(sending: &mut h2::SendStream<bytes::Bytes>, bytes: usize, patience: Duration) -> bool {
     sending.reserve_capacity(bytes);
     let opened = async {
@@ -477,16 +476,16 @@ async fn may_send(sending: &mut h2::SendStream<bytes::Bytes>, bytes: usize, pati
     tokio::time::timeout(patience, opened).await.is_ok()
 }
 
-/// With the windows that every connection has, a body gets no faster than 256 KiB in a round trip.
+/// The default window limits an upload to 256 KiB per round trip.
 #[tokio::test]
 async fn a_large_body_may_come_as_fast_as_the_line_allows() {
     let mut limits = Limits::default();
-    // One connection's.
+    // Enough for one connection.
     limits.http2.wide_windows_bytes_max = 8 << 20;
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
-    // `h2` gives back what was read only once that is a third of the window, so of 8 MiB no more than 5.3 are sure to be open for the next body.
+    // `h2` reopens the window only after a third of it was read, so only 5.3 of 8 MiB are certain to be open for the next body.
     let put = request(&signed(&fixture, &object("PUT", "k").body(vec![1; 5 << 20]))).unwrap();
-    // Sends a body once all of it may come at once; says whether it soon could.
+    // Uploads a body, and returns whether the window allowed all of it at once.
     let store = async |sender: &mut h2::client::SendRequest<bytes::Bytes>, patience| {
         let (head, body) = put.clone();
         *sender = sender.clone().ready().await.unwrap();
@@ -496,7 +495,7 @@ async fn a_large_body_may_come_as_fast_as_the_line_allows() {
         assert_eq!(answering.await.unwrap().status(), 200);
         is_wide
     };
-    // Who has no key has none of it.
+    // An unauthenticated client gets no enlarged window.
     let mut stranger = connect_with_window(&fixture, 1 << 20).await.ready().await.unwrap();
     let (head, _) = request(b"PUT /bucket/k HTTP/1.1\r\nhost: a\r\ncontent-length: 6291456\r\n\r\n").unwrap();
     let (answering, _sending) = stranger.send_request(head, false).unwrap();
@@ -504,13 +503,13 @@ async fn a_large_body_may_come_as_fast_as_the_line_allows() {
 
     let mut first = connect_with_window(&fixture, 1 << 20).await;
     for _ in 0..3 {
-        assert!(store(&mut first, SOON).await, "not all of it may come at once");
+        assert!(store(&mut first, SOON).await, "the window was not enlarged");
     }
     let mut second = connect_with_window(&fixture, 1 << 20).await;
     assert!(!store(&mut second, Duration::from_millis(300)).await, "there is memory for one");
     drop(first);
     let freed = async { while !store(&mut second, Duration::from_millis(300)).await {} };
-    tokio::time::timeout(SOON, freed).await.expect("the memory of a connection that is closed is not free again");
+    tokio::time::timeout(SOON, freed).await.expect("a closed connection did not release its window");
 }
 
 #[tokio::test]
@@ -549,7 +548,7 @@ async fn a_connection_serves_so_many_requests_without_a_key_and_loses_none() {
     send_all(&mut sending, body).await.unwrap();
     assert_eq!((count, read_answer(slow).await.unwrap().status), (20, 200));
 
-    // One that does not listen.
+    // This client ignores `GOAWAY`.
     let mut frames = Frames::open(&fixture).await;
     for stream in (1..20_000).step_by(2) {
         if frames.write(1, 5, stream, b"\x02\x04HEAD\x86\x84\x01\x01a").await.is_err() {
@@ -557,10 +556,10 @@ async fn a_connection_serves_so_many_requests_without_a_key_and_loses_none() {
         }
         tokio::task::yield_now().await;
     }
-    panic!("it is served on and on");
+    panic!("the connection was never closed");
 }
 
-/// What was given to a stream that is taken back is held no more.
+/// Data queued for a stream is released when the stream is reset.
 #[tokio::test]
 async fn answers_that_are_taken_back_keep_no_others_from_being_sent() {
     let fixture = Fixture::start().await;
@@ -572,7 +571,7 @@ async fn answers_that_are_taken_back_keep_no_others_from_being_sent() {
         let (answering, _) = connection.begin(head.clone(), false).await.unwrap();
         let mut body = answering.await.unwrap().into_body();
         assert!(next_piece(&mut body).await.unwrap().is_some());
-        // Dropped, it is taken back.
+        // Dropping the response resets the stream.
     }
     let whole = tokio::time::timeout(SOON, connection.send(&get)).await.unwrap().unwrap();
     assert_eq!(whole.body.len(), 1 << 20);
@@ -582,7 +581,7 @@ async fn answers_that_are_taken_back_keep_no_others_from_being_sent() {
 async fn silence_ends_in_a_close() {
     let limits = Limits { idle_timeout: Duration::from_millis(300), ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
-    // Nothing at all; half a preface; no request; half a head.
+    // The cases are: no bytes, half a preface, no request, and incomplete headers.
     let mut silent = Frames(TcpStream::connect(fixture.client.address).await.unwrap());
     let mut half = Frames(TcpStream::connect(fixture.client.address).await.unwrap());
     half.0.write_all(b"PRI * HT").await.unwrap();
@@ -594,11 +593,11 @@ async fn silence_ends_in_a_close() {
     }
 }
 
-/// Fields of a head that stand in no table (RFC 7541, section 6.2.2).
+/// Encodes a header as an HPACK literal without indexing (RFC 7541, section 6.2.2).
 fn literal(name: &str, value: &str) -> Vec<u8> {
     let mut bytes = vec![0];
     for text in [name, value] {
-        // Section 5.1, with a prefix of seven bits.
+        // An integer with a 7-bit prefix (section 5.1).
         let mut length = text.len();
         if length < 127 {
             bytes.push(u8::try_from(length).unwrap());
@@ -616,7 +615,7 @@ fn literal(name: &str, value: &str) -> Vec<u8> {
     bytes
 }
 
-/// A client that reads slowly, and goes on opening its windows meanwhile, gets all of its answer also where the service stops.
+/// A slow reader that keeps sending window updates gets its whole response, even during shutdown.
 #[tokio::test]
 async fn an_answer_that_is_still_being_read_at_a_stop_is_not_cut_off() {
     const DATA: u8 = 0;
@@ -627,7 +626,7 @@ async fn an_answer_that_is_still_being_read_at_a_stop_is_not_cut_off() {
     let fixture = Fixture::start().await;
     fixture.put("k", vec![7; LENGTH]).await;
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    // So that most of it has to wait in the server's kernel.
+    // A small buffer keeps most of the response in the server's kernel.
     socket.set_recv_buffer_size(8 << 10).unwrap();
     let mut frames = Frames(socket.connect(fixture.client.address).await.unwrap());
     frames.0.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
@@ -640,7 +639,7 @@ async fn an_answer_that_is_still_being_read_at_a_stop_is_not_cut_off() {
         fields.extend(literal(name.as_str(), value.to_str().unwrap()));
     }
     frames.write(HEADERS, 5, 1, &fields).await.unwrap();
-    // As far as the window goes.
+    // Read until the window is exhausted.
     let mut read = 0;
     while read < 65_535 {
         if let (DATA, _, 1, payload) = frames.read().await {
@@ -654,7 +653,7 @@ async fn an_answer_that_is_still_being_read_at_a_stop_is_not_cut_off() {
             break;
         }
     }
-    // All of the rest may be sent now, and nothing is left to do then but to read it.
+    // Open the windows for the rest. The server can then finish before the client has read it.
     for stream in [0, 1] {
         frames.write(WINDOW_UPDATE, 0, stream, &(1u32 << 20).to_be_bytes()).await.unwrap();
     }

@@ -1,4 +1,4 @@
-//! Details of answers that clients read and that no other test looks at, each as AWS was seen to give it.
+//! Response details that clients depend on, as observed from AWS.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ async fn listings_refuse_what_means_nothing() {
     assert_eq!((all.elements("Key").len(), all.element("ContinuationToken").as_deref()), (3, Some("")));
 }
 
-/// `aws s3 sync --exact-timestamps` holds them against the times of files, which it sets in whole seconds.
+/// `aws s3 sync --exact-timestamps` compares them with file times, which it sets in whole seconds.
 #[tokio::test]
 async fn moments_are_shown_in_whole_seconds() {
     let fixture = Fixture::start().await;
@@ -112,7 +112,7 @@ async fn a_presigned_url_can_carry_a_condition() {
     assert_eq!(fixture.client.send_raw(&bytes, false).await.unwrap().code(), "PreconditionFailed");
 }
 
-/// Also the last page of uploads says where it ends, and a prefix that nobody asked for is not told (AWS).
+/// As on AWS, the last page has next markers too, and `Prefix` is omitted unless it was requested.
 #[tokio::test]
 async fn pages_of_uploads_say_where_they_end() {
     let fixture = Fixture::start().await;
@@ -131,7 +131,7 @@ async fn pages_of_uploads_say_where_they_end() {
     assert_eq!((folders.element("NextKeyMarker").as_deref(), folders.element("Prefix").as_deref()), (Some(""), Some("b")));
 }
 
-/// It takes only the id of a key, which every presigned URL shows.
+/// This attack needs only an access key ID, which every presigned URL reveals.
 #[tokio::test]
 async fn a_header_that_is_signed_over_and_over_is_refused_before_it_is_copied() {
     let fixture = Fixture::start().await;

@@ -1,4 +1,4 @@
-//! A server on loopback over a store in memory, for the tests beside it.
+//! The shared fixture: a server on loopback with an in-memory store.
 
 #![allow(dead_code, reason = "not every test uses all of it")]
 
@@ -20,26 +20,26 @@ use tokio::task::JoinHandle;
 
 /// A running server.
 pub struct Fixture {
-    /// Signs with a key that may do everything.
+    /// A client with full access.
     pub client: S3Client,
-    /// What the server serves from.
+    /// The server's store.
     pub store: Arc<MemoryStore>,
-    /// What answers.
+    /// The server's S3 service.
     pub service: S3Service,
     /// Stops the server.
     pub stop: watch::Sender<bool>,
-    /// Ends when the server has.
+    /// The server's task.
     pub server: JoinHandle<()>,
 }
 
-/// The id of the key that may do everything.
+/// The ID of the access key with full access.
 pub const ROOT: &str = "AKIAIOSFODNN7EXAMPLE";
 const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 
-/// Whether this program asks everything by HTTP/2: `tests/http2` has the other program's tests in it.
+/// Whether this test program uses HTTP/2. `tests/http2` includes the modules of `tests/suite`.
 pub const IS_HTTP2: bool = matches!(env!("CARGO_CRATE_NAME").as_bytes(), b"http2");
 
-/// A handshake that agrees on HTTP/2 without a word. What TLS agrees upon is tested with the binary.
+/// Selects HTTP/2 without TLS. The binary's tests cover ALPN.
 pub struct PlainHttp2;
 
 impl Handshake for PlainHttp2 {
@@ -48,7 +48,7 @@ impl Handshake for PlainHttp2 {
     }
 }
 
-/// Bounds that tests can reach.
+/// Returns limits that are small enough for tests to reach.
 pub fn small_limits() -> Limits {
     Limits {
         body_idle_timeout: Duration::from_secs(1),
@@ -68,7 +68,7 @@ impl Fixture {
         Self::with(Config { domains: vec!["s3.test".to_owned()], limits: small_limits(), ..Config::default() }).await
     }
 
-    /// Starts a server that is configured so, with a bucket `bucket` in it.
+    /// Starts a server with this configuration and creates the bucket `bucket`.
     pub async fn with(config: Config) -> Self {
         let environment = Environment::real();
         let region = config.region.clone();
@@ -98,7 +98,7 @@ impl Fixture {
         fixture
     }
 
-    /// Adds a key with the same secret as all.
+    /// Adds an access key. All keys share one secret.
     pub fn add_key(&self, id: &str, grants: Vec<Grant>) {
         self.store.add_key(AccessKey {
             access_key_id: id.into(),
@@ -110,12 +110,12 @@ impl Fixture {
         });
     }
 
-    /// A client with another key.
+    /// Returns a client that signs with another access key.
     pub fn client_of(&self, id: &str) -> S3Client {
         self.client.with_key(id, SECRET)
     }
 
-    /// The bucket of this name.
+    /// Looks up a bucket in the store.
     pub async fn bucket(&self, name: &str) -> Arc<Bucket> {
         self.store.bucket(TenantId::DEFAULT, name).await.unwrap().unwrap()
     }
@@ -125,13 +125,13 @@ impl Fixture {
         self.client.send(request).await.unwrap()
     }
 
-    /// Status and code of the answer to a signed request.
+    /// Sends a signed request and returns the status and error code.
     pub async fn outcome(&self, request: &S3Request) -> (u16, String) {
         let answer = self.send(request).await;
         (answer.status, answer.code())
     }
 
-    /// Sends a request without its last bytes, and goes away.
+    /// Sends a request without its last `count` bytes, and disconnects.
     pub async fn send_all_but(&self, bytes: &[u8], count: usize) {
         let mut stream = TcpStream::connect(self.client.address).await.unwrap();
         if !IS_HTTP2 {
@@ -161,17 +161,17 @@ impl Fixture {
     }
 }
 
-/// A request to an object in `bucket`.
+/// Builds a request for an object in `bucket`.
 pub fn object(method: &str, key: &str) -> S3Request {
     S3Request::new(method, path("bucket", key))
 }
 
-/// A request to `bucket`.
+/// Builds a request for `bucket`.
 pub fn bucket(method: &str) -> S3Request {
     S3Request::new(method, "/bucket")
 }
 
-/// Status and code as they are expected.
+/// Builds the expected result of [`Fixture::outcome`].
 pub fn refused(status: u16, code: &str) -> (u16, String) {
     (status, code.to_owned())
 }

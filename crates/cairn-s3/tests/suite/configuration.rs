@@ -1,4 +1,4 @@
-//! What a bucket is told of access to it, kept as it was told; and what a new bucket has from the start.
+//! Block Public Access, Object Ownership, and the settings of a new bucket.
 
 use crate::common::{Fixture, bucket, object, refused, small_limits};
 use cairn_s3::Config;
@@ -38,7 +38,7 @@ async fn what_is_blocked_of_public_access_is_kept_and_stays_deleted() {
         assert_eq!(fixture.send(&blocking(names)).await.status, 200);
         assert_eq!(blocked(&fixture.send(&block("GET")).await), names);
     }
-    // What is not spoken of is not blocked.
+    // Missing settings are false.
     let one = "<PublicAccessBlockConfiguration><BlockPublicPolicy>TRUE</BlockPublicPolicy></PublicAccessBlockConfiguration>";
     assert_eq!(fixture.send(&block("PUT").body(one)).await.status, 200);
     for (document, code) in [
@@ -48,7 +48,7 @@ async fn what_is_blocked_of_public_access_is_kept_and_stays_deleted() {
     ] {
         assert_eq!(fixture.outcome(&block("PUT").body(document)).await, refused(400, code), "{document}");
     }
-    assert_eq!(blocked(&fixture.send(&block("GET")).await), ["BlockPublicPolicy"], "what was refused changed nothing");
+    assert_eq!(blocked(&fixture.send(&block("GET")).await), ["BlockPublicPolicy"], "a rejected request changes nothing");
     for _ in 0..2 {
         assert_eq!(fixture.send(&block("DELETE")).await.status, 204);
         let gone = fixture.send(&block("GET")).await;
@@ -76,8 +76,8 @@ async fn ownership_controls_stay_deleted_until_they_are_put() {
         ] {
             assert_eq!(fixture.outcome(&request).await, refused(status, code));
         }
-        assert_eq!(fixture.send(&controls("GET")).await.status, 404, "what was refused changed nothing");
-        // What Terraform's users write first, and then `acl = "private"`.
+        assert_eq!(fixture.send(&controls("GET")).await.status, 404, "a rejected request changes nothing");
+        // Terraform configurations commonly set the ownership and then `acl = "private"`.
         for name in ["ObjectWriter", "BucketOwnerPreferred", "BucketOwnerEnforced"] {
             assert_eq!(fixture.send(&owned_by(name)).await.status, 200);
             assert_eq!(ownership(&fixture).await.as_deref(), Some(name));
@@ -97,7 +97,7 @@ async fn a_bucket_is_made_with_its_ownership() {
     assert_eq!(fixture.send(&make("/preferred", "BucketOwnerPreferred")).await.status, 200);
     let told = fixture.send(&S3Request::new("GET", "/preferred").query("ownershipControls", "")).await;
     assert_eq!(told.element("ObjectOwnership").as_deref(), Some("BucketOwnerPreferred"));
-    // Its owner makes it again: that is no error in the oldest region, but where it would seem to have been changed.
+    // In us-east-1 the owner may create the bucket again, unless the request would appear to change it.
     assert_eq!(fixture.send(&S3Request::new("PUT", "/preferred")).await.status, 200);
     assert_eq!(fixture.outcome(&make("/preferred", "ObjectWriter")).await, refused(409, "BucketAlreadyOwnedByYou"));
     assert_eq!(fixture.outcome(&make("/other", "Anybody")).await, refused(400, "InvalidArgument"));
@@ -162,7 +162,7 @@ async fn a_new_bucket_has_its_tags_from_the_start() {
         (kept.elements("Key"), kept.elements("Value")),
         (vec!["cost".into(), "team".into()], vec!["7".into(), "alps".into()])
     );
-    // Who makes a bucket that is there already is told so where tags come with it, and changes nothing.
+    // Creating an existing bucket with tags fails and changes nothing.
     for (inside, status, code) in [
         (one.as_str(), 409, "BucketAlreadyOwnedByYou"),
         ("<Tags/>", 200, ""),
@@ -185,7 +185,7 @@ async fn a_new_bucket_has_its_tags_from_the_start() {
         let refusal = fixture.send(&create("refused", &format!("<Tags>{inside}</Tags>"))).await;
         assert_eq!((refusal.status, refusal.code()), refused(400, code), "{inside}");
     }
-    assert_eq!(fixture.send(&S3Request::new("HEAD", "/refused")).await.status, 404, "what was refused made no bucket");
+    assert_eq!(fixture.send(&S3Request::new("HEAD", "/refused")).await.status, 404, "a rejected request creates no bucket");
     let reserved = fixture.send(&create("refused", &format!("<Tags>{}</Tags>", tag("aws:x", "1")))).await;
     assert!(reserved.element("Message").unwrap().starts_with("User-defined tag keys can"), "{}", reserved.text());
 }

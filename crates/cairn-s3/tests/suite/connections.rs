@@ -1,4 +1,4 @@
-//! HTTP itself: limits, half-sent requests, connections that are used again, `100 Continue`, stopping.
+//! HTTP/1.1 connections: limits, incomplete requests, reuse, `100 Continue` and shutdown.
 
 use std::time::Duration;
 
@@ -23,14 +23,14 @@ impl Raw {
         read_answer(&mut self.0, false).await.unwrap()
     }
 
-    /// Whether the server closes, with nothing more to read.
+    /// Whether the server closes the connection without sending more.
     async fn is_closed(&mut self) -> bool {
         let mut rest = Vec::new();
         matches!(tokio::time::timeout(Duration::from_secs(10), self.0.read_to_end(&mut rest)).await, Ok(read) if rest.is_empty() || read.is_err())
     }
 }
 
-/// A connection that, other than a socket, holds exactly so much.
+/// Opens an in-memory connection. Unlike a socket, it buffers exactly `bytes` bytes.
 fn pipe(fixture: &Fixture, bytes: usize) -> tokio::io::DuplexStream {
     let (near, far) = tokio::io::duplex(bytes);
     tokio::spawn(cairn_s3::serve_connection(far, None, fixture.service.clone(), fixture.stop.subscribe()));
@@ -68,7 +68,7 @@ async fn every_answer_has_its_ids() {
 async fn a_connection_serves_on_after_an_error() {
     let fixture = Fixture::start().await;
     let mut raw = Raw::connect(&fixture).await;
-    // The body of a refused request is read and dropped, so that it is not taken for the next request.
+    // The body of a rejected request is drained, so that it is not parsed as the next request.
     let smuggled = fixture.client.signed(&object("PUT", "smuggled").body("x"));
     let refused_put = fixture.client.with_key("NOBODY", "x").signed(&object("PUT", "k").body(smuggled));
     for _ in 0..3 {
@@ -77,12 +77,12 @@ async fn a_connection_serves_on_after_an_error() {
     }
     raw.write(&fixture.client.signed(&object("PUT", "k").body("x"))).await;
     assert_eq!(raw.answer().await.status, 200);
-    // A body that comes only after its refusal.
+    // This body arrives after its request was rejected.
     let late = fixture.client.with_key("NOBODY", "x").signed(&object("PUT", "k").body(vec![0; 40_000]));
     raw.write(&late[..head_end(&late)]).await;
     assert_eq!(raw.answer().await.code(), "InvalidAccessKeyId");
     raw.write(&late[head_end(&late)..]).await;
-    // Two at once.
+    // Two pipelined requests.
     let get = fixture.client.signed(&object("GET", "k"));
     raw.write(&[get.clone(), get].concat()).await;
     assert_eq!((raw.answer().await.text(), raw.answer().await.text()), ("x".into(), "x".into()));
@@ -95,7 +95,7 @@ async fn a_large_refused_body_is_not_read_for_ever() {
     let client = fixture.client.with_key("NOBODY", "x");
     let whole = client.signed(&object("PUT", "k").body(vec![0; 1 << 20]).mode(BodyMode::Unsigned));
     let mut raw = Raw::connect(&fixture).await;
-    // The answer comes although the body does not.
+    // The response arrives without the body being sent.
     raw.write(&whole[..head_end(&whole) + 10]).await;
     assert_eq!(raw.answer().await.code(), "InvalidAccessKeyId");
     assert!(raw.is_closed().await);
@@ -126,7 +126,7 @@ async fn the_client_is_told_to_go_on_only_when_it_may() {
         raw.0.read_exact(&mut first).await.unwrap();
         assert_eq!(&first, b"HTTP/1.1 403");
     }
-    // Nothing to go on with: the connection is closed, as botocore needs it (it misreads the answer after).
+    // The request is rejected before `100 Continue`, so the connection closes. botocore would misread the next response.
     let answer = exchange(fixture.client.address, &request(&fixture.client, ""), false).await.unwrap();
     assert_eq!((answer.status, answer.header("connection")), (200, Some("close")));
 }
@@ -136,15 +136,15 @@ async fn silence_ends_in_an_answer_or_a_close() {
     let fixture = Fixture::start().await;
     fixture.put("k", "old").await;
     let whole = fixture.client.signed(&object("PUT", "k").body("hello"));
-    // Half a head.
+    // Incomplete headers.
     let mut raw = Raw::connect(&fixture).await;
     raw.write(&whole[..40]).await;
     assert!(raw.is_closed().await || raw.0.buffer().starts_with(b"HTTP/1.1 408"));
-    // Half a body: told, and closed.
+    // An incomplete body gets an error, and the connection closes.
     let mut raw = Raw::connect(&fixture).await;
     raw.write(&whole[..whole.len() - 1]).await;
     assert_eq!(raw.answer().await.code(), "RequestTimeout");
-    // Half a body, and the client is gone.
+    // The client disconnects in the middle of the body.
     let mut raw = Raw::connect(&fixture).await;
     raw.write(&whole[..whole.len() - 1]).await;
     raw.0.get_mut().shutdown().await.unwrap();
@@ -180,7 +180,7 @@ async fn heads_are_bounded() {
     assert_eq!(send("PATCH /bucket/k HTTP/1.1\r\nhost: a\r\n\r\n".to_owned()).await.unwrap(), 405);
     let parameters = "a=b&".repeat(100);
     assert_eq!(send(format!("GET /?{parameters} HTTP/1.1\r\nhost: a\r\n\r\n")).await.unwrap(), 400);
-    // Still there.
+    // The server still works.
     assert_eq!(fixture.put("k", "x").await.status, 200);
 }
 
@@ -196,7 +196,7 @@ async fn a_request_names_its_host_once() {
     }
 }
 
-/// The rest of a refused body is no head of a next request, which would have to end in its time.
+/// The rest of a rejected body must not start the header timeout of a next request.
 #[tokio::test]
 async fn a_connection_may_rest_after_a_refused_body() {
     let fixture = Fixture::start().await;
@@ -210,7 +210,7 @@ async fn a_connection_may_rest_after_a_refused_body() {
     assert_eq!(raw.answer().await.status, 404);
 }
 
-/// Nobody needs a key to begin a form.
+/// Starting a form upload needs no credentials.
 #[tokio::test]
 async fn forms_of_nobody_take_few_places_and_not_for_long() {
     let limits = Limits {
@@ -226,7 +226,7 @@ async fn forms_of_nobody_take_few_places_and_not_for_long() {
     for number in 1..=2 {
         let mut raw = Raw::connect(&fixture).await;
         raw.write(begun.as_bytes()).await;
-        eventually("it runs", || fixture.service.running() == number).await;
+        eventually("the request is running", || fixture.service.running() == number).await;
         silent.push(raw);
     }
     let mut third = Raw::connect(&fixture).await;
@@ -249,7 +249,7 @@ async fn lengths_must_be_said() {
     assert_eq!(fixture.outcome(&large).await, refused(400, "EntityTooLarge"));
 }
 
-/// Of an object's body only what is on its way is held; what is parsed is held whole.
+/// Object data counts only with its buffered part, but an XML document counts in full.
 #[tokio::test]
 async fn documents_count_with_all_their_length() {
     const LENGTH: usize = 1 << 20;
@@ -261,14 +261,14 @@ async fn documents_count_with_all_their_length() {
         let slow = fixture.client.signed(&request);
         let mut raw = Raw::connect(&fixture).await;
         raw.write(&slow[..slow.len() - 1]).await;
-        eventually("it is held", || fixture.service.body_bytes() == held).await;
+        eventually("the memory is reserved", || fixture.service.body_bytes() == held).await;
         if held == LENGTH as u64 {
-            // There is no memory for another; a small one is served.
+            // A second large document does not fit, but a small one does.
             assert_eq!(fixture.outcome(&list(vec![b' '; LENGTH])).await, refused(503, "SlowDown"));
             assert_eq!(fixture.outcome(&list(vec![b' '; 10])).await, refused(400, "MalformedXML"));
         }
         drop(raw);
-        eventually("it is given back", || fixture.service.body_bytes() == 0).await;
+        eventually("the memory is released", || fixture.service.body_bytes() == 0).await;
     }
 }
 
@@ -280,16 +280,16 @@ async fn too_many_requests_are_told_to_slow_down() {
     let slow = fixture.client.signed(&object("PUT", "k").body("hello"));
     let mut raw = Raw::connect(&fixture).await;
     raw.write(&slow[..slow.len() - 1]).await;
-    eventually("it runs", || fixture.service.running() == 1).await;
+    eventually("the request is running", || fixture.service.running() == 1).await;
     let (start, answer) = (tokio::time::Instant::now(), fixture.get("k").await);
     assert_eq!((answer.status, answer.code(), answer.header("retry-after")), (503, "SlowDown".into(), Some("1")));
     assert!(start.elapsed() >= wait, "it was not waited for");
-    // Who waits is served when there is room.
+    // A queued request runs once there is capacity.
     let waiting = tokio::spawn({
         let (client, get) = (fixture.client.clone(), object("HEAD", "none"));
         async move { client.send(&get).await.unwrap().status }
     });
-    eventually("it waits", || fixture.service.waiting() == 1 || waiting.is_finished()).await;
+    eventually("the request is queued", || fixture.service.waiting() == 1 || waiting.is_finished()).await;
     raw.write(b"o").await;
     assert_eq!(raw.answer().await.status, 200);
     assert!(matches!(waiting.await.unwrap(), 404 | 503));
@@ -297,7 +297,7 @@ async fn too_many_requests_are_told_to_slow_down() {
     assert_eq!((fixture.service.running(), fixture.service.waiting(), fixture.service.body_bytes()), (0, 0, 0));
 }
 
-/// Waits until something holds.
+/// Waits until `holds` returns true.
 async fn eventually(what: &str, holds: impl Fn() -> bool) {
     let end = tokio::time::Instant::now() + Duration::from_secs(30);
     while !holds() {
@@ -310,7 +310,7 @@ fn timeouts(fixture: &Fixture, waited_for: &str) -> u64 {
     fixture.service.metrics().timeouts().find(|(name, _)| *name == waited_for).unwrap().1
 }
 
-/// A byte now and then is not silence, and yet not enough: neither of a body, nor of an answer.
+/// An occasional byte avoids the stall timeout but not the minimum rate, in either direction.
 #[tokio::test]
 async fn who_drips_is_given_up() {
     let limits = Limits { body_rate_min: 1 << 20, ..small_limits() };
@@ -331,13 +331,13 @@ async fn who_drips_is_given_up() {
     let code = tokio::time::timeout(Duration::from_secs(60), dripping).await.unwrap();
     assert_eq!((code.as_str(), timeouts(&fixture, "body")), ("RequestTimeout", 1));
 
-    // More than the kernel takes by itself, of which nothing is read.
+    // The client reads nothing of a response that exceeds the kernel's buffers.
     let get = fixture.client.signed(&object("GET", "large"));
     let mut reader = Raw::connect(&fixture).await;
     for _ in 0..64 {
         reader.write(&get).await;
     }
-    eventually("the reader is given up", || timeouts(&fixture, "reader") == 1).await;
+    eventually("the slow reader times out", || timeouts(&fixture, "reader") == 1).await;
     eventually("nothing runs", || fixture.service.running() == 0).await;
 }
 
@@ -354,20 +354,20 @@ async fn a_connection_that_rests_is_closed_and_one_that_begins_a_head_has_its_ti
     let mut raw = Raw::connect(&fixture).await;
     for _ in 0..3 {
         raw.write(&get[..10]).await;
-        // Longer than it may rest: it does not.
+        // This exceeds the idle timeout, but the connection is not idle.
         tokio::time::sleep(Duration::from_millis(500)).await;
         raw.write(&get[10..]).await;
         assert_eq!(raw.answer().await.status, 404);
     }
     assert!(raw.is_closed().await);
-    assert_eq!(timeouts(&fixture, "head"), 0, "resting is no fault");
+    assert_eq!(timeouts(&fixture, "head"), 0, "an idle close is not counted as a timeout");
     let mut raw = Raw::connect(&fixture).await;
     raw.write(&get).await;
     raw.answer().await;
     raw.write(&get[..10]).await;
     assert!(raw.is_closed().await);
     assert_eq!(timeouts(&fixture, "head"), 1);
-    // Also after a request that took longer than either.
+    // The timeouts also apply after a request that outlasted both.
     let put = fixture.client.signed(&object("PUT", "k").body("hello"));
     let mut raw = Raw::connect(&fixture).await;
     raw.write(&put[..put.len() - 1]).await;
@@ -375,7 +375,7 @@ async fn a_connection_that_rests_is_closed_and_one_that_begins_a_head_has_its_ti
     raw.write(b"o").await;
     assert_eq!(raw.answer().await.status, 200);
     assert!(raw.is_closed().await);
-    // And after one whose body came when it was refused already.
+    // They also apply after a body that arrived once its request was rejected.
     let late = fixture.client.with_key("NOBODY", "x").signed(&object("PUT", "k").body(vec![0; 40_000]));
     let mut raw = Raw::connect(&fixture).await;
     for _ in 0..2 {
@@ -387,7 +387,7 @@ async fn a_connection_that_rests_is_closed_and_one_that_begins_a_head_has_its_ti
     assert!(raw.is_closed().await);
 }
 
-/// An answer is made long before a slow reader has the end of it: until then its connection does not rest.
+/// A response is complete long before a slow client has read it. The connection is not idle until then.
 #[tokio::test]
 async fn a_slow_reader_gets_the_end_of_its_answer() {
     const MEBIBYTE: u64 = 1 << 20;
@@ -399,7 +399,7 @@ async fn a_slow_reader_gets_the_end_of_its_answer() {
         ..small_limits()
     };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
-    // How much the kernel takes by itself is its own affair: of one of these the last piece waits.
+    // The kernel's buffer size is unknown, so try several sizes. For one of them, the last write blocks.
     let readers = (2..24).map(|half| {
         let fixture = &fixture;
         async move {
@@ -434,11 +434,11 @@ async fn a_large_answer_keeps_its_place_until_it_is_taken() {
         near.fill_buf().await.unwrap();
         assert_eq!(fixture.service.running(), places);
         assert_eq!(read_answer(&mut near, false).await.unwrap().status, status);
-        eventually("its place is free", || fixture.service.running() == 0).await;
+        eventually("its permit is released", || fixture.service.running() == 0).await;
     }
 }
 
-/// Each of these is refused before its body has ended, by an answer that is only a head.
+/// Each request is rejected before its body ends, with a response that has no body.
 #[tokio::test]
 async fn answers_that_nobody_reads_do_not_pile_up() {
     const COUNT: usize = 5000;
@@ -446,13 +446,13 @@ async fn answers_that_nobody_reads_do_not_pile_up() {
         b"HEAD /bucket HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n1\r\nb\r\n1\r\nc\r\n0\r\n\r\n";
     let limits = Limits { body_idle_timeout: Duration::from_secs(60), ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
-    // From here on time passes only when nothing else can happen.
+    // From here on, time advances only when all tasks are idle.
     tokio::time::pause();
     for reads_at_last in [true, false] {
         let (reader, mut writer) = tokio::io::split(pipe(&fixture, 1024));
         let writing = tokio::spawn(async move { writer.write_all(&request.repeat(COUNT)).await });
         tokio::time::sleep(Duration::from_secs(10)).await;
-        assert!(!writing.is_finished(), "all requests were taken, and no answer");
+        assert!(!writing.is_finished(), "the server read every request although no response was read");
         assert_eq!(fixture.service.running(), 0);
         let mut reader = BufReader::new(reader);
         if reads_at_last {
@@ -482,7 +482,7 @@ async fn a_request_behind_an_answer_that_had_to_wait_is_answered() {
     }
 }
 
-/// No timer was set while its head was waited for, since it never was.
+/// The first read never blocked, so no timer was started for it.
 #[tokio::test]
 async fn a_connection_whose_first_request_came_at_once_does_not_rest_for_ever() {
     let fixture = Fixture::start().await;
@@ -497,7 +497,7 @@ async fn a_connection_whose_first_request_came_at_once_does_not_rest_for_ever() 
 async fn a_source_has_as_many_connections_as_it_may() {
     let limits = Limits { connections_per_source_max: Some(2), ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
-    eventually("the fixture's own is closed", || fixture.service.metrics().connections() == 0).await;
+    eventually("the fixture's connection is closed", || fixture.service.metrics().connections() == 0).await;
     let get = fixture.client.signed(&object("GET", "none"));
     let mut first = Raw::connect(&fixture).await;
     let mut second = Raw::connect(&fixture).await;

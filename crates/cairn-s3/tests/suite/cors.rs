@@ -1,4 +1,4 @@
-//! Rules of CORS over HTTP: kept, asked for by browsers, and told to them.
+//! CORS: storing rules, preflights and response headers.
 
 use crate::common::{Fixture, bucket, object, refused};
 use cairn_store::api::{
@@ -19,7 +19,7 @@ impl Fixture {
         assert_eq!(self.send(&bucket("PUT").query("cors", "").body(RULES)).await.status, 200);
     }
 
-    /// What a browser asks, unsigned, before it lets a page do something.
+    /// Sends an unsigned preflight, as a browser does.
     async fn preflight(&self, target: &str, headers: &[(&str, &str)]) -> Answer {
         let headers =
             headers.iter().fold(S3Request::new("OPTIONS", target), |request, (name, value)| request.header(name, *value));
@@ -46,7 +46,7 @@ async fn rules_are_kept_as_they_are() {
         let refusal = fixture.outcome(&bucket("PUT").query("cors", "").body(document)).await;
         assert_eq!(refusal, refused(400, code));
     }
-    assert_eq!(fixture.send(&get).await.elements("AllowedOrigin").len(), 2, "what was refused changed nothing");
+    assert_eq!(fixture.send(&get).await.elements("AllowedOrigin").len(), 2, "a rejected request changes nothing");
     assert_eq!(fixture.send(&bucket("DELETE").query("cors", "")).await.status, 204);
     assert_eq!(fixture.outcome(&get).await, refused(404, "NoSuchCORSConfiguration"));
 }
@@ -56,7 +56,7 @@ async fn a_preflight_is_answered_by_the_rules_alone() {
     let fixture = Fixture::start().await;
     fixture.put("k", "x").await;
     let (origin, put) = (("origin", "https://a.app.example"), ("access-control-request-method", "PUT"));
-    // Nothing tells a bucket without rules from one that is not there.
+    // A bucket without rules is indistinguishable from a missing bucket.
     let without = fixture.preflight("/bucket/k", &[origin, put]).await;
     let missing = fixture.preflight("/missing/k", &[origin, put]).await;
     for answer in [&without, &missing] {
@@ -119,9 +119,9 @@ async fn answers_tell_the_browser_who_may_see_them() {
     );
     let put = fixture.send(&from(object("PUT", "k").body("y"), "https://evil.example")).await;
     assert_eq!((put.status, put.header("access-control-allow-origin")), (200, None));
-    // A cache that holds the answer must ask again for another origin.
+    // A cache must not serve this response to another origin.
     assert!(fixture.get("k").await.header("vary").is_some_and(|vary| vary.contains("Origin")));
-    // Errors as well, so that the page learns the code; whoever is refused.
+    // Errors have CORS headers too, including authentication errors, so that the page can read the code.
     let missing = fixture.send(&from(object("GET", "none"), "https://a.app.example")).await;
     assert_eq!((missing.status, missing.header("access-control-allow-origin")), (404, Some("https://a.app.example")));
     let nobody = fixture.client.anonymous(&from(object("GET", "k"), "https://a.app.example"));
@@ -162,7 +162,7 @@ async fn a_presigned_url_is_asked_for_in_its_keys_tenant() {
     let (origin, put) = (("origin", "https://a.app.example"), ("access-control-request-method", "PUT"));
     let presigned = client.presigned(&S3Request::new("PUT", "/theirs/k"), 60);
     assert_eq!(fixture.preflight(&presigned, &[origin, put]).await.status, 200);
-    // The same name in the tenant of those who sign nothing is another bucket, or none.
+    // In the anonymous tenant, the same name is a different bucket or none.
     assert_eq!(fixture.preflight("/theirs/k", &[origin, put]).await.status, 403);
     fixture.store.change_bucket_config(made.id, BucketConfigChange::delete::<CorsRecord>()).await.unwrap();
     assert_eq!(fixture.preflight(&presigned, &[origin, put]).await.status, 403);

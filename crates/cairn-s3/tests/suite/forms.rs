@@ -1,10 +1,10 @@
-//! Forms over HTTP: what browsers upload, as far as the policy allows it.
+//! POST Object uploads and their policies.
 
 use crate::common::{Fixture, ROOT, bucket, object, refused};
 use cairn_store::api::{Access, Grant, GrantScope};
 use cairn_testkit::s3_client::{Answer, S3Request};
 
-/// A form in the making.
+/// A form builder.
 #[derive(Clone)]
 pub(crate) struct Form {
     fields: Vec<(String, String)>,
@@ -62,7 +62,7 @@ impl Fixture {
         self.client.send_raw(&self.client.anonymous(&request), false).await.unwrap()
     }
 
-    /// A form that is signed with a policy of these conditions beside bucket and key.
+    /// Builds a signed form whose policy has these conditions, in addition to those for the bucket and key.
     pub(crate) fn signed(&self, key: &str, conditions: &str) -> Form {
         let comma = if conditions.is_empty() { "" } else { ", " };
         let fields = self.client.form_fields(&format!("{ANY_KEY}{comma}{conditions}"), 60);
@@ -91,7 +91,7 @@ async fn a_file_is_uploaded_with_what_the_form_says_of_it() {
     assert_eq!((got.text().as_str(), got.header("etag")), ("hello", answer.header("etag")));
     assert_eq!((got.header("content-type"), got.header("x-amz-meta-by")), (Some("text/plain"), Some("me")));
     assert_eq!(got.header("x-amz-tagging-count"), Some("1"));
-    // Any field may name the file, by what stands behind its last slash; where no name was sent, it stays as it is.
+    // `${filename}` in any field becomes the last path component. Without a file name, it stays unchanged.
     let named = r#"{"x-amz-meta-file": "c.txt"}"#;
     for (sent, stored) in [("C:\\a\\c.txt", "user/c.txt"), ("/a/b/c.txt", "user/c.txt")] {
         let mut form = fixture.signed("user/${filename}", named).field("x-amz-meta-file", "${filename}");
@@ -103,7 +103,7 @@ async fn a_file_is_uploaded_with_what_the_form_says_of_it() {
     nameless.file_name = String::new();
     assert_eq!(fixture.post(&nameless).await.status, 204);
     assert_eq!(fixture.get("user/${filename}").await.status, 200);
-    // Without a type in the form the object has none, whatever the file's part says.
+    // The content type comes from the form's field, never from the file part's header.
     assert_eq!(fixture.post(&fixture.signed("plain", "")).await.status, 204);
     assert_eq!(fixture.get("plain").await.header("content-type"), Some("binary/octet-stream"));
 }
@@ -112,7 +112,7 @@ async fn a_file_is_uploaded_with_what_the_form_says_of_it() {
 async fn what_the_form_promises_of_the_file_is_held_kept_and_told() {
     let fixture = Fixture::start().await;
     let any = r#"["starts-with", "$x-amz-checksum-algorithm", ""], ["starts-with", "$x-amz-checksum-sha256", ""], ["starts-with", "$x-amz-checksum-crc32", ""]"#;
-    // Of "hello".
+    // The checksum of "hello".
     let sha256 = "LPJNul+wow4m6DsqxbninhsWHlwfp0JecwQzYpOLmCQ=";
     let sent =
         |fields: &[(&str, &str)]| fields.iter().fold(fixture.signed("k", any), |form, (name, value)| form.field(name, value));
@@ -130,13 +130,13 @@ async fn what_the_form_promises_of_the_file_is_held_kept_and_told() {
         (&[("x-amz-checksum-sha256", sha256), ("x-amz-checksum-crc32", "NhCmhg==")], 400, "InvalidRequest"),
         (&[("x-amz-checksum-sha256", sha256), ("x-amz-checksum-algorithm", "CRC32")], 400, "InvalidRequest"),
         (&[("x-amz-checksum-algorithm", "CRC33")], 400, "InvalidRequest"),
-        // As everything in a form, it must be spoken of in the policy.
+        // Like every field, it needs a condition in the policy.
         (&[("x-amz-checksum-crc64nvme", "M3eFcAZSQlc=")], 403, "AccessDenied"),
     ] {
         let answer = fixture.post(&sent(fields)).await;
         assert_eq!(outcome(&answer), refused(status, code), "{fields:?}: {}", answer.text());
     }
-    assert_eq!(fixture.get("k").await.status, 404, "what was refused stored nothing");
+    assert_eq!(fixture.get("k").await.status, 404, "a rejected form stores nothing");
 }
 
 #[tokio::test]
@@ -148,7 +148,7 @@ async fn files_of_any_size_come_through_as_they_are() {
         assert_eq!(fixture.post(&fixture.signed("k", "").file(file.clone())).await.status, 204, "{length}");
         assert!(fixture.get("k").await.body == file, "{length} bytes are not the same");
     }
-    // What follows the file means nothing.
+    // Fields after the file are ignored.
     let mut form = fixture.signed("k", "");
     form.behind = "--bOuNdArY\r\nContent-Disposition: form-data; name=\"key\"\r\n\r\nlate\r\n".to_owned();
     assert_eq!(fixture.post(&form).await.status, 204);
@@ -176,7 +176,7 @@ async fn the_form_chooses_the_answer() {
         let expected = format!("{target}{separator}bucket=bucket&key=a%20b&etag={etag}");
         assert_eq!((answer.status, answer.header("location")), (303, Some(expected.as_str())));
     }
-    // What is no address of a page means nothing (AWS).
+    // Like AWS, ignore a redirect that is not an HTTP URL.
     assert_eq!(fixture.post(&go("javascript:alert(1)")).await.status, 204);
 }
 
@@ -222,7 +222,7 @@ async fn the_policy_is_held() {
     assert!(told(&answer).ends_with("Policy expired."));
     assert_eq!(fixture.post(&fixture.signed("k", range).file("three")).await.status, 204);
     assert_eq!(fixture.get("k").await.text(), "three");
-    assert_eq!(fixture.send(&bucket("GET")).await.elements("Key"), ["k"], "what was refused stored nothing");
+    assert_eq!(fixture.send(&bucket("GET")).await.elements("Key"), ["k"], "a rejected form stores nothing");
 }
 
 #[tokio::test]
@@ -254,7 +254,7 @@ async fn only_who_signed_may_upload() {
         let answer = fixture.post(&form).await;
         assert_eq!(outcome(&answer), refused(status, code), "{}", answer.text());
     }
-    // Who signs wrongly finds the difference in these, by either version.
+    // These fields let a developer debug a wrong signature, in either version.
     let v2 = [("key", "k"), ("AWSAccessKeyId", ROOT), ("signature", "AAAA"), ("policy", &other_policy)];
     for (form, claimed) in [(with("x-amz-signature", "x"), "x"), (Form::new(&v2), "AAAA")] {
         let sent = form.fields.iter().find(|(name, _)| name == "policy").map(|(_, value)| value.clone());
@@ -285,7 +285,7 @@ async fn what_is_no_form_is_refused() {
     assert_eq!(outcome(&fixture.post(&file_less).await), refused(400, "IncorrectNumberOfFilesInPostRequest"));
     let long = fixture.signed("k", "").field("x-ignore-long", &"x".repeat(21 << 10));
     assert_eq!(outcome(&fixture.post(&long).await), refused(400, "MaxPostPreDataLengthExceeded"));
-    // A request that ends as it says, with a form that does not.
+    // The request is complete, but the form is truncated.
     for length in [0, 10, whole.len() - 100, whole.len() - 10] {
         assert_eq!(
             outcome(&fixture.post_bytes(whole[..length].to_vec()).await),
@@ -324,7 +324,7 @@ async fn pages_of_other_origins_are_told() {
     }
 }
 
-/// Fields get the name before anybody knows who sent them.
+/// `${filename}` is substituted before the form is authenticated.
 #[tokio::test]
 async fn a_long_name_that_is_asked_for_over_and_over_is_refused() {
     let fixture = Fixture::start().await;

@@ -12,7 +12,7 @@ fn prefixes(answer: &Answer) -> Vec<String> {
 async fn buckets_are_made_and_removed() {
     let fixture = Fixture::start().await;
     let at = |method: &str, path: &str| S3Request::new(method, path);
-    // As in AWS's oldest region, and there only.
+    // AWS allows this only in us-east-1.
     assert_eq!(fixture.outcome(&at("PUT", "/bucket")).await, refused(200, ""));
     for name in ["/ab", "/Bucket", "/a_b", "/192.168.1.1", "/a..b"] {
         assert_eq!(fixture.outcome(&at("PUT", name)).await, refused(400, "InvalidBucketName"), "{name}");
@@ -87,12 +87,12 @@ async fn a_key_sees_and_opens_its_bucket_only() {
     };
     assert_eq!(list("READER").await, ["bucket"]);
     assert_eq!(list("NOBODY").await, [""; 0]);
-    // Nobody signed.
+    // Anonymous requests.
     for request in [object("GET", "k"), bucket("GET"), S3Request::new("GET", "/"), object("PUT", "k").body("x")] {
         let answer = fixture.client.send_raw(&fixture.client.anonymous(&request), false).await.unwrap();
         assert_eq!((answer.status, answer.code()), denied);
     }
-    // Some of many may be denied: here all, one by one.
+    // Each entry is authorized separately. Here all are denied.
     let document = "<Delete><Object><Key>k</Key></Object></Delete>";
     let delete = bucket("POST")
         .query("delete", "")
@@ -102,7 +102,7 @@ async fn a_key_sees_and_opens_its_bucket_only() {
     assert_eq!(fixture.get("k").await.text(), "v");
     fixture.store.remove_key("READER");
     assert_eq!(outcome("READER", object("GET", "k")).await, refused(403, "InvalidAccessKeyId"));
-    // A bucket that gets the name later is another one.
+    // A later bucket with the same name is a different bucket.
     for key in ["k", "copy"] {
         fixture.send(&object("DELETE", key)).await;
     }
@@ -126,7 +126,7 @@ async fn folders_and_pages_are_shown() {
     assert_eq!(top.element("KeyCount").as_deref(), Some("6"));
     let inside = fixture.send(&v2().query("delimiter", "/").query("prefix", "b/")).await;
     assert_eq!((inside.elements("Key"), prefixes(&inside)), (vec!["b/1".into()], vec!["b/2/".into()]));
-    // Page by page, folders counted once, nothing twice.
+    // With any page size, each key and common prefix appears exactly once.
     for size in 1..=6 {
         let (mut token, mut seen) = (None::<String>, Vec::new());
         loop {
@@ -147,7 +147,7 @@ async fn folders_and_pages_are_shown() {
         seen.sort();
         assert_eq!(seen, ["a", "a/", "b/", "c", "c/", "d e"], "pages of {size}");
     }
-    // Version 1 goes on behind its marker, a folder included.
+    // `ListObjects` continues after its marker, which may be a common prefix.
     let (mut marker, mut seen) = (String::new(), Vec::new());
     loop {
         let page =
@@ -209,7 +209,7 @@ async fn versions_are_kept_hidden_and_removed() {
     assert_eq!(list.elements("VersionId"), [marker.as_str(), &two, &one, "null"]);
     assert_eq!(list.elements("IsLatest"), ["true", "false", "false", "false"]);
     assert_eq!((list.elements("Version").len(), list.elements("DeleteMarker").len()), (3, 1));
-    // Page by page.
+    // Paginate.
     let (mut seen, mut next) = (Vec::new(), None);
     loop {
         let mut request = bucket("GET").query("versions", "").query("max-keys", "1");
@@ -228,7 +228,7 @@ async fn versions_are_kept_hidden_and_removed() {
         fixture.outcome(&bucket("GET").query("versions", "").query("version-id-marker", two.clone())).await,
         refused(400, "InvalidArgument")
     );
-    // A copy from a marker by name is refused, from a version is not.
+    // Copying a delete marker by version ID fails, and copying an object version succeeds.
     let copy = |source: String| object("PUT", "copy").header("x-amz-copy-source", source);
     assert_eq!(fixture.outcome(&copy(format!("/bucket/k?versionId={marker}"))).await, refused(400, "InvalidRequest"));
     assert_eq!(fixture.outcome(&copy("/bucket/k".into())).await, refused(404, "NoSuchKey"));
@@ -241,8 +241,7 @@ async fn versions_are_kept_hidden_and_removed() {
     );
     assert_eq!(fixture.get("k").await.text(), "two");
     assert_eq!(fixture.send(&set("Suspended")).await.status, 200);
-    // Writes tell ids that versioning made, and `null` is none: answers about a version that is there name it, and of writes those of copies
-    // (as AWS was recorded to answer).
+    // As observed from AWS, writes omit the `null` version ID, but reads and copies report it.
     assert_eq!(fixture.put("k", "three").await.header("x-amz-version-id"), None);
     let replaced = fixture.send(&get("null")).await;
     assert_eq!((replaced.text(), replaced.header("x-amz-version-id")), ("three".into(), Some("null")));
@@ -257,7 +256,7 @@ async fn versions_are_kept_hidden_and_removed() {
     assert_eq!((completed.status, completed.header("x-amz-version-id")), (200, None));
 }
 
-/// macOS names a folder's icon so.
+/// macOS uses this name for a folder's icon.
 #[tokio::test]
 async fn a_key_is_deleted_by_every_character_of_it() {
     let fixture = Fixture::start().await;

@@ -1,4 +1,4 @@
-//! Object Lock over HTTP: as AWS answers it.
+//! Object Lock, with AWS's responses.
 
 use crate::common::{Fixture, bucket, object, refused};
 use cairn_store::api::{Access, Grant, GrantScope};
@@ -26,7 +26,7 @@ fn bypassing(request: S3Request) -> S3Request {
     request.header("x-amz-bypass-governance-retention", "true")
 }
 
-/// A server whose bucket `locked` has Object Lock.
+/// Starts a server with the bucket `locked`, which has Object Lock enabled.
 async fn start() -> Fixture {
     let fixture = Fixture::start().await;
     let make = S3Request::new("PUT", "/locked").header("x-amz-bucket-object-lock-enabled", "true");
@@ -111,7 +111,7 @@ async fn writes_lock_what_they_make() {
         let answer = fixture.send(&several).await;
         assert_eq!((answer.status, answer.element("Code").as_deref()), (200, Some("AccessDenied")), "{}", answer.text());
     }
-    // Whoever may only write cannot bypass governance, and nobody a legal hold.
+    // Write access cannot bypass governance mode, and no access can bypass a legal hold.
     let own = fixture.bucket("locked").await.id;
     fixture.add_key("WRITER", vec![Grant { scope: GrantScope::Bucket(own), access: Access::Write }]);
     let delete = bypassing(locked("DELETE", "k").query("versionId", &id));
@@ -173,7 +173,7 @@ async fn locks_of_versions_are_set_and_told() {
         assert_eq!(got.element("Status").as_deref(), Some(status));
     }
     assert_eq!(fixture.outcome(&hold("MAYBE")).await, refused(400, "MalformedXML"));
-    // Where a bucket has no lock, its objects have none.
+    // Objects in a bucket without Object Lock have no locks.
     fixture.put("k", "x").await;
     for (subresource, document) in
         [("retention", retention("GOVERNANCE", LATER)), ("legal-hold", "<LegalHold><Status>ON</Status></LegalHold>".to_owned())]

@@ -1,4 +1,4 @@
-//! The S3 front over a store in memory, asked by HTTP/1.1. One program, because each takes its time to build and link.
+//! Tests of the S3 service over HTTP/1.1, with an in-memory store. They form one program to save build and link time.
 
 mod answers;
 mod client_requests;

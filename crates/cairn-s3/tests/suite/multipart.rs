@@ -1,4 +1,4 @@
-//! Multipart uploads over HTTP. The smallest part is 100 bytes here.
+//! Multipart uploads. The minimum part size is 100 bytes in these tests.
 
 use crate::common::{Fixture, bucket, object, refused};
 use cairn_testkit::s3_client::{BodyMode, Checksum, S3Request};
@@ -24,7 +24,7 @@ fn complete(upload: &str, parts: &[(u32, &str)]) -> S3Request {
     complete_with(upload, &with_none)
 }
 
-/// With an element for each part's checksum.
+/// Builds a completion request with a checksum element for each part.
 fn complete_with(upload: &str, parts: &[(u32, &str, String)]) -> S3Request {
     let mut list = String::new();
     for (number, etag, checksum) in parts {
@@ -56,7 +56,7 @@ async fn parts_make_an_object() {
     assert_eq!(
         (rest.element("IsTruncated").as_deref(), rest.element("NextPartNumberMarker")),
         (Some("false"), None),
-        "a client that goes on while there is a marker must end"
+        "pagination by marker must terminate"
     );
     let uploads = fixture.send(&bucket("GET").query("uploads", "")).await;
     assert_eq!((uploads.elements("Key"), uploads.elements("UploadId")), (vec!["k".into()], vec![upload.clone()]));
@@ -75,9 +75,9 @@ async fn parts_make_an_object() {
     assert_eq!((by_part.header("content-range"), by_part.header("x-amz-mp-parts-count")), (Some("bytes 150-199/200"), Some("2")));
     assert_eq!(fixture.outcome(&object("GET", "k").query("partNumber", "3")).await, refused(416, "InvalidPartNumber"));
     assert_eq!(fixture.outcome(&object("GET", "k").query("partNumber", "0")).await, refused(400, "InvalidArgument"));
-    // Again, as a client does that has lost the answer.
+    // Retry, like a client that lost the response.
     assert_eq!(fixture.send(&complete(&upload, &[(2, &one), (7, &two)])).await.element("ETag"), answer.element("ETag"));
-    // Whoever names other parts is not told that those are an object.
+    // A retry with other parts must not succeed.
     for other in [&[(2, one.as_str())][..], &[(2, &one), (7, &two), (9, &two)], &[(2, &one), (7, "x")]] {
         assert_eq!(fixture.outcome(&complete(&upload, other)).await, refused(404, "NoSuchUpload"), "{other:?}");
     }
@@ -177,7 +177,7 @@ async fn checksums_of_parts_make_the_objects() {
         } else {
             assert!(shown.ends_with("-2"));
         }
-        // A copy that is to have a checksum has that of the whole (AWS).
+        // As on AWS, a copy that requests a checksum gets a full-object one.
         let copy = object("PUT", "copy").header("x-amz-copy-source", "/bucket/k").header("x-amz-checksum-algorithm", algorithm);
         let copied = fixture.send(&copy).await;
         assert_eq!(copied.element(&format!("Checksum{algorithm}")), Some(checksum.value(&whole)), "{}", copied.text());
@@ -192,7 +192,7 @@ async fn checksums_of_parts_make_the_objects() {
     assert_eq!(fixture.outcome(&impossible).await, refused(400, "InvalidRequest"));
 }
 
-/// AWS writes a composite checksum with the number of its parts, and holds a promise against both.
+/// AWS appends the part count to a composite checksum and verifies both.
 #[tokio::test]
 async fn a_promised_composite_checksum_counts_its_parts() {
     let fixture = Fixture::start().await;
@@ -214,7 +214,7 @@ async fn a_promised_composite_checksum_counts_its_parts() {
     assert_eq!(fixture.send(&promise(shown.clone())).await.status, 200);
 }
 
-/// An upload that was begun without an algorithm makes an object with AWS's default, whatever its parts are sent with, and tells of no other.
+/// An upload without an algorithm gets AWS's default checksum, whatever its parts are sent with, and reports no other.
 #[tokio::test]
 async fn an_upload_without_an_algorithm_has_the_default_one() {
     let fixture = Fixture::start().await;
@@ -235,7 +235,7 @@ async fn an_upload_without_an_algorithm_has_the_default_one() {
     let wrong = format!("<ChecksumCRC64NVME>{}</ChecksumCRC64NVME>", Checksum::Crc64Nvme.value(&second));
     let wrong = complete_with(&upload, &[(1, &etags[0], wrong), (2, &etags[1], String::new())]);
     assert_eq!(fixture.outcome(&wrong).await, refused(400, "InvalidPart"));
-    // SDKs name what they sent with each part.
+    // SDKs list the checksum that they sent with each part.
     let own = complete_with(&upload, &[(1, &etags[0], named(Checksum::Crc32.value(&first))), (2, &etags[1], String::new())]);
     let request = complete(&upload, &[(1, &etags[0]), (2, &etags[1])]);
     let both = headers.iter().fold(request.clone().header("x-amz-checksum-type", "COMPOSITE"), |request, (header, checksum)| {
@@ -254,7 +254,7 @@ async fn an_upload_without_an_algorithm_has_the_default_one() {
     assert_eq!(answer.element("ChecksumCRC64NVME"), Some(sum.clone()), "{}", answer.text());
     assert_eq!(answer.element("ChecksumType").as_deref(), Some("FULL_OBJECT"));
 
-    // Of one of its parts, the part's is told; of all of its bytes, the object's.
+    // Reading one part returns the part's checksum, and reading the whole object returns the object's.
     let asked = |request: S3Request| request.header("x-amz-checksum-mode", "ENABLED");
     let one = fixture.send(&asked(object("GET", "k").query("partNumber", "1"))).await;
     let own = Checksum::Crc64Nvme.value(&first);
@@ -274,7 +274,7 @@ async fn an_upload_without_an_algorithm_has_the_default_one() {
     );
 }
 
-/// The parts of a composite checksum are told with the parts, and of `GetObjectAttributes` without their number.
+/// `GetObjectAttributes` reports a composite checksum without the part count, and lists the parts' checksums.
 #[tokio::test]
 async fn a_composite_checksum_is_told_by_part() {
     let fixture = Fixture::start().await;

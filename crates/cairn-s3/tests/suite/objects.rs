@@ -1,4 +1,4 @@
-//! Objects over HTTP: what goes in comes out, ranges, conditions, metadata, and what is refused.
+//! Object operations: round trips, ranges, preconditions, metadata and errors.
 
 use crate::common::{Fixture, bucket, object, refused};
 use cairn_testkit::s3_client::{BodyMode, Checksum, S3Request, path};
@@ -95,7 +95,7 @@ async fn ranges_are_served() {
     }
     assert_eq!(fixture.outcome(&object("GET", "empty").header("range", "bytes=0-")).await, refused(416, "InvalidRange"));
     assert_eq!(fixture.send(&object("GET", "empty").header("range", "bytes=-1")).await.status, 200);
-    // Another object than the client knows is answered whole.
+    // If the object has changed, the whole object is returned.
     let stale = object("GET", "small").header("range", "bytes=0-1").header("if-range", "\"00\"");
     assert_eq!(fixture.send(&stale).await.status, 200);
     assert_eq!(
@@ -128,12 +128,12 @@ async fn conditions_decide() {
     {
         assert_eq!(fixture.send(&put(name, value)).await.element("Condition").as_deref(), Some(condition));
     }
-    // Whatever is there, but something: of writes, AWS does not know this.
+    // `If-Match: *` requires the object to exist. AWS does not support it on writes.
     let same = object("PUT", "k").header("if-match", "*").body("one");
     assert_eq!(fixture.send(&same).await.status, 200);
     let absent = fixture.send(&object("PUT", "not-there").header("if-match", "*").body("x")).await;
     assert_eq!((absent.status, absent.code()), refused(404, "NoSuchKey"));
-    // What AWS does not do, and how it says so.
+    // These are unsupported on AWS too, and have AWS's error fields.
     for (request, header, more) in [
         (put("if-none-match", &etag), "If-None-Match", "We don't accept the provided value of If-None-Match header for this API"),
         (
@@ -236,7 +236,7 @@ async fn digests_are_held_before_anything_is_written() {
     let got = fixture.send(&object("GET", "k").header("x-amz-checksum-mode", "ENABLED")).await;
     assert_eq!(got.header("x-amz-checksum-crc32"), Some("NhCmhg=="));
     let part = object("GET", "k").header("x-amz-checksum-mode", "ENABLED").header("range", "bytes=0-1");
-    assert_eq!(fixture.send(&part).await.header("x-amz-checksum-crc32"), None, "a range has not the object's checksum");
+    assert_eq!(fixture.send(&part).await.header("x-amz-checksum-crc32"), None, "a range does not have the object's checksum");
 }
 
 #[tokio::test]
@@ -251,7 +251,7 @@ async fn forged_and_cut_streams_change_nothing() {
     ] {
         let good = fixture.client.signed(&object("PUT", "k").body(body.clone()).mode(mode));
         let head_end = good.windows(4).position(|window| window == b"\r\n\r\n").unwrap() + 4;
-        // A flipped bit of every chunk's data and of the framing.
+        // Flip a bit in each chunk's data and in the framing.
         for at in [head_end + 1, head_end + 60, head_end + 5000, head_end + 12_000, good.len() - 20] {
             let mut forged = good.clone();
             forged[at] ^= 1;
@@ -259,7 +259,7 @@ async fn forged_and_cut_streams_change_nothing() {
             let refusals = ["SignatureDoesNotMatch", "IncompleteBody", "BadDigest", "MalformedTrailerError", "InvalidRequest"];
             assert!(answer.status >= 400 && refusals.contains(&answer.code().as_str()), "{mode:?} {at}: {}", answer.text());
         }
-        // Cut, with a length that says so: the chunks do not add up.
+        // Truncate the body and adjust `Content-Length`, so that the chunks fall short of the decoded length.
         for length in [0, 10, 9000, good.len() - head_end - 2] {
             let request = object("PUT", "k").body(body.clone()).mode(mode).header("content-length", length.to_string());
             let whole = fixture.client.signed(&request);
@@ -280,7 +280,7 @@ async fn forged_and_cut_streams_change_nothing() {
     assert_eq!(fixture.get("k").await.text(), "old");
 }
 
-/// Tools are configured with a class for what they store, and show it.
+/// Tools are often configured with a storage class, and display it.
 #[tokio::test]
 async fn storage_classes_are_kept_and_shown() {
     let fixture = Fixture::start().await;
@@ -288,7 +288,7 @@ async fn storage_classes_are_kept_and_shown() {
     assert_eq!(fixture.send(&object("PUT", "k").body("x").header(class.0, class.1)).await.status, 200);
     assert_eq!(fixture.get("k").await.header(class.0), Some(class.1));
     assert_eq!(fixture.send(&bucket("GET")).await.elements("StorageClass"), [class.1]);
-    // A copy has the class that is named for it, never its source's; and none is told of the usual one.
+    // A copy gets the requested class, never the source's. `STANDARD` is not reported.
     fixture.send(&object("PUT", "copy").header("x-amz-copy-source", "/bucket/k")).await;
     assert_eq!(fixture.get("copy").await.header(class.0), None);
     let again = object("PUT", "copy").header("x-amz-copy-source", "/bucket/copy").header(class.0, "GLACIER_IR");
@@ -352,7 +352,7 @@ async fn what_is_not_implemented_says_so_and_changes_nothing() {
     assert_eq!(fixture.outcome(&object("GET", "none").query("tagging", "")).await, refused(404, "NoSuchKey"));
 }
 
-/// The AWS SDK for JavaScript signs the checksum of no body into its URLs (aws-sdk-js-v3, issue 6994).
+/// The JavaScript SDK signs the checksum of an empty body into its URLs (aws-sdk-js-v3, issue 6994).
 #[tokio::test]
 async fn a_digest_in_the_query_of_a_presigned_url_promises_nothing() {
     let fixture = Fixture::start().await;
@@ -364,7 +364,7 @@ async fn a_digest_in_the_query_of_a_presigned_url_promises_nothing() {
         assert_eq!(answer.status, 200, "{name}: {}", answer.text());
         assert_eq!(fixture.get("k").await.body, b"text");
     }
-    // What says how to answer is read there all the same.
+    // Checksum options that affect the response are still read from the query.
     let presigned = fixture.client.presigned_request(&object("GET", "k").query("x-amz-checksum-mode", "ENABLED"), 60);
     let answer = fixture.client.send_raw(&presigned, false).await.unwrap();
     assert!(answer.headers.iter().any(|(name, _)| name.starts_with("x-amz-checksum-")), "{:?}", answer.headers);
@@ -391,7 +391,7 @@ async fn copies_refer_to_their_source() {
     );
     assert_eq!(fixture.outcome(&copy("a b/ü", &source)).await, refused(400, "InvalidRequest"));
     assert_eq!(fixture.send(&copy("a b/ü", &source).header("x-amz-metadata-directive", "REPLACE")).await.status, 200);
-    // Other than in a path, a plus is a space.
+    // Unlike in a path, `+` is a space.
     assert_eq!(fixture.send(&copy("d", "/bucket/a+b/%C3%BC")).await.status, 200);
     assert_eq!(fixture.outcome(&copy("d", "/bucket/a%2Bb/%C3%BC")).await, refused(404, "NoSuchKey"));
     assert_eq!(fixture.outcome(&copy("d", "/bucket/none")).await, refused(404, "NoSuchKey"));
@@ -409,9 +409,9 @@ async fn copies_refer_to_their_source() {
     let unmet = fixture.send(&copy("d", &source).header("x-amz-copy-source-if-match", "\"x\"")).await;
     assert_eq!(unmet.element("Condition").as_deref(), Some("x-amz-copy-source-If-Match"));
     assert_eq!(fixture.outcome(&copy("c", &source).header("if-none-match", "*")).await, refused(412, "PreconditionFailed"));
-    // A class that is named is change enough for a copy onto itself.
+    // Naming a storage class makes a copy onto itself legal.
     assert_eq!(fixture.send(&copy("a b/ü", &source).header("x-amz-storage-class", "STANDARD")).await.status, 200);
-    // Another checksum than the source's is computed from its bytes.
+    // A checksum of another algorithm is computed from the source's data.
     let answer = fixture.send(&copy("e", &source).header("x-amz-checksum-algorithm", "SHA256")).await;
     let sum = Checksum::Sha256.value(b"text");
     assert_eq!(answer.element("ChecksumSHA256"), Some(sum.clone()));

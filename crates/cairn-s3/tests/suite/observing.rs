@@ -1,4 +1,4 @@
-//! What is counted and logged of requests: each once, whatever becomes of it, and no secret anywhere.
+//! Metrics and the access log. Each request is recorded once, however it ends, and no secret is logged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn all(form: Form) -> AccessLogConfig {
     AccessLogConfig { which: Which::All, form, ..AccessLogConfig::default() }
 }
 
-/// Waits until something holds: an answer is read by its client somewhat before its end is told.
+/// Waits until `holds` returns true. A client can read a response slightly before it is recorded.
 async fn eventually(what: &str, holds: impl Fn() -> bool) {
     let waiting = async {
         while !holds() {
@@ -62,7 +62,7 @@ async fn every_request_is_counted_once_with_its_bytes() {
     assert_eq!(outcomes(&fixture, "GetObject"), [3, 1, 1, 0, 0]);
     assert_eq!(outcomes(&fixture, "PutObject"), [1, 0, 0, 0, 0]);
     assert_eq!(outcomes(&fixture, "HeadObject"), [1, 0, 0, 0, 0]);
-    assert_eq!(outcomes(&fixture, "Unknown"), [0, 0, 1, 0, 0], "who is not known has asked for nothing");
+    assert_eq!(outcomes(&fixture, "Unknown"), [0, 0, 1, 0, 0], "an unauthenticated request has no operation");
     assert_eq!(counts(&fixture, "PutObject", |put| (put.received_bytes.get(), put.sent_bytes.get())), (5_000, 0));
     let sent = counts(&fixture, "GetObject", |get| get.sent_bytes.get());
     let error = fixture.get("none").await.body.len() as u64;
@@ -70,7 +70,7 @@ async fn every_request_is_counted_once_with_its_bytes() {
     assert_eq!(counts(&fixture, "HeadObject", |head| head.sent_bytes.get()), 0);
     assert_eq!(fixture.service.metrics().broken_off.get(), 0);
 
-    // The bucket's numbers are those of its requests, and of nobody's who may not use it.
+    // A bucket's metrics exclude requests from clients that may not access it.
     let buckets: Vec<_> = fixture.service.metrics().buckets.each().collect();
     let [(_, name, of_bucket)] = buckets.as_slice() else { panic!("{} buckets", buckets.len()) };
     assert_eq!(name.as_str(), "bucket");
@@ -100,9 +100,9 @@ async fn a_client_that_goes_away_is_counted_and_told() {
     let (fixture, lines) = logged(all(Form::Json)).await;
     let whole = fixture.client.signed(&object("PUT", "k").body(vec![0; 50_000]));
     fixture.send_all_but(&whole, 10_000).await;
-    eventually("its end is told", || !lines.lock().is_empty()).await;
+    eventually("the request is recorded", || !lines.lock().is_empty()).await;
     let line: Value = serde_json::from_str(&lines.lock()[0]).unwrap();
-    // Depending on what is seen first: the body that ends early, or the connection that is gone.
+    // The status depends on whether the gateway notices the short body or the closed connection first.
     assert!(matches!(line["status"].as_u64(), Some(400 | 499)), "{line}");
     assert_eq!((&line["operation"], &line["key"]), (&"PutObject".into(), &"k".into()));
     let counted = outcomes(&fixture, "PutObject");
@@ -140,7 +140,7 @@ async fn a_line_says_what_the_client_sees() {
     assert_eq!(get["request_id"], missing.element("RequestId").unwrap().as_str());
     assert_eq!(get["sent_bytes"], missing.body.len());
     assert_eq!((&refused["status"], &refused["error"]), (&403.into(), &"InvalidAccessKeyId".into()));
-    assert_eq!(refused["access_key_id"], "NOBODY", "who claims to be whom");
+    assert_eq!(refused["access_key_id"], "NOBODY", "the claimed access key is logged");
     assert_eq!(refused["request_id"], nobody.header("x-amz-request-id").unwrap());
 }
 
@@ -151,7 +151,7 @@ async fn hostile_names_stay_in_their_field() {
         let (fixture, lines) = logged(all(form)).await;
         fixture.put(hostile, "x").await;
         assert_eq!(fixture.send(&S3Request::new("GET", path(&encode(hostile, false), "k"))).await.status, 400);
-        // Longer than a line shows.
+        // This key is truncated in the log.
         fixture.put(&"\u{202e}".repeat(300), "x").await;
         eventually("three lines", || lines.lock().len() == 3).await;
         for line in lines.lock().iter() {
@@ -188,7 +188,7 @@ async fn no_secret_and_no_signature_is_in_a_line() {
         secrets.push(signature(&request));
         client.send_raw(&request, false).await.unwrap();
     }
-    // Refused ones, too: a signature that does not match may be the right one for something else.
+    // Rejected requests too: a signature that does not match could be valid for another request.
     let forged = client.with_key(ROOT, "another");
     for request in [forged.signed(&object("GET", "k")), forged.presigned_request(&object("GET", "k"), 60)] {
         secrets.push(signature(&request));
@@ -222,9 +222,9 @@ async fn what_is_left_out_is_what_was_said() {
         (AccessLogConfig { which: Which::Errors, ..base() }, 4),
         (AccessLogConfig { which: Which::Changes, ..base() }, 8),
         (AccessLogConfig { which: Which::All, ..base() }, 12),
-        // Errors are never left out.
+        // Errors are never sampled.
         (AccessLogConfig { which: Which::All, one_in: 4, ..base() }, 2 + 4),
-        // Slow ones are told whatever else is.
+        // Slow requests are always logged.
         (AccessLogConfig { slow_after: Duration::ZERO, ..base() }, 12),
         (AccessLogConfig { which: Which::All, one_in: 4, slow_after: Duration::ZERO, ..base() }, 12),
     ] {

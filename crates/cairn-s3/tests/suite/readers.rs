@@ -1,11 +1,11 @@
-//! What a key that only reads may do. Every operation there is has to be named here before this compiles.
+//! The permissions of a read-only access key. This file compiles only if it covers every operation.
 
 use crate::common::{Fixture, refused};
 use cairn_s3::observe::OperationLabel;
 use cairn_store::api::{Access, Grant, GrantScope};
 use cairn_testkit::s3_client::{Checksum, S3Request};
 
-/// What an operation does with a bucket.
+/// Whether an operation reads or writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Does {
     Read,
@@ -22,7 +22,7 @@ const RETENTION: &str = "<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2099
 const HOLD: &str = "<LegalHold><Status>ON</Status></LegalHold>";
 const DELETE: &str = "<Delete><Object><Key>k</Key></Object></Delete>";
 
-/// A request of each operation that would be done, but for the right to it. `None` for what no key asks for.
+/// Returns a request for the operation that succeeds with sufficient permissions, or `None` if this test does not cover it.
 fn request_of(operation: OperationLabel, upload: &str) -> Option<(Does, S3Request)> {
     use Does::{Read, Write};
     use OperationLabel as O;
@@ -86,7 +86,7 @@ fn request_of(operation: OperationLabel, upload: &str) -> Option<(Does, S3Reques
         O::AbortMultipartUpload => (Write, part("DELETE")),
         O::ListParts => (Read, part("GET")),
         O::Unconfigured => (Write, to_bucket("DELETE", "lifecycle")),
-        // Forms bring their key along: `forms` asks whether one that only reads may send them. The others are nobody's.
+        // `forms` tests POST Object with a read-only key. The other labels are not operations.
         O::PostObject | O::NotImplemented | O::Preflight | O::Unknown => return None,
     })
 }
@@ -116,7 +116,7 @@ async fn a_key_that_only_reads_changes_nothing() {
         let answer = reader.send(&request).await.unwrap();
         match does {
             Does::Read => assert_ne!(answer.status, 403, "{operation:?}: {}", answer.text()),
-            // Of several deletions each has its own answer.
+            // `DeleteObjects` reports an error for each entry.
             Does::Write if operation == OperationLabel::DeleteObjects => {
                 let code = answer.element("Code").unwrap_or_default();
                 assert_eq!(code, "AccessDenied", "{operation:?}: {}", answer.text());
@@ -126,7 +126,7 @@ async fn a_key_that_only_reads_changes_nothing() {
     }
     assert_eq!(state().await, before);
     assert_eq!(fixture.bucket("locked").await, own);
-    // It is the right that was missing, and nothing else.
+    // The same requests succeed with full access, so only the permission was missing.
     for operation in OperationLabel::ALL.into_iter().filter(|operation| *operation != OperationLabel::DeleteBucket) {
         let Some((_, request)) = request_of(operation, &upload) else { continue };
         assert_ne!(fixture.send(&request).await.status, 403, "{operation:?}");

@@ -1,4 +1,4 @@
-//! Tags over HTTP: of objects, of their versions, of buckets; and what else is asked of a version without its bytes.
+//! Tags of objects, versions and buckets, and `GetObjectAttributes`.
 
 use crate::common::{Fixture, bucket, object, refused};
 use cairn_store::api::{Access, Grant, GrantScope};
@@ -114,7 +114,7 @@ async fn tags_go_with_copies_and_uploads() {
     let copy = |key: &str| object("PUT", key).header("x-amz-copy-source", "/bucket/source");
     for (key, request, expected) in [
         ("kept", copy("kept"), owned(&[("a", "1")])),
-        // The header counts only with REPLACE (AWS).
+        // As on AWS, the header applies only with `REPLACE`.
         ("copied", copy("copied").header("x-amz-tagging-directive", "COPY").header("x-amz-tagging", "b=2"), owned(&[("a", "1")])),
         ("new", copy("new").header("x-amz-tagging-directive", "REPLACE").header("x-amz-tagging", "b=2"), owned(&[("b", "2")])),
         ("none", copy("none").header("x-amz-tagging-directive", "REPLACE"), owned(&[])),
@@ -166,7 +166,7 @@ async fn keys_do_with_tags_what_they_may_do_with_objects() {
     let set_object = object("PUT", "k").query("tagging", "").body(document());
     let tagged_put = object("PUT", "new").body("x").header("x-amz-tagging", "a=b");
     let tagged_upload = object("POST", "new").query("uploads", "").header("x-amz-tagging", "a=b");
-    // What it is, and from which access on it is allowed.
+    // Each request, with the minimum access level that allows it.
     let all = [
         (object("GET", "k").query("tagging", ""), Access::Read),
         (attributes, Access::Read),
@@ -192,7 +192,7 @@ async fn keys_do_with_tags_what_they_may_do_with_objects() {
         assert_eq!(
             (answer.status, answer.code()),
             refused(403, "AccessDenied"),
-            "nobody: {} {:?}",
+            "anonymous: {} {:?}",
             request.method,
             request.query
         );
@@ -219,12 +219,12 @@ async fn attributes_tell_what_a_version_is() {
         assert_eq!(fixture.outcome(&ask("k", names)).await, refused(status, code), "{names}");
     }
     assert_eq!(fixture.outcome(&ask("none", "ETag")).await, refused(404, "NoSuchKey"));
-    // AWS tells of the parts only where their checksums make the object's.
+    // AWS lists the parts only if the object's checksum is composite.
     let begin = object("POST", "m").query("uploads", "").header("x-amz-checksum-algorithm", "CRC32");
     let upload = fixture.send(&begin).await.element("UploadId").unwrap();
     let sum = |length: usize| Checksum::Crc32.value("p".repeat(length).as_bytes());
     let mut list = Vec::new();
-    // Numbers with gaps: the object's parts are counted without.
+    // The upload's part numbers have gaps, but the object's are consecutive.
     for (number, length) in [(2, 100), (5, 100), (9, 7)] {
         let part = object("PUT", "m").query("uploadId", upload.clone()).query("partNumber", number.to_string());
         let part = part.body("p".repeat(length)).header("x-amz-checksum-crc32", sum(length));
@@ -254,7 +254,7 @@ async fn attributes_tell_what_a_version_is() {
         assert_eq!(answer.element("NextPartNumberMarker").as_deref(), Some(next));
     }
     assert_eq!(fixture.outcome(&page("x", "1")).await, refused(400, "InvalidArgument"));
-    // By part, with the part's own checksum: what was read can be held against it.
+    // Reading one part returns that part's checksum, so the client can verify it.
     let by_part = object("GET", "m").query("partNumber", "3").header("x-amz-checksum-mode", "ENABLED");
     let by_part = fixture.send(&by_part).await;
     assert_eq!(by_part.header("x-amz-checksum-crc32"), Some(sum(7).as_str()));

@@ -1,4 +1,4 @@
-//! What clients ask for in passing and nobody configured: the answers that AWS gives there, where they are true here.
+//! AWS's default responses for bucket configurations that Cairn does not store.
 
 use crate::common::{Fixture, bucket, object, refused};
 use cairn_store::api::{Access, Grant, GrantScope};
@@ -50,7 +50,7 @@ async fn questions_get_true_answers() {
         assert_eq!(fixture.outcome(&removed).await, refused(404, "NoSuchConfiguration"), "{subresource}");
     }
     assert_eq!(fixture.send(&of(bucket("GET"), "abac")).await.element("Status").as_deref(), Some("Disabled"));
-    // What says that it is empty says nothing else.
+    // An empty configuration has no child elements.
     for (subresource, root) in [
         ("accelerate", "AccelerateConfiguration"),
         ("logging", "BucketLoggingStatus"),
@@ -100,7 +100,7 @@ async fn only_what_holds_already_may_be_set() {
         log(""),
     ] {
         assert_eq!(fixture.send(&request).await.status, 200, "{:?}", request.query);
-        // Who may not configure the bucket is not told that it is so.
+        // Setting the default still requires permission to configure the bucket.
         let own = fixture.bucket("bucket").await.id;
         fixture.add_key("WRITER", vec![Grant { scope: GrantScope::Bucket(own), access: Access::Write }]);
         let answer = fixture.client_of("WRITER").send(&request).await.unwrap();

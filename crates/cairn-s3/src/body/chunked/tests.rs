@@ -8,7 +8,7 @@ const UNSIGNED_TRAILER: Framing = Framing { signed: false, trailer: true };
 
 type Decoded = (Vec<u8>, Vec<Option<[u8; 32]>>, Trailer);
 
-/// Feeds a body in pieces of this length.
+/// Decodes a body in reads of `piece` bytes.
 fn decode(framing: Framing, length: u64, body: &[u8], piece: usize) -> Result<Option<Decoded>, ChunkedError> {
     let mut decoder = ChunkedDecoder::new(framing, length);
     let (mut data, mut signatures, mut trailer) = (Vec::new(), Vec::new(), None);
@@ -30,7 +30,7 @@ fn decode(framing: Framing, length: u64, body: &[u8], piece: usize) -> Result<Op
     Ok(trailer.map(|trailer| (data, signatures, trailer)))
 }
 
-/// Every way to cut the body into pieces gives the same.
+/// Decodes a body with several read sizes and asserts that the results are equal.
 fn decode_all_ways(framing: Framing, length: u64, body: &[u8]) -> Result<Option<Decoded>, ChunkedError> {
     let whole = decode(framing, length, body, body.len());
     for piece in [1, 2, 3, 7, 64, 1000] {
@@ -60,7 +60,7 @@ fn a_signed_body_is_read() {
     assert_eq!(data, [&first[..], b"end"].concat());
     assert_eq!(signatures, vec![Some([0; 32]), Some([1; 32]), Some([2; 32])]);
     assert_eq!(trailer, Trailer::default());
-    // An empty object is its last chunk alone.
+    // An empty object consists of the final chunk only.
     assert_eq!(decode_all_ways(SIGNED, 0, &signed_body(&[])).unwrap().unwrap().0, b"");
 }
 
@@ -128,7 +128,7 @@ fn trailers_are_bounded() {
         assert_eq!(trailer(bad), Err(ChunkedError::MalformedTrailer), "{bad}");
     }
     assert!(trailer(&"a:b\r\n".repeat(16)).unwrap().is_some());
-    // A line end of `\n` is one only before `\r\n`, however the bytes are cut.
+    // A bare LF ends a line only if CRLF follows, whatever the read size.
     assert_eq!(trailer("a:b\nc:d\r\n"), Err(ChunkedError::MalformedTrailer));
     assert_eq!(trailer("a:b\n\rc:d\r\n"), Err(ChunkedError::MalformedTrailer));
     // Nothing may follow the signature.

@@ -4,7 +4,7 @@ use super::*;
 
 const BOUNDARY: &str = "xYzZY";
 
-/// Reads a form in pieces of this size: the head and the file, or what is wrong. `None`: the form is not whole.
+/// Decodes a form in reads of `piece` bytes. Returns `None` if the form is incomplete.
 fn read(form: &[u8], piece: usize, head_bytes_max: usize) -> Result<Option<(FormHead, Vec<u8>)>, FormError> {
     let mut decoder = FormDecoder::new(BOUNDARY, head_bytes_max);
     let mut pieces = form.chunks(piece.max(1)).map(Bytes::copy_from_slice);
@@ -47,7 +47,7 @@ fn a_form_is_read_whatever_the_pieces() {
         assert_eq!((head.file_name.as_str(), file.as_slice()), ("a b.txt", &b"hello\r\n--xYz world\r\n"[..]));
     }
     assert_eq!(read(&form(&[], ""), 7, 1000).unwrap().unwrap().1, b"");
-    // Fields behind the file mean nothing.
+    // Fields after the file are ignored.
     let behind = [&form(&[], "x")[..], &form(&[("key", "late")], "y")].concat();
     assert_eq!(
         read(&behind, 9, 1000).unwrap().unwrap(),
@@ -58,7 +58,7 @@ fn a_form_is_read_whatever_the_pieces() {
 #[test]
 fn a_file_that_breaks_off_has_no_end() {
     let bytes = form(&[("key", "k")], "hello");
-    // All but the last line end, which nobody needs.
+    // The final CRLF is optional.
     let end = bytes.len() - b"\r\n".len();
     assert!(read(&bytes[..end], 5, 1000).unwrap().is_some());
     for length in 0..end {

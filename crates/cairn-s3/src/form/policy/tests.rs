@@ -49,7 +49,7 @@ fn conditions_are_held() {
         assert_eq!(denied_for(&check(all, &fields)), told);
     }
     assert_eq!(denied_for(&check(r#"{"bucket": "other"}"#, &[])), r#"Policy Condition failed: ["eq", "$bucket", "other"]"#);
-    // A field that is not there has no value; anything begins with nothing.
+    // A missing field does not equal the empty string. An empty prefix matches everything.
     assert_eq!(denied_for(&check(r#"{"acl": ""}"#, &[])), r#"Policy Condition failed: ["eq", "$acl", ""]"#);
     assert_eq!(check(r#"{"bucket": "b"}, ["starts-with", "$content-type", ""]"#, &[("content-type", "a/b")]), Ok(()));
     let images = r#"{"bucket": "b"}, ["starts-with", "$Content-Type", "image/"]"#;
@@ -58,12 +58,12 @@ fn conditions_are_held() {
         let told = r#"Policy Condition failed: ["starts-with", "$content-type", "image/"]"#;
         assert_eq!(denied_for(&check(images, &[("content-type", other)])), told, "{other}");
     }
-    // A form's own field of that name does not stand in for the bucket.
+    // A form field named `bucket` does not override the real bucket.
     assert_eq!(
         denied_for(&check(r#"{"bucket": "x"}"#, &[("bucket", "x")])),
         r#"Policy Condition failed: ["eq", "$bucket", "x"]"#
     );
-    // A policy that names no bucket would be one for any.
+    // A policy without a bucket condition would be valid for every bucket.
     assert_eq!(denied_for(&check(r#"["eq", "$key", "k"]"#, &[("key", "k")])), "Extra input fields: bucket");
     assert_eq!(check(r#"["starts-with", "$bucket", ""]"#, &[]), Ok(()));
 }

@@ -14,7 +14,7 @@ fn admission(running_max: usize, bytes_max: u64, waiting_max: usize) -> Arc<Admi
     Admission::new(AdmissionLimits { running_max, bytes_max, waiting_max, wait_max: Duration::from_secs(2) })
 }
 
-/// Asks, once.
+/// Starts an admission and polls it once.
 fn ask(admission: &Arc<Admission>, number: u8, bytes: u64) -> (Admitting, Option<Result<Admitted, Refused>>) {
     let admission = admission.clone();
     let mut admitting: Admitting = Box::pin(async move { admission.admit(source(number), bytes).await });
@@ -30,7 +30,7 @@ fn look(admitting: &mut Admitting) -> Option<Result<Admitted, Refused>> {
 }
 
 fn admitted(outcome: Option<Result<Admitted, Refused>>) -> Admitted {
-    outcome.expect("it waits").expect("it was refused")
+    outcome.expect("the request is still queued").expect("the request was rejected")
 }
 
 #[tokio::test(start_paused = true)]
@@ -43,7 +43,7 @@ async fn who_waits_too_long_or_is_one_too_many_is_refused() {
     assert_eq!(admission.waiting(), 2);
     assert_eq!(ask(&admission, 1, 0).1.unwrap().unwrap_err(), Refused);
     drop(second);
-    assert_eq!(admission.waiting(), 1, "who has gone away waits no more");
+    assert_eq!(admission.waiting(), 1, "a cancelled request leaves the queue");
     tokio::time::advance(Duration::from_millis(2001)).await;
     assert_eq!(look(&mut first).unwrap().unwrap_err(), Refused);
     assert_eq!((admission.running(), admission.waiting()), (1, 0));
@@ -60,10 +60,10 @@ async fn who_is_let_in_and_goes_away_gives_its_room_to_the_next() {
     let (mut late, _) = ask(&admission, 1, 0);
     let (mut last, _) = ask(&admission, 1, 0);
     drop(running);
-    // It was let in, and has not looked.
+    // This request was admitted but never polled.
     drop(gone);
     assert_eq!(admission.running(), 1);
-    // So was this one, and its time is over: what it was given holds.
+    // This one was admitted too. Its permit is valid although its timeout has passed.
     tokio::time::advance(Duration::from_secs(10)).await;
     let late = admitted(look(&mut late));
     assert_eq!(look(&mut last).unwrap().unwrap_err(), Refused);
@@ -81,7 +81,7 @@ async fn sources_have_turns() {
     for _ in 0..12 {
         drop(running);
         let next = many.front_mut().and_then(look).map(|next| (1, next));
-        let (who, next) = next.or_else(|| few.front_mut().and_then(look).map(|next| (2, next))).expect("nobody was let in");
+        let (who, next) = next.or_else(|| few.front_mut().and_then(look).map(|next| (2, next))).expect("no request was admitted");
         if who == 1 {
             many.pop_front()
         } else {
@@ -99,12 +99,12 @@ async fn where_no_more_may_wait_the_source_with_the_most_gives_way() {
     let _running = admitted(ask(&admission, 1, 0).1);
     let mut many: Vec<_> = (0..4).map(|_| ask(&admission, 1, 0).0).collect();
     let (mut other, outcome) = ask(&admission, 2, 0);
-    assert!(outcome.is_none(), "it waits");
-    assert_eq!(look(&mut many[3]).unwrap().unwrap_err(), Refused, "the last of the many has gone");
+    assert!(outcome.is_none(), "the request is queued");
+    assert_eq!(look(&mut many[3]).unwrap().unwrap_err(), Refused, "the longest queue loses its newest request");
     let (_another, outcome) = ask(&admission, 2, 0);
     assert!(outcome.is_none());
     assert_eq!(look(&mut many[2]).unwrap().unwrap_err(), Refused);
-    assert_eq!(ask(&admission, 2, 0).1.unwrap().unwrap_err(), Refused, "both have the same");
+    assert_eq!(ask(&admission, 2, 0).1.unwrap().unwrap_err(), Refused, "both queues are equally long");
     assert_eq!(ask(&admission, 1, 0).1.unwrap().unwrap_err(), Refused);
     assert!(look(&mut many[0]).is_none() && look(&mut other).is_none());
     assert_eq!(admission.waiting(), 4);
@@ -116,7 +116,7 @@ async fn who_needs_no_memory_passes_those_who_wait_for_it() {
     let large = admitted(ask(&admission, 1, 80).1);
     let (mut waits, outcome) = ask(&admission, 1, 30);
     assert!(outcome.is_none());
-    // It would fit, but comes after.
+    // This request would fit, but must not overtake.
     let (mut small, outcome) = ask(&admission, 2, 10);
     assert!(outcome.is_none());
     let read = admitted(ask(&admission, 2, 0).1);
@@ -126,7 +126,7 @@ async fn who_needs_no_memory_passes_those_who_wait_for_it() {
     assert_eq!((admission.running(), admission.bytes()), (3, 40));
     drop((waits, small, read));
     assert_eq!((admission.running(), admission.bytes()), (0, 0));
-    // More than there is counts as all.
+    // A request for more than the limit is capped at the limit.
     let all = admitted(ask(&admission, 1, u64::MAX).1);
     assert_eq!(admission.bytes(), 100);
     drop(all);
@@ -167,16 +167,16 @@ async fn who_turns_out_to_need_more_memory_gets_what_is_free() {
     let admission = admission(10, 100, 10);
     let (one, other) = (admitted(ask(&admission, 1, 10).1), admitted(ask(&admission, 2, 10).1));
     assert_eq!((one.hold(60).await, admission.bytes()), (Ok(()), 70));
-    assert_eq!((one.hold(20).await, admission.bytes()), (Ok(()), 70), "it has that already");
+    assert_eq!((one.hold(20).await, admission.bytes()), (Ok(()), 70), "the reservation never shrinks");
     assert_eq!((other.hold(41).await, admission.bytes()), (Err(Refused), 60));
     assert_eq!((other.hold(40).await, admission.bytes()), (Ok(()), 100));
     drop(one);
-    assert_eq!((other.hold(1000).await, admission.bytes()), (Ok(()), 100), "alone it may have all there is");
+    assert_eq!((other.hold(1000).await, admission.bytes()), (Ok(()), 100), "a single request may use all memory");
     drop(other);
     assert_eq!((admission.running(), admission.bytes()), (0, 0));
 }
 
-/// Each has what the other needs.
+/// Each request holds memory that the other needs.
 #[tokio::test(start_paused = true)]
 async fn two_who_need_more_memory_get_it_one_after_the_other() {
     let admission = &admission(10, 100, 10);
@@ -189,7 +189,7 @@ async fn two_who_need_more_memory_get_it_one_after_the_other() {
     assert_eq!((admission.running(), admission.bytes()), (0, 0));
 }
 
-/// Slow clients of one address, however many they are, leave something for others.
+/// Any number of slow requests from one address leaves capacity for other addresses.
 #[tokio::test(start_paused = true)]
 async fn one_source_never_has_all_places_nor_all_memory() {
     let admission = admission(90, 9000, 1000);
@@ -201,18 +201,18 @@ async fn one_source_never_has_all_places_nor_all_memory() {
             (waiting, None) => waits.push(waiting),
         }
     }
-    assert_eq!(greedy.len(), 80, "eight times as many as are free");
-    // Others come in at once, past those who wait; also a second greedy one leaves something.
+    assert_eq!(greedy.len(), 80, "eight times the free permits");
+    // Other sources overtake the queued requests, and a second greedy source also leaves capacity free.
     let others: Vec<_> = (0..20).filter_map(|_| ask(&admission, 2, 1).1).map(Result::unwrap).collect();
     assert_eq!(others.len(), 9);
     let last = admitted(ask(&admission, 3, 1).1);
     assert_eq!(admission.running(), 90);
     drop((last, others));
-    assert!(look(&mut waits[0]).is_none(), "it has its share");
+    assert!(look(&mut waits[0]).is_none(), "the source is at its share");
     greedy.truncate(70);
     assert!(look(&mut waits[0]).is_some());
 
-    // Of memory as of places: one who holds eight ninths of it waits for more, and others do not.
+    // The same applies to memory: a source that holds eight ninths is queued, and others are not.
     let admission = self::admission(1000, 90, 1000);
     let _held: Vec<_> = (0..80).map(|_| admitted(ask(&admission, 1, 1).1)).collect();
     let (_more, outcome) = ask(&admission, 1, 1);

@@ -1,11 +1,12 @@
-//! The bodies of answers on a connection of HTTP/2.
+//! Sends response bodies over HTTP/2 with bounded memory.
 //!
-//! `h2` takes what it is given, up to the window that the client has opened, and a client may open large ones for many answers at once and then
-//! read none. So what is given counts against the connection until it has gone out (or was thrown away, because the client has taken its request
-//! back), and all answers of a connection share a bound. Who waits for a window holds nothing of it.
+//! `h2` buffers data up to the client's window, and a client could open large windows on many streams and read nothing. Data
+//! therefore counts against a per-connection budget until it is sent or its stream is reset. A stream that waits for window space
+//! holds none of that budget.
 //!
-//! Answers that are made, like errors and listings, do not keep their requests' places among those that run: a client that opens no window would
-//! have all places with a few connections, and needs no key for that. What such answers hold has a bound for each connection, and one for all.
+//! In-memory responses, such as errors and listings, release their request's permit before they are sent. Otherwise an
+//! unauthenticated client could take all permits by opening no window. These responses have a per-connection budget and a global
+//! one.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -24,17 +25,17 @@ use crate::http::response::ResponseBody;
 use crate::http::service::S3Service;
 use crate::observe::WaitedFor;
 
-/// What is held of all answers' bodies on a connection until the client takes it, bytes.
+/// The per-connection budget for data that has been passed to `h2` but not sent.
 pub const UNSENT_BYTES_MAX: usize = 256 << 10;
-/// What answers hold on a connection whose requests no longer count as running, bytes.
+/// The per-connection budget for in-memory responses that have released their permit.
 const MADE_BYTES_MAX: usize = 512 << 10;
-/// How long an error that finds no room among them waits for its client, in all: anybody can have errors, and it keeps its request's place.
+/// The total time for sending an error that exceeds those budgets. It is short, because the error keeps its permit and any client
+/// can cause errors.
 const UNKEPT_ERROR_WAIT_MAX: Duration = Duration::from_millis(20);
-/// The least piece of a body that is given at once, where there is more of it: a frame of the size that every client takes (RFC 9113, section
-/// 4.2).
+/// The minimum size of a write, unless less remains. Every client accepts frames of this size (RFC 9113, section 4.2).
 const PIECE_BYTES_MIN: usize = 16 << 10;
 
-/// A piece of a body, which counts as unsent until it is dropped.
+/// A buffer that counts against the connection's budget until it is dropped.
 pub struct Piece {
     bytes: Bytes,
     _held: Option<OwnedSemaphorePermit>,
@@ -60,7 +61,7 @@ impl Buf for Piece {
     }
 }
 
-/// What the bodies of a connection's answers may hold.
+/// The send budgets of one connection.
 #[derive(Clone)]
 pub struct Unsent {
     given: Arc<Semaphore>,
@@ -68,26 +69,26 @@ pub struct Unsent {
 }
 
 impl Unsent {
-    /// Of a connection on which nothing was sent yet.
+    /// Creates the budgets for a new connection.
     pub fn new() -> Self {
         Self { given: Arc::new(Semaphore::new(UNSENT_BYTES_MAX)), made: Arc::new(Semaphore::new(MADE_BYTES_MAX)) }
     }
 
-    /// How much may be given of a body at once: the fewer bodies wait to be sent, the more.
+    /// Returns the size of the next write. It shrinks as the budget fills up.
     fn piece_bytes(&self) -> usize {
         (self.given.available_permits() / 4).max(PIECE_BYTES_MIN)
     }
 }
 
-/// Why a body is not sent further.
+/// Why sending a body was aborted.
 enum Broken {
-    /// The client took its request back, or the connection is gone.
+    /// The client reset the stream or closed the connection.
     TakenBack,
-    /// The client does not take it.
+    /// The client reads too slowly.
     Slow,
 }
 
-/// Sends a body, as fast as the client takes it.
+/// Sends a body as fast as the client reads it.
 pub async fn send_body(
     service: &S3Service,
     mut body: ResponseBody,
@@ -119,7 +120,7 @@ pub async fn send_body(
                 return Ended::Served;
             }
             Some(Some(Err(_))) => {
-                // So that the client cannot take what it has for the whole.
+                // Reset the stream, so that the client cannot mistake partial data for the object.
                 stream.send_reset(Reason::INTERNAL_ERROR);
                 return Ended::Served;
             }
@@ -148,7 +149,7 @@ pub async fn send_body(
     }
 }
 
-/// Waits until a piece of so many bytes can be given: how much of it, and what counts it.
+/// Waits until up to `wanted` bytes can be sent. Returns the length and its share of the budget.
 async fn room(
     stream: &mut SendStream<Piece>,
     unsent: &Unsent,
@@ -157,7 +158,7 @@ async fn room(
 ) -> Result<(usize, Option<OwnedSemaphorePermit>), Broken> {
     let wanted = wanted.min(unsent.piece_bytes());
     stream.reserve_capacity(wanted);
-    // The window first: who waits for that must not keep others from sending.
+    // Wait for the window first, so that a stalled stream does not hold budget that others need.
     let length = poll_fn(|context| {
         waiting(stream, patience, context, |stream, context| {
             if stream.capacity() > 0 {
@@ -178,7 +179,7 @@ async fn room(
     Ok((length, Some(held)))
 }
 
-/// Polls what the client has to make possible, as long as the request stands and there is patience.
+/// Polls something that depends on the client, until the stream is reset or the client times out.
 fn waiting<T>(
     stream: &mut SendStream<Piece>,
     patience: &mut Patience,

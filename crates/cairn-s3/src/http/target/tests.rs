@@ -100,7 +100,7 @@ fn of_domains_within_each_other_the_longer_is_meant() {
     }
 }
 
-/// `domains = []` and an empty variable both come as one empty text.
+/// `domains = []` and an empty variable can both arrive as one empty string.
 #[test]
 fn an_empty_domain_is_none() {
     assert_eq!(bucket_of_host("s3.example.:9000", &[String::new()]), None);

@@ -6,7 +6,7 @@ use crate::operation::unconfigured::Unconfigured;
 
 const PAGE: &str = include_str!("../../../../../docs/reference/s3-compatibility.md");
 
-/// The names of operations in a piece of the page.
+/// Extracts the operation names from a section of the page.
 fn names(text: &str) -> Vec<&str> {
     let is_name =
         |word: &&str| word.len() > 8 && word.starts_with(|first: char| first.is_ascii_uppercase()) && !word.contains(['_', ' ']);
@@ -155,7 +155,7 @@ fn every_operation_is_found() {
 
 #[test]
 fn a_subresource_never_falls_through_to_the_object() {
-    // A PUT of tags that became a PUT of the object would destroy it; a DELETE of a policy the bucket.
+    // A misrouted PUT of tags would overwrite the object, and a misrouted DELETE of a policy would delete the bucket.
     for route in ROUTES.iter().chain(STUBS) {
         let Some(name) = route.subresource() else { continue };
         for method in ["GET", "PUT", "POST", "DELETE", "HEAD"] {
@@ -169,7 +169,7 @@ fn a_subresource_never_falls_through_to_the_object() {
     }
 }
 
-/// What S3 will have one day, or has for buckets alone.
+/// Covers subresources that AWS may add later, or that exist only for buckets.
 #[test]
 fn an_unknown_subresource_is_no_object_and_no_deletion() {
     for (method, path) in [
@@ -178,7 +178,7 @@ fn an_unknown_subresource_is_no_object_and_no_deletion() {
         ("DELETE", "/b/k?website"),
         ("POST", "/b?new-thing"),
         ("DELETE", "/b?ownership"),
-        // These are there, for other methods.
+        // These exist, but for other methods.
         ("DELETE", "/b?versioning"),
         ("DELETE", "/b/k?uploads"),
         ("PUT", "/b/k?versioning"),
