@@ -36,7 +36,7 @@ impl<const LENGTH: usize> Digest<LENGTH> {
     }
 
     /// Returns the digest and resets the state.
-    pub fn finish_and_begin(&mut self) -> [u8; LENGTH] {
+    pub fn finish_and_reset(&mut self) -> [u8; LENGTH] {
         bytes(&std::mem::replace(&mut self.state, Context::new(self.algorithm)).finish())
     }
 }
@@ -104,7 +104,7 @@ mod tests {
 
     /// Compares with an independent implementation, using inputs that end inside blocks and at block boundaries.
     #[test]
-    fn digests_are_those_of_another_implementation() {
+    fn digests_match_an_independent_implementation() {
         let text: Vec<u8> = (0..1000_u32).map(|byte| u8::try_from(byte % 251).unwrap()).collect();
         for length in [0, 1, 55, 56, 63, 64, 65, 111, 112, 127, 128, 1000] {
             let text = &text[..length];
@@ -115,7 +115,7 @@ mod tests {
                 large.update(piece);
             }
             assert_eq!(small.finish()[..], sha1::Sha1::digest(text)[..], "{length}");
-            assert_eq!(medium.finish_and_begin()[..], sha2::Sha256::digest(text)[..], "{length}");
+            assert_eq!(medium.finish_and_reset()[..], sha2::Sha256::digest(text)[..], "{length}");
             assert_eq!(medium.finish()[..], sha2::Sha256::digest(b"")[..], "{length}");
             assert_eq!(large.finish()[..], sha2::Sha512::digest(text)[..], "{length}");
             assert_eq!(Sha256::of(text)[..], sha2::Sha256::digest(text)[..], "{length}");

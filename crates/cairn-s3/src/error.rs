@@ -235,7 +235,7 @@ impl S3Error {
 
     /// Attaches the delete marker that caused the error.
     #[must_use]
-    pub fn about_delete_marker(mut self, marker: DeleteMarker) -> Self {
+    pub fn with_delete_marker(mut self, marker: DeleteMarker) -> Self {
         self.0.delete_marker = Some(marker);
         self
     }
@@ -293,7 +293,7 @@ impl From<&'static Code> for S3Error {
 }
 
 /// Maps an Object Lock violation to AWS's error.
-fn lock_refused(refusal: LockRefusal) -> S3Error {
+fn lock_error(refusal: LockRefusal) -> S3Error {
     match refusal {
         LockRefusal::NotEnabled => S3Error::invalid_request("Bucket is missing Object Lock Configuration"),
         LockRefusal::InThePast => {
@@ -321,7 +321,7 @@ impl From<StoreError> for S3Error {
             StoreError::QuotaExceeded => &code::QUOTA_EXCEEDED,
             StoreError::BucketState(why) => return Self::with_message(&code::INVALID_BUCKET_STATE, *why),
             StoreError::UpgradeRequired(_) => return Self::with_message(&NOT_IMPLEMENTED, format!("{error}.")),
-            StoreError::ObjectLock(refusal) => return lock_refused(*refusal),
+            StoreError::ObjectLock(refusal) => return lock_error(*refusal),
             StoreError::Busy(_) => &code::SLOW_DOWN,
             StoreError::Unavailable(why) => {
                 return Self::with_message(&code::SERVICE_UNAVAILABLE, format!("{} {why}", code::SERVICE_UNAVAILABLE.message));
@@ -330,11 +330,11 @@ impl From<StoreError> for S3Error {
                 &code::INTERNAL_ERROR
             }
         };
-        let mut answer = Self::new(code);
+        let mut converted = Self::new(code);
         if let StoreError::IsDeleteMarker { version_id, last_modified_ms } = error {
-            answer = answer.about_delete_marker(DeleteMarker { version_id, last_modified_ms });
+            converted = converted.with_delete_marker(DeleteMarker { version_id, last_modified_ms });
         }
-        if code.status.is_server_error() { answer.detail(error.to_string()) } else { answer }
+        if code.status.is_server_error() { converted.detail(error.to_string()) } else { converted }
     }
 }
 

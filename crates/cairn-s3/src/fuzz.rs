@@ -12,7 +12,7 @@ use crate::http::query::{PARAMETERS_MAX, Query};
 use crate::http::range::RangeRequest;
 use crate::http::target::{bucket_of_host, parse_copy_source, parse_target};
 use crate::operation::{
-    TagsOf, parse_configuration, parse_cors, parse_delete, parse_legal_hold, parse_lock_configuration, parse_part_list,
+    TagTarget, parse_configuration, parse_cors, parse_delete, parse_legal_hold, parse_lock_configuration, parse_part_list,
     parse_public_access_block, parse_retention, parse_tagging, parse_tagging_header, parse_versioning,
 };
 use crate::text::{base64, date, encoded_word, percent};
@@ -21,7 +21,7 @@ use crate::text::{base64, date, encoded_word, percent};
 pub fn fuzz_authorization_header(data: &[u8]) {
     if let Ok(header) = parse_authorization_header(data) {
         assert!(!header.scope.access_key_id.is_empty() && !header.signed_headers.is_empty());
-        let _ = header.scope.check(crate::auth::Place::Header);
+        let _ = header.scope.check(crate::auth::CredentialLocation::Header);
     }
 }
 
@@ -32,7 +32,7 @@ pub fn fuzz_presigned_query(data: &[u8]) {
     assert!(query.iter().count() <= PARAMETERS_MAX);
     if let Ok(presigned) = parse_presigned_query(&query) {
         assert!(is_presigned(&query));
-        let _ = presigned.check_time(presigned.moment);
+        let _ = presigned.check_time(presigned.timestamp);
     }
     if is_presigned_v2(&query)
         && let Ok(presigned) = parse_presigned_v2(&query)
@@ -91,7 +91,7 @@ pub fn fuzz_xml_bodies(data: &[u8]) {
         let has_all = |rule: &CorsRule| !rule.allowed_origins.is_empty() && !rule.allowed_methods.is_empty();
         assert!(cors.rules.iter().all(has_all));
     }
-    for (of, count_max) in [(TagsOf::Object, 10), (TagsOf::Bucket, 50)] {
+    for (of, count_max) in [(TagTarget::Object, 10), (TagTarget::Bucket, 50)] {
         if let Ok(tags) = parse_tagging(data, of) {
             assert_are_tags(&tags, count_max);
         }
@@ -169,8 +169,8 @@ pub fn fuzz_policy(data: &[u8]) {
     }
     let _ = std::str::from_utf8(data).map(Policy::parse);
     if let Ok(policy) = Policy::parse(&base64::encode(data)) {
-        let speaks_of_it = data.windows(5).any(|window| window == b"u0000");
-        assert!(speaks_of_it || policy.check(&Extra, "bucket", 0).is_err());
+        let mentions_field = data.windows(5).any(|window| window == b"u0000");
+        assert!(mentions_field || policy.check(&Extra, "bucket", 0).is_err());
     }
 }
 
@@ -259,7 +259,7 @@ mod tests {
         }
 
         #[test]
-        fn properties_hold_for_texts_that_come_near(
+        fn properties_hold_for_nearly_valid_input(
             text in "(bytes=|[0-9-]{1,3}|/|%[0-9A-F]{2}|\\?versionId=|\r\n|<Delete>|</Delete>|<Object>|</Object>|<Key>a</Key>|X-Amz-Algorithm=|&|=|\n|[a-z.]{1,4}){0,20}"
         ) {
             run_all(text.as_bytes());

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_opens_what_it_was_given_and_nothing_else() {
+    fn access_key_is_limited_to_its_grants() {
         let (own, other, foreign) = (bucket(7, 1), bucket(8, 1), bucket(7, 2));
         let reader = key(vec![Grant { scope: GrantScope::Bucket(BucketId(7)), access: Access::Read }]);
         assert!(allows(Some(&reader), Action::GetObject, Some(&own)));

@@ -14,7 +14,7 @@ use crate::text::{latin1, percent};
 
 /// A variant of the canonical request. Clients differ in these details, and all variants describe the same request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Form {
+pub struct Variant {
     /// Whether `%2F` in the path stays `%2F`. Some clients sign the path as they send it. Others sign the encoded key, which has
     /// `/`.
     pub keeps_slashes: bool,
@@ -27,7 +27,7 @@ pub struct Form {
     pub default_port: Option<&'static str>,
 }
 
-impl Form {
+impl Variant {
     /// Returns the variants that could apply to a request, at most 24. The first is the standard one.
     pub fn of(request: &Request<'_>) -> impl Iterator<Item = Self> {
         // The alternatives are computed lazily, so a request with a standard signature does not pay for them.
@@ -66,9 +66,10 @@ pub fn require_signed(headers: &HeaderMap, signed_headers: &str) -> S3Result<()>
     let names = sorted_names(headers, signed_headers)?;
     let is_signed = |name: &str| names.binary_search(&name).is_ok();
     // The payload hash is always signed, even if its header is not listed.
-    let must_be = |name: &HeaderName| (name.as_str().starts_with("x-amz-") && name != "x-amz-content-sha256") || name == HOST;
+    let must_be_signed =
+        |name: &HeaderName| (name.as_str().starts_with("x-amz-") && name != "x-amz-content-sha256") || name == HOST;
     let mut missing: Vec<&str> =
-        headers.keys().filter(|name| must_be(name) && !is_signed(name.as_str())).map(HeaderName::as_str).collect();
+        headers.keys().filter(|name| must_be_signed(name) && !is_signed(name.as_str())).map(HeaderName::as_str).collect();
     if !headers.contains_key(HOST) && !is_signed("host") {
         missing.push("host");
     }
@@ -103,18 +104,18 @@ fn sorted_names<'a>(headers: &HeaderMap, signed_headers: &'a str) -> S3Result<Ve
 
 /// Builds the canonical request in the given variant.
 #[must_use]
-pub fn canonical_request(request: &Request<'_>, signed_headers: &str, payload: &[u8], form: Form) -> Vec<u8> {
+pub fn canonical_request(request: &Request<'_>, signed_headers: &str, payload: &[u8], variant: Variant) -> Vec<u8> {
     let mut out = Vec::with_capacity(768);
     out.extend_from_slice(request.method.as_bytes());
     out.push(b'\n');
-    write_path(&mut out, request.raw_path, form);
+    write_path(&mut out, request.raw_path, variant);
     out.push(b'\n');
     write_query(&mut out, request);
     out.push(b'\n');
     for name in signed_headers.split(';') {
         out.extend_from_slice(name.as_bytes());
         out.push(b':');
-        write_header_values(&mut out, request.headers, name, form);
+        write_header_values(&mut out, request.headers, name, variant);
         out.push(b'\n');
     }
     out.push(b'\n');
@@ -124,7 +125,7 @@ pub fn canonical_request(request: &Request<'_>, signed_headers: &str, payload: &
     out
 }
 
-fn write_path(out: &mut Vec<u8>, raw_path: &str, form: Form) {
+fn write_path(out: &mut Vec<u8>, raw_path: &str, variant: Variant) {
     if raw_path.is_empty() {
         out.push(b'/');
     }
@@ -132,7 +133,7 @@ fn write_path(out: &mut Vec<u8>, raw_path: &str, form: Form) {
         if index > 0 {
             out.push(b'/');
         }
-        percent::normalize_into(out, segment, !form.keeps_slashes);
+        percent::normalize_into(out, segment, !variant.keeps_slashes);
     }
 }
 
@@ -145,8 +146,8 @@ fn write_query(out: &mut Vec<u8>, request: &Request<'_>) {
         .map(|(name, value)| (percent::encode(name, false), percent::encode(value, false)))
         .collect();
     parameters.sort_unstable();
-    for (place, (name, value)) in parameters.iter().enumerate() {
-        if place > 0 {
+    for (index, (name, value)) in parameters.iter().enumerate() {
+        if index > 0 {
             out.push(b'&');
         }
         out.extend_from_slice(name.as_bytes());
@@ -155,29 +156,29 @@ fn write_query(out: &mut Vec<u8>, request: &Request<'_>) {
     }
 }
 
-fn write_header_values(out: &mut Vec<u8>, headers: &HeaderMap, name: &str, form: Form) {
-    for (place, value) in headers.get_all(name).iter().enumerate() {
-        if place > 0 {
+fn write_header_values(out: &mut Vec<u8>, headers: &HeaderMap, name: &str, variant: Variant) {
+    for (index, value) in headers.get_all(name).iter().enumerate() {
+        if index > 0 {
             out.push(b',');
         }
         let mut value = value.as_bytes().trim_ascii();
-        if let Some(port) = form.default_port.filter(|_| name == HOST) {
+        if let Some(port) = variant.default_port.filter(|_| name == HOST) {
             out.extend_from_slice(without_default_port(value));
             out.extend_from_slice(port.as_bytes());
             continue;
         }
-        let utf8 = form.signs_utf8.then(|| latin1::decode_unless_utf8(value));
+        let utf8 = variant.signs_utf8.then(|| latin1::decode_unless_utf8(value));
         if let Some(text) = &utf8 {
             value = text.as_bytes();
         }
         // Collapse each run of spaces into one.
-        let mut space_waits = false;
+        let mut pending_space = false;
         for byte in value {
-            if *byte == b' ' || *byte == b'\t' && !form.keeps_tabs {
-                space_waits = true;
+            if *byte == b' ' || *byte == b'\t' && !variant.keeps_tabs {
+                pending_space = true;
                 continue;
             }
-            if std::mem::take(&mut space_waits) {
+            if std::mem::take(&mut pending_space) {
                 out.push(b' ');
             }
             out.push(*byte);

@@ -29,21 +29,25 @@ pub fn sign(
     seconds: u64,
 ) -> [(&'static str, String); 3] {
     const SIGNED: &str = "host;x-amz-content-sha256;x-amz-date";
-    let moment = date::compact(seconds);
-    let moment_text = String::from_utf8_lossy(&moment).into_owned();
-    let day = moment_text.get(..8).unwrap_or_default();
+    let timestamp = date::compact(seconds);
+    let timestamp_text = String::from_utf8_lossy(&timestamp).into_owned();
+    let day = timestamp_text.get(..8).unwrap_or_default();
     let Unsigned { method, host, path, query } = request;
     let canonical = format!(
-        "{method}\n{path}\n{query}\nhost:{host}\nx-amz-content-sha256:{EMPTY_SHA256_HEXADECIMAL}\nx-amz-date:{moment_text}\n\n{SIGNED}\n{EMPTY_SHA256_HEXADECIMAL}"
+        "{method}\n{path}\n{query}\nhost:{host}\nx-amz-content-sha256:{EMPTY_SHA256_HEXADECIMAL}\nx-amz-date:{timestamp_text}\n\n{SIGNED}\n{EMPTY_SHA256_HEXADECIMAL}"
     );
     let scope = CredentialScope { access_key_id, date: day, region, service: "s3", terminal: "aws4_request" };
-    let signature = SigningKey::derive(secret, day, region).sign(&string_to_sign(&moment, &scope, canonical.as_bytes()));
+    let signature = SigningKey::derive(secret, day, region).sign(&string_to_sign(&timestamp, &scope, canonical.as_bytes()));
     let signature = hexadecimal::encode::<32, 64>(&signature);
     let authorization = format!(
         "{ALGORITHM} Credential={access_key_id}/{day}/{region}/s3/aws4_request, SignedHeaders={SIGNED}, Signature={}",
         String::from_utf8_lossy(&signature)
     );
-    [("authorization", authorization), ("x-amz-content-sha256", EMPTY_SHA256_HEXADECIMAL.to_owned()), ("x-amz-date", moment_text)]
+    [
+        ("authorization", authorization),
+        ("x-amz-content-sha256", EMPTY_SHA256_HEXADECIMAL.to_owned()),
+        ("x-amz-date", timestamp_text),
+    ]
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ pub struct AuthorizationHeader<'a> {
 
 /// Where a credential was sent. AWS's error messages depend on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum CredentialLocation {
     /// In the `Authorization` header.
     Header,
     /// In the `X-Amz-Credential` query parameter.
@@ -44,28 +44,28 @@ pub enum Place {
     Form,
 }
 
-impl Place {
-    fn error(self, about_header: &str, about_query: &str) -> S3Error {
+impl CredentialLocation {
+    fn error(self, header_reason: &str, query_reason: &str) -> S3Error {
         match self {
-            Self::Header => malformed(about_header),
+            Self::Header => malformed(header_reason),
             Self::Query => S3Error::with_message(
                 &code::AUTHORIZATION_QUERY_PARAMETERS_ERROR,
-                format!("Error parsing the X-Amz-Credential parameter; {about_query}"),
+                format!("Error parsing the X-Amz-Credential parameter; {query_reason}"),
             ),
             Self::Form => {
-                S3Error::with_message(&code::INVALID_ARGUMENT, about_query.to_owned()).field("ArgumentName", "x-amz-credential")
+                S3Error::with_message(&code::INVALID_ARGUMENT, query_reason.to_owned()).field("ArgumentName", "x-amz-credential")
             }
         }
     }
 }
 
-fn malformed(about: &str) -> S3Error {
-    S3Error::with_message(&code::AUTHORIZATION_HEADER_MALFORMED, format!("The authorization header is malformed; {about}"))
+fn malformed(reason: &str) -> S3Error {
+    S3Error::with_message(&code::AUTHORIZATION_HEADER_MALFORMED, format!("The authorization header is malformed; {reason}"))
 }
 
 impl<'a> CredentialScope<'a> {
     /// Parses a credential, which has exactly five components.
-    pub fn parse(text: &'a str, place: Place) -> S3Result<Self> {
+    pub fn parse(text: &'a str, location: CredentialLocation) -> S3Result<Self> {
         let mut parts = text.split('/');
         if let (Some(access_key_id), Some(date), Some(region), Some(service), Some(terminal), None) =
             (parts.next(), parts.next(), parts.next(), parts.next(), parts.next(), parts.next())
@@ -73,8 +73,8 @@ impl<'a> CredentialScope<'a> {
         {
             return Ok(Self { access_key_id, date, region, service, terminal });
         }
-        let about = "the Credential is mal-formed; expecting \"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request\".";
-        Err(place.error(about, about))
+        let reason = "the Credential is mal-formed; expecting \"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request\".";
+        Err(location.error(reason, reason))
     }
 
     /// Whether the date consists of eight digits.
@@ -84,21 +84,21 @@ impl<'a> CredentialScope<'a> {
     }
 
     /// Validates the terminator, the service and the date format.
-    pub fn check(&self, place: Place) -> S3Result<()> {
+    pub fn check(&self, location: CredentialLocation) -> S3Result<()> {
         if self.terminal != "aws4_request" {
-            let about = format!("incorrect terminal \"{}\". This endpoint uses \"aws4_request\".", self.terminal);
-            return Err(place.error(&about, &about));
+            let reason = format!("incorrect terminal \"{}\". This endpoint uses \"aws4_request\".", self.terminal);
+            return Err(location.error(&reason, &reason));
         }
         if self.service != "s3" {
-            let about = format!("incorrect service \"{}\". This endpoint belongs to \"s3\".", self.service);
-            return Err(place.error(&about, &about));
+            let reason = format!("incorrect service \"{}\". This endpoint belongs to \"s3\".", self.service);
+            return Err(location.error(&reason, &reason));
         }
         if !self.has_date() {
-            let about = format!(
+            let reason = format!(
                 "incorrect date format \"{}\". This date in the credential must be in the format \"yyyyMMdd\".",
                 self.date
             );
-            return Err(place.error(&about, &about));
+            return Err(location.error(&reason, &reason));
         }
         Ok(())
     }
@@ -107,14 +107,14 @@ impl<'a> CredentialScope<'a> {
 /// Parses an `Authorization` header.
 pub fn parse_authorization_header(value: &[u8]) -> S3Result<AuthorizationHeader<'_>> {
     let text = std::str::from_utf8(value).map_err(|_| malformed("it is not UTF-8."))?;
-    let Some((mechanism, rest)) = text.trim().split_once(' ') else {
+    let Some((auth_scheme, rest)) = text.trim().split_once(' ') else {
         return Err(S3Error::invalid_argument(
             "Authorization",
             text,
             "Authorization header is invalid -- one and only one ' ' (space) required.",
         ));
     };
-    match mechanism {
+    match auth_scheme {
         ALGORITHM => {}
         "AWS" => {
             return Err(S3Error::invalid_request(
@@ -130,7 +130,7 @@ pub fn parse_authorization_header(value: &[u8]) -> S3Result<AuthorizationHeader<
     let (mut credential, mut signed_headers, mut signature) = (None, None, None);
     for component in rest.split(',') {
         let component = component.trim();
-        let place = match component.split_once('=') {
+        let duplicate = match component.split_once('=') {
             Some(("Credential", value)) => credential.replace(value),
             Some(("SignedHeaders", value)) => signed_headers.replace(value),
             Some(("Signature", value)) => signature.replace(value),
@@ -138,7 +138,7 @@ pub fn parse_authorization_header(value: &[u8]) -> S3Result<AuthorizationHeader<
             Some(_) => None,
             None => return Err(malformed(&format!("the authorization component \"{component}\" is malformed."))),
         };
-        if place.is_some() {
+        if duplicate.is_some() {
             return Err(malformed(&format!("the authorization component \"{}\" is given twice.", name_of(component))));
         }
     }
@@ -146,7 +146,7 @@ pub fn parse_authorization_header(value: &[u8]) -> S3Result<AuthorizationHeader<
     let signed_headers = signed_headers.filter(|value| !value.is_empty()).ok_or_else(|| malformed("missing SignedHeaders."))?;
     let signature = signature.filter(|value| !value.is_empty()).ok_or_else(|| malformed("missing Signature."))?;
     Ok(AuthorizationHeader {
-        scope: CredentialScope::parse(credential, Place::Header)?,
+        scope: CredentialScope::parse(credential, CredentialLocation::Header)?,
         signed_headers,
         signature: parse_signature(signature)?,
     })

@@ -8,9 +8,9 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha1::Sha1;
 use subtle::ConstantTimeEq as _;
 
-use super::credential::{ALGORITHM, CredentialScope, Place};
+use super::credential::{ALGORITHM, CredentialLocation, CredentialScope};
 use super::presigned::EXPIRES_SECONDS_MAX;
-use super::{Authenticator, CLOCK_SKEW_SECONDS_MAX, does_not_match};
+use super::{Authenticator, CLOCK_SKEW_SECONDS_MAX, signature_mismatch};
 use crate::error::{S3Error, S3Result, code};
 use crate::form::policy::Fields;
 use crate::text::{base64, date, hexadecimal};
@@ -56,21 +56,21 @@ impl Authenticator {
             return Err(S3Error::invalid_argument("X-Amz-Algorithm", algorithm, "Only AWS4-HMAC-SHA256 is supported"));
         }
         let credential = required("X-Amz-Credential")?;
-        let told = |error: S3Error| error.field("ArgumentValue", credential);
-        let scope = CredentialScope::parse(credential, Place::Form).map_err(told)?;
-        scope.check(Place::Form).map_err(told)?;
-        let moment_text = required("X-Amz-Date")?;
-        let misdated = |message| S3Error::invalid_argument("X-Amz-Date", moment_text, message);
+        let with_value = |error: S3Error| error.field("ArgumentValue", credential);
+        let scope = CredentialScope::parse(credential, CredentialLocation::Form).map_err(with_value)?;
+        scope.check(CredentialLocation::Form).map_err(with_value)?;
+        let timestamp_text = required("X-Amz-Date")?;
+        let invalid_date = |message| S3Error::invalid_argument("X-Amz-Date", timestamp_text, message);
         // The misspelling is AWS's.
-        let moment = date::parse_compact(moment_text.as_bytes())
-            .ok_or_else(|| misdated("X-Amz-Date must be formated via ISO8601 Long format"))?;
-        if !moment_text.starts_with(scope.date) {
-            return Err(misdated("X-Amz-Date must match the date in X-Amz-Credential"));
+        let timestamp = date::parse_compact(timestamp_text.as_bytes())
+            .ok_or_else(|| invalid_date("X-Amz-Date must be formated via ISO8601 Long format"))?;
+        if !timestamp_text.starts_with(scope.date) {
+            return Err(invalid_date("X-Amz-Date must match the date in X-Amz-Credential"));
         }
-        if moment > now.saturating_add(CLOCK_SKEW_SECONDS_MAX) {
+        if timestamp > now.saturating_add(CLOCK_SKEW_SECONDS_MAX) {
             return Err(S3Error::with_message(&code::ACCESS_DENIED, "Request is not valid yet"));
         }
-        if now > moment.saturating_add(EXPIRES_SECONDS_MAX) {
+        if now > timestamp.saturating_add(EXPIRES_SECONDS_MAX) {
             // A signing key is valid for one week, whatever the policy's expiration.
             return Err(S3Error::with_message(&code::ACCESS_DENIED, "Request has expired"));
         }
@@ -79,7 +79,7 @@ impl Authenticator {
         let signing_key = self.signing_keys.get(&key, scope.date, scope.region);
         match hexadecimal::decode_lower(claimed.as_bytes()) {
             Some(signature) if signing_key.verify(policy.as_bytes(), &signature) => Ok(key),
-            _ => Err(does_not_match(scope.access_key_id, policy.as_bytes(), claimed)),
+            _ => Err(signature_mismatch(scope.access_key_id, policy.as_bytes(), claimed)),
         }
     }
 }
@@ -96,7 +96,7 @@ async fn form_v2(store: &dyn ObjectStore, fields: &impl Fields, policy: &str) ->
     let given: Option<[u8; 20]> = base64::decode(signature.as_bytes()).and_then(|bytes| bytes.try_into().ok());
     match (expected, given) {
         (Some(expected), Some(given)) if bool::from(expected.ct_eq(&given)) => Ok(key),
-        _ => Err(does_not_match(access_key_id, policy.as_bytes(), signature)),
+        _ => Err(signature_mismatch(access_key_id, policy.as_bytes(), signature)),
     }
 }
 

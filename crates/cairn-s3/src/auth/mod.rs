@@ -24,8 +24,8 @@ use cairn_store::api::{AccessKey, ObjectStore};
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, DATE};
 
-pub use canonical::{Form, canonical_request};
-pub use credential::{AuthorizationHeader, CredentialScope, Place, parse_authorization_header};
+pub use canonical::{Variant, canonical_request};
+pub use credential::{AuthorizationHeader, CredentialLocation, CredentialScope, parse_authorization_header};
 pub use presigned::{PresignedQuery, is_presigned, parse_presigned_query};
 pub use presigned_v2::{PresignedV2, is_presigned_v2, parse_presigned_v2};
 pub use signature::{ChunkSigner, EMPTY_SHA256_HEXADECIMAL, string_to_sign};
@@ -132,31 +132,37 @@ impl Authenticator {
         match (request.non_empty_header(AUTHORIZATION.as_str()), by_query) {
             (Some(value), true) => Err(S3Error::invalid_argument(
                 "Authorization",
-                mechanism(value),
+                auth_scheme(value),
                 "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature query string parameter or the \
                  Authorization header should be specified",
             )),
-            (Some(value), false) => self.by_header(store, request, value, now).await,
-            (None, true) => self.by_query(store, request, now).await,
+            (Some(value), false) => self.authenticate_header(store, request, value, now).await,
+            (None, true) => self.authenticate_query(store, request, now).await,
             (None, false) => anonymous(request),
         }
     }
 
-    async fn by_header(&self, store: &dyn ObjectStore, request: &Request<'_>, value: &[u8], now: u64) -> S3Result<Authenticated> {
+    async fn authenticate_header(
+        &self,
+        store: &dyn ObjectStore,
+        request: &Request<'_>,
+        value: &[u8],
+        now: u64,
+    ) -> S3Result<Authenticated> {
         let header = parse_authorization_header(value)?;
-        header.scope.check(credential::Place::Header)?;
-        let moment = request_moment(request.headers)?;
-        if now.abs_diff(moment) > CLOCK_SKEW_SECONDS_MAX {
-            return Err(skewed(moment, now));
+        header.scope.check(credential::CredentialLocation::Header)?;
+        let timestamp = request_timestamp(request.headers)?;
+        if now.abs_diff(timestamp) > CLOCK_SKEW_SECONDS_MAX {
+            return Err(clock_skew_error(timestamp, now));
         }
-        let moment_text = date::compact(moment);
-        if !moment_text.starts_with(header.scope.date.as_bytes()) {
+        let timestamp_text = date::compact(timestamp);
+        if !timestamp_text.starts_with(header.scope.date.as_bytes()) {
             return Err(S3Error::with_message(
                 &code::AUTHORIZATION_HEADER_MALFORMED,
                 format!(
                     "The authorization header is malformed; Invalid credential date \"{}\". This date is not the same as X-Amz-Date: \"{}\".",
                     header.scope.date,
-                    String::from_utf8_lossy(moment_text.get(..8).unwrap_or_default()),
+                    String::from_utf8_lossy(timestamp_text.get(..8).unwrap_or_default()),
                 ),
             ));
         }
@@ -165,23 +171,23 @@ impl Authenticator {
             return Err(S3Error::invalid_request("Missing required header for this request: x-amz-content-sha256"));
         };
         let payload = PayloadMode::parse(payload_text)?;
-        self.verify(store, request, &header, &moment_text, payload_text, payload).await
+        self.verify(store, request, &header, &timestamp_text, payload_text, payload).await
     }
 
-    async fn by_query(&self, store: &dyn ObjectStore, request: &Request<'_>, now: u64) -> S3Result<Authenticated> {
+    async fn authenticate_query(&self, store: &dyn ObjectStore, request: &Request<'_>, now: u64) -> S3Result<Authenticated> {
         if is_presigned_v2(request.query) {
-            return by_query_v2(store, request, now).await;
+            return authenticate_query_v2(store, request, now).await;
         }
         let presigned = parse_presigned_query(request.query)?;
-        presigned.authorization.scope.check(credential::Place::Query)?;
+        presigned.authorization.scope.check(credential::CredentialLocation::Query)?;
         presigned.check_time(now)?;
         let payload_text = match request.non_empty_header("x-amz-content-sha256") {
             Some(value) => value,
-            None => request.query.get_filled("X-Amz-Content-Sha256").unwrap_or("UNSIGNED-PAYLOAD").as_bytes(),
+            None => request.query.get_non_empty("X-Amz-Content-Sha256").unwrap_or("UNSIGNED-PAYLOAD").as_bytes(),
         };
         let payload = PayloadMode::parse(payload_text)?;
-        let moment_text = date::compact(presigned.moment);
-        self.verify(store, request, &presigned.authorization, &moment_text, payload_text, payload).await
+        let timestamp_text = date::compact(presigned.timestamp);
+        self.verify(store, request, &presigned.authorization, &timestamp_text, payload_text, payload).await
     }
 
     async fn verify(
@@ -189,52 +195,53 @@ impl Authenticator {
         store: &dyn ObjectStore,
         request: &Request<'_>,
         authorization: &AuthorizationHeader<'_>,
-        moment: &[u8; 16],
+        timestamp: &[u8; 16],
         payload_text: &[u8],
         payload: PayloadMode,
     ) -> S3Result<Authenticated> {
-        refuse_token(request, "X-Amz-Security-Token")?;
+        reject_session_token(request, "X-Amz-Security-Token")?;
         canonical::require_signed(request.headers, authorization.signed_headers)?;
         let access_key_id = authorization.scope.access_key_id;
         let Some(key) = store.access_key(access_key_id).await? else {
             return Err(S3Error::new(&code::INVALID_ACCESS_KEY_ID).field("AWSAccessKeyId", access_key_id));
         };
         let signing_key = self.signing_keys.get(&key, authorization.scope.date, authorization.scope.region);
-        let signed_texts = |form| {
-            let canonical = canonical_request(request, authorization.signed_headers, payload_text, form);
-            (string_to_sign(moment, &authorization.scope, &canonical), canonical)
+        let signed_texts = |variant| {
+            let canonical = canonical_request(request, authorization.signed_headers, payload_text, variant);
+            (string_to_sign(timestamp, &authorization.scope, &canonical), canonical)
         };
-        if !canonical::Form::of(request).any(|form| signing_key.verify(&signed_texts(form).0, &authorization.signature)) {
-            let (to_sign, canonical) = signed_texts(Form::default());
-            return Err(does_not_match(access_key_id, &to_sign, &hex::encode(authorization.signature))
+        if !canonical::Variant::of(request).any(|variant| signing_key.verify(&signed_texts(variant).0, &authorization.signature))
+        {
+            let (to_sign, canonical) = signed_texts(Variant::default());
+            return Err(signature_mismatch(access_key_id, &to_sign, &hex::encode(authorization.signature))
                 .field("CanonicalRequest", latin1::decode_unless_utf8(&canonical))
-                .field("CanonicalRequestBytes", spaced_digits(&canonical)));
+                .field("CanonicalRequestBytes", hex_dump(&canonical)));
         }
         let signed_stream = matches!(payload, PayloadMode::StreamingSigned | PayloadMode::StreamingSignedTrailer);
         let chunk_signer =
-            signed_stream.then(|| ChunkSigner::new(signing_key, moment, &authorization.scope, authorization.signature));
+            signed_stream.then(|| ChunkSigner::new(signing_key, timestamp, &authorization.scope, authorization.signature));
         Ok(Authenticated { key: Some(key), payload, chunk_signer })
     }
 }
 
 /// Rejects session tokens, because Cairn issues none. An empty token counts as absent: clients send one if the environment
 /// variable is set but empty.
-fn refuse_token(request: &Request<'_>, parameter: &str) -> S3Result<()> {
+fn reject_session_token(request: &Request<'_>, parameter: &str) -> S3Result<()> {
     let header = request.non_empty_header("x-amz-security-token").is_some();
-    if header || request.query.get_filled(parameter).is_some() {
+    if header || request.query.get_non_empty(parameter).is_some() {
         return Err(S3Error::new(&code::INVALID_TOKEN));
     }
     Ok(())
 }
 
-async fn by_query_v2(store: &dyn ObjectStore, request: &Request<'_>, now: u64) -> S3Result<Authenticated> {
+async fn authenticate_query_v2(store: &dyn ObjectStore, request: &Request<'_>, now: u64) -> S3Result<Authenticated> {
     let presigned = parse_presigned_v2(request.query)?;
     presigned.check_time(now)?;
     let payload = request.optional_payload_mode()?;
     if matches!(payload, PayloadMode::StreamingSigned | PayloadMode::StreamingSignedTrailer) {
         return Err(S3Error::invalid_request("Signed chunks require Signature Version 4."));
     }
-    refuse_token(request, "x-amz-security-token")?;
+    reject_session_token(request, "x-amz-security-token")?;
     let access_key_id = presigned.access_key_id;
     let Some(key) = store.access_key(access_key_id).await? else {
         return Err(S3Error::new(&code::INVALID_ACCESS_KEY_ID).field("AWSAccessKeyId", access_key_id));
@@ -276,7 +283,7 @@ fn claimed_credential<'a>(query: &'a Query<'_>, authorization: Option<&'a str>) 
 }
 
 /// Returns the signing time in Unix seconds, from `x-amz-date` or else from `Date`.
-fn request_moment(headers: &HeaderMap) -> S3Result<u64> {
+fn request_timestamp(headers: &HeaderMap) -> S3Result<u64> {
     let missing = || S3Error::with_message(&code::ACCESS_DENIED, "AWS authentication requires a valid Date or x-amz-date header");
     if let Some(value) = headers.get("x-amz-date") {
         return date::parse_compact(value.as_bytes()).ok_or_else(missing);
@@ -285,9 +292,9 @@ fn request_moment(headers: &HeaderMap) -> S3Result<u64> {
     date::parse_compact(value.as_bytes()).or_else(|| date::parse_mail(value.to_str().ok()?)).ok_or_else(missing)
 }
 
-fn skewed(moment: u64, now: u64) -> S3Error {
+fn clock_skew_error(timestamp: u64, now: u64) -> S3Error {
     S3Error::new(&code::REQUEST_TIME_TOO_SKEWED)
-        .field("RequestTime", String::from_utf8_lossy(&date::compact(moment)))
+        .field("RequestTime", String::from_utf8_lossy(&date::compact(timestamp)))
         .field("ServerTime", seconds_iso8601(now))
         .field("MaxAllowedSkewMilliseconds", (CLOCK_SKEW_SECONDS_MAX * 1000).to_string())
 }
@@ -298,7 +305,7 @@ fn seconds_iso8601(seconds: u64) -> String {
 }
 
 /// Formats bytes as space-separated hexadecimal pairs, as in AWS's `SignatureDoesNotMatch` errors.
-fn spaced_digits(bytes: &[u8]) -> String {
+fn hex_dump(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() * 3);
     for byte in bytes {
         if !out.is_empty() {
@@ -309,17 +316,17 @@ fn spaced_digits(bytes: &[u8]) -> String {
     out
 }
 
-fn does_not_match(access_key_id: &str, to_sign: &[u8], provided: &str) -> S3Error {
+fn signature_mismatch(access_key_id: &str, to_sign: &[u8], provided: &str) -> S3Error {
     // The string to sign is derived from the request alone, so it contains no secret.
     S3Error::new(&code::SIGNATURE_DOES_NOT_MATCH)
         .field("AWSAccessKeyId", access_key_id)
         .field("StringToSign", String::from_utf8_lossy(to_sign))
-        .field("StringToSignBytes", spaced_digits(to_sign))
+        .field("StringToSignBytes", hex_dump(to_sign))
         .field("SignatureProvided", provided)
 }
 
 /// Returns the scheme of an `Authorization` header. The rest may contain a signature and must not be echoed.
-fn mechanism(value: &[u8]) -> String {
+fn auth_scheme(value: &[u8]) -> String {
     String::from_utf8_lossy(value.split(|byte| *byte == b' ').next().unwrap_or_default()).into_owned()
 }
 

@@ -1,6 +1,6 @@
 //! Parses Signature Version 4 presigned URLs (AWS, "Authenticating Requests: Using Query Parameters").
 
-use super::credential::{ALGORITHM, AuthorizationHeader, CredentialScope, Place, parse_signature};
+use super::credential::{ALGORITHM, AuthorizationHeader, CredentialLocation, CredentialScope, parse_signature};
 use super::presigned_v2::is_presigned_v2;
 use super::{CLOCK_SKEW_SECONDS_MAX, seconds_iso8601};
 use crate::error::{S3Error, S3Result, code};
@@ -16,7 +16,7 @@ pub struct PresignedQuery<'a> {
     /// The credential, the signed headers and the signature.
     pub authorization: AuthorizationHeader<'a>,
     /// The signing time in Unix seconds.
-    pub moment: u64,
+    pub timestamp: u64,
     /// The lifetime of the URL.
     pub expires_seconds: u64,
 }
@@ -45,7 +45,7 @@ pub fn parse_presigned_query<'a>(query: &'a Query<'_>) -> S3Result<PresignedQuer
         }
     };
     let algorithm = required("X-Amz-Algorithm")?;
-    let (credential, moment) = (required("X-Amz-Credential")?, required("X-Amz-Date")?);
+    let (credential, timestamp) = (required("X-Amz-Credential")?, required("X-Amz-Date")?);
     let (expires, signed_headers) = (required("X-Amz-Expires")?, required("X-Amz-SignedHeaders")?);
     let signature = required("X-Amz-Signature")?;
     match algorithm {
@@ -53,15 +53,15 @@ pub fn parse_presigned_query<'a>(query: &'a Query<'_>) -> S3Result<PresignedQuer
         "AWS4-ECDSA-P256-SHA256" => return Err(malformed("X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256\"")),
         _ => return Err(malformed("X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256 and AWS4-ECDSA-P256-SHA256\"")),
     }
-    let scope = CredentialScope::parse(credential, Place::Query)?;
-    let Some(moment_seconds) = date::parse_compact(moment.as_bytes()) else {
+    let scope = CredentialScope::parse(credential, CredentialLocation::Query)?;
+    let Some(timestamp_seconds) = date::parse_compact(timestamp.as_bytes()) else {
         return Err(malformed("X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\""));
     };
-    if scope.has_date() && !moment.starts_with(scope.date) {
+    if scope.has_date() && !timestamp.starts_with(scope.date) {
         return Err(malformed(format!(
             "Invalid credential date \"{}\". This date is not the same as X-Amz-Date: \"{}\".",
             scope.date,
-            moment.get(..8).unwrap_or_default()
+            timestamp.get(..8).unwrap_or_default()
         )));
     }
     let expires_seconds = match expires.parse::<i128>() {
@@ -78,7 +78,7 @@ pub fn parse_presigned_query<'a>(query: &'a Query<'_>) -> S3Result<PresignedQuer
     };
     Ok(PresignedQuery {
         authorization: AuthorizationHeader { scope, signed_headers, signature: parse_signature(signature)? },
-        moment: moment_seconds,
+        timestamp: timestamp_seconds,
         expires_seconds,
     })
 }
@@ -86,10 +86,10 @@ pub fn parse_presigned_query<'a>(query: &'a Query<'_>) -> S3Result<PresignedQuer
 impl PresignedQuery<'_> {
     /// Checks that the URL is valid at Unix time `now`.
     pub fn check_time(&self, now: u64) -> S3Result<()> {
-        if self.moment > now.saturating_add(CLOCK_SKEW_SECONDS_MAX) {
+        if self.timestamp > now.saturating_add(CLOCK_SKEW_SECONDS_MAX) {
             return Err(S3Error::with_message(&code::ACCESS_DENIED, "Request is not valid yet"));
         }
-        let expires = self.moment.saturating_add(self.expires_seconds);
+        let expires = self.timestamp.saturating_add(self.expires_seconds);
         if now > expires {
             return Err(S3Error::with_message(&code::ACCESS_DENIED, "Request has expired")
                 .field("X-Amz-Expires", self.expires_seconds.to_string())

@@ -10,17 +10,24 @@ pub const EMPTY_SHA256_HEXADECIMAL: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae
 
 /// Builds a request's string to sign.
 #[must_use]
-pub fn string_to_sign(moment: &[u8; 16], scope: &CredentialScope<'_>, canonical_request: &[u8]) -> Vec<u8> {
-    let mut out = head(ALGORITHM, moment, scope);
+pub fn string_to_sign(timestamp: &[u8; 16], scope: &CredentialScope<'_>, canonical_request: &[u8]) -> Vec<u8> {
+    let mut out = head(ALGORITHM, timestamp, scope);
     push_hexadecimal(&mut out, &Sha256::of(canonical_request));
     out
 }
 
-fn head(algorithm: &str, moment: &[u8; 16], scope: &CredentialScope<'_>) -> Vec<u8> {
+fn head(algorithm: &str, timestamp: &[u8; 16], scope: &CredentialScope<'_>) -> Vec<u8> {
     let mut out = Vec::with_capacity(320);
-    for piece in
-        [algorithm.as_bytes(), b"\n", moment, b"\n", scope.date.as_bytes(), b"/", scope.region.as_bytes(), b"/s3/aws4_request\n"]
-    {
+    for piece in [
+        algorithm.as_bytes(),
+        b"\n",
+        timestamp,
+        b"\n",
+        scope.date.as_bytes(),
+        b"/",
+        scope.region.as_bytes(),
+        b"/s3/aws4_request\n",
+    ] {
         out.extend_from_slice(piece);
     }
     out
@@ -35,26 +42,26 @@ fn push_hexadecimal(out: &mut Vec<u8>, digest: &[u8; 32]) {
 pub struct ChunkSigner {
     key: SigningKey,
     /// The algorithm, timestamp and scope, each followed by a newline.
-    chunk_head: Vec<u8>,
-    trailer_head: Vec<u8>,
+    chunk_prefix: Vec<u8>,
+    trailer_prefix: Vec<u8>,
     previous: [u8; 32],
 }
 
 impl ChunkSigner {
     /// Starts the chain from the request's signature.
     #[must_use]
-    pub fn new(key: SigningKey, moment: &[u8; 16], scope: &CredentialScope<'_>, seed_signature: [u8; 32]) -> Self {
+    pub fn new(key: SigningKey, timestamp: &[u8; 16], scope: &CredentialScope<'_>, seed_signature: [u8; 32]) -> Self {
         Self {
             key,
-            chunk_head: head("AWS4-HMAC-SHA256-PAYLOAD", moment, scope),
-            trailer_head: head("AWS4-HMAC-SHA256-TRAILER", moment, scope),
+            chunk_prefix: head("AWS4-HMAC-SHA256-PAYLOAD", timestamp, scope),
+            trailer_prefix: head("AWS4-HMAC-SHA256-TRAILER", timestamp, scope),
             previous: seed_signature,
         }
     }
 
     /// Returns the expected signature of the next chunk, and advances the chain.
     pub fn sign_chunk(&mut self, chunk_sha256: &[u8; 32]) -> [u8; 32] {
-        let mut text = self.chunk_head.clone();
+        let mut text = self.chunk_prefix.clone();
         push_hexadecimal(&mut text, &self.previous);
         text.push(b'\n');
         text.extend_from_slice(EMPTY_SHA256_HEXADECIMAL.as_bytes());
@@ -66,7 +73,7 @@ impl ChunkSigner {
 
     /// Returns the expected signature of the trailer. `trailer_sha256` covers `name:value\n` for each trailing header.
     pub fn sign_trailer(&mut self, trailer_sha256: &[u8; 32]) -> [u8; 32] {
-        let mut text = self.trailer_head.clone();
+        let mut text = self.trailer_prefix.clone();
         push_hexadecimal(&mut text, &self.previous);
         text.push(b'\n');
         push_hexadecimal(&mut text, trailer_sha256);

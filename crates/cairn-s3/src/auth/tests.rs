@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use super::presigned::EXPIRES_SECONDS_MAX;
 use super::*;
 use crate::body::{Expectations, Inbound, VerifiedBody};
-use crate::checksum::headers::Promised;
+use crate::checksum::headers::DeclaredDigests;
 
 const KEY: &str = "AKIAIOSFODNN7EXAMPLE";
 const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
@@ -109,7 +109,7 @@ const PRESIGNED: &str = "/test.txt?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Creden
                          &X-Amz-Signature=aeeed9bbccd4d02ee5c0109b86d86835f995330da4c265957d157751f604d404";
 
 #[tokio::test]
-async fn the_published_url_is_accepted_for_its_time() {
+async fn published_url_is_accepted_until_it_expires() {
     let host = [("host", "examplebucket.s3.amazonaws.com")];
     assert_eq!(code(NOW, "GET", PRESIGNED, &host).await, "");
     assert_eq!(code(NOW + 86_400, "GET", PRESIGNED, &host).await, "");
@@ -128,7 +128,7 @@ async fn the_published_url_is_accepted_for_its_time() {
 }
 
 #[tokio::test]
-async fn malformed_urls_are_told_apart() {
+async fn malformed_urls_get_specific_errors() {
     let host = [("host", "examplebucket.s3.amazonaws.com")];
     let parameters: Vec<&str> = PRESIGNED.split_once('?').unwrap().1.split('&').collect();
     for missing in 0..parameters.len() {
@@ -173,7 +173,7 @@ fn version_2(text: impl AsRef<[u8]>, target: &str) -> String {
 }
 
 #[tokio::test]
-async fn urls_of_version_2_are_taken_where_all_of_them_is_signed() {
+async fn version_2_urls_are_accepted_only_if_fully_signed() {
     let expires = NOW + 100;
     let good = version_2(format!("GET\n\n\n{expires}\n/b/a%20b"), "/b/a%20b");
     assert_eq!(code(NOW, "GET", &good, &[("host", "any")]).await, "");
@@ -205,7 +205,7 @@ async fn urls_of_version_2_are_taken_where_all_of_them_is_signed() {
 }
 
 #[tokio::test]
-async fn what_was_not_signed_is_refused() {
+async fn unsigned_changes_are_rejected() {
     let good = get_object(&get_authorization());
     let with = |name: &'static str, value: &str| {
         let mut headers = good.clone();
@@ -247,7 +247,7 @@ async fn what_was_not_signed_is_refused() {
 }
 
 #[tokio::test]
-async fn malformed_headers_are_told_apart() {
+async fn malformed_headers_get_specific_errors() {
     let good = get_authorization();
     for (from, to, expected) in [
         ("Signature=f0", "Signature=F0", "SignatureDoesNotMatch"),
@@ -276,7 +276,7 @@ async fn malformed_headers_are_told_apart() {
 
 /// Clients that migrate from another store keep the region that they had configured.
 #[tokio::test]
-async fn a_signature_for_any_region_counts_and_for_that_region_only() {
+async fn signature_may_name_any_region_and_covers_it() {
     for region in ["us-east-1", "minio", "garage", "eu-west-1", ""] {
         let request = client::Unsigned { method: "GET", host: "h", path: "/b/k", query: "" };
         let signed = client::sign(&request, KEY, SECRET.as_bytes(), region, NOW);
@@ -290,7 +290,7 @@ async fn a_signature_for_any_region_counts_and_for_that_region_only() {
 }
 
 #[tokio::test]
-async fn errors_hold_no_secret() {
+async fn errors_contain_no_secret() {
     let wrong = get_object(&get_authorization().replace("=f0", "=f1"));
     let error = check_at(NOW, "GET", "/test.txt", &map(&borrowed(&wrong))).await.err().unwrap();
     let shown = format!("{error:?} {:?}", error.fields());
@@ -306,7 +306,7 @@ async fn errors_hold_no_secret() {
 }
 
 /// Reads and verifies a body that is signed as in AWS's example.
-async fn pull(target: &str, headers: &[(&str, &str)], body: Bytes, promised: Promised) -> Result<Vec<u8>, &'static str> {
+async fn pull(target: &str, headers: &[(&str, &str)], body: Bytes, declared: DeclaredDigests) -> Result<Vec<u8>, &'static str> {
     let authenticated = check_at(NOW, "PUT", target, &map(headers)).await.map_err(|error| error.code().name)?;
     let mut inbound = Inbound::from_memory(body.chunks(1000).map(Bytes::copy_from_slice).collect::<Vec<_>>());
     let expectations = Expectations {
@@ -314,7 +314,7 @@ async fn pull(target: &str, headers: &[(&str, &str)], body: Bytes, promised: Pro
         chunk_signer: authenticated.chunk_signer,
         length: 66_560,
         length_min: None,
-        promised,
+        declared,
         wants_etag: true,
         default_checksum: None,
         idle_timeout: std::time::Duration::from_secs(1),
@@ -372,7 +372,7 @@ async fn the_published_chunks_are_accepted_and_no_others() {
         "",
     );
     assert_eq!(body.len(), 66_824);
-    let put = |body: Vec<u8>| pull("/examplebucket/chunkObject.txt", &headers, body.into(), Promised::default());
+    let put = |body: Vec<u8>| pull("/examplebucket/chunkObject.txt", &headers, body.into(), DeclaredDigests::default());
     assert_eq!(put(body.clone()).await.unwrap(), vec![b'a'; 66_560]);
     // Flip one bit in the data or in a signature.
     for at in [100, 65_000, 65_700, 66_000, 66_750, 66_800] {
@@ -413,8 +413,8 @@ async fn the_published_trailer_is_accepted_and_no_other() {
         "1c1344b170168f8e65b41376b44b20fe354e373826ccbbe2c1d40a8cae51e5c7",
         "2ca2aba2005185cf7159c6277faf83795951dd77a3a99e6e65d5c9f85863f992",
     ];
-    let promised = Promised::parse(&map(&headers)).unwrap();
-    let put = |trailer: &str| pull("/examplebucket/chunkObject.txt", &headers, chunked(chunks, trailer).into(), promised);
+    let declared = DeclaredDigests::parse(&map(&headers)).unwrap();
+    let put = |trailer: &str| pull("/examplebucket/chunkObject.txt", &headers, chunked(chunks, trailer).into(), declared);
     let signature = "d81f82fc3505edab99d459891051a732e8730629a2e4a59689829ca17fe2e435";
     let good = format!("x-amz-checksum-crc32c:sOO8/Q==\r\nx-amz-trailer-signature:{signature}\r\n");
     assert_eq!(put(&good).await.unwrap(), vec![b'a'; 66_560]);
@@ -459,7 +459,7 @@ proptest! {
     }
 
     #[test]
-    fn canonical_paths_say_what_was_read(key in "\\PC{0,60}", extra in "[%/.+ -~]{0,10}") {
+    fn different_keys_have_different_canonical_paths(key in "\\PC{0,60}", extra in "[%/.+ -~]{0,10}") {
         // Paths of different keys never have the same canonical request.
         let encoded = crate::text::percent::encode(&key, true).into_owned();
         let other = crate::text::percent::encode(&format!("{key}{extra}"), true).into_owned();
@@ -467,7 +467,7 @@ proptest! {
         let headers = HeaderMap::new();
         let canonical = |raw_path: &str| {
             let request = Request { method: "GET", raw_path, query: &query, headers: &headers, virtual_bucket: None };
-            canonical_request(&request, "host", b"", Form::default())
+            canonical_request(&request, "host", b"", Variant::default())
         };
         prop_assert_eq!(extra.is_empty(), canonical(&format!("/{encoded}")) == canonical(&format!("/{other}")));
     }
@@ -475,17 +475,17 @@ proptest! {
 
 /// A request may carry only `Date`, in HTTP or RFC 5322 format. botocore uses the latter when the caller sets a date.
 #[test]
-fn a_date_is_read_in_every_form_that_signers_write() {
-    let moment = |text: &str| {
+fn date_header_accepts_all_signer_formats() {
+    let timestamp = |text: &str| {
         let mut headers = http::HeaderMap::new();
         headers.insert(http::header::DATE, text.parse().unwrap());
-        super::request_moment(&headers).ok()
+        super::request_timestamp(&headers).ok()
     };
     for text in ["20130524T000000Z", "Fri, 24 May 2013 00:00:00 GMT", "Fri, 24 May 2013 00:00:00 -0000"] {
-        assert_eq!(moment(text), Some(1_369_353_600), "{text}");
+        assert_eq!(timestamp(text), Some(1_369_353_600), "{text}");
     }
     for text in ["", "Fri, 24 May 2013 00:00:00 +0200", "2013-05-24T00:00:00Z"] {
-        assert_eq!(moment(text), None, "{text}");
+        assert_eq!(timestamp(text), None, "{text}");
     }
 }
 

@@ -24,12 +24,12 @@ use subtle::ConstantTimeEq;
 use tokio::time::{Instant, Sleep};
 
 use crate::auth::{ChunkSigner, PayloadMode};
-use crate::checksum::headers::{self, Promised};
+use crate::checksum::headers::{self, DeclaredDigests};
 use crate::checksum::{Computed, Hasher, HasherSet};
 use crate::digest::Sha256;
 use crate::error::{S3Error, code};
 use crate::form::multipart::FormError;
-use crate::http::patience::Patience;
+use crate::http::slow_client::SlowClientTimer;
 use crate::http::transport::Running;
 use crate::text::base64;
 use chunked::{ChunkedDecoder, ChunkedError, Event, Framing, Trailer};
@@ -42,7 +42,7 @@ pub struct Inbound {
     is_polled: bool,
     received: u64,
     /// Times out a slow client.
-    patience: Option<Patience>,
+    slow_client: Option<SlowClientTimer>,
     /// Keeps the connection from counting as idle while the body exists.
     _running: Option<Arc<Running>>,
 }
@@ -99,27 +99,27 @@ impl Inbound {
     }
 
     fn of(source: Source) -> Self {
-        Self { source, is_polled: false, received: 0, patience: None, _running: None }
+        Self { source, is_polled: false, received: 0, slow_client: None, _running: None }
     }
 
     /// Keeps the connection busy until this body is dropped.
-    pub(crate) fn of_running(self, running: Arc<Running>) -> Self {
+    pub(crate) fn with_running(self, running: Arc<Running>) -> Self {
         Self { _running: Some(running), ..self }
     }
 
     /// Sets the timer that times out a slow client.
-    pub(crate) fn set_patience(&mut self, patience: Patience) {
-        self.patience = Some(patience);
+    pub(crate) fn set_slow_client_timer(&mut self, slow_client: SlowClientTimer) {
+        self.slow_client = Some(slow_client);
     }
 
     /// Polls for the next bytes.
     fn poll_data(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, InboundError>>> {
         self.is_polled = true;
         let polled = self.poll_source(context);
-        let Some(patience) = &mut self.patience else { return polled };
+        let Some(slow_client) = &mut self.slow_client else { return polled };
         match &polled {
-            Poll::Ready(Some(Ok(bytes))) => patience.moved(bytes.len()),
-            Poll::Pending if patience.poll_lost(context).is_ready() => return Poll::Ready(Some(Err(InboundError::Slow))),
+            Poll::Ready(Some(Ok(bytes))) => slow_client.moved(bytes.len()),
+            Poll::Pending if slow_client.poll_expired(context).is_ready() => return Poll::Ready(Some(Err(InboundError::Slow))),
             _ => {}
         }
         polled
@@ -184,7 +184,7 @@ impl Inbound {
 
     /// Returns the request body underneath a form's file, so that it can be drained. Returns any other body unchanged.
     #[must_use]
-    pub fn out_of_form(self) -> Self {
+    pub fn into_request_body(self) -> Self {
         match self.source {
             Source::Form(form) => form.into_inbound(),
             source => Self { source, ..self },
@@ -221,7 +221,7 @@ pub struct Expectations {
     /// The minimum length of a body whose exact length is unknown.
     pub length_min: Option<u64>,
     /// The digests declared in the headers.
-    pub promised: Promised,
+    pub declared: DeclaredDigests,
     /// Whether to compute the MD5 for an ETag, even without `Content-MD5`.
     pub wants_etag: bool,
     /// The checksum to compute if the request declares none.
@@ -240,7 +240,7 @@ pub struct VerifiedBody<'a> {
     hashers: Option<HasherSet>,
     /// Computes the checksum to store, if its algorithm differs from the declared one.
     kept: Option<Hasher>,
-    promised: Promised,
+    declared: DeclaredDigests,
     payload_sha256: Option<[u8; 32]>,
     length: u64,
     length_min: Option<u64>,
@@ -254,32 +254,32 @@ pub struct VerifiedBody<'a> {
 impl<'a> VerifiedBody<'a> {
     /// Stores a checksum of `algorithm`. A declared checksum of another algorithm is verified but not stored.
     #[must_use]
-    pub fn keeping(mut self, algorithm: ChecksumAlgorithm) -> Self {
-        self.kept = self.promised.algorithm().filter(|promised| *promised != algorithm).map(|_| Hasher::new(algorithm));
+    pub fn storing_checksum(mut self, algorithm: ChecksumAlgorithm) -> Self {
+        self.kept = self.declared.algorithm().filter(|declared| *declared != algorithm).map(|_| Hasher::new(algorithm));
         self
     }
 
     /// Hashes the body on the digest threads if it is large enough to benefit.
     #[must_use]
-    pub fn computed_by(mut self, digests: Option<&DigestThreads>) -> Self {
+    pub fn with_digest_threads(mut self, digests: Option<&DigestThreads>) -> Self {
         if let (Some(digests), Some(hashers)) = (digests, &mut self.hashers)
             && self.length >= cairn_digest::BODY_BYTES_MIN
         {
-            hashers.hand_over(digests);
+            hashers.offload(digests);
         }
         self
     }
 
     /// Returns the declared checksum. A trailing checksum is available only after the body has been read.
     #[must_use]
-    pub fn promised_checksum(&self) -> Option<Checksum> {
-        self.promised.checksum
+    pub fn declared_checksum(&self) -> Option<Checksum> {
+        self.declared.checksum
     }
 
     /// Creates a verifying reader for `inbound`.
     #[must_use]
     pub fn new(inbound: &'a mut Inbound, expectations: Expectations) -> Self {
-        let Expectations { payload, chunk_signer, length, length_min, promised, wants_etag, default_checksum, idle_timeout } =
+        let Expectations { payload, chunk_signer, length, length_min, declared, wants_etag, default_checksum, idle_timeout } =
             expectations;
         let framing = match payload {
             PayloadMode::Unsigned | PayloadMode::Sha256(_) => None,
@@ -289,9 +289,9 @@ impl<'a> VerifiedBody<'a> {
         };
         let payload_sha256 = if let PayloadMode::Sha256(digest) = payload { Some(digest) } else { None };
         let hashers = HasherSet::new(
-            wants_etag || promised.md5.is_some(),
+            wants_etag || declared.md5.is_some(),
             payload_sha256.is_some(),
-            promised.algorithm().or(default_checksum),
+            declared.algorithm().or(default_checksum),
         );
         Self {
             inbound,
@@ -301,7 +301,7 @@ impl<'a> VerifiedBody<'a> {
             chunk_sha256: Sha256::new(),
             hashers: Some(hashers),
             kept: None,
-            promised,
+            declared,
             payload_sha256,
             length,
             length_min,
@@ -444,7 +444,7 @@ impl<'a> VerifiedBody<'a> {
 
     fn check_chunk(&mut self, claimed: Option<[u8; 32]>) -> Result<(), BodyFailed> {
         let Some(signer) = &mut self.chunk_signer else { return Ok(()) };
-        let expected = signer.sign_chunk(&self.chunk_sha256.finish_and_begin());
+        let expected = signer.sign_chunk(&self.chunk_sha256.finish_and_reset());
         if claimed.is_some_and(|claimed| bool::from(claimed.ct_eq(&expected))) {
             return Ok(());
         }
@@ -470,13 +470,13 @@ impl<'a> VerifiedBody<'a> {
             }
         }
         // The trailer must contain exactly what `x-amz-trailer` announced.
-        match (self.promised.trailer, trailer.fields.as_slice()) {
+        match (self.declared.trailer, trailer.fields.as_slice()) {
             (None, []) => Ok(()),
             (Some(algorithm), [(name, value)]) if name == headers::header_name(algorithm) => {
                 let Some(checksum) = headers::parse_value(algorithm, value) else {
                     return self.fail(S3Error::invalid_request(format!("Value for {name} trailing header is invalid.")));
                 };
-                self.promised.checksum = Some(checksum);
+                self.declared.checksum = Some(checksum);
                 Ok(())
             }
             _ => self.fail(S3Error::new(&code::MALFORMED_TRAILER)),
@@ -495,7 +495,7 @@ impl<'a> VerifiedBody<'a> {
             return self.fail(error);
         }
         let actual = computed.md5.unwrap_or_default();
-        if let Some(expected) = self.promised.md5
+        if let Some(expected) = self.declared.md5
             && expected != actual
         {
             let error = S3Error::new(&code::BAD_DIGEST)
@@ -504,7 +504,7 @@ impl<'a> VerifiedBody<'a> {
                 .field("CalculatedDigest", base64::encode(&actual));
             return self.fail(error);
         }
-        if let Some(expected) = self.promised.checksum
+        if let Some(expected) = self.declared.checksum
             && computed.checksum != Some(expected)
         {
             return self.fail(checksum_mismatch(&expected));
@@ -544,7 +544,7 @@ impl ObjectBody for VerifiedBody<'_> {
         if self.received < self.length
             && let Some(hashers) = &mut self.hashers
         {
-            ready!(hashers.poll_room(context));
+            ready!(hashers.poll_capacity(context));
         }
         if self.decoder.is_some() { self.poll_chunked(context) } else { self.poll_plain(context) }
     }

@@ -54,7 +54,7 @@ pub fn parse_value(algorithm: ChecksumAlgorithm, text: &[u8]) -> Option<Checksum
 
 /// The digests that a request declares for its body.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Promised {
+pub struct DeclaredDigests {
     /// `Content-MD5`.
     pub md5: Option<[u8; 16]>,
     /// An `x-amz-checksum-*` header.
@@ -63,7 +63,7 @@ pub struct Promised {
     pub trailer: Option<ChecksumAlgorithm>,
 }
 
-impl Promised {
+impl DeclaredDigests {
     /// Parses the headers. Rejects malformed digests, unknown algorithms and multiple checksums.
     pub fn parse(headers: &HeaderMap) -> S3Result<Self> {
         let md5 = match headers.get("content-md5") {
@@ -83,9 +83,9 @@ impl Promised {
         if trailer.is_some() && checksum.is_some() {
             return Err(multiple());
         }
-        let promised = Self { md5, checksum, trailer };
-        promised.check_sdk_algorithm(headers)?;
-        Ok(promised)
+        let declared = Self { md5, checksum, trailer };
+        declared.check_sdk_algorithm(headers)?;
+        Ok(declared)
     }
 
     /// Returns the declared checksum algorithm, if any.

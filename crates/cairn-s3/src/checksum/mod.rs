@@ -114,7 +114,7 @@ pub struct HasherSet {
     checksum: Option<Hasher>,
     checksum_is_payload: bool,
     /// The digests that the digest threads compute, in a batch with those of other bodies.
-    together: Option<BodyDigests>,
+    batched: Option<BodyDigests>,
 }
 
 /// The digests of a body.
@@ -138,26 +138,26 @@ impl HasherSet {
             payload_sha256: payload_sha256.then(Sha256::new),
             checksum: checksum.filter(|_| !checksum_is_payload).map(Hasher::new),
             checksum_is_payload,
-            together: None,
+            batched: None,
         }
     }
 
     /// Moves the digests that benefit from batching to the digest threads. Must be called before the first update.
-    pub fn hand_over(&mut self, digests: &DigestThreads) {
-        let together = digests.begin(self.md5.take().is_some(), self.payload_sha256.is_some());
-        self.payload_sha256 = self.payload_sha256.take().filter(|_| !together.has_sha256());
-        self.together = Some(together);
+    pub fn offload(&mut self, digests: &DigestThreads) {
+        let batched = digests.begin(self.md5.take().is_some(), self.payload_sha256.is_some());
+        self.payload_sha256 = self.payload_sha256.take().filter(|_| !batched.has_sha256());
+        self.batched = Some(batched);
     }
 
     /// Waits until the digest threads can accept more bytes.
-    pub fn poll_room(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        self.together.as_mut().map_or(Poll::Ready(()), |together| together.poll_room(context))
+    pub fn poll_capacity(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.batched.as_mut().map_or(Poll::Ready(()), |batched| batched.poll_room(context))
     }
 
     /// Hashes more bytes.
     pub fn update(&mut self, bytes: &Bytes) {
-        if let Some(together) = &mut self.together {
-            together.update(bytes);
+        if let Some(batched) = &mut self.batched {
+            batched.update(bytes);
         }
         if let Some(md5) = &mut self.md5 {
             md5.update(bytes);
@@ -172,8 +172,8 @@ impl HasherSet {
 
     /// Returns the digests. Must not be polled again after it is ready.
     pub fn poll_finish(&mut self, context: &mut Context<'_>) -> Poll<Computed> {
-        let (md5, payload_sha256) = match &mut self.together {
-            Some(together) => ready!(together.poll_finish(context)),
+        let (md5, payload_sha256) = match &mut self.batched {
+            Some(batched) => ready!(batched.poll_finish(context)),
             None => (None, None),
         };
         let md5 = md5.or_else(|| self.md5.take().map(|state| state.finalize().into()));

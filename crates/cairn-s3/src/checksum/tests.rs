@@ -3,14 +3,14 @@ use futures::FutureExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use proptest::prelude::*;
 
-use super::headers::{Promised, parse_value, requested};
+use super::headers::{DeclaredDigests, parse_value, requested};
 use super::multipart::{combine_checksums, combine_etags, is_supported};
 use super::*;
 
 #[test]
 fn check_values_are_the_published_ones() {
-    // "123456789": the check input of the CRC catalogue (reveng) and of RFC 3720; MD5 and SHA values from md5sum, sha1sum and so on, those of
-    // XXHash from xxHash's own C library, as the AWS SDKs use it.
+    // "123456789" is the check input of the reveng CRC catalogue and of RFC 3720. The MD5 and SHA values come from coreutils, and
+    // the xxHash values from the C library that the AWS SDKs use.
     let value = |algorithm| hex::encode(checksum_of(algorithm, b"123456789").unwrap().value());
     assert_eq!(value(ChecksumAlgorithm::Crc32), "cbf43926");
     assert_eq!(value(ChecksumAlgorithm::Crc32c), "e3069283");
@@ -30,7 +30,7 @@ fn finished(mut set: HasherSet) -> Computed {
 }
 
 #[test]
-fn a_set_computes_what_was_asked_for() {
+fn hasher_set_computes_only_requested_digests() {
     let mut set = HasherSet::new(true, true, Some(ChecksumAlgorithm::Sha256));
     set.update(&Bytes::from_static(b"1234"));
     set.update(&Bytes::from_static(b"56789"));
@@ -51,7 +51,7 @@ fn etags_combine_as_s3_does() {
 
 proptest! {
     #[test]
-    fn crcs_of_parts_of_any_length_combine_as_the_library_has_it(first: u32, second: u32, length in 1_u64..=5 << 40) {
+    fn crc_combination_matches_the_library(first: u32, second: u32, length in 1_u64..=5 << 40) {
         for algorithm in [ChecksumAlgorithm::Crc32, ChecksumAlgorithm::Crc32c, ChecksumAlgorithm::Crc64Nvme] {
             let known = [first, second].map(|value| (crc_checksum(algorithm, value.into()), length));
             let expected = crc_fast::checksum_combine(crc_algorithm(algorithm), first.into(), second.into(), length);
@@ -60,7 +60,7 @@ proptest! {
     }
 
     #[test]
-    fn a_combined_crc_is_that_of_the_whole(parts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 1..8)) {
+    fn combined_crc_equals_full_object_crc(parts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 1..8)) {
         let whole = parts.concat();
         for algorithm in [ChecksumAlgorithm::Crc32, ChecksumAlgorithm::Crc32c, ChecksumAlgorithm::Crc64Nvme] {
             let known: Vec<_> = parts.iter().map(|part| (checksum_of(algorithm, part), part.len() as u64)).collect();
@@ -70,7 +70,7 @@ proptest! {
 }
 
 #[test]
-fn composite_checksums_are_over_the_values() {
+fn composite_checksum_hashes_the_part_checksums() {
     let parts: Vec<_> = [&b"a"[..], b"b"].iter().map(|part| (checksum_of(ChecksumAlgorithm::Sha256, part), 1)).collect();
     let combined = combine_checksums(ChecksumAlgorithm::Sha256, ChecksumType::Composite, &parts).unwrap();
     let values: Vec<u8> = parts.iter().flat_map(|(checksum, _)| checksum.unwrap().value().to_vec()).collect();
@@ -91,16 +91,17 @@ fn headers(pairs: &[(&str, &str)]) -> HeaderMap {
 }
 
 #[test]
-fn promises_are_read() {
-    let promised =
-        Promised::parse(&headers(&[("content-md5", "1B2M2Y8AsgTpgAmY7PhCfg=="), ("x-amz-checksum-crc32", "AAAAAA==")])).unwrap();
-    assert_eq!(hex::encode(promised.md5.unwrap()), "d41d8cd98f00b204e9800998ecf8427e");
-    assert_eq!(promised.checksum, parse_value(ChecksumAlgorithm::Crc32, b"AAAAAA=="));
-    let promised = Promised::parse(&headers(&[
+fn declared_digests_are_parsed() {
+    let declared =
+        DeclaredDigests::parse(&headers(&[("content-md5", "1B2M2Y8AsgTpgAmY7PhCfg=="), ("x-amz-checksum-crc32", "AAAAAA==")]))
+            .unwrap();
+    assert_eq!(hex::encode(declared.md5.unwrap()), "d41d8cd98f00b204e9800998ecf8427e");
+    assert_eq!(declared.checksum, parse_value(ChecksumAlgorithm::Crc32, b"AAAAAA=="));
+    let declared = DeclaredDigests::parse(&headers(&[
         ("x-amz-trailer", "x-amz-checksum-crc64nvme"),
         ("x-amz-sdk-checksum-algorithm", "CRC64NVME"),
     ]));
-    assert_eq!(promised.unwrap().trailer, Some(ChecksumAlgorithm::Crc64Nvme));
+    assert_eq!(declared.unwrap().trailer, Some(ChecksumAlgorithm::Crc64Nvme));
     for (bad, code) in [
         (&[("content-md5", "")][..], "InvalidDigest"),
         (&[("content-md5", "1B2M2Y8AsgTpgAmY7PhCfg")], "InvalidDigest"),
@@ -114,7 +115,7 @@ fn promises_are_read() {
         (&[("x-amz-sdk-checksum-algorithm", "CRC32")], "InvalidRequest"),
         (&[("x-amz-sdk-checksum-algorithm", "CRC32C"), ("x-amz-checksum-crc32", "AAAAAA==")], "InvalidRequest"),
     ] {
-        assert_eq!(Promised::parse(&headers(bad)).unwrap_err().code().name, code, "{bad:?}");
+        assert_eq!(DeclaredDigests::parse(&headers(bad)).unwrap_err().code().name, code, "{bad:?}");
     }
 }
 

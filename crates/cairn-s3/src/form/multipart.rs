@@ -142,7 +142,7 @@ impl FormDecoder {
         loop {
             match self.state {
                 State::Value => {
-                    let Some(at) = find_further(&self.buffer, &self.delimiter, &mut self.searched_bytes) else {
+                    let Some(at) = find_resuming(&self.buffer, &self.delimiter, &mut self.searched_bytes) else {
                         return Ok(false);
                     };
                     let value = self.buffer.split_to(at);
@@ -167,7 +167,7 @@ impl FormDecoder {
                     Some(_) => return Err(FormError::Malformed),
                 },
                 State::Headers => {
-                    let Some(at) = find_further(&self.buffer, b"\r\n\r\n", &mut self.searched_bytes) else { return Ok(false) };
+                    let Some(at) = find_resuming(&self.buffer, b"\r\n\r\n", &mut self.searched_bytes) else { return Ok(false) };
                     let headers = self.buffer.split_to(at);
                     self.buffer.advance(4);
                     let Disposition { name, file_name } = disposition(&headers)?;
@@ -200,7 +200,7 @@ impl FormDecoder {
         if self.state == State::File && !self.piece.is_empty() {
             let (length, is_end) = match find(&self.piece, &self.delimiter) {
                 Some(at) => (at, true),
-                None => (self.piece.len() - begun(&self.piece, &self.delimiter), false),
+                None => (self.piece.len() - partial_match_length(&self.piece, &self.delimiter), false),
             };
             let data = self.piece.split_to(length);
             if is_end {
@@ -243,14 +243,14 @@ fn find(bytes: &[u8], text: &[u8]) -> Option<usize> {
 }
 
 /// Like [`find`] for a growing buffer. It resumes where the last search stopped, and restarts after a match.
-fn find_further(bytes: &[u8], text: &[u8], searched_bytes: &mut usize) -> Option<usize> {
+fn find_resuming(bytes: &[u8], text: &[u8], searched_bytes: &mut usize) -> Option<usize> {
     let found = find(bytes.get(*searched_bytes..)?, text).map(|at| *searched_bytes + at);
     *searched_bytes = if found.is_some() { 0 } else { bytes.len().saturating_sub(text.len()) };
     found
 }
 
 /// Returns the length of the longest suffix of `bytes` that is a proper prefix of `text`.
-fn begun(bytes: &[u8], text: &[u8]) -> usize {
+fn partial_match_length(bytes: &[u8], text: &[u8]) -> usize {
     let longest = text.len().saturating_sub(1).min(bytes.len());
     (1..=longest).rev().find(|length| text.get(..*length).is_some_and(|start| bytes.ends_with(start))).unwrap_or(0)
 }
@@ -277,16 +277,16 @@ fn disposition(headers: &[u8]) -> Result<Disposition, FormError> {
     }
     let (mut field_name, mut file_name) = (None, None);
     while !rest.trim().is_empty() {
-        let (name, behind) = rest.split_once('=').ok_or(FormError::Malformed)?;
-        let (value, behind) = parameter(behind)?;
-        rest = behind;
-        let place = match name.trim().to_ascii_lowercase().as_str() {
+        let (name, remainder) = rest.split_once('=').ok_or(FormError::Malformed)?;
+        let (value, remainder) = parameter(remainder)?;
+        rest = remainder;
+        let slot = match name.trim().to_ascii_lowercase().as_str() {
             "name" => &mut field_name,
             "filename" => &mut file_name,
             // Ignore other parameters, such as `filename*`, which forms must not use (RFC 7578, section 4.2).
             _ => continue,
         };
-        if place.replace(value).is_some() {
+        if slot.replace(value).is_some() {
             return Err(FormError::Malformed);
         }
     }

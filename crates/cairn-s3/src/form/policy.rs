@@ -117,8 +117,8 @@ impl Policy {
         let [first, second] = arguments else {
             return Err(invalid(&format!("Invalid {operator}: wrong number of arguments.")));
         };
-        let is_no_length = |value: &Value| value.is_number() && value.as_u64().is_none();
-        if operator == "content-length-range" && arguments.iter().any(is_no_length) {
+        let is_invalid_length = |value: &Value| value.is_number() && value.as_u64().is_none();
+        if operator == "content-length-range" && arguments.iter().any(is_invalid_length) {
             return Err(invalid("Invalid content-length-range: bounds must be whole numbers."));
         }
         let (Some(first), Some(second)) = (text(first), text(second)) else { return Err(invalid("Invalid JSON.")) };
@@ -126,7 +126,7 @@ impl Policy {
         if operator == "content-length-range" {
             match (number(&first), number(&second)) {
                 // Several ranges must all hold.
-                (Some(least), Some(most)) => self.length = (self.length.0.max(least), self.length.1.min(most)),
+                (Some(min), Some(max)) => self.length = (self.length.0.max(min), self.length.1.min(max)),
                 _ => self.conditions.push(never()),
             }
             return Ok(());
@@ -159,7 +159,7 @@ impl Policy {
                 return Err(denied(&format!("Policy Condition failed: {shown}")));
             }
         }
-        let is_spoken_of = |name: &str| {
+        let has_condition = |name: &str| {
             UNCONDITIONAL.contains(&name)
                 || name.starts_with("x-ignore-")
                 || self.conditions.iter().any(|condition| condition.field() == Some(name))
@@ -169,7 +169,7 @@ impl Policy {
         if !names.contains(&"bucket") {
             names.push("bucket");
         }
-        let extra: Vec<&str> = names.into_iter().filter(|name| !is_spoken_of(name)).collect();
+        let extra: Vec<&str> = names.into_iter().filter(|name| !has_condition(name)).collect();
         if extra.is_empty() { Ok(()) } else { Err(denied(&format!("Extra input fields: {}", extra.join(", ")))) }
     }
 

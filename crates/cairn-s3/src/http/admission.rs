@@ -62,7 +62,7 @@ struct Waiter {
     number: u64,
     bytes: u64,
     /// Receives true if the request is admitted, and false if it is evicted from the queue.
-    verdict: oneshot::Sender<bool>,
+    decision: oneshot::Sender<bool>,
 }
 
 /// The capacity that running requests hold.
@@ -82,7 +82,7 @@ struct State {
     /// The FIFO queue of each source. Empty queues are removed.
     queues: BTreeMap<Source, VecDeque<Waiter>>,
     /// The sources with queued requests, in round-robin order.
-    turns: VecDeque<Source>,
+    round_robin: VecDeque<Source>,
     last_number: u64,
 }
 
@@ -91,22 +91,22 @@ impl State {
         bytes == 0 || self.bytes + bytes <= limits.bytes_max
     }
 
-    fn has_room(&self, limits: &AdmissionLimits, bytes: u64) -> bool {
+    fn has_capacity(&self, limits: &AdmissionLimits, bytes: u64) -> bool {
         self.running < limits.running_max && self.has_memory(limits, bytes)
     }
 
     /// Whether a source is below its share of the permits, and of the memory if it needs any.
-    fn may_have_more(&self, limits: &AdmissionLimits, source: Source, bytes: u64) -> bool {
+    fn is_below_share(&self, limits: &AdmissionLimits, source: Source, bytes: u64) -> bool {
         let Some(held) = self.held.get(&source) else { return true };
         let free = limits.running_max - self.running;
-        (held.running as u64) < SHARE_OF_FREE * free as u64 && (bytes == 0 || self.may_have_more_memory(limits, *held))
+        (held.running as u64) < SHARE_OF_FREE * free as u64 && (bytes == 0 || self.is_below_memory_share(limits, *held))
     }
 
-    fn may_have_more_memory(&self, limits: &AdmissionLimits, held: Held) -> bool {
+    fn is_below_memory_share(&self, limits: &AdmissionLimits, held: Held) -> bool {
         held.bytes == 0 || held.bytes < SHARE_OF_FREE.saturating_mul(limits.bytes_max - self.bytes)
     }
 
-    fn take_room(&mut self, source: Source, bytes: u64) {
+    fn acquire(&mut self, source: Source, bytes: u64) {
         self.running += 1;
         self.bytes += bytes;
         let held = self.held.entry(source).or_default();
@@ -114,7 +114,7 @@ impl State {
         held.bytes += bytes;
     }
 
-    fn give_back(&mut self, source: Source, bytes: u64) {
+    fn release(&mut self, source: Source, bytes: u64) {
         self.running -= 1;
         self.bytes -= bytes;
         if let Some(held) = self.held.get_mut(&source) {
@@ -127,14 +127,14 @@ impl State {
     }
 
     fn enqueue(&mut self, source: Source, bytes: u64) -> (u64, oneshot::Receiver<bool>) {
-        let (verdict, receiver) = oneshot::channel();
+        let (decision, receiver) = oneshot::channel();
         self.last_number += 1;
         let number = self.last_number;
         let queue = self.queues.entry(source).or_default();
         if queue.is_empty() {
-            self.turns.push_back(source);
+            self.round_robin.push_back(source);
         }
-        queue.push_back(Waiter { number, bytes, verdict });
+        queue.push_back(Waiter { number, bytes, decision });
         self.waiting += 1;
         (number, receiver)
     }
@@ -147,54 +147,54 @@ impl State {
         self.waiting -= 1;
         if queue.is_empty() {
             self.queues.remove(&source);
-            self.turns.retain(|other| *other != source);
+            self.round_robin.retain(|other| *other != source);
         }
         Some(waiter)
     }
 
     /// Evicts the newest waiter of the source with the longest queue. In a tie, `last` loses.
-    fn send_one_away(&mut self, last: Source) {
+    fn evict_one(&mut self, last: Source) {
         let of = |source: &Source, queue: &VecDeque<Waiter>| (queue.len(), *source == last);
         let Some((longest, queue)) = self.queues.iter().max_by_key(|(source, queue)| of(source, queue)) else { return };
         let (longest, number) = (*longest, queue.back().map_or(0, |waiter| waiter.number));
         if let Some(waiter) = self.remove(longest, number) {
-            let _ = waiter.verdict.send(false);
+            let _ = waiter.decision.send(false);
         }
     }
 
     /// Admits queued requests round-robin while there is capacity.
-    fn let_in(&mut self, limits: &AdmissionLimits) {
+    fn admit_waiters(&mut self, limits: &AdmissionLimits) {
         let mut is_memory_awaited = false;
         let mut index = 0;
         while self.running < limits.running_max {
-            let Some(source) = self.turns.get(index).copied() else { return };
-            if !self.may_have_more(limits, source, 0) {
+            let Some(source) = self.round_robin.get(index).copied() else { return };
+            if !self.is_below_share(limits, source, 0) {
                 index += 1;
                 continue;
             }
             let first = self.queues.get(&source).and_then(VecDeque::front).map_or(0, |waiter| waiter.bytes);
             // A request with a body must not take memory that an earlier one is waiting for. A source that is over its share does
             // not block others this way.
-            let is_greedy = !self.may_have_more(limits, source, first);
+            let is_greedy = !self.is_below_share(limits, source, first);
             is_memory_awaited |= !is_greedy && !self.has_memory(limits, first);
             let Some(queue) = self.queues.get_mut(&source) else { return };
             let needs_none = is_greedy || is_memory_awaited;
-            let place = if needs_none { queue.iter().position(|waiter| waiter.bytes == 0) } else { Some(0) };
-            let Some(waiter) = place.and_then(|place| queue.remove(place)) else {
+            let position = if needs_none { queue.iter().position(|waiter| waiter.bytes == 0) } else { Some(0) };
+            let Some(waiter) = position.and_then(|position| queue.remove(position)) else {
                 index += 1;
                 continue;
             };
             let is_last = queue.is_empty();
-            self.turns.remove(index);
+            self.round_robin.remove(index);
             if is_last {
                 self.queues.remove(&source);
             } else {
-                self.turns.push_back(source);
+                self.round_robin.push_back(source);
             }
             self.waiting -= 1;
-            self.take_room(source, waiter.bytes);
-            if waiter.verdict.send(true).is_err() {
-                self.give_back(source, waiter.bytes);
+            self.acquire(source, waiter.bytes);
+            if waiter.decision.send(true).is_err() {
+                self.release(source, waiter.bytes);
             }
         }
     }
@@ -206,7 +206,7 @@ struct Waiting<'a> {
     source: Source,
     number: u64,
     bytes: u64,
-    verdict: oneshot::Receiver<bool>,
+    decision: oneshot::Receiver<bool>,
     is_done: bool,
 }
 
@@ -222,11 +222,11 @@ impl Waiting<'_> {
         let mut state = self.admission.state.lock();
         if state.remove(self.source, self.number).is_some() {
             // Later requests may need less memory than this one was waiting for.
-            state.let_in(&self.admission.limits);
+            state.admit_waiters(&self.admission.limits);
         }
         drop(state);
         // Decisions are sent under the lock, so any decision has already arrived.
-        self.verdict.try_recv().is_ok_and(|admitted| admitted).then(|| self.admitted())
+        self.decision.try_recv().is_ok_and(|admitted| admitted).then(|| self.admitted())
     }
 }
 
@@ -252,20 +252,20 @@ impl Admission {
             let mut state = self.state.lock();
             // If a permit is free, every queued request waits for memory or is over its share, so a request without a body may
             // overtake.
-            let is_next = (state.waiting == 0 || bytes == 0) && state.has_room(&self.limits, bytes);
-            if is_next && state.may_have_more(&self.limits, source, bytes) {
-                state.take_room(source, bytes);
+            let is_next = (state.waiting == 0 || bytes == 0) && state.has_capacity(&self.limits, bytes);
+            if is_next && state.is_below_share(&self.limits, source, bytes) {
+                state.acquire(source, bytes);
                 return Ok(Admitted::new(self, source, bytes));
             }
-            let (number, verdict) = state.enqueue(source, bytes);
+            let (number, decision) = state.enqueue(source, bytes);
             // This request may be admissible at once, if the queued ones are all over their share.
-            state.let_in(&self.limits);
+            state.admit_waiters(&self.limits);
             if state.waiting > self.limits.waiting_max {
-                state.send_one_away(source);
+                state.evict_one(source);
             }
-            Waiting { admission: self, source, number, bytes, verdict, is_done: false }
+            Waiting { admission: self, source, number, bytes, decision, is_done: false }
         };
-        match tokio::time::timeout(self.limits.wait_max, &mut waiting.verdict).await {
+        match tokio::time::timeout(self.limits.wait_max, &mut waiting.decision).await {
             Ok(Ok(true)) => Ok(waiting.admitted()),
             Ok(_) => {
                 waiting.is_done = true;
@@ -311,7 +311,7 @@ impl Admitted {
     /// deadlock. After [`Refused`], it holds no capacity.
     pub async fn hold(&self, bytes: u64) -> Result<(), Refused> {
         if !self.grow(bytes.min(self.admission.limits.bytes_max)) {
-            self.give_back();
+            self.release();
             let mut again = self.admission.admit(self.source, bytes).await?;
             std::mem::swap(&mut *self.bytes.lock(), again.bytes.get_mut());
         }
@@ -327,7 +327,7 @@ impl Admitted {
         }
         let (limits, mut state) = (&self.admission.limits, self.admission.state.lock());
         let held = state.held.get(&self.source).copied().unwrap_or_default();
-        if !state.has_memory(limits, more) || !state.may_have_more_memory(limits, held) {
+        if !state.has_memory(limits, more) || !state.is_below_memory_share(limits, held) {
             return false;
         }
         state.bytes += more;
@@ -336,17 +336,17 @@ impl Admitted {
         true
     }
 
-    fn give_back(&self) {
+    fn release(&self) {
         let Some(bytes) = self.bytes.lock().take() else { return };
         let mut state = self.admission.state.lock();
-        state.give_back(self.source, bytes);
-        state.let_in(&self.admission.limits);
+        state.release(self.source, bytes);
+        state.admit_waiters(&self.admission.limits);
     }
 }
 
 impl Drop for Admitted {
     fn drop(&mut self) {
-        self.give_back();
+        self.release();
     }
 }
 

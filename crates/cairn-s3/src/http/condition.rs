@@ -10,7 +10,7 @@ use crate::text::date;
 
 /// The result of evaluating the preconditions of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum PreconditionResult {
     /// Serve the object.
     Proceed,
     /// 304: the client's copy is current.
@@ -53,23 +53,29 @@ pub const COPY_SOURCE_CONDITIONS: ConditionHeaders = ConditionHeaders {
 /// `If-Match` overrides `If-Unmodified-Since`, and `If-None-Match` overrides `If-Modified-Since`. Invalid dates are ignored. So
 /// is an `If-Modified-Since` in the future, as on AWS: a client with a fast clock would otherwise miss changes.
 #[must_use]
-pub fn evaluate_read(headers: &HeaderMap, names: &ConditionHeaders, etag: ETag, last_modified: u64, now: u64) -> Verdict {
-    let moment = |name: &str| headers.get(name).and_then(|value| date::parse_http(value.to_str().ok()?.trim()));
+pub fn evaluate_read(
+    headers: &HeaderMap,
+    names: &ConditionHeaders,
+    etag: ETag,
+    last_modified: u64,
+    now: u64,
+) -> PreconditionResult {
+    let timestamp = |name: &str| headers.get(name).and_then(|value| date::parse_http(value.to_str().ok()?.trim()));
     if headers.contains_key(names.if_match) {
         if !any_tag_matches(headers, names.if_match, etag) {
-            return Verdict::PreconditionFailed(names.if_match);
+            return PreconditionResult::PreconditionFailed(names.if_match);
         }
-    } else if moment(names.if_unmodified_since).is_some_and(|moment| last_modified > moment) {
-        return Verdict::PreconditionFailed(names.if_unmodified_since);
+    } else if timestamp(names.if_unmodified_since).is_some_and(|timestamp| last_modified > timestamp) {
+        return PreconditionResult::PreconditionFailed(names.if_unmodified_since);
     }
     if headers.contains_key(names.if_none_match) {
         if any_tag_matches(headers, names.if_none_match, etag) {
-            return Verdict::NotModified;
+            return PreconditionResult::NotModified;
         }
-    } else if moment(names.if_modified_since).is_some_and(|moment| (last_modified..=now).contains(&moment)) {
-        return Verdict::NotModified;
+    } else if timestamp(names.if_modified_since).is_some_and(|timestamp| (last_modified..=now).contains(&timestamp)) {
+        return PreconditionResult::NotModified;
     }
-    Verdict::Proceed
+    PreconditionResult::Proceed
 }
 
 /// Whether `Range` applies: `If-Range` is absent or still matches the object (RFC 9110, section 13.1.5).
@@ -79,7 +85,7 @@ pub fn range_applies(headers: &HeaderMap, etag: ETag, last_modified: u64) -> boo
     let Ok(text) = value.to_str() else { return false };
     let text = text.trim();
     match date::parse_http(text) {
-        Some(moment) => moment == last_modified,
+        Some(timestamp) => timestamp == last_modified,
         // `If-Range` requires a strong comparison. Cairn's ETags are strong.
         None => !text.starts_with("W/") && tag_matches(text, etag),
     }
@@ -170,7 +176,7 @@ mod tests {
         String::from_utf8(date::http(seconds).to_vec()).unwrap()
     }
 
-    fn read(pairs: &[(&'static str, String)]) -> Verdict {
+    fn read(pairs: &[(&'static str, String)]) -> PreconditionResult {
         evaluate_read(&headers(pairs), &READ_CONDITIONS, TAG, NOON, NOON + 60)
     }
 
@@ -178,26 +184,26 @@ mod tests {
     fn reads_follow_the_standards_precedence() {
         let tag = || format!("\"{TAG}\"");
         let other = || "\"00000000000000000000000000000000\"".to_owned();
-        let failed = |name| Verdict::PreconditionFailed(name);
-        assert_eq!(read(&[]), Verdict::Proceed);
-        assert_eq!(read(&[("if-match", tag())]), Verdict::Proceed);
-        assert_eq!(read(&[("if-match", TAG.to_string())]), Verdict::Proceed);
-        assert_eq!(read(&[("if-match", format!("{}, W/{}", other(), tag()))]), Verdict::Proceed);
+        let failed = |name| PreconditionResult::PreconditionFailed(name);
+        assert_eq!(read(&[]), PreconditionResult::Proceed);
+        assert_eq!(read(&[("if-match", tag())]), PreconditionResult::Proceed);
+        assert_eq!(read(&[("if-match", TAG.to_string())]), PreconditionResult::Proceed);
+        assert_eq!(read(&[("if-match", format!("{}, W/{}", other(), tag()))]), PreconditionResult::Proceed);
         assert_eq!(read(&[("if-match", other())]), failed("If-Match"));
-        assert_eq!(read(&[("if-match", "*".into())]), Verdict::Proceed);
-        assert_eq!(read(&[("if-none-match", tag())]), Verdict::NotModified);
-        assert_eq!(read(&[("if-none-match", "*".into())]), Verdict::NotModified);
-        assert_eq!(read(&[("if-none-match", other())]), Verdict::Proceed);
-        assert_eq!(read(&[("if-modified-since", at(NOON))]), Verdict::NotModified);
-        assert_eq!(read(&[("if-modified-since", at(NOON - 1))]), Verdict::Proceed);
-        assert_eq!(read(&[("if-modified-since", at(NOON + 60))]), Verdict::NotModified);
-        assert_eq!(read(&[("if-modified-since", at(NOON + 61))]), Verdict::Proceed);
-        assert_eq!(read(&[("if-unmodified-since", at(NOON))]), Verdict::Proceed);
+        assert_eq!(read(&[("if-match", "*".into())]), PreconditionResult::Proceed);
+        assert_eq!(read(&[("if-none-match", tag())]), PreconditionResult::NotModified);
+        assert_eq!(read(&[("if-none-match", "*".into())]), PreconditionResult::NotModified);
+        assert_eq!(read(&[("if-none-match", other())]), PreconditionResult::Proceed);
+        assert_eq!(read(&[("if-modified-since", at(NOON))]), PreconditionResult::NotModified);
+        assert_eq!(read(&[("if-modified-since", at(NOON - 1))]), PreconditionResult::Proceed);
+        assert_eq!(read(&[("if-modified-since", at(NOON + 60))]), PreconditionResult::NotModified);
+        assert_eq!(read(&[("if-modified-since", at(NOON + 61))]), PreconditionResult::Proceed);
+        assert_eq!(read(&[("if-unmodified-since", at(NOON))]), PreconditionResult::Proceed);
         assert_eq!(read(&[("if-unmodified-since", at(NOON - 1))]), failed("If-Unmodified-Since"));
-        assert_eq!(read(&[("if-unmodified-since", "never".into())]), Verdict::Proceed);
+        assert_eq!(read(&[("if-unmodified-since", "never".into())]), PreconditionResult::Proceed);
         // An ETag condition overrides the corresponding date condition.
-        assert_eq!(read(&[("if-match", tag()), ("if-unmodified-since", at(NOON - 1))]), Verdict::Proceed);
-        assert_eq!(read(&[("if-none-match", other()), ("if-modified-since", at(NOON))]), Verdict::Proceed);
+        assert_eq!(read(&[("if-match", tag()), ("if-unmodified-since", at(NOON - 1))]), PreconditionResult::Proceed);
+        assert_eq!(read(&[("if-none-match", other()), ("if-modified-since", at(NOON))]), PreconditionResult::Proceed);
         assert_eq!(read(&[("if-match", other()), ("if-none-match", tag())]), failed("If-Match"));
     }
 
@@ -213,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_take_what_aws_takes() {
+    fn write_preconditions_match_aws() {
         let write = |pairs: &[(&'static str, String)]| write_condition(&headers(pairs));
         assert_eq!(write(&[]).unwrap(), WriteCondition::None);
         assert_eq!(write(&[("if-none-match", "*".into())]).unwrap(), WriteCondition::Absent);

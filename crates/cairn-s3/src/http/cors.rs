@@ -42,10 +42,12 @@ impl<'a> Preflight<'a> {
         let bad = |message: String| S3Error::with_message(&code::BAD_REQUEST, message);
         let origin = headers.get(ORIGIN).and_then(|value| value.to_str().ok()).filter(|origin| !origin.is_empty());
         let origin = origin.ok_or_else(|| bad("Insufficient information. Origin request header needed.".to_owned()))?;
-        let asked = headers.get(ACCESS_CONTROL_REQUEST_METHOD).map(HeaderValue::as_bytes);
-        let method = match asked {
+        let requested = headers.get(ACCESS_CONTROL_REQUEST_METHOD).map(HeaderValue::as_bytes);
+        let method = match requested {
             None => None,
-            Some(text) => Some(std::str::from_utf8(text).ok().and_then(CorsMethod::parse).ok_or_else(|| no_method(asked))?),
+            Some(text) => {
+                Some(std::str::from_utf8(text).ok().and_then(CorsMethod::parse).ok_or_else(|| invalid_method(requested))?)
+            }
         };
         let mut names = Vec::new();
         for value in headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
@@ -64,14 +66,14 @@ impl<'a> Preflight<'a> {
     }
 
     /// Evaluates the bucket's rules and builds the response. `is_object` selects the resource type that errors report.
-    pub fn answer(&self, rules: Option<&CorsRecord>, is_object: bool) -> S3Result<S3Response> {
+    pub fn respond(&self, rules: Option<&CorsRecord>, is_object: bool) -> S3Result<S3Response> {
         let refuse = |message: &'static str, resource: &str| {
             Err(S3Error::with_message(&code::ACCESS_FORBIDDEN, message)
                 .field("Method", self.method.map_or("OPTIONS", CorsMethod::name))
                 .field("ResourceType", resource))
         };
         let Some(rules) = rules else { return refuse("CORSResponse: CORS is not enabled for this bucket.", "BUCKET") };
-        let method = self.method.ok_or_else(|| no_method(None))?;
+        let method = self.method.ok_or_else(|| invalid_method(None))?;
         let allows_headers = |rule: &CorsRule| {
             let patterns: Vec<String> = rule.allowed_headers.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
             self.headers.iter().all(|name| patterns.iter().any(|pattern| matches(pattern, name)))
@@ -87,31 +89,31 @@ impl<'a> Preflight<'a> {
                 if is_object { "OBJECT" } else { "BUCKET" },
             );
         };
-        let mut answer = response::empty(StatusCode::OK);
-        let headers = answer.headers_mut();
+        let mut response = response::empty(StatusCode::OK);
+        let headers = response.headers_mut();
         allow(headers, rule, origin);
         if !self.headers.is_empty() {
             response::set(headers, ACCESS_CONTROL_ALLOW_HEADERS, self.headers.join(", "));
         }
         headers.insert(VARY, HeaderValue::from_static(VARIES_BY));
-        Ok(answer)
+        Ok(response)
     }
 }
 
 /// Returns the error for a missing or unknown `Access-Control-Request-Method`.
-fn no_method(asked: Option<&[u8]>) -> S3Error {
-    let shown = asked.map_or("null".into(), String::from_utf8_lossy);
+fn invalid_method(requested: Option<&[u8]>) -> S3Error {
+    let shown = requested.map_or("null".into(), String::from_utf8_lossy);
     S3Error::with_message(&code::BAD_REQUEST, format!("Invalid Access-Control-Request-Method: {shown}"))
 }
 
 /// Adds the CORS headers to a response for a bucket that has rules.
-pub fn apply(rules: &CorsRecord, method: &Method, request: &HeaderMap, answer: &mut HeaderMap) {
-    answer.insert(VARY, HeaderValue::from_static(VARIES_BY));
+pub fn apply(rules: &CorsRecord, method: &Method, request: &HeaderMap, response: &mut HeaderMap) {
+    response.insert(VARY, HeaderValue::from_static(VARIES_BY));
     let Some(origin) = request.get(ORIGIN).and_then(|value| value.to_str().ok()) else { return };
     let Some(method) = CorsMethod::parse(method.as_str()) else { return };
     let found = rules.rules.iter().find_map(|rule| Some((rule, allowed_origin(rule, origin, method)?)));
     if let Some((rule, origin)) = found {
-        allow(answer, rule, origin);
+        allow(response, rule, origin);
     }
 }
 
@@ -193,23 +195,23 @@ mod tests {
                 rule(&["*"], &[CorsMethod::Get], &[]),
             ],
         };
-        let ask = |origin: &str, method: &str, names: &str| {
-            let asked = headers(&[
+        let preflight = |origin: &str, method: &str, names: &str| {
+            let requested = headers(&[
                 ("origin", origin),
                 ("access-control-request-method", method),
                 ("access-control-request-headers", names),
             ]);
-            let answer = Preflight::parse(&asked).unwrap().answer(Some(&rules), true);
-            answer.map(|answer| answer.headers().clone()).map_err(|error| error.code().name)
+            let response = Preflight::parse(&requested).unwrap().respond(Some(&rules), true);
+            response.map(|response| response.headers().clone()).map_err(|error| error.code().name)
         };
-        let allowed = ask("https://b.a", "PUT", "Content-Type, X-Amz-Date").unwrap();
+        let allowed = preflight("https://b.a", "PUT", "Content-Type, X-Amz-Date").unwrap();
         assert_eq!(allowed["access-control-allow-origin"], "https://b.a");
         assert_eq!(allowed["access-control-allow-headers"], "content-type, x-amz-date");
         assert_eq!(allowed["access-control-allow-methods"], "PUT");
         assert_eq!(allowed["access-control-allow-credentials"], "true");
         assert_eq!(allowed["access-control-max-age"], "60");
         assert!(allowed["vary"].to_str().unwrap().contains("Origin"));
-        let any = ask("https://c", "GET", "").unwrap();
+        let any = preflight("https://c", "GET", "").unwrap();
         assert_eq!(
             (&any["access-control-allow-origin"], any.get("access-control-allow-credentials")),
             (&"*".parse().unwrap(), None)
@@ -220,24 +222,24 @@ mod tests {
             ("https://b.a", "DELETE", ""),
             ("https://c", "GET", "range"),
         ] {
-            assert_eq!(ask(origin, method, names), Err("AccessForbidden"), "{origin} {method} {names}");
+            assert_eq!(preflight(origin, method, names), Err("AccessForbidden"), "{origin} {method} {names}");
         }
     }
 
     #[test]
-    fn a_refusal_says_what_was_asked_for_and_of_what() {
+    fn preflight_error_names_method_and_resource_type() {
         let rules = CorsRecord { rules: vec![rule(&["https://a"], &[CorsMethod::Get], &[])] };
         let refused = |pairs: &[(&'static str, &str)], rules: Option<&CorsRecord>, is_object| {
-            let error = Preflight::parse(&headers(pairs)).unwrap().answer(rules, is_object).err().unwrap();
+            let error = Preflight::parse(&headers(pairs)).unwrap().respond(rules, is_object).err().unwrap();
             let field = |name: &str| error.fields().iter().find(|(own, _)| *own == name).map(|(_, value)| value.clone());
             (error.code().name, field("Method"), field("ResourceType"))
         };
-        let told = |method: &str, resource: &str| ("AccessForbidden", Some(method.to_owned()), Some(resource.to_owned()));
+        let expected = |method: &str, resource: &str| ("AccessForbidden", Some(method.to_owned()), Some(resource.to_owned()));
         let (origin, put) = (("origin", "https://b"), ("access-control-request-method", "PUT"));
-        assert_eq!(refused(&[origin, put], None, true), told("PUT", "BUCKET"));
-        assert_eq!(refused(&[origin], None, true), told("OPTIONS", "BUCKET"));
-        assert_eq!(refused(&[origin, put], Some(&rules), true), told("PUT", "OBJECT"));
-        assert_eq!(refused(&[origin, put], Some(&rules), false), told("PUT", "BUCKET"));
+        assert_eq!(refused(&[origin, put], None, true), expected("PUT", "BUCKET"));
+        assert_eq!(refused(&[origin], None, true), expected("OPTIONS", "BUCKET"));
+        assert_eq!(refused(&[origin, put], Some(&rules), true), expected("PUT", "OBJECT"));
+        assert_eq!(refused(&[origin, put], Some(&rules), false), expected("PUT", "BUCKET"));
         assert_eq!(refused(&[origin], Some(&rules), true), ("BadRequest", None, None));
     }
 
@@ -256,16 +258,16 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_says_what_it_depends_on() {
+    fn response_always_has_vary() {
         let rules = CorsRecord { rules: vec![rule(&["https://a"], &[CorsMethod::Get], &[])] };
-        let answer = |pairs: &[(&'static str, &str)], method: Method| {
-            let mut answer = HeaderMap::new();
-            apply(&rules, &method, &headers(pairs), &mut answer);
-            (answer.get(ACCESS_CONTROL_ALLOW_ORIGIN).is_some(), answer.contains_key(VARY))
+        let response = |pairs: &[(&'static str, &str)], method: Method| {
+            let mut response = HeaderMap::new();
+            apply(&rules, &method, &headers(pairs), &mut response);
+            (response.get(ACCESS_CONTROL_ALLOW_ORIGIN).is_some(), response.contains_key(VARY))
         };
-        assert_eq!(answer(&[("origin", "https://a")], Method::GET), (true, true));
-        assert_eq!(answer(&[("origin", "https://a")], Method::HEAD), (false, true));
-        assert_eq!(answer(&[("origin", "https://b")], Method::GET), (false, true));
-        assert_eq!(answer(&[], Method::GET), (false, true));
+        assert_eq!(response(&[("origin", "https://a")], Method::GET), (true, true));
+        assert_eq!(response(&[("origin", "https://a")], Method::HEAD), (false, true));
+        assert_eq!(response(&[("origin", "https://b")], Method::GET), (false, true));
+        assert_eq!(response(&[], Method::GET), (false, true));
     }
 }

@@ -32,17 +32,17 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use sending::{Piece, UNSENT_BYTES_MAX, Unsent, send_body};
+use sending::{SendBudget, SendBuffer, UNSENT_BYTES_MAX, send_body};
 
 use super::origin::without_default_port;
-use super::patience::Patience;
 use super::response::S3Response;
 use super::server::{Connection, stopped};
 use super::service::S3Service;
-use super::transport::Paced;
+use super::slow_client::SlowClientTimer;
+use super::transport::TimedStream;
 use crate::body::Inbound;
 use crate::config::Http2Limits;
-use crate::observe::WaitedFor;
+use crate::observe::TimeoutKind;
 use crate::text::date;
 
 /// How long a client may take to close the connection after `GOAWAY`. It may still be reading data that the kernel has buffered.
@@ -56,17 +56,17 @@ const RESET_REMEMBERED: Duration = Duration::from_secs(10);
 
 /// A response extension that marks the request as unauthenticated.
 #[derive(Clone)]
-pub struct ToStranger;
+pub struct UnauthenticatedResponse;
 
 /// How a request ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Ended {
+enum StreamOutcome {
     /// The gateway sent a response, or ended the stream itself.
     Served,
     /// Like `Served`, for an unauthenticated request.
-    ServedStranger,
+    ServedUnauthenticated,
     /// The client reset the stream or violated the protocol.
-    TakenBack,
+    Reset,
 }
 
 /// Serves until the connection closes, or until `stop` is set and the running requests have finished.
@@ -77,8 +77,8 @@ pub async fn serve(
     mut stop: watch::Receiver<bool>,
 ) {
     let limits = &service.shared().config.limits;
-    let patience = || Patience::new(limits.body_idle_timeout, limits.body_rate_min);
-    let stream = Paced::new(stream, None, patience(), service.clone());
+    let slow_client = || SlowClientTimer::new(limits.body_idle_timeout, limits.body_rate_min);
+    let stream = TimedStream::new(stream, None, slow_client(), service.clone());
     let mut builder = h2::server::Builder::new();
     builder
         .max_concurrent_streams(limits.http2.streams_max)
@@ -91,7 +91,7 @@ pub async fn serve(
         .reset_stream_duration(RESET_REMEMBERED)
         .max_local_error_reset_streams(Some(LOCAL_RESETS_MAX));
     let handshake = tokio::select! {
-        handshake = tokio::time::timeout(limits.header_timeout, builder.handshake::<_, Piece>(stream)) => handshake,
+        handshake = tokio::time::timeout(limits.header_timeout, builder.handshake::<_, SendBuffer>(stream)) => handshake,
         // Shutdown does not wait for a client that has sent no request.
         () = stopped(&mut stop) => return,
     };
@@ -102,68 +102,68 @@ pub async fn serve(
             return;
         }
         Err(_) => {
-            service.metrics().timed_out(WaitedFor::Head);
+            service.metrics().timed_out(TimeoutKind::Head);
             return;
         }
     };
-    let mut taken_back = TakenBack::new(limits.http2.resets_max);
-    let mut requests: JoinSet<Ended> = JoinSet::new();
-    let unsent = Unsent::new();
+    let mut reset_budget = ResetBudget::new(limits.http2.resets_max);
+    let mut requests: JoinSet<StreamOutcome> = JoinSet::new();
+    let budget = SendBudget::new();
     let streams_max = usize::try_from(limits.http2.streams_max).unwrap_or(usize::MAX);
     // The header timeout applies to the first request.
-    let mut rest = Box::pin(tokio::time::sleep(limits.header_timeout));
+    let mut idle_timer = Box::pin(tokio::time::sleep(limits.header_timeout));
     let mut is_closing = false;
-    let (mut wide, large_body) = (Wide::new(&service), Arc::new(Notify::new()));
-    let mut suspects_left = i64::from(limits.http2.suspect_requests_max);
+    let (mut wide, large_body) = (WideWindows::new(&service), Arc::new(Notify::new()));
+    let mut untrusted_left = i64::from(limits.http2.suspect_requests_max);
     // The requests that a client may have sent before it receives `GOAWAY`.
-    let under_way_max = 2 * i64::from(limits.http2.streams_max) + i64::from(limits.http2.resets_max);
+    let in_flight_max = 2 * i64::from(limits.http2.streams_max) + i64::from(limits.http2.resets_max);
     loop {
-        let settles_after = wide.settle(&mut connection, requests.is_empty());
-        let (rests, has_room) = (requests.is_empty(), requests.len() < streams_max);
+        let retry_after = wide.try_widen(&mut connection, requests.is_empty());
+        let (is_idle, has_capacity) = (requests.is_empty(), requests.len() < streams_max);
         tokio::select! {
             biased;
-            Some(ended) = requests.join_next(), if !rests => {
-                if !matches!(ended, Ok(Ended::Served)) {
-                    suspects_left -= 1;
-                    if suspects_left == 0 {
+            Some(ended) = requests.join_next(), if !is_idle => {
+                if !matches!(ended, Ok(StreamOutcome::Served)) {
+                    untrusted_left -= 1;
+                    if untrusted_left == 0 {
                         connection.graceful_shutdown();
-                    } else if suspects_left < -under_way_max {
+                    } else if untrusted_left < -in_flight_max {
                         tracing::debug!(?peer, "closing a connection: the client kept sending requests after GOAWAY");
                         return;
                     }
                 }
-                if ended.is_ok_and(|ended| ended == Ended::TakenBack) && taken_back.is_one_too_many() {
+                if ended.is_ok_and(|ended| ended == StreamOutcome::Reset) && reset_budget.is_exceeded_by_next() {
                     tracing::debug!(?peer, "closing a connection: the client reset too many streams");
                     connection.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
                     is_closing = true;
-                    rest.as_mut().reset(Instant::now() + CLOSE_TIMEOUT);
+                    idle_timer.as_mut().reset(Instant::now() + CLOSE_TIMEOUT);
                     requests.abort_all();
                 } else if !is_closing {
-                    rest.as_mut().reset(Instant::now() + limits.idle_timeout);
+                    idle_timer.as_mut().reset(Instant::now() + limits.idle_timeout);
                 } else {
-                    rest.as_mut().reset(Instant::now() + CLOSE_TIMEOUT);
+                    idle_timer.as_mut().reset(Instant::now() + CLOSE_TIMEOUT);
                 }
             }
             () = stopped(&mut stop), if !is_closing => {
                 connection.graceful_shutdown();
                 is_closing = true;
-                rest.as_mut().reset(Instant::now() + CLOSE_TIMEOUT);
+                idle_timer.as_mut().reset(Instant::now() + CLOSE_TIMEOUT);
             }
-            () = rest.as_mut(), if rests => {
+            () = idle_timer.as_mut(), if is_idle => {
                 if is_closing {
                     return;
                 }
                 connection.graceful_shutdown();
                 is_closing = true;
-                rest.as_mut().reset(Instant::now() + CLOSE_TIMEOUT);
+                idle_timer.as_mut().reset(Instant::now() + CLOSE_TIMEOUT);
             }
             () = large_body.notified() => wide.is_wanted = true,
-            () = tokio::time::sleep(settles_after.unwrap_or_default()), if settles_after.is_some() => {}
-            next = next_request(&mut connection, has_room) => match next {
+            () = tokio::time::sleep(retry_after.unwrap_or_default()), if retry_after.is_some() => {}
+            next = next_request(&mut connection, has_capacity) => match next {
                 Some(Ok((request, respond))) => {
-                    let pace = (unsent.clone(), patience());
-                    let answering = answer(service.clone(), peer, request, respond, pace, large_body.clone());
-                    requests.spawn(answering);
+                    let send_limits = (budget.clone(), slow_client());
+                    let handler = serve_stream(service.clone(), peer, request, respond, send_limits, large_body.clone());
+                    requests.spawn(handler);
                 }
                 Some(Err(error)) => {
                     tracing::debug!(%error, "connection closed with an error");
@@ -180,43 +180,43 @@ pub async fn serve(
 /// The default window allows only 256 KiB per round trip. Large windows cost memory if the store is slower than the client, so
 /// only some connections get them. A connection keeps them until it closes: a client need not apply smaller windows before it
 /// acknowledges them, and a body started by then would have a negative window.
-struct Wide {
+struct WideWindows {
     /// The permits for connections with enlarged windows.
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     held: Option<OwnedSemaphorePermit>,
-    narrow: (u32, u32),
+    default_windows: (u32, u32),
     is_wanted: bool,
 }
 
-impl Wide {
+impl WideWindows {
     /// The retry delay while the client has not acknowledged the previous settings.
-    const UNCONFIRMED: Duration = Duration::from_millis(20);
+    const UNACKNOWLEDGED_RETRY: Duration = Duration::from_millis(20);
     /// The retry delay while no permit is free.
-    const CROWDED: Duration = Duration::from_secs(1);
+    const NO_PERMIT_RETRY: Duration = Duration::from_secs(1);
 
     fn new(service: &S3Service) -> Self {
         let limits = &service.shared().config.limits.http2;
-        let narrow = (limits.stream_window_bytes, limits.connection_window_bytes);
-        Self { places: service.shared().wide_windows.clone(), held: None, narrow, is_wanted: false }
+        let default_windows = (limits.stream_window_bytes, limits.connection_window_bytes);
+        Self { permits: service.shared().wide_windows.clone(), held: None, default_windows, is_wanted: false }
     }
 
     /// Enlarges the windows if that is wanted and possible. Otherwise returns the delay before the next attempt, if one is
     /// needed.
-    fn settle<Io>(&mut self, connection: &mut H2Connection<Io, Piece>, rests: bool) -> Option<Duration>
+    fn try_widen<Io>(&mut self, connection: &mut H2Connection<Io, SendBuffer>, is_idle: bool) -> Option<Duration>
     where
         Io: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
     {
-        self.is_wanted &= !rests && self.held.is_none();
+        self.is_wanted &= !is_idle && self.held.is_none();
         if !self.is_wanted {
             return None;
         }
-        let Ok(place) = self.places.clone().try_acquire_owned() else { return Some(Self::CROWDED) };
+        let Ok(permit) = self.permits.clone().try_acquire_owned() else { return Some(Self::NO_PERMIT_RETRY) };
         // New settings cannot be sent until the previous ones are acknowledged.
-        if connection.set_initial_window_size(Http2Limits::WIDE_WINDOW_BYTES.max(self.narrow.0)).is_err() {
-            return Some(Self::UNCONFIRMED);
+        if connection.set_initial_window_size(Http2Limits::WIDE_WINDOW_BYTES.max(self.default_windows.0)).is_err() {
+            return Some(Self::UNACKNOWLEDGED_RETRY);
         }
-        connection.set_target_window_size(Http2Limits::WIDE_WINDOW_BYTES.max(self.narrow.1));
-        self.held = Some(place);
+        connection.set_target_window_size(Http2Limits::WIDE_WINDOW_BYTES.max(self.default_windows.1));
+        self.held = Some(permit);
         None
     }
 }
@@ -228,7 +228,7 @@ pub struct WidenWindows(Arc<Notify>);
 
 impl WidenWindows {
     /// Requests enlarged windows for an authorized request, if it has this extension.
-    pub fn of_allowed(request: &http::request::Parts) {
+    pub fn request_for(request: &http::request::Parts) {
         if let Some(Self(wanted)) = request.extensions.get() {
             wanted.notify_one();
         }
@@ -241,64 +241,64 @@ fn is_large(headers: &HeaderMap, body: &RecvStream, window_bytes: u32) -> bool {
     !body.is_end_stream() && length.is_none_or(|length| length > window_bytes.into())
 }
 
-type Next = Option<Result<(Request<RecvStream>, SendResponse<Piece>), h2::Error>>;
+type Next = Option<Result<(Request<RecvStream>, SendResponse<SendBuffer>), h2::Error>>;
 
-/// Drives the connection, and returns the next request if `has_room` is set. `h2` frees a reset stream's slot at once, but here
-/// it counts until its task has ended.
-async fn next_request<Io>(connection: &mut H2Connection<Io, Piece>, has_room: bool) -> Next
+/// Drives the connection, and returns the next request if `has_capacity` is set. `h2` frees a reset stream's slot at once, but
+/// here it counts until its task has ended.
+async fn next_request<Io>(connection: &mut H2Connection<Io, SendBuffer>, has_capacity: bool) -> Next
 where
     Io: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
 {
-    if has_room {
+    if has_capacity {
         return connection.accept().await;
     }
     poll_fn(|context| connection.poll_closed(context)).await.err().map(Err)
 }
 
 /// A token bucket for the stream resets of one connection.
-struct TakenBack {
+struct ResetBudget {
     left: f64,
     full: f64,
     since: Instant,
 }
 
-impl TakenBack {
+impl ResetBudget {
     fn new(full: u32) -> Self {
         Self { left: full.into(), full: full.into(), since: Instant::now() }
     }
 
     /// Counts a reset. Returns whether the budget is exceeded.
-    fn is_one_too_many(&mut self) -> bool {
+    fn is_exceeded_by_next(&mut self) -> bool {
         let now = Instant::now();
-        let given_back = self.full / 10.0 * now.saturating_duration_since(self.since).as_secs_f64();
+        let refill = self.full / 10.0 * now.saturating_duration_since(self.since).as_secs_f64();
         self.since = now;
-        self.left = (self.left + given_back).min(self.full) - 1.0;
+        self.left = (self.left + refill).min(self.full) - 1.0;
         self.left < 0.0
     }
 }
 
 /// Handles one stream.
-async fn answer(
+async fn serve_stream(
     service: S3Service,
     peer: Option<SocketAddr>,
     request: Request<RecvStream>,
-    mut respond: SendResponse<Piece>,
-    pace: (Unsent, Patience),
+    mut respond: SendResponse<SendBuffer>,
+    send_limits: (SendBudget, SlowClientTimer),
     large_body: Arc<Notify>,
-) -> Ended {
+) -> StreamOutcome {
     let (mut parts, body) = request.into_parts();
     let is_large = is_large(&parts.headers, &body, service.shared().config.limits.http2.stream_window_bytes);
     // These match hyper's responses for HTTP/1.1.
     let refusal = if parts.headers.len() > service.shared().config.limits.header_count_max {
         Some(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)
     } else {
-        (!name_host(&mut parts)).then_some(StatusCode::BAD_REQUEST)
+        (!set_host_from_authority(&mut parts)).then_some(StatusCode::BAD_REQUEST)
     };
     if let Some(status) = refusal {
         let mut response = Response::new(());
         *response.status_mut() = status;
         let _ = respond.send_response(response, true);
-        return Ended::ServedStranger;
+        return StreamOutcome::ServedUnauthenticated;
     }
     let wants_continue = parts.headers.get(EXPECT).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
     let is_body_awaited = Arc::new(AtomicBool::new(false));
@@ -310,14 +310,14 @@ async fn answer(
     }
     let response = {
         let mut calling = std::pin::pin!(service.call(peer, Request::from_parts(parts, inbound)));
-        let (mut is_continued, mut is_told) = (!wants_continue, !is_large || may_be_form);
+        let (mut is_continued, mut is_notified) = (!wants_continue, !is_large || may_be_form);
         poll_fn(|context| {
             if let Poll::Ready(response) = calling.as_mut().poll(context) {
                 return Poll::Ready(Some(response));
             }
             // The handler is waiting for the body. By then the request is authorized, unless it is a form.
             let is_awaited = is_body_awaited.load(Ordering::Relaxed);
-            if is_awaited && !std::mem::replace(&mut is_told, true) {
+            if is_awaited && !std::mem::replace(&mut is_notified, true) {
                 large_body.notify_one();
             }
             if !is_continued && is_awaited {
@@ -330,17 +330,17 @@ async fn answer(
         })
         .await
     };
-    let Some(response) = response else { return Ended::TakenBack };
-    let is_to_stranger = response.extensions().get::<ToStranger>().is_some();
-    match send(&service, response, is_head, respond, pace).await {
-        Ended::Served if is_to_stranger => Ended::ServedStranger,
+    let Some(response) = response else { return StreamOutcome::Reset };
+    let is_unauthenticated = response.extensions().get::<UnauthenticatedResponse>().is_some();
+    match send(&service, response, is_head, respond, send_limits).await {
+        StreamOutcome::Served if is_unauthenticated => StreamOutcome::ServedUnauthenticated,
         ended => ended,
     }
 }
 
 /// Copies `:authority` into `Host`, which signatures cover. Returns false if the two differ by more than a default port (RFC
 /// 9113, section 8.3.1).
-fn name_host(parts: &mut http::request::Parts) -> bool {
+fn set_host_from_authority(parts: &mut http::request::Parts) -> bool {
     let Some(authority) = parts.uri.authority() else { return true };
     match parts.headers.get(HOST) {
         Some(host) => without_default_port(host.as_bytes()) == without_default_port(authority.as_str().as_bytes()),
@@ -360,9 +360,9 @@ async fn send(
     service: &S3Service,
     response: S3Response,
     is_head: bool,
-    mut respond: SendResponse<Piece>,
-    pace: (Unsent, Patience),
-) -> Ended {
+    mut respond: SendResponse<SendBuffer>,
+    send_limits: (SendBudget, SlowClientTimer),
+) -> StreamOutcome {
     let (mut head, body) = response.into_parts();
     // HTTP/2 forbids connection-specific headers.
     head.headers.remove(CONNECTION);
@@ -377,9 +377,9 @@ async fn send(
         head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
     }
     let is_error = !head.status.is_success();
-    let Ok(stream) = respond.send_response(Response::from_parts(head, ()), is_empty) else { return Ended::TakenBack };
+    let Ok(stream) = respond.send_response(Response::from_parts(head, ()), is_empty) else { return StreamOutcome::Reset };
     if is_empty {
-        return Ended::Served;
+        return StreamOutcome::Served;
     }
-    send_body(service, body, is_error, stream, pace).await
+    send_body(service, body, is_error, stream, send_limits).await
 }

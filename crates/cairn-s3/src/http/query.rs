@@ -41,7 +41,7 @@ impl<'a> Query<'a> {
 
     /// Returns the first value of a parameter, unless it is empty.
     #[must_use]
-    pub fn get_filled(&self, name: &str) -> Option<&str> {
+    pub fn get_non_empty(&self, name: &str) -> Option<&str> {
         self.get(name).filter(|value| !value.is_empty())
     }
 

@@ -71,21 +71,21 @@ impl ResponseBody {
     /// Keeps the request's record until the body has been sent.
     pub(crate) fn hold(&mut self, mut record: RequestRecord) {
         if matches!(self.content, Content::Empty) {
-            record.is_whole();
+            record.mark_complete();
         }
         self.record = Some(record);
     }
 
     /// Takes the request's permit, so that the caller controls when it is released.
-    pub(crate) fn take_place(&mut self) -> Option<RequestPermit> {
-        self.record.as_mut()?.take_place()
+    pub(crate) fn take_permit(&mut self) -> Option<RequestPermit> {
+        self.record.as_mut()?.take_permit()
     }
 
     fn sent(&mut self, bytes: usize, is_last: bool) {
         if let Some(record) = &mut self.record {
             record.sent(bytes);
             if is_last {
-                record.is_whole();
+                record.mark_complete();
             }
         }
     }

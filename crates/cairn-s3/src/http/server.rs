@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use super::service::S3Service;
 use super::sources::{HeldConnection, Sources};
 use super::{http1, http2};
-use crate::observe::WaitedFor;
+use crate::observe::TimeoutKind;
 
 /// A byte stream that can carry HTTP.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -130,12 +130,12 @@ async fn serve_accepted(
         return http1::serve(stream, Some(peer), service, stop).await;
     };
     let timeout = service.shared().config.limits.header_timeout;
-    let shaken = tokio::select! {
-        shaken = tokio::time::timeout(timeout, handshake.accept(stream)) => shaken,
+    let established = tokio::select! {
+        established = tokio::time::timeout(timeout, handshake.accept(stream)) => established,
         // Shutdown does not wait for a handshake.
         () = stopped(&mut stop) => return,
     };
-    match shaken {
+    match established {
         Ok(Ok(Shaken { stream, protocol: Protocol::Http1 })) => http1::serve(stream, Some(peer), service, stop).await,
         Ok(Ok(Shaken { stream, protocol: Protocol::Http2 })) => http2::serve(stream, Some(peer), service, stop).await,
         Ok(Err(error)) => {
@@ -143,7 +143,7 @@ async fn serve_accepted(
             tracing::debug!(%error, "TLS handshake failed");
         }
         Err(_) => {
-            service.metrics().timed_out(WaitedFor::Handshake);
+            service.metrics().timed_out(TimeoutKind::Handshake);
             tracing::debug!("TLS handshake timed out");
         }
     }

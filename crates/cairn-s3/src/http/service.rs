@@ -18,11 +18,11 @@ use tokio::sync::Semaphore;
 
 use super::admission::{Admission, AdmissionLimits, Admitted, Refused};
 use super::cors;
-use super::http2::ToStranger;
-use super::patience::Patience;
+use super::http2::UnauthenticatedResponse;
 use super::query::Query;
 use super::request_id::{RequestId, RequestIds};
 use super::response::{self, S3Response};
+use super::slow_client::SlowClientTimer;
 use super::sources::Source;
 use super::target::{bucket_of_host, parse_target};
 use crate::auth::authorizer::Authorizer;
@@ -30,7 +30,7 @@ use crate::auth::{self, Authenticator};
 use crate::body::Inbound;
 use crate::config::Config;
 use crate::error::{S3Error, S3Result, code};
-use crate::observe::{AccessLog, Notes, Observed, OperationLabel, RequestMetrics, WaitedFor};
+use crate::observe::{AccessLog, ActiveRequest, OperationLabel, RequestInfo, RequestMetrics, TimeoutKind};
 use crate::operation;
 
 /// Serves the S3 API from an object store.
@@ -60,18 +60,18 @@ pub struct Shared {
     /// Permits for HTTP/2 connections with enlarged windows.
     pub(crate) wide_windows: Arc<Semaphore>,
     /// The byte budget, across all HTTP/2 connections, for buffered responses that have released their request's permit.
-    pub(crate) made_answers: Arc<Semaphore>,
+    pub(crate) buffered_responses: Arc<Semaphore>,
     /// Permits for POST Object uploads that are not yet authenticated. Their credentials are in the body.
-    pub(crate) unknown_forms: Arc<Admission>,
+    pub(crate) unauthenticated_forms: Arc<Admission>,
     /// When overload was last logged.
     warned_at: Mutex<Option<Duration>>,
 }
 
-/// The size of [`Shared::made_answers`]. Responses beyond it keep their request's permit.
-const MADE_ANSWERS_BYTES_MAX: usize = 64 << 20;
+/// The size of [`Shared::buffered_responses`]. Responses beyond it keep their request's permit.
+const BUFFERED_RESPONSES_BYTES_MAX: usize = 64 << 20;
 
 /// Unauthenticated POST Object uploads get this fraction (1/n) of the request limits.
-const UNKNOWN_FORMS_SHARE: usize = 8;
+const UNAUTHENTICATED_FORMS_SHARE: usize = 8;
 
 /// The admission permit that a request holds until its response has been sent.
 pub type RequestPermit = Admitted;
@@ -104,11 +104,11 @@ impl S3Service {
                 None
             }),
             wide_windows: Arc::new(Semaphore::new(config.limits.http2.wide_windows_max())),
-            made_answers: Arc::new(Semaphore::new(MADE_ANSWERS_BYTES_MAX)),
-            unknown_forms: Admission::new(AdmissionLimits {
-                running_max: (config.limits.requests_max / UNKNOWN_FORMS_SHARE).max(1),
+            buffered_responses: Arc::new(Semaphore::new(BUFFERED_RESPONSES_BYTES_MAX)),
+            unauthenticated_forms: Admission::new(AdmissionLimits {
+                running_max: (config.limits.requests_max / UNAUTHENTICATED_FORMS_SHARE).max(1),
                 bytes_max: 0,
-                waiting_max: config.limits.requests_waiting_max / UNKNOWN_FORMS_SHARE,
+                waiting_max: config.limits.requests_waiting_max / UNAUTHENTICATED_FORMS_SHARE,
                 wait_max: config.limits.request_wait_max,
             }),
             metrics: RequestMetrics::new(config.limits.counted_buckets_max),
@@ -158,16 +158,16 @@ impl S3Service {
         let shared = &*self.0;
         let request_id = shared.request_ids.next();
         let (parts, mut inbound) = request.into_parts();
-        let mut observed = Observed::begin(&self.0, &parts, request_id, peer);
+        let mut observed = ActiveRequest::begin(&self.0, &parts, request_id, peer);
         let is_head = parts.method == Method::HEAD;
         let expects_continue = parts.headers.get(EXPECT).is_some_and(|value| !value.is_empty());
         let had_body = !inbound.is_at_end();
-        let about = OnceLock::new();
+        let cors_bucket = OnceLock::new();
         let limits = &shared.config.limits;
-        inbound.set_patience(Patience::new(limits.body_idle_timeout, limits.body_rate_min));
+        inbound.set_slow_client_timer(SlowClientTimer::new(limits.body_idle_timeout, limits.body_rate_min));
         let (permit, outcome) = match shared.admit(&parts, peer, had_body).await {
             Ok(permit) => {
-                let outcome = shared.handle(&parts, &mut inbound, &permit, &mut observed.notes, &about).await;
+                let outcome = shared.handle(&parts, &mut inbound, &permit, &mut observed.info, &cors_bucket).await;
                 (Some(permit), outcome)
             }
             Err(error) => (None, Err(error)),
@@ -180,37 +180,37 @@ impl S3Service {
                     log(&error, &parts, &request_id);
                 }
                 if *error.code() == code::REQUEST_TIMEOUT {
-                    shared.metrics.timed_out(WaitedFor::Body);
+                    shared.metrics.timed_out(TimeoutKind::Body);
                 }
                 // Errors need CORS headers too, or the page cannot read them.
                 if permit.is_some()
-                    && about.get().is_none()
+                    && cors_bucket.get().is_none()
                     && parts.headers.contains_key(ORIGIN)
                     && let Some(bucket) = shared.claimed_bucket(&parts).await
                 {
-                    about.get_or_init(|| bucket);
+                    cors_bucket.get_or_init(|| bucket);
                 }
                 let host_id = shared.request_ids.host_id();
                 (response::error(&error, parts.uri.path(), &request_id, host_id, is_head), Some(error))
             }
         };
         let is_stream = response.body().is_stream();
-        if parts.version == Version::HTTP_2 && observed.notes.key.is_none() {
-            response.extensions_mut().insert(ToStranger);
+        if parts.version == Version::HTTP_2 && observed.info.key.is_none() {
+            response.extensions_mut().insert(UnauthenticatedResponse);
         }
-        let record = observed.answered(response.status(), error.as_ref(), inbound.received(), is_stream, permit);
+        let record = observed.responded(response.status(), error.as_ref(), inbound.received(), is_stream, permit);
         response.body_mut().hold(record);
         // `100 Continue` was sent exactly if there is a body and the handler polled it.
         let was_continued = had_body && inbound.is_polled();
         if !expects_continue || was_continued {
-            shared.leave(inbound);
+            shared.drain_unread_body(inbound);
         }
         let headers = response.headers_mut();
         if is_head && error.is_some() {
             // Clients discover the region from this header. AWS also sends it when access is denied.
             response::set(headers, HeaderName::from_static("x-amz-bucket-region"), shared.config.region.clone());
         }
-        if let Some(rules) = about
+        if let Some(rules) = cors_bucket
             .get()
             .and_then(|bucket| operation::cors_rules(bucket).ok().flatten())
             .filter(|_| parts.method != Method::OPTIONS)
@@ -273,8 +273,8 @@ impl Shared {
         parts: &Parts,
         inbound: &mut Inbound,
         permit: &RequestPermit,
-        notes: &mut Notes,
-        about: &OnceLock<Arc<Bucket>>,
+        info: &mut RequestInfo,
+        cors_bucket: &OnceLock<Arc<Bucket>>,
     ) -> S3Result<S3Response> {
         let head_bytes_max = self.config.limits.header_bytes_max;
         if head_bytes(parts) > head_bytes_max {
@@ -288,7 +288,7 @@ impl Shared {
         }
         let query = Query::parse(parts.uri.query().unwrap_or_default())?;
         if parts.method == Method::OPTIONS {
-            notes.operation = Some(OperationLabel::Preflight);
+            info.operation = Some(OperationLabel::Preflight);
             return self.preflight(parts).await;
         }
         let raw_path = parts.uri.path();
@@ -302,7 +302,7 @@ impl Shared {
             virtual_bucket: virtual_bucket.as_deref(),
         };
         let authenticated = self.authenticator.authenticate(&*self.store, &request, now_seconds).await?;
-        notes.key.clone_from(&authenticated.key);
+        info.key.clone_from(&authenticated.key);
         let target = parse_target(virtual_bucket, raw_path)?;
         operation::run(operation::Incoming {
             shared: self,
@@ -312,8 +312,8 @@ impl Shared {
             target,
             inbound,
             permit,
-            notes,
-            about,
+            info,
+            cors_bucket,
         })
         .await
     }
@@ -335,7 +335,7 @@ impl Shared {
         }
         let preflight = cors::Preflight::parse(&parts.headers)?;
         let bucket = self.claimed_bucket(parts).await;
-        preflight.answer(bucket.as_deref().map(operation::cors_rules).transpose()?.flatten(), target.key.is_some())
+        preflight.respond(bucket.as_deref().map(operation::cors_rules).transpose()?.flatten(), target.key.is_some())
     }
 
     /// Looks up the request's bucket without authentication, only to evaluate its CORS rules.
@@ -354,7 +354,7 @@ impl Shared {
     }
 
     /// Drains the unread request body, so that the connection can be reused, or closed after the client has seen the response.
-    fn leave(&self, inbound: Inbound) {
+    fn drain_unread_body(&self, inbound: Inbound) {
         // HTTP/2 could simply reset the stream, but some clients, including curl, then lose the response.
         if inbound.is_at_end() {
             return;

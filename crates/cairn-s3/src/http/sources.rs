@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_source_has_so_many_connections_and_gives_them_back() {
+    fn connections_are_counted_per_source_and_released() {
         let sources = Sources::new(3);
         let address = "192.0.2.1".parse().unwrap();
         let mut held: Vec<_> = (0..3).map(|_| sources.hold(address).unwrap()).collect();
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_many_addresses_is_one_source() {
+    fn ipv6_prefix_is_one_source() {
         let source = |text: &str| Source::of(text.parse().unwrap());
         assert_eq!(source("2001:db8::1"), source("2001:db8::ffff:2"));
         assert_ne!(source("2001:db8::1"), source("2001:db8:0:1::1"));

@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-use super::patience::Patience;
-use crate::observe::{RequestMetrics, WaitedFor};
+use super::slow_client::SlowClientTimer;
+use crate::observe::{RequestMetrics, TimeoutKind};
 
 /// The minimum timer interval while a request is running.
 const BUSY_TIMER_MIN: Duration = Duration::from_secs(1);
@@ -104,20 +104,20 @@ impl Drop for Running {
 }
 
 /// A stream with timeouts.
-pub struct Paced<Stream> {
+pub struct TimedStream<Stream> {
     stream: Stream,
     /// `None` if reads have no timeout at this level.
     phases: Option<Arc<Phases>>,
     timer: Option<(Instant, Pin<Box<Sleep>>)>,
-    patience: Patience,
+    slow_client: SlowClientTimer,
     is_shut_down: bool,
     service: crate::S3Service,
 }
 
-impl<Stream> Paced<Stream> {
+impl<Stream> TimedStream<Stream> {
     /// Wraps `stream`.
-    pub fn new(stream: Stream, phases: Option<Arc<Phases>>, patience: Patience, service: crate::S3Service) -> Self {
-        Self { stream, phases, timer: None, patience, is_shut_down: false, service }
+    pub fn new(stream: Stream, phases: Option<Arc<Phases>>, slow_client: SlowClientTimer, service: crate::S3Service) -> Self {
+        Self { stream, phases, timer: None, slow_client, is_shut_down: false, service }
     }
 
     fn metrics(&self) -> &RequestMetrics {
@@ -131,21 +131,21 @@ impl<Stream> Paced<Stream> {
         bytes: impl Fn(&T) -> usize,
     ) -> Poll<io::Result<T>> {
         if let Poll::Ready(outcome) = outcome {
-            self.patience.moved(outcome.as_ref().map_or(0, bytes));
+            self.slow_client.moved(outcome.as_ref().map_or(0, bytes));
             return Poll::Ready(outcome);
         }
         if let Some(phases) = &self.phases {
             phases.is_congested.store(true, Ordering::Release);
         }
-        if self.patience.poll_lost(context).is_pending() {
+        if self.slow_client.poll_expired(context).is_pending() {
             return Poll::Pending;
         }
-        self.metrics().timed_out(WaitedFor::Reader);
+        self.metrics().timed_out(TimeoutKind::Reader);
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client did not read the response in time")))
     }
 }
 
-impl<Stream: AsyncRead + Unpin> AsyncRead for Paced<Stream> {
+impl<Stream: AsyncRead + Unpin> AsyncRead for TimedStream<Stream> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let me = &mut *self;
         let before = buffer.filled().len();
@@ -185,12 +185,12 @@ impl<Stream: AsyncRead + Unpin> AsyncRead for Paced<Stream> {
             // Report end of file, as if the client had closed the idle connection.
             return Poll::Ready(Ok(()));
         }
-        me.metrics().timed_out(WaitedFor::Head);
+        me.metrics().timed_out(TimeoutKind::Head);
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client did not send the request headers in time")))
     }
 }
 
-impl<Stream: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Paced<Stream> {
+impl<Stream: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TimedStream<Stream> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let outcome = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.sent(context, outcome, |count| *count)

@@ -88,19 +88,19 @@ pub(crate) struct Entry<'a> {
 
 /// A partial line that waits for the request to end.
 #[derive(Debug)]
-pub(crate) struct Begun {
+pub(crate) struct PendingLine {
     line: Line,
     /// Whether the line is written even if the request is not slow.
-    is_listed: bool,
+    is_selected: bool,
 }
 
 /// The fields that are known when the request ends.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct End {
-    pub took: Duration,
+pub(crate) struct Completion {
+    pub duration: Duration,
     pub received: u64,
     pub sent: u64,
-    pub how: &'static str,
+    pub outcome: &'static str,
 }
 
 impl AccessLog {
@@ -112,7 +112,7 @@ impl AccessLog {
 
     /// Returns `None` if the request will not be logged, so that no [`Entry`] is built. Otherwise returns whether it is logged
     /// even if it is not slow. `may_become_slow` means that the response is still streaming.
-    pub(crate) fn decide(&self, method: &Method, status: u16, so_far: &End, may_become_slow: bool) -> Option<bool> {
+    pub(crate) fn decide(&self, method: &Method, status: u16, so_far: &Completion, may_become_slow: bool) -> Option<bool> {
         let is_error = status >= 400;
         let is_read = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
         let is_wanted = match self.config.which {
@@ -121,20 +121,20 @@ impl AccessLog {
             Which::Changes => is_error || !is_read,
             Which::All => true,
         };
-        let is_listed = is_wanted && (is_error || self.is_sampled());
-        (is_listed || may_become_slow || self.is_slow(so_far)).then_some(is_listed)
+        let is_selected = is_wanted && (is_error || self.is_sampled());
+        (is_selected || may_become_slow || self.is_slow(so_far)).then_some(is_selected)
     }
 
     fn is_sampled(&self) -> bool {
         self.config.one_in <= 1 || self.seen.fetch_add(1, Ordering::Relaxed).is_multiple_of(self.config.one_in)
     }
 
-    fn is_slow(&self, end: &End) -> bool {
+    fn is_slow(&self, end: &Completion) -> bool {
         let seconds = (end.received + end.sent) / self.config.slow_bytes_per_second.max(1);
-        end.took >= self.config.slow_after.saturating_add(Duration::from_secs(seconds))
+        end.duration >= self.config.slow_after.saturating_add(Duration::from_secs(seconds))
     }
 
-    pub(crate) fn begin(&self, entry: &Entry<'_>, is_listed: bool) -> Begun {
+    pub(crate) fn begin(&self, entry: &Entry<'_>, is_selected: bool) -> PendingLine {
         let mut line = Line::new(self.config.form);
         let milliseconds = u64::try_from(entry.wall.as_millis()).unwrap_or(u64::MAX);
         line.text("time", &String::from_utf8_lossy(&date::iso8601(milliseconds)));
@@ -156,18 +156,18 @@ impl AccessLog {
                 line.text(name, value);
             }
         }
-        Begun { line, is_listed }
+        PendingLine { line, is_selected }
     }
 
-    pub(crate) fn end(&self, begun: Begun, end: &End) {
+    pub(crate) fn end(&self, pending: PendingLine, end: &Completion) {
         let is_slow = self.is_slow(end);
-        if !begun.is_listed && !is_slow {
+        if !pending.is_selected && !is_slow {
             return;
         }
-        let mut line = begun.line;
+        let mut line = pending.line;
         line.number("received_bytes", end.received).number("sent_bytes", end.sent);
-        line.milliseconds("duration_ms", end.took.as_micros());
-        line.text("outcome", end.how);
+        line.milliseconds("duration_ms", end.duration.as_micros());
+        line.text("outcome", end.outcome);
         if is_slow {
             line.mark("slow");
         }

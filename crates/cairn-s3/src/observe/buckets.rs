@@ -25,7 +25,7 @@ pub struct BucketCounts {
 }
 
 #[derive(Debug, Default)]
-struct Place {
+struct Entry {
     name: OnceLock<(TenantId, BucketName)>,
     counts: BucketCounts,
 }
@@ -46,7 +46,7 @@ pub enum BucketSlot {
 #[derive(Debug)]
 pub struct BucketTable {
     /// At least twice `buckets_max` entries, to keep probe sequences short.
-    places: Box<[Place]>,
+    entries: Box<[Entry]>,
     taken: AtomicUsize,
     buckets_max: usize,
     other: BucketCounts,
@@ -57,33 +57,33 @@ impl BucketTable {
     #[must_use]
     pub fn new(buckets_max: usize) -> Self {
         let count = if buckets_max == 0 { 0 } else { buckets_max.saturating_mul(2).next_power_of_two() };
-        let places = (0..count).map(|_| Place::default()).collect();
-        Self { places, taken: AtomicUsize::new(0), buckets_max, other: BucketCounts::default() }
+        let entries = (0..count).map(|_| Entry::default()).collect();
+        Self { entries, taken: AtomicUsize::new(0), buckets_max, other: BucketCounts::default() }
     }
 
     /// Returns a bucket's slot, and allocates one if any is free.
     pub fn slot(&self, bucket: &Bucket) -> BucketSlot {
-        let mask = self.places.len().wrapping_sub(1);
+        let mask = self.entries.len().wrapping_sub(1);
         let start = xxh64(bucket.name.as_str().as_bytes(), bucket.tenant.0) as usize & mask;
-        for step in 0..self.places.len() {
+        for step in 0..self.entries.len() {
             let index = (start + step) & mask;
-            let Some(place) = self.places.get(index) else { break };
-            if place.name.get().is_none() {
-                if !self.may_take() {
+            let Some(entry) = self.entries.get(index) else { break };
+            if entry.name.get().is_none() {
+                if !self.try_reserve() {
                     break;
                 }
-                if place.name.set((bucket.tenant, bucket.name.clone())).is_err() {
+                if entry.name.set((bucket.tenant, bucket.name.clone())).is_err() {
                     self.taken.fetch_sub(1, Ordering::Relaxed);
                 }
             }
-            if place.name.get().is_some_and(|(tenant, name)| *tenant == bucket.tenant && *name == bucket.name) {
+            if entry.name.get().is_some_and(|(tenant, name)| *tenant == bucket.tenant && *name == bucket.name) {
                 return BucketSlot::Own(index as u32);
             }
         }
         BucketSlot::Other
     }
 
-    fn may_take(&self) -> bool {
+    fn try_reserve(&self) -> bool {
         let more = |taken: usize| (taken < self.buckets_max).then_some(taken + 1);
         self.taken.load(Ordering::Relaxed) < self.buckets_max
             && self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
@@ -95,15 +95,15 @@ impl BucketTable {
         match slot {
             BucketSlot::None => None,
             BucketSlot::Other => Some(&self.other),
-            BucketSlot::Own(index) => self.places.get(index as usize).map(|place| &place.counts),
+            BucketSlot::Own(index) => self.entries.get(index as usize).map(|entry| &entry.counts),
         }
     }
 
     /// Returns the buckets that have a slot, with their counters.
     pub fn each(&self) -> impl Iterator<Item = (TenantId, &BucketName, &BucketCounts)> {
-        self.places.iter().filter_map(|place| {
-            let (tenant, name) = place.name.get()?;
-            Some((*tenant, name, &place.counts))
+        self.entries.iter().filter_map(|entry| {
+            let (tenant, name) = entry.name.get()?;
+            Some((*tenant, name, &entry.counts))
         })
     }
 
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_buckets_have_numbers_of_their_own_and_the_rest_share() {
+    fn buckets_beyond_the_limit_share_a_slot() {
         let table = BucketTable::new(3);
         let ids = [8, 16, 24];
         let slots = ids.map(|id| table.slot(&bucket(id)));
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_go_by_the_name_that_a_bucket_has_now() {
+    fn slots_are_keyed_by_tenant_and_name() {
         let table = BucketTable::new(64);
         let first = table.slot(&bucket(1));
         assert_eq!(table.slot(&Bucket { id: BucketId(9), ..bucket(1) }), first, "a recreated bucket reuses its slot");
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn without_places_all_share() {
+    fn all_buckets_share_without_slots() {
         let table = BucketTable::new(0);
         assert_eq!(table.slot(&bucket(1)), BucketSlot::Other);
         assert_eq!(table.each().count(), 0);
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_has_one_place_however_many_come_at_once() {
+    fn concurrent_requests_share_one_slot_per_bucket() {
         for _ in 0..50 {
             let table = Arc::new(BucketTable::new(4));
             let threads: Vec<_> = (0..4)

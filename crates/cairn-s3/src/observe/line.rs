@@ -128,14 +128,14 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_line_is_plain() {
+    fn simple_values_need_no_escaping() {
         assert_eq!(line(Form::Logfmt, "a/b.txt"), "key=a/b.txt status=200 duration_ms=1002.003 slow=true\n");
         assert_eq!(line(Form::Json, "a/b.txt"), "{\"key\":\"a/b.txt\",\"status\":200,\"duration_ms\":1002.003,\"slow\":true}\n");
         assert_eq!(line(Form::Logfmt, ""), "key=\"\" status=200 duration_ms=1002.003 slow=true\n");
     }
 
     #[test]
-    fn a_name_cannot_begin_another_field_or_line() {
+    fn value_cannot_inject_a_field_or_line() {
         let hostile = "a\" status=500\r\n{\"x\":1}\t\\\u{0}\u{1b}[2J\u{85}\u{2028}\u{202e}\u{e0001} =é";
         let escaped = "\"a\\\" status=500\\r\\n{\\\"x\\\":1}\\t\\\\\\u0000\\u001b[2J\\u0085\\u2028\\u202e\\udb40\\udc01 =é\"";
         assert_eq!(line(Form::Logfmt, hostile), format!("key={escaped} status=200 duration_ms=1002.003 slow=true\n"));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_text_is_cut() {
+    fn long_value_is_truncated() {
         let cut = line(Form::Logfmt, &"é".repeat(1_000));
         assert!(cut.starts_with(&format!("key=\"{}…\" status=", "é".repeat(TEXT_LENGTH_MAX))), "{cut}");
         let whole = line(Form::Logfmt, &"a".repeat(TEXT_LENGTH_MAX));

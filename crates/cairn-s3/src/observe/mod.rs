@@ -23,7 +23,7 @@ use cairn_metrics::{Counter, Histogram};
 pub use crate::operation::OperationLabel;
 pub use access_log::{AccessLog, AccessLogConfig, Form, Which};
 pub use buckets::{BucketCounts, BucketSlot, BucketTable};
-pub(crate) use record::{Notes, Observed, RequestRecord};
+pub(crate) use record::{ActiveRequest, RequestInfo, RequestRecord};
 
 /// How a request ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub const OUTCOMES: [&str; 5] = ["2xx", "3xx", "4xx", "5xx", "abandoned"];
 
 /// What the gateway was waiting for when a client timed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WaitedFor {
+pub enum TimeoutKind {
     /// The TLS handshake.
     Handshake,
     /// The request headers.
@@ -50,8 +50,8 @@ pub enum WaitedFor {
     Reader,
 }
 
-/// The labels of [`WaitedFor`], in its order.
-pub const WAITED_FOR: [&str; 4] = ["handshake", "head", "body", "reader"];
+/// The labels of [`TimeoutKind`], in its order.
+pub const TIMEOUT_LABELS: [&str; 4] = ["handshake", "head", "body", "reader"];
 
 /// Request counters by outcome.
 #[derive(Debug, Default)]
@@ -111,17 +111,17 @@ pub struct RequestMetrics {
     pub connections_refused: Counter,
     /// Failed TLS handshakes.
     pub handshakes_failed: Counter,
-    timeouts: [Counter; WAITED_FOR.len()],
+    timeouts: [Counter; TIMEOUT_LABELS.len()],
     connections: AtomicU64,
 }
 
 /// The measurements of one request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Sum {
+pub(crate) struct RequestSummary {
     pub label: OperationLabel,
     pub bucket: BucketSlot,
     pub outcome: Outcome,
-    pub took: Duration,
+    pub duration: Duration,
     pub received: u64,
     pub sent: u64,
 }
@@ -137,7 +137,7 @@ impl RequestMetrics {
             broken_off: Counter::new(),
             connections_refused: Counter::new(),
             handshakes_failed: Counter::new(),
-            timeouts: [const { Counter::new() }; WAITED_FOR.len()],
+            timeouts: [const { Counter::new() }; TIMEOUT_LABELS.len()],
             connections: AtomicU64::new(0),
         }
     }
@@ -155,11 +155,11 @@ impl RequestMetrics {
 
     /// Returns each kind of timeout and its count.
     pub fn timeouts(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        WAITED_FOR.into_iter().zip(self.timeouts.iter().map(Counter::get))
+        TIMEOUT_LABELS.into_iter().zip(self.timeouts.iter().map(Counter::get))
     }
 
-    pub(crate) fn timed_out(&self, waited_for: WaitedFor) {
-        if let Some(counter) = self.timeouts.get(waited_for as usize) {
+    pub(crate) fn timed_out(&self, kind: TimeoutKind) {
+        if let Some(counter) = self.timeouts.get(kind as usize) {
             counter.add(1);
         }
     }
@@ -172,10 +172,10 @@ impl RequestMetrics {
         self.connections.fetch_sub(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn count(&self, sum: &Sum) {
+    pub(crate) fn count(&self, sum: &RequestSummary) {
         if let Some(operation) = self.operations.get(sum.label as usize) {
             operation.outcomes.count(sum.outcome);
-            operation.times.observe_time(sum.took);
+            operation.times.observe_time(sum.duration);
             add(&operation.received_bytes, sum.received);
             add(&operation.sent_bytes, sum.sent);
         }

@@ -8,8 +8,8 @@ use cairn_store::api::AccessKey;
 use http::header::USER_AGENT;
 use http::{StatusCode, request::Parts};
 
-use super::access_log::{Begun, End, Entry};
-use super::{BucketSlot, OperationLabel, Outcome, Sum};
+use super::access_log::{Completion, Entry, PendingLine};
+use super::{BucketSlot, OperationLabel, Outcome, RequestSummary};
 use crate::error::S3Error;
 use crate::http::request_id::RequestId;
 use crate::http::service::{RequestPermit, Shared};
@@ -21,7 +21,7 @@ const STATUS_ABANDONED: u16 = 499;
 
 /// The details that become known while a request is handled.
 #[derive(Default)]
-pub(crate) struct Notes {
+pub(crate) struct RequestInfo {
     /// The operation, once the request is routed.
     pub operation: Option<OperationLabel>,
     /// The bucket, if it exists and the client may access it.
@@ -31,14 +31,14 @@ pub(crate) struct Notes {
 }
 
 /// A request that is being handled. If it is dropped before it has a response, it counts as abandoned.
-pub(crate) struct Observed<'a> {
+pub(crate) struct ActiveRequest<'a> {
     shared: &'a Arc<Shared>,
     parts: &'a Parts,
     request_id: RequestId,
     peer: Option<SocketAddr>,
     started: Duration,
-    pub notes: Notes,
-    is_answered: bool,
+    pub info: RequestInfo,
+    has_response: bool,
 }
 
 /// A request whose response is being sent.
@@ -46,21 +46,21 @@ pub(crate) struct RequestRecord {
     shared: Arc<Shared>,
     request_id: RequestId,
     started: Duration,
-    sum: Sum,
-    line: Option<Begun>,
+    sum: RequestSummary,
+    line: Option<PendingLine>,
     /// Keeps the request counted as running.
     permit: Option<RequestPermit>,
-    is_whole: bool,
+    is_complete: bool,
 }
 
-impl<'a> Observed<'a> {
+impl<'a> ActiveRequest<'a> {
     pub fn begin(shared: &'a Arc<Shared>, parts: &'a Parts, request_id: RequestId, peer: Option<SocketAddr>) -> Self {
         let started = shared.clock.monotonic();
-        Self { shared, parts, request_id, peer, started, notes: Notes::default(), is_answered: false }
+        Self { shared, parts, request_id, peer, started, info: RequestInfo::default(), has_response: false }
     }
 
     /// Records the response. `is_stream` means that sending it may take long.
-    pub fn answered(
+    pub fn responded(
         mut self,
         status: StatusCode,
         error: Option<&S3Error>,
@@ -68,8 +68,8 @@ impl<'a> Observed<'a> {
         is_stream: bool,
         permit: Option<RequestPermit>,
     ) -> RequestRecord {
-        self.is_answered = true;
-        let took = self.took();
+        self.has_response = true;
+        let duration = self.duration();
         let outcome = Outcome::Status(status.as_u16());
         // A 501 is not a server failure, so it does not count against the operation's error rate.
         let label = if status == StatusCode::NOT_IMPLEMENTED { OperationLabel::NotImplemented } else { self.label() };
@@ -77,24 +77,24 @@ impl<'a> Observed<'a> {
             shared: Arc::clone(self.shared),
             request_id: self.request_id,
             started: self.started,
-            sum: Sum { label, bucket: self.notes.bucket, outcome, took, received, sent: 0 },
-            line: self.line(status.as_u16(), error, &End { took, received, sent: 0, how: "" }, is_stream),
+            sum: RequestSummary { label, bucket: self.info.bucket, outcome, duration, received, sent: 0 },
+            line: self.line(status.as_u16(), error, &Completion { duration, received, sent: 0, outcome: "" }, is_stream),
             permit,
-            is_whole: false,
+            is_complete: false,
         }
     }
 
-    fn took(&self) -> Duration {
+    fn duration(&self) -> Duration {
         self.shared.clock.monotonic().saturating_sub(self.started)
     }
 
     fn label(&self) -> OperationLabel {
-        self.notes.operation.unwrap_or(OperationLabel::Unknown)
+        self.info.operation.unwrap_or(OperationLabel::Unknown)
     }
 
-    fn line(&self, status: u16, error: Option<&S3Error>, so_far: &End, is_stream: bool) -> Option<Begun> {
+    fn line(&self, status: u16, error: Option<&S3Error>, so_far: &Completion, is_stream: bool) -> Option<PendingLine> {
         let log = self.shared.access_log.get()?;
-        let is_listed = log.decide(&self.parts.method, status, so_far, is_stream)?;
+        let is_selected = log.decide(&self.parts.method, status, so_far, is_stream)?;
         let target = parse_target(self.shared.virtual_bucket(self.parts), self.parts.uri.path()).ok();
         // For a rejected request, log the access key ID that it claimed, if the error names one.
         let claimed = || error?.fields().iter().find(|(name, _)| *name == "AWSAccessKeyId").map(|(_, value)| value.as_str());
@@ -107,24 +107,24 @@ impl<'a> Observed<'a> {
             method: &self.parts.method,
             bucket: target.as_ref().and_then(|target| target.bucket.as_deref()),
             key: target.as_ref().and_then(|target| target.key.as_ref()).map(cairn_types::ObjectKey::as_str),
-            access_key_id: self.notes.key.as_ref().map(|key| &*key.access_key_id).or_else(claimed),
+            access_key_id: self.info.key.as_ref().map(|key| &*key.access_key_id).or_else(claimed),
             user_agent: user_agent.as_deref(),
             status,
             error: error.map(|error| error.code().name),
         };
-        Some(log.begin(&entry, is_listed))
+        Some(log.begin(&entry, is_selected))
     }
 }
 
-impl Drop for Observed<'_> {
+impl Drop for ActiveRequest<'_> {
     fn drop(&mut self) {
-        if self.is_answered {
+        if self.has_response {
             return;
         }
-        let took = self.took();
-        let (label, bucket) = (self.label(), self.notes.bucket);
-        self.shared.metrics.count(&Sum { label, bucket, outcome: Outcome::Abandoned, took, received: 0, sent: 0 });
-        let end = End { took, received: 0, sent: 0, how: "abandoned" };
+        let duration = self.duration();
+        let (label, bucket) = (self.label(), self.info.bucket);
+        self.shared.metrics.count(&RequestSummary { label, bucket, outcome: Outcome::Abandoned, duration, received: 0, sent: 0 });
+        let end = Completion { duration, received: 0, sent: 0, outcome: "abandoned" };
         if let Some(line) = self.line(STATUS_ABANDONED, None, &end, false)
             && let Some(log) = self.shared.access_log.get()
         {
@@ -145,27 +145,27 @@ impl RequestRecord {
     }
 
     /// Takes the request's permit. The caller releases it by dropping it.
-    pub fn take_place(&mut self) -> Option<RequestPermit> {
+    pub fn take_permit(&mut self) -> Option<RequestPermit> {
         self.permit.take()
     }
 
     /// Records that the whole response body was sent.
-    pub fn is_whole(&mut self) {
-        self.is_whole = true;
+    pub fn mark_complete(&mut self) {
+        self.is_complete = true;
     }
 }
 
 impl Drop for RequestRecord {
     fn drop(&mut self) {
-        let took = self.shared.clock.monotonic().saturating_sub(self.started);
+        let duration = self.shared.clock.monotonic().saturating_sub(self.started);
         let metrics = &self.shared.metrics;
-        metrics.count(&Sum { took, ..self.sum });
-        if !self.is_whole {
+        metrics.count(&RequestSummary { duration, ..self.sum });
+        if !self.is_complete {
             metrics.broken_off.add(1);
         }
         if let (Some(line), Some(log)) = (self.line.take(), self.shared.access_log.get()) {
-            let how = if self.is_whole { "answered" } else { "broken off" };
-            log.end(line, &End { took, received: self.sum.received, sent: self.sum.sent, how });
+            let outcome = if self.is_complete { "answered" } else { "broken off" };
+            log.end(line, &Completion { duration, received: self.sum.received, sent: self.sum.sent, outcome });
         }
     }
 }

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rule_is_refused() {
+    fn invalid_rule_is_rejected() {
         for (inside, expected) in [
             ("<AllowedOrigin>a</AllowedOrigin>".to_owned(), "MalformedXML"),
             ("<AllowedMethod>GET</AllowedMethod>".to_owned(), "MalformedXML"),

@@ -26,7 +26,7 @@ const ATTEMPTS: u32 = 3;
 
 /// An entry in the client's part list.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NamedPart {
+pub struct ListedPart {
     /// The part number, from 1 to 10,000.
     pub part_number: u32,
     /// The ETag as sent. An invalid ETag matches no part.
@@ -41,18 +41,18 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
     // Reject multiple checksums before looking up the upload.
     headers::claimed(call.headers)?;
     let document = call.list_document().await?;
-    let named = parse_part_list(&document)?;
+    let listed = parse_part_list(&document)?;
     let mut attempt = 1;
     loop {
         let (upload, stored) = match call.store().upload_for_completion(upload_name.clone()).await? {
             UploadState::Open(upload, parts) => (upload, parts),
             // The same parts mean a retry after a lost response. With other parts, the upload no longer exists.
-            UploadState::Completed(written) if is_of(&named, &written) => return Ok(answer(call, bucket, &written)),
+            UploadState::Completed(written) if has_parts(&listed, &written) => return Ok(build_response(call, bucket, &written)),
             UploadState::Completed(_) => return Err(StoreError::NoSuchUpload.into()),
         };
         check_kind(call.headers, &upload)?;
-        check_named(&named, &upload)?;
-        let parts = select(call, &named, &stored)?;
+        check_listed_checksums(&listed, &upload)?;
+        let parts = select(call, &listed, &stored)?;
         let digests = digests(call.headers, &upload, &parts)?;
         let request = CompleteUpload {
             upload: upload_name.clone(),
@@ -61,7 +61,7 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
             condition: condition.clone(),
         };
         match call.store().complete_upload(request).await {
-            Ok(written) => return Ok(answer(call, bucket, &written)),
+            Ok(written) => return Ok(build_response(call, bucket, &written)),
             Err(StoreError::PartsChanged) if attempt < ATTEMPTS => attempt += 1,
             Err(error) => return Err(error.into()),
         }
@@ -69,8 +69,8 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
 }
 
 /// Whether the object was assembled from these parts, judging by its ETag.
-fn is_of(named: &[NamedPart], written: &Written) -> bool {
-    let etags: Option<Vec<ETag>> = named.iter().map(|part| parse_etag(&part.etag)).collect();
+fn has_parts(listed: &[ListedPart], written: &Written) -> bool {
+    let etags: Option<Vec<ETag>> = listed.iter().map(|part| parse_etag(&part.etag)).collect();
     etags.is_some_and(|etags| multipart::combine_etags(&etags) == written.etag)
 }
 
@@ -81,20 +81,20 @@ impl Call<'_> {
         if let Some(value) = self.headers.get("content-md5") {
             own.insert("content-md5", value.clone());
         }
-        let promised = headers::Promised::parse(&own)?;
+        let declared = headers::DeclaredDigests::parse(&own)?;
         let length = self.body_length()?.ok_or_else(|| S3Error::new(&code::MISSING_CONTENT_LENGTH))?;
         let bytes_max = self.limits().part_list_bytes_max;
-        self.read_document(length, promised, bytes_max).await
+        self.read_document(length, declared, bytes_max).await
     }
 }
 
 /// Parses a `CompleteMultipartUpload` document.
-pub fn parse_part_list(document: &[u8]) -> S3Result<Vec<NamedPart>> {
+pub fn parse_part_list(document: &[u8]) -> S3Result<Vec<ListedPart>> {
     if document.is_empty() {
         return Err(reader::malformed());
     }
     let root = reader::parse(document, "CompleteMultipartUpload")?;
-    let mut parts: Vec<NamedPart> = Vec::new();
+    let mut parts: Vec<ListedPart> = Vec::new();
     for part in root.children_named("Part") {
         let number = part.child_text("PartNumber").ok_or_else(reader::malformed)?;
         let part_number = match number.trim().parse::<i64>() {
@@ -116,7 +116,7 @@ pub fn parse_part_list(document: &[u8]) -> S3Result<Vec<NamedPart>> {
         if parts.last().is_some_and(|last| last.part_number >= part_number) {
             return Err(S3Error::new(&code::INVALID_PART_ORDER));
         }
-        parts.push(NamedPart { part_number, etag, checksums });
+        parts.push(ListedPart { part_number, etag, checksums });
     }
     if parts.is_empty() {
         return Err(S3Error::invalid_request("You must specify at least one part"));
@@ -146,9 +146,9 @@ fn check_kind(headers: &HeaderMap, upload: &Upload) -> S3Result<()> {
 }
 
 /// Checks the listed checksums against the upload's algorithm. A composite checksum requires one for every part, as on AWS.
-fn check_named(named: &[NamedPart], upload: &Upload) -> S3Result<()> {
+fn check_listed_checksums(listed: &[ListedPart], upload: &Upload) -> S3Result<()> {
     let Some((algorithm, kind)) = upload.checksum else { return Ok(()) };
-    for part in named {
+    for part in listed {
         match part.checksums.first() {
             Some(claimed) if claimed.algorithm() != algorithm => {
                 let name = claimed.algorithm().name().to_ascii_lowercase();
@@ -170,9 +170,9 @@ fn check_named(named: &[NamedPart], upload: &Upload) -> S3Result<()> {
 }
 
 /// Returns the stored parts that the client listed, after validating their ETags, checksums and sizes.
-fn select<'p>(call: &Call<'_>, named: &[NamedPart], stored: &'p [Part]) -> S3Result<Vec<&'p Part>> {
-    let mut parts = Vec::with_capacity(named.len());
-    for name in named {
+fn select<'p>(call: &Call<'_>, listed: &[ListedPart], stored: &'p [Part]) -> S3Result<Vec<&'p Part>> {
+    let mut parts = Vec::with_capacity(listed.len());
+    for name in listed {
         let invalid = || {
             S3Error::new(&code::INVALID_PART)
                 .field("UploadId", call.query.get("uploadId").unwrap_or_default())
@@ -210,8 +210,8 @@ fn select<'p>(call: &Call<'_>, named: &[NamedPart], stored: &'p [Part]) -> S3Res
         let text = String::from_utf8_lossy(value);
         let expected: u64 = text.parse().map_err(|_| {
             let is_negative = text.parse::<i64>().is_ok_and(|number| number < 0);
-            let about = if is_negative { "less than zero" } else { "invalid" };
-            S3Error::invalid_request(format!("Value for x-amz-mp-object-size header is {about}: '{text}'"))
+            let problem = if is_negative { "less than zero" } else { "invalid" };
+            S3Error::invalid_request(format!("Value for x-amz-mp-object-size header is {problem}: '{text}'"))
         })?;
         if expected != length {
             return Err(S3Error::invalid_request(format!(
@@ -263,7 +263,7 @@ fn parse_object_checksum(algorithm: ChecksumAlgorithm, value: &[u8]) -> Option<(
     base64::decode(text.as_bytes()).filter(|bytes| bytes.len() == algorithm.length()).map(|bytes| (bytes, count))
 }
 
-fn answer(call: &Call<'_>, bucket: &Bucket, written: &Written) -> S3Response {
+fn build_response(call: &Call<'_>, bucket: &Bucket, written: &Written) -> S3Response {
     let key = call.key.as_ref().map(cairn_types::ObjectKey::as_str).unwrap_or_default();
 
     let mut writer = XmlWriter::new(640 + key.len() * 2);
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checksum_of_an_object_is_one_with_or_without_its_number_of_parts() {
+    fn object_checksum_may_have_a_part_count() {
         let parse = |text: &str| parse_object_checksum(ChecksumAlgorithm::Crc32, text.as_bytes());
         assert_eq!(parse("ImIEBA=="), Some((vec![0x22, 0x62, 0x04, 0x04], None)));
         assert_eq!(parse("ImIEBA==-3"), Some((vec![0x22, 0x62, 0x04, 0x04], Some(3))));

@@ -32,9 +32,9 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
         }
     };
     let new_metadata = metadata::parse(call.headers, call.limits().user_metadata_bytes_max)?;
-    let new_tags = if tagging::copy_replaces(call)? { Some(tagging::of_write(call, bucket)?) } else { None };
+    let new_tags = if tagging::copy_replaces(call)? { Some(tagging::parse_for_write(call, bucket)?) } else { None };
     let condition = write_condition(call.headers)?;
-    let lock = object_lock::of_write(call, bucket)?;
+    let lock = object_lock::parse_for_write(call, bucket)?;
     let algorithm = headers::requested(call.headers)?.map(|(algorithm, _)| algorithm);
     let source = Source::find(call).await?;
     let key = call.key()?;
@@ -78,7 +78,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
             call.store().copy_object(request).await
         };
         match outcome.await {
-            Ok(written) => return Ok(answer(&head, &written)),
+            Ok(written) => return Ok(build_response(&head, &written)),
             Err(StoreError::SourceChanged) if attempt < ATTEMPTS => attempt += 1,
             Err(error) => return Err(error.into()),
         }
@@ -105,7 +105,7 @@ async fn checksum(
     }
 }
 
-fn answer(head: &ObjectHead, written: &Written) -> S3Response {
+fn build_response(head: &ObjectHead, written: &Written) -> S3Response {
     let mut writer = XmlWriter::new(320);
     writer.open_root("CopyObjectResult");
     writer.bytes("LastModified", &date::iso8601_whole_seconds(written.last_modified_ms));

@@ -14,7 +14,7 @@ use super::{Call, parse_version_id};
 use crate::auth::authorizer::Action;
 use crate::checksum::HasherSet;
 use crate::error::{S3Error, S3Result, code};
-use crate::http::condition::{COPY_SOURCE_CONDITIONS, Verdict, evaluate_read, precondition_failed};
+use crate::http::condition::{COPY_SOURCE_CONDITIONS, PreconditionResult, evaluate_read, precondition_failed};
 use crate::http::response;
 use crate::http::target::{self, parse_copy_source};
 
@@ -62,13 +62,13 @@ impl Source {
             other => other.into(),
         })?;
         match evaluate_read(call.headers, &COPY_SOURCE_CONDITIONS, head.etag, head.last_modified_ms / 1000, call.now_seconds()) {
-            Verdict::Proceed => Ok(head),
-            Verdict::PreconditionFailed(condition) => Err(precondition_failed(condition)),
+            PreconditionResult::Proceed => Ok(head),
+            PreconditionResult::PreconditionFailed(condition) => Err(precondition_failed(condition)),
             // A copy returns 412 instead of 304.
-            Verdict::NotModified if call.headers.contains_key(COPY_SOURCE_CONDITIONS.if_none_match) => {
+            PreconditionResult::NotModified if call.headers.contains_key(COPY_SOURCE_CONDITIONS.if_none_match) => {
                 Err(precondition_failed(COPY_SOURCE_CONDITIONS.if_none_match))
             }
-            Verdict::NotModified => Err(precondition_failed(COPY_SOURCE_CONDITIONS.if_modified_since)),
+            PreconditionResult::NotModified => Err(precondition_failed(COPY_SOURCE_CONDITIONS.if_modified_since)),
         }
     }
 

@@ -6,7 +6,7 @@ use http::StatusCode;
 use http::header::{AUTHORIZATION, LOCATION};
 
 use super::bucket_access::ownership_named;
-use super::tagging::{TagsOf, parse_tag_set};
+use super::tagging::{TagTarget, parse_tag_set};
 use super::{Call, Operation, head_bucket};
 use crate::auth::{self, authorizer::Action};
 use crate::error::{S3Error, S3Result, code};
@@ -15,11 +15,11 @@ use crate::http::response::{self, S3Response};
 use crate::xml::reader;
 
 /// The region in which AWS keeps the legacy behaviour of `CreateBucket`.
-const OLDEST_REGION: &str = "us-east-1";
+const LEGACY_REGION: &str = "us-east-1";
 
 pub(super) async fn run(call: &mut Call<'_>) -> S3Result<S3Response> {
     if !call.is_allowed(Operation::CreateBucket.action(false), None, None) {
-        return Err(refused(call).await?);
+        return Err(denial(call).await?);
     }
     let Some(owner) = call.access_key().map(|key| key.account) else { return Err(S3Error::new(&code::ACCESS_DENIED)) };
     let invalid = || S3Error::new(&code::INVALID_BUCKET_NAME).field("BucketName", call.bucket_name);
@@ -28,7 +28,7 @@ pub(super) async fn run(call: &mut Call<'_>) -> S3Result<S3Response> {
     let NewBucket { location, tags } = parse_configuration(&document)?;
     if let Some(location) = location.filter(|location| !is_accepted_location(call, location)) {
         // AWS returns a different error in us-east-1 than in other regions.
-        if call.shared.config.region != OLDEST_REGION {
+        if call.shared.config.region != LEGACY_REGION {
             let message = format!(
                 "The {location} location constraint is incompatible for the region specific endpoint this request was sent to."
             );
@@ -48,7 +48,7 @@ pub(super) async fn run(call: &mut Call<'_>) -> S3Result<S3Response> {
         // "If you re-create an existing bucket that you already own in us-east-1, Amazon S3 returns 200 OK" (AWS,
         // "CreateBucket"). If the request has tags or settings, 200 would falsely claim that they were applied.
         Err(StoreError::BucketExists { owner: other })
-            if other == owner && is_plain && call.shared.config.region == OLDEST_REGION => {}
+            if other == owner && is_plain && call.shared.config.region == LEGACY_REGION => {}
         Err(StoreError::BucketExists { owner: other }) => {
             let code = if other == owner { &code::BUCKET_ALREADY_OWNED_BY_YOU } else { &code::BUCKET_ALREADY_EXISTS };
             return Err(S3Error::new(code).field("BucketName", call.bucket_name));
@@ -83,7 +83,7 @@ fn is_accepted_location(call: &Call<'_>, location: &str) -> bool {
 ///
 /// Many tools create a bucket before they write to it. A client that may write to this bucket learns that it exists, and others
 /// learn nothing.
-async fn refused(call: &Call<'_>) -> S3Result<S3Error> {
+async fn denial(call: &Call<'_>) -> S3Result<S3Error> {
     let found = call.store().bucket(call.tenant(), call.bucket_name).await?;
     let may_write = found.is_some_and(|found| call.is_allowed(Action::PutObject, Some(&found), None));
     Ok(if may_write {
@@ -120,6 +120,6 @@ pub fn parse_configuration(document: &[u8]) -> S3Result<NewBucket> {
         }
     }
     let location = root.child_text("LocationConstraint").filter(|text| !text.is_empty()).map(str::to_owned);
-    let tags = root.child("Tags").map(|set| parse_tag_set(set, TagsOf::NewBucket)).transpose()?.unwrap_or_default();
+    let tags = root.child("Tags").map(|set| parse_tag_set(set, TagTarget::NewBucket)).transpose()?.unwrap_or_default();
     Ok(NewBucket { location, tags })
 }

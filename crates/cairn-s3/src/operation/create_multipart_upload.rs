@@ -36,10 +36,10 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
         bucket: bucket.id,
         key: key.clone(),
         metadata: metadata::parse(call.headers, call.limits().user_metadata_bytes_max)?,
-        tags: tagging::of_write(call, bucket)?,
+        tags: tagging::parse_for_write(call, bucket)?,
         checksum,
         initiator,
-        lock: object_lock::of_write(call, bucket)?,
+        lock: object_lock::parse_for_write(call, bucket)?,
         storage_class: storage_class(call.headers),
     };
     let upload_id = call.store().create_upload(request).await?;

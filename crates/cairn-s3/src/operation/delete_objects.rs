@@ -5,7 +5,7 @@ use cairn_types::{ObjectKey, VersionId, object::InvalidObjectKey};
 
 use super::{Call, object_lock};
 use crate::auth::authorizer::Action;
-use crate::checksum::headers::Promised;
+use crate::checksum::headers::DeclaredDigests;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::http::condition::parse_etag;
@@ -22,12 +22,12 @@ pub struct DeleteRequest {
     /// Whether the response lists only the failures.
     pub is_quiet: bool,
     /// The objects to delete.
-    pub targets: Vec<NamedTarget>,
+    pub targets: Vec<DeleteEntry>,
 }
 
 /// An entry in a `Delete` document.
 #[derive(Debug)]
-pub struct NamedTarget {
+pub struct DeleteEntry {
     /// The key as sent.
     pub key: String,
     /// The version ID as sent.
@@ -37,8 +37,8 @@ pub struct NamedTarget {
 }
 
 pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    let promised = Promised::parse(call.headers)?;
-    if promised.md5.is_none() && promised.checksum.is_none() {
+    let declared = DeclaredDigests::parse(call.headers)?;
+    if declared.md5.is_none() && declared.checksum.is_none() {
         // A digest is required, because a flipped bit could irreversibly delete the wrong object.
         return Err(S3Error::invalid_request("Missing required header for this request: Content-MD5 OR x-amz-checksum-*"));
     }
@@ -118,11 +118,11 @@ pub fn parse_delete(document: &[u8]) -> S3Result<DeleteRequest> {
     Ok(DeleteRequest { is_quiet, targets })
 }
 
-fn parse_object(object: &Element) -> S3Result<NamedTarget> {
+fn parse_object(object: &Element) -> S3Result<DeleteEntry> {
     let key = object.child("Key").map(|key| key.text.clone()).filter(|key| !key.is_empty()).ok_or_else(reader::malformed)?;
     let version_id = object.child_text("VersionId").filter(|text| !text.is_empty()).map(str::to_owned);
     let target = parse_target(object, &key, version_id.as_deref());
-    Ok(NamedTarget { key, version_id, target })
+    Ok(DeleteEntry { key, version_id, target })
 }
 
 fn parse_target(object: &Element, key: &str, version_id: Option<&str>) -> S3Result<DeleteTarget> {

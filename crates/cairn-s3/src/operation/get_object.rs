@@ -13,7 +13,7 @@ use http::{HeaderMap, StatusCode};
 
 use super::{Call, delete_marker_error, object_headers, parse_part_number};
 use crate::error::{S3Error, S3Result, code};
-use crate::http::condition::{READ_CONDITIONS, Verdict, evaluate_read, precondition_failed, range_applies};
+use crate::http::condition::{PreconditionResult, READ_CONDITIONS, evaluate_read, precondition_failed, range_applies};
 use crate::http::range::RangeRequest;
 use crate::http::response::{self, ResponseBody, S3Response, header_value};
 
@@ -47,7 +47,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, wants: Wants) -> S3Res
     if part_number.is_some() && call.headers.contains_key(RANGE) {
         return Err(S3Error::invalid_request("Cannot specify both Range header and partNumber query parameter"));
     }
-    let has_overrides = OVERRIDES.iter().any(|(name, _)| call.query.get_filled(name).is_some());
+    let has_overrides = OVERRIDES.iter().any(|(name, _)| call.query.get_non_empty(name).is_some());
     if has_overrides && call.access_key().is_none() {
         return Err(S3Error::invalid_request("Request specific response headers cannot be used for anonymous GET requests."));
     }
@@ -62,15 +62,15 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, wants: Wants) -> S3Res
     };
     let (head, content) = found.map_err(|error| match error {
         StoreError::IsDeleteMarker { version_id: marker, last_modified_ms } => {
-            call.explain(delete_marker_error(marker, last_modified_ms, version_id.is_some()))
+            call.add_error_fields(delete_marker_error(marker, last_modified_ms, version_id.is_some()))
         }
         other => other.into(),
     })?;
 
     match evaluate_read(call.headers, &READ_CONDITIONS, head.etag, head.last_modified_ms / 1000, call.now_seconds()) {
-        Verdict::Proceed => {}
-        Verdict::PreconditionFailed(condition) => return Err(precondition_failed(condition)),
-        Verdict::NotModified => {
+        PreconditionResult::Proceed => {}
+        PreconditionResult::PreconditionFailed(condition) => return Err(precondition_failed(condition)),
+        PreconditionResult::NotModified => {
             let mut response = response::empty(StatusCode::NOT_MODIFIED);
             object_headers::set_validators(response.headers_mut(), &head);
             return Ok(response);
@@ -94,7 +94,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, wants: Wants) -> S3Res
     }
     if has_overrides {
         for (name, header) in &OVERRIDES {
-            if let Some(value) = call.query.get_filled(name) {
+            if let Some(value) = call.query.get_non_empty(name) {
                 let value = header_value(value.to_owned())
                     .ok_or_else(|| S3Error::invalid_argument(name, value, "The parameter is not a valid HTTP header value."))?;
                 headers.insert(header.clone(), value);

@@ -81,11 +81,11 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
     writer.open_root("GetObjectAttributesResponse");
     write(&mut writer, &wanted, &found, after, limit);
     writer.close("GetObjectAttributesResponse");
-    let mut answer = response::xml(writer);
-    let headers = answer.headers_mut();
+    let mut response = response::xml(writer);
+    let headers = response.headers_mut();
     response::set_last_modified(headers, found.head.last_modified_ms);
     object_headers::set_version(headers, found.head.version_id, found.head.versioning);
-    Ok(answer)
+    Ok(response)
 }
 
 fn write(writer: &mut XmlWriter, wanted: &[Attribute], found: &FoundParts, after: u32, limit: u32) {

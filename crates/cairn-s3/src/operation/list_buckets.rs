@@ -19,18 +19,18 @@ const PAGE: u32 = 1000;
 pub(super) async fn run(call: &Call<'_>) -> S3Result<S3Response> {
     call.require(Operation::ListBuckets.action(false), None, None)?;
     let Some(key) = call.access_key() else { return Err(S3Error::new(&code::ACCESS_DENIED)) };
-    let limit = match call.query.get_filled("max-buckets") {
+    let limit = match call.query.get_non_empty("max-buckets") {
         None => BUCKETS_MAX,
         Some(text) => text.parse().ok().filter(|limit| (1..=BUCKETS_MAX).contains(limit)).ok_or_else(|| {
             S3Error::invalid_argument("max-buckets", text, "Argument max-buckets must be an integer between 1 and 10000.")
         })?,
     };
     let prefix = call.query.get("prefix").unwrap_or_default();
-    let mut after = match call.query.get_filled("continuation-token") {
+    let mut after = match call.query.get_non_empty("continuation-token") {
         None => None,
         Some(token) => Some(parse_token(token)?),
     };
-    let is_wanted_region = call.query.get_filled("bucket-region").is_none_or(|region| region == call.shared.config.region);
+    let is_wanted_region = call.query.get_non_empty("bucket-region").is_none_or(|region| region == call.shared.config.region);
     let mut shown: Vec<Arc<Bucket>> = Vec::new();
     let mut is_truncated = false;
     while is_wanted_region && !is_truncated {
@@ -52,7 +52,7 @@ pub(super) async fn run(call: &Call<'_>) -> S3Result<S3Response> {
         }
     }
     // "If the request contains at least one valid parameter, it is included in the response" (AWS, "Bucket").
-    let tells_region = ["bucket-region", "continuation-token", "max-buckets", "prefix"].iter().any(|name| call.query.has(name));
+    let reports_region = ["bucket-region", "continuation-token", "max-buckets", "prefix"].iter().any(|name| call.query.has(name));
     let mut writer = XmlWriter::new(256 + shown.len() * 128);
     writer.open_root("ListAllMyBucketsResult");
     writer.open("Owner");
@@ -64,7 +64,7 @@ pub(super) async fn run(call: &Call<'_>) -> S3Result<S3Response> {
         writer.open("Bucket");
         writer.text("Name", bucket.name.as_str());
         writer.bytes("CreationDate", &date::iso8601_whole_seconds(bucket.created_ms));
-        if tells_region {
+        if reports_region {
             writer.text("BucketRegion", &call.shared.config.region);
         }
         writer.close("Bucket");

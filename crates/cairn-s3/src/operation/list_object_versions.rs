@@ -12,7 +12,7 @@ use crate::xml::writer::XmlWriter;
 
 pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let listing = Listing::parse(call, "max-keys")?;
-    let key_marker = call.query.get_filled("key-marker");
+    let key_marker = call.query.get_non_empty("key-marker");
     let version_marker = call.query.get("version-id-marker");
     let page = if listing.limit == 0 {
         Page { entries: Vec::new(), is_truncated: false }

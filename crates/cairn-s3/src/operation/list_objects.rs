@@ -22,11 +22,11 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, version: Version) -> S
     let listing = Listing::parse(call, "max-keys")?;
     let token = call.query.get("continuation-token");
     let after = match version {
-        Version::One => call.query.get_filled("marker").map(|marker| listing.position(marker)),
+        Version::One => call.query.get_non_empty("marker").map(|marker| listing.position(marker)),
         // An empty token starts at the beginning. AWS rejects it, but some clients send one.
         Version::Two => match token.filter(|token| !token.is_empty()) {
             Some(token) => Some(parse_token(token)?),
-            None => call.query.get_filled("start-after").map(|marker| listing.position(marker)),
+            None => call.query.get_non_empty("start-after").map(|marker| listing.position(marker)),
         },
     };
     let page = if listing.limit == 0 {
@@ -59,11 +59,11 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket, version: Version) -> S
         }
         Version::Two => {
             writer.optional("ContinuationToken", token);
-            if let Some(start_after) = call.query.get_filled("start-after") {
+            if let Some(start_after) = call.query.get_non_empty("start-after") {
                 writer.text("StartAfter", &listing.show(start_after));
             }
             if page.is_truncated {
-                writer.optional("NextContinuationToken", page.entries.last().map(token_behind).as_deref());
+                writer.optional("NextContinuationToken", page.entries.last().map(token_after).as_deref());
             }
             writer.value("KeyCount", page.entries.len());
             call.query.get("fetch-owner").is_some_and(|value| value.eq_ignore_ascii_case("true"))
@@ -104,7 +104,7 @@ fn write_object(writer: &mut XmlWriter, listing: &Listing<'_>, object: &ObjectSu
 }
 
 /// Builds the continuation token for the page after `entry`: `k` and a key, or `p` and a common prefix, in Base64.
-fn token_behind(entry: &ListEntry<ObjectSummary>) -> String {
+fn token_after(entry: &ListEntry<ObjectSummary>) -> String {
     let text = match entry {
         ListEntry::Item(object) => format!("k{}", object.key),
         ListEntry::Prefix(prefix) => format!("p{prefix}"),

@@ -13,7 +13,7 @@ use crate::xml::writer::XmlWriter;
 pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let upload_name = UploadName { bucket: bucket.id, key: call.key()?.clone(), upload_id: call.upload_id()? };
     let limit = parse_limit(call, "max-parts")?;
-    let after = match call.query.get_filled("part-number-marker") {
+    let after = match call.query.get_non_empty("part-number-marker") {
         None => 0,
         Some(text) => text.parse::<u32>().ok().filter(|number| i32::try_from(*number).is_ok()).ok_or_else(|| {
             S3Error::invalid_argument(

@@ -37,7 +37,7 @@ impl<'a> Listing<'a> {
         };
         Ok(Self {
             prefix: query.get("prefix").unwrap_or_default(),
-            delimiter: query.get_filled("delimiter"),
+            delimiter: query.get_non_empty("delimiter"),
             limit: parse_limit(call, limit_name)?,
             is_encoded,
         })
@@ -50,12 +50,12 @@ impl<'a> Listing<'a> {
 
     /// Converts a marker, which is a key or a common prefix from an earlier page, to a position in the listing.
     pub(super) fn position(&self, marker: &str) -> ListPosition {
-        let is_folder = self.delimiter.is_some_and(|delimiter| {
+        let is_common_prefix = self.delimiter.is_some_and(|delimiter| {
             marker
                 .strip_prefix(self.prefix)
                 .is_some_and(|rest| rest.find(delimiter).is_some_and(|at| at + delimiter.len() == rest.len()))
         });
-        if is_folder { ListPosition::Prefix(marker.to_owned()) } else { ListPosition::Key(marker.to_owned()) }
+        if is_common_prefix { ListPosition::Prefix(marker.to_owned()) } else { ListPosition::Key(marker.to_owned()) }
     }
 
     pub(super) fn write_prefix_and_delimiter(&self, writer: &mut XmlWriter) {
@@ -81,7 +81,7 @@ impl<'a> Listing<'a> {
 
 /// Parses a page size from 0 to 2^31-1 and caps it at 1,000.
 pub(super) fn parse_limit(call: &Call<'_>, name: &'static str) -> S3Result<u32> {
-    let Some(text) = call.query.get_filled(name) else { return Ok(ENTRIES_MAX) };
+    let Some(text) = call.query.get_non_empty(name) else { return Ok(ENTRIES_MAX) };
     match text.parse::<i64>() {
         Ok(value) if value < 0 || value > i64::from(i32::MAX) => {
             Err(S3Error::invalid_argument(name, text, format!("Argument {name} must be an integer between 0 and 2147483647")))

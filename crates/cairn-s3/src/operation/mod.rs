@@ -57,12 +57,12 @@ pub use delete_objects::parse_delete;
 pub use object_lock::{parse_legal_hold, parse_lock_configuration, parse_retention};
 pub use route::route;
 pub use table::{Operation, OperationLabel};
-pub use tagging::{TagsOf, parse_tagging, parse_tagging_header};
+pub use tagging::{TagTarget, parse_tagging, parse_tagging_header};
 
 use crate::auth::authorizer::{Action, Target as AuthorizationTarget};
 use crate::auth::{Authenticated, PayloadMode};
 use crate::body::{Expectations, Inbound, VerifiedBody};
-use crate::checksum::headers::Promised;
+use crate::checksum::headers::DeclaredDigests;
 use crate::config::Limits;
 use crate::error::{DeleteMarker, S3Error, S3Result, code};
 use crate::http::origin;
@@ -70,7 +70,7 @@ use crate::http::query::Query;
 use crate::http::response::S3Response;
 use crate::http::service::{RequestPermit, Shared};
 use crate::http::target::Target;
-use crate::observe::Notes;
+use crate::observe::RequestInfo;
 
 /// An authenticated request.
 pub struct Incoming<'a> {
@@ -89,9 +89,9 @@ pub struct Incoming<'a> {
     /// The request's admission permit.
     pub permit: &'a RequestPermit,
     /// Receives the bucket whose CORS rules apply to the response.
-    pub about: &'a OnceLock<Arc<Bucket>>,
+    pub cors_bucket: &'a OnceLock<Arc<Bucket>>,
     /// Receives the details for metrics and the access log.
-    pub(crate) notes: &'a mut Notes,
+    pub(crate) info: &'a mut RequestInfo,
 }
 
 /// A request as handlers see it.
@@ -111,12 +111,12 @@ struct Call<'a> {
 
 /// Routes, authorizes and executes a request.
 pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
-    let Incoming { shared, parts, query, authenticated, target, inbound, permit, notes, about } = incoming;
+    let Incoming { shared, parts, query, authenticated, target, inbound, permit, info, cors_bucket } = incoming;
     let merged = unsupported::hoisted_headers(parts, query)?;
     let headers = &*empty_headers::remove(merged.map_or(Cow::Borrowed(&parts.headers), Cow::Owned));
     let operation = route(&parts.method, target.bucket.is_some(), target.key.is_some(), query, headers)?;
-    notes.operation = Some(operation.into());
-    unsupported::refuse(headers, operation)?;
+    info.operation = Some(operation.into());
+    unsupported::reject(headers, operation)?;
     let bucket_name = target.bucket.as_deref().unwrap_or_default();
     let mut call = Call { shared, parts, headers, query, authenticated, bucket_name, key: target.key, inbound, permit };
     if call.authenticated.payload.is_streaming() && !operation.takes_object_bytes() {
@@ -124,21 +124,26 @@ pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
             "The value of x-amz-content-sha256 header is invalid: only PutObject and UploadPart can be streamed.",
         ));
     }
-    operation.dispatch(&mut call, notes, about).await
+    operation.dispatch(&mut call, info, cors_bucket).await
 }
 
 impl Call<'_> {
     /// Looks up the request's bucket, checks the operation's IAM action on it, and records the bucket for metrics and CORS.
-    async fn authorize(&self, operation: Operation, notes: &mut Notes, about: &OnceLock<Arc<Bucket>>) -> S3Result<Arc<Bucket>> {
+    async fn authorize(
+        &self,
+        operation: Operation,
+        info: &mut RequestInfo,
+        cors_bucket: &OnceLock<Arc<Bucket>>,
+    ) -> S3Result<Arc<Bucket>> {
         let found = self.allowed_bucket(operation.action(self.query.has("versionId"))).await;
         // A client that retries DeleteBucket treats NoSuchBucket as success, so every gateway must know of the deletion first.
         if operation == Operation::DeleteBucket && found.as_ref().is_err_and(|error| error.code() == &code::NO_SUCH_BUCKET) {
             self.store().until_deletions_are_known().await;
         }
         let bucket = found?;
-        notes.bucket = self.shared.metrics.buckets.slot(&bucket);
+        info.bucket = self.shared.metrics.buckets.slot(&bucket);
         if matches!(cors_rules(&bucket), Ok(Some(_))) {
-            about.get_or_init(|| Arc::clone(&bucket));
+            cors_bucket.get_or_init(|| Arc::clone(&bucket));
         }
         Ok(bucket)
     }
@@ -245,31 +250,35 @@ impl Call<'_> {
     }
 
     /// Whether [`Self::body_length`] comes from a header, as opposed to being inferred as 0.
-    fn is_length_said(&self) -> bool {
+    fn has_declared_length(&self) -> bool {
         self.authenticated.payload.is_streaming() || self.headers.contains_key(CONTENT_LENGTH)
     }
 
     /// Returns the verified body of an object or part.
-    fn object_body(&mut self, promised: Promised, default_checksum: Option<ChecksumAlgorithm>) -> S3Result<VerifiedBody<'_>> {
+    fn object_body(
+        &mut self,
+        declared: DeclaredDigests,
+        default_checksum: Option<ChecksumAlgorithm>,
+    ) -> S3Result<VerifiedBody<'_>> {
         // AWS requires `Content-Length` even for an empty object.
-        let is_said = self.is_length_said();
-        let length = self.body_length()?.filter(|_| is_said).ok_or_else(|| S3Error::new(&code::MISSING_CONTENT_LENGTH))?;
+        let is_declared = self.has_declared_length();
+        let length = self.body_length()?.filter(|_| is_declared).ok_or_else(|| S3Error::new(&code::MISSING_CONTENT_LENGTH))?;
         let size_max = self.limits().put_bytes_max.min(self.limits().object_bytes_max);
         if length > size_max {
             return Err(too_large(length, size_max));
         }
         let is_trailing =
             matches!(self.authenticated.payload, PayloadMode::StreamingSignedTrailer | PayloadMode::StreamingUnsignedTrailer);
-        if promised.trailer.is_some() && !is_trailing {
+        if declared.trailer.is_some() && !is_trailing {
             return Err(S3Error::new(&code::MALFORMED_TRAILER));
         }
-        Ok(self.body(length, promised, true, default_checksum))
+        Ok(self.body(length, declared, true, default_checksum))
     }
 
     fn body(
         &mut self,
         length: u64,
-        promised: Promised,
+        declared: DeclaredDigests,
         wants_etag: bool,
         default_checksum: Option<ChecksumAlgorithm>,
     ) -> VerifiedBody<'_> {
@@ -278,35 +287,39 @@ impl Call<'_> {
             chunk_signer: self.authenticated.chunk_signer.take(),
             length,
             length_min: None,
-            promised,
+            declared,
             wants_etag,
             default_checksum,
             idle_timeout: self.shared.config.limits.body_idle_timeout,
         };
-        VerifiedBody::new(self.inbound, expectations).computed_by(self.shared.digests.as_ref())
+        VerifiedBody::new(self.inbound, expectations).with_digest_threads(self.shared.digests.as_ref())
     }
 
     /// Reads and verifies an XML request body.
     async fn document(&mut self, bytes_max: usize) -> S3Result<Bytes> {
-        let promised = Promised::parse(self.headers)?;
+        let declared = DeclaredDigests::parse(self.headers)?;
         let length = self.body_length()?.ok_or_else(|| S3Error::new(&code::MISSING_CONTENT_LENGTH))?;
-        self.read_document(length, promised, bytes_max).await
+        self.read_document(length, declared, bytes_max).await
     }
 
     /// Reads a whole body into memory. Its full length counts against the body memory limit, unlike streamed object data.
-    async fn read_document(&mut self, length: u64, promised: Promised, bytes_max: usize) -> S3Result<Bytes> {
+    async fn read_document(&mut self, length: u64, declared: DeclaredDigests, bytes_max: usize) -> S3Result<Bytes> {
         if length <= bytes_max as u64 {
             self.permit.hold(length).await.map_err(|refused| self.shared.slow_down(refused))?;
         }
-        let is_said = self.is_length_said();
-        self.body(length, promised, false, None).read_all(bytes_max).await.map_err(|error| {
+        let is_declared = self.has_declared_length();
+        self.body(length, declared, false, None).read_all(bytes_max).await.map_err(|error| {
             // In HTTP/2, a body without a length cannot be distinguished from no body until data arrives.
-            if !is_said && *error.code() == code::INCOMPLETE_BODY { S3Error::new(&code::MISSING_CONTENT_LENGTH) } else { error }
+            if !is_declared && *error.code() == code::INCOMPLETE_BODY {
+                S3Error::new(&code::MISSING_CONTENT_LENGTH)
+            } else {
+                error
+            }
         })
     }
 
     /// Adds the fields that AWS includes with this error code.
-    fn explain(&self, error: S3Error) -> S3Error {
+    fn add_error_fields(&self, error: S3Error) -> S3Error {
         let key = || self.key.as_ref().map(ToString::to_string).unwrap_or_default();
         let resource_type = match (error.delete_marker(), &self.key) {
             (Some(_), _) => "DeleteMarker",
@@ -335,7 +348,7 @@ impl Call<'_> {
 /// Returns 405 for a delete marker that was requested by version ID, and 404 for one that is the current version.
 fn delete_marker_error(version_id: VersionId, last_modified_ms: u64, was_named: bool) -> S3Error {
     let code = if was_named { &code::METHOD_NOT_ALLOWED } else { &code::NO_SUCH_KEY };
-    S3Error::new(code).about_delete_marker(DeleteMarker { version_id, last_modified_ms })
+    S3Error::new(code).with_delete_marker(DeleteMarker { version_id, last_modified_ms })
 }
 
 /// Converts the error of a store operation that read `body`, recovering the body's own error if that was the cause.

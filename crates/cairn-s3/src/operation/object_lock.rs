@@ -87,7 +87,7 @@ fn count(element: &Element, name: &'static str, most: u32) -> S3Result<u32> {
 
 async fn head(call: &Call<'_>, bucket: &Bucket) -> S3Result<ObjectHead> {
     let request = GetObject { bucket: bucket.id, key: call.key()?.clone(), version_id: call.version_id()?, part_number: None };
-    let head = call.store().head_object(request).await.map_err(tagging::about_version)?;
+    let head = call.store().head_object(request).await.map_err(tagging::version_error)?;
     if bucket.lock.is_none() {
         return Err(StoreError::ObjectLock(LockRefusal::NotEnabled).into());
     }
@@ -96,10 +96,10 @@ async fn head(call: &Call<'_>, bucket: &Bucket) -> S3Result<ObjectHead> {
 
 async fn change(call: &Call<'_>, bucket: &Bucket, change: VersionChange) -> S3Result<S3Response> {
     let request = ChangeObject { bucket: bucket.id, key: call.key()?.clone(), version_id: call.version_id()?, change };
-    let changed = call.store().change_object(request).await.map_err(tagging::about_version)?;
-    let mut answer = response::empty(StatusCode::OK);
-    object_headers::set_version(answer.headers_mut(), changed.version_id, changed.versioning);
-    Ok(answer)
+    let changed = call.store().change_object(request).await.map_err(tagging::version_error)?;
+    let mut response = response::empty(StatusCode::OK);
+    object_headers::set_version(response.headers_mut(), changed.version_id, changed.versioning);
+    Ok(response)
 }
 
 pub(super) async fn get_retention(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
@@ -176,7 +176,7 @@ pub(super) fn bypasses_governance(call: &Call<'_>, bucket: &Bucket) -> bool {
 }
 
 /// Parses and authorizes the lock headers of a write.
-pub(super) fn of_write(call: &Call<'_>, bucket: &Bucket) -> S3Result<Option<ObjectLock>> {
+pub(super) fn parse_for_write(call: &Call<'_>, bucket: &Bucket) -> S3Result<Option<ObjectLock>> {
     let text = |name: &str| call.header(name).map(|value| String::from_utf8_lossy(value).into_owned());
     let (mode, until, hold) = (text(MODE), text(UNTIL), text(LEGAL_HOLD));
     let key = call.key.as_ref().map(cairn_types::ObjectKey::as_str);

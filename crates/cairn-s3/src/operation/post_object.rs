@@ -13,12 +13,12 @@ use http::header::{CONTENT_TYPE, HeaderName, LOCATION};
 use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::put_object::DEFAULT_CHECKSUM;
-use super::tagging::{self, TagsOf};
+use super::tagging::{self, TagTarget};
 use super::{Call, Operation, body_or_store_error, empty_headers, metadata, object_headers, object_lock, too_large, unsupported};
 use crate::auth::authorizer::Action;
 use crate::auth::{Authenticated, PayloadMode};
 use crate::body::{Expectations, FormInbound, Inbound, VerifiedBody};
-use crate::checksum::headers::{Promised, invalid_value, requested};
+use crate::checksum::headers::{DeclaredDigests, invalid_value, requested};
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::form::multipart::{FormDecoder, FormHead, boundary_of};
@@ -26,7 +26,7 @@ use crate::form::policy::{Fields, Policy};
 use crate::http::condition::{precondition_failed, write_condition};
 use crate::http::http2::WidenWindows;
 use crate::http::response::{self, S3Response};
-use crate::observe::Notes;
+use crate::observe::RequestInfo;
 use crate::text::percent;
 use crate::xml::writer::XmlWriter;
 
@@ -121,7 +121,11 @@ impl Form {
     }
 }
 
-pub(super) async fn run(call: &mut Call<'_>, notes: &mut Notes, about: &OnceLock<Arc<Bucket>>) -> S3Result<S3Response> {
+pub(super) async fn run(
+    call: &mut Call<'_>,
+    info: &mut RequestInfo,
+    cors_bucket: &OnceLock<Arc<Bucket>>,
+) -> S3Result<S3Response> {
     if call.authenticated.key.is_some() || call.authenticated.payload != PayloadMode::Unsigned {
         // A request signature would have to be verified against the body too.
         return Err(S3Error::not_implemented("A form inside a signed request", &feature::SIGNED_POST));
@@ -136,23 +140,23 @@ pub(super) async fn run(call: &mut Call<'_>, notes: &mut Notes, about: &OnceLock
     let decoder = FormDecoder::new(&boundary, limits.form_head_bytes_max);
     let head = {
         // A client without credentials could hold a permit by stalling here, so these reads have their own limit and timeout.
-        let place = shared.unknown_forms.admit(call.permit.source(), 0).await;
-        let _place = place.map_err(|refused| shared.slow_down(refused))?;
+        let permit = shared.unauthenticated_forms.admit(call.permit.source(), 0).await;
+        let _permit = permit.map_err(|refused| shared.slow_down(refused))?;
         let reading = FormInbound::read_head(call.inbound, decoder, limits.body_idle_timeout);
         tokio::time::timeout(limits.header_timeout, reading).await
     };
     let (head, file) = head.map_err(|_| S3Error::new(&code::REQUEST_TIMEOUT))??;
     let mut file = Inbound::from_form(file);
-    let outcome = upload(call, notes, about, head, &mut file, form_length).await;
+    let outcome = upload(call, info, cors_bucket, head, &mut file, form_length).await;
     // Anything after the file is drained like any other unread body.
-    *call.inbound = file.out_of_form();
+    *call.inbound = file.into_request_body();
     outcome
 }
 
 async fn upload(
     call: &Call<'_>,
-    notes: &mut Notes,
-    about: &OnceLock<Arc<Bucket>>,
+    info: &mut RequestInfo,
+    cors_bucket: &OnceLock<Arc<Bucket>>,
     head: FormHead,
     file: &mut Inbound,
     form_length: u64,
@@ -160,7 +164,7 @@ async fn upload(
     let (shared, form) = (call.shared, Form::new(head, call.limits().form_head_bytes_max)?);
     let now = shared.clock.wall().as_secs();
     let access_key = shared.authenticator().authenticate_form(&*shared.store, &form, now).await?;
-    notes.key.clone_from(&access_key);
+    info.key.clone_from(&access_key);
     let headers = form.headers()?;
     let key = form.key()?;
     let call = Call {
@@ -175,65 +179,65 @@ async fn upload(
         permit: call.permit,
     };
     if let Some(bucket) = call.store().bucket(call.tenant(), call.bucket_name).await? {
-        about.get_or_init(|| bucket);
+        cors_bucket.get_or_init(|| bucket);
     }
     let bucket = call.allowed_bucket(Operation::PostObject.action(false)).await?;
-    notes.bucket = shared.metrics.buckets.slot(&bucket);
+    info.bucket = shared.metrics.buckets.slot(&bucket);
     // A form without a policy gets here only if the authorizer allows anonymous writes.
     let policy = form.value("policy").map(Policy::parse).transpose()?;
     if let Some(policy) = &policy {
         policy.check(&form, bucket.name.as_str(), now)?;
     }
-    unsupported::refuse(&headers, Operation::PostObject)?;
-    let mut tags = tagging::of_write(&call, &bucket)?;
+    unsupported::reject(&headers, Operation::PostObject)?;
+    let mut tags = tagging::parse_for_write(&call, &bucket)?;
     if let Some(document) = form.value("tagging").filter(|document| !document.is_empty()) {
-        tags = tagging::parse_tagging(document.as_bytes(), TagsOf::Object)?;
+        tags = tagging::parse_tagging(document.as_bytes(), TagTarget::Object)?;
         call.require(Action::PutObjectTagging, Some(&bucket), Some(key.as_str()))?;
     }
-    let (promised, default_checksum) = checksum(&headers)?;
+    let (declared, default_checksum) = checksum(&headers)?;
     let limits = call.limits();
-    let (least, most) = policy.as_ref().map_or((0, u64::MAX), Policy::length);
-    let most = most.min(limits.put_bytes_max).min(limits.object_bytes_max);
+    let (min_bytes, max_bytes) = policy.as_ref().map_or((0, u64::MAX), Policy::length);
+    let max_bytes = max_bytes.min(limits.put_bytes_max).min(limits.object_bytes_max);
     let others_max = 2 * limits.form_head_bytes_max as u64;
-    if form_length.saturating_sub(others_max) > most {
+    if form_length.saturating_sub(others_max) > max_bytes {
         // Reject the upload before reading it.
-        return Err(too_large(form_length, most));
+        return Err(too_large(form_length, max_bytes));
     }
-    WidenWindows::of_allowed(call.parts);
+    WidenWindows::request_for(call.parts);
     let request = PutObject {
         bucket: bucket.id,
         key: key.clone(),
         metadata: metadata::parse(&headers, limits.user_metadata_bytes_max)?,
         tags,
         condition: write_condition(&call.parts.headers)?,
-        lock: object_lock::of_write(&call, &bucket)?,
+        lock: object_lock::parse_for_write(&call, &bucket)?,
         storage_class: unsupported::storage_class(&headers),
     };
     let expectations = Expectations {
         payload: PayloadMode::Unsigned,
         chunk_signer: None,
-        length: most.min(form_length),
-        length_min: Some(least),
-        promised,
+        length: max_bytes.min(form_length),
+        length_min: Some(min_bytes),
+        declared,
         wants_etag: true,
         default_checksum: Some(default_checksum),
         idle_timeout: limits.body_idle_timeout,
     };
     let location = location(&call, &key);
-    let mut body = VerifiedBody::new(call.inbound, expectations).computed_by(shared.digests.as_ref());
+    let mut body = VerifiedBody::new(call.inbound, expectations).with_digest_threads(shared.digests.as_ref());
     let outcome = shared.store.put_object(request, &mut body).await;
     let written = outcome.map_err(|error| body_or_store_error(&mut body, error))?;
-    Ok(answer(&form, &bucket, &key, &written, &location))
+    Ok(build_response(&form, &bucket, &key, &written, &location))
 }
 
 /// Returns the digests that the form declares, and the checksum algorithm to use if it declares none. Forms have no trailer.
-fn checksum(headers: &HeaderMap) -> S3Result<(Promised, ChecksumAlgorithm)> {
-    let promised = Promised::parse(headers)?;
+fn checksum(headers: &HeaderMap) -> S3Result<(DeclaredDigests, ChecksumAlgorithm)> {
+    let declared = DeclaredDigests::parse(headers)?;
     let wanted = requested(headers)?.map(|(algorithm, _)| algorithm);
-    match (promised.trailer, promised.checksum, wanted) {
+    match (declared.trailer, declared.checksum, wanted) {
         (Some(_), ..) => Err(S3Error::new(&code::MALFORMED_TRAILER)),
         (None, Some(own), Some(wanted)) if own.algorithm() != wanted => Err(invalid_value("x-amz-checksum-algorithm")),
-        (None, ..) => Ok((promised, wanted.unwrap_or(DEFAULT_CHECKSUM))),
+        (None, ..) => Ok((declared, wanted.unwrap_or(DEFAULT_CHECKSUM))),
     }
 }
 
@@ -242,16 +246,16 @@ fn location(call: &Call<'_>, key: &ObjectKey) -> String {
     call.absolute_url(&format!("{}/{}", call.parts.uri.path().trim_end_matches('/'), percent::encode(key.as_str(), true)))
 }
 
-fn answer(form: &Form, bucket: &Bucket, key: &ObjectKey, written: &Written, location: &str) -> S3Response {
-    let mut answer = if let Some(target) = form.redirect() {
-        let mut answer = response::empty(StatusCode::SEE_OTHER);
+fn build_response(form: &Form, bucket: &Bucket, key: &ObjectKey, written: &Written, location: &str) -> S3Response {
+    let mut response = if let Some(target) = form.redirect() {
+        let mut response = response::empty(StatusCode::SEE_OTHER);
         let separator = if target.contains('?') { '&' } else { '?' };
         let (bucket, key) = (bucket.name.as_str(), percent::encode(key.as_str(), false));
         let target = format!("{target}{separator}bucket={bucket}&key={key}&etag=%22{}%22", written.etag);
-        response::set(answer.headers_mut(), LOCATION, target);
-        answer
+        response::set(response.headers_mut(), LOCATION, target);
+        response
     } else {
-        let mut answer = match form.value("success_action_status") {
+        let mut response = match form.value("success_action_status") {
             Some("200") => response::empty(StatusCode::OK),
             Some("201") => {
                 let mut writer = XmlWriter::new(256 + key.as_bytes().len() + location.len());
@@ -261,15 +265,15 @@ fn answer(form: &Form, bucket: &Bucket, key: &ObjectKey, written: &Written, loca
                 writer.text("Key", key.as_str());
                 writer.etag("ETag", written.etag);
                 writer.close("PostResponse");
-                let mut answer = response::xml(writer);
-                *answer.status_mut() = StatusCode::CREATED;
-                answer
+                let mut response = response::xml(writer);
+                *response.status_mut() = StatusCode::CREATED;
+                response
             }
             _ => response::empty(StatusCode::NO_CONTENT),
         };
-        response::set(answer.headers_mut(), LOCATION, location.to_owned());
-        answer
+        response::set(response.headers_mut(), LOCATION, location.to_owned());
+        response
     };
-    object_headers::set_written(answer.headers_mut(), written);
-    answer
+    object_headers::set_written(response.headers_mut(), written);
+    response
 }

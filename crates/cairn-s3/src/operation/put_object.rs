@@ -6,7 +6,7 @@ use http::StatusCode;
 
 use super::unsupported::storage_class;
 use super::{Call, body_or_store_error, metadata, object_headers, object_lock, tagging};
-use crate::checksum::headers::Promised;
+use crate::checksum::headers::DeclaredDigests;
 use crate::error::S3Result;
 use crate::http::condition::write_condition;
 use crate::http::response::{self, S3Response};
@@ -19,14 +19,14 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
         bucket: bucket.id,
         key: call.key()?.clone(),
         metadata: metadata::parse(call.headers, call.limits().user_metadata_bytes_max)?,
-        tags: tagging::of_write(call, bucket)?,
+        tags: tagging::parse_for_write(call, bucket)?,
         condition: write_condition(call.headers)?,
-        lock: object_lock::of_write(call, bucket)?,
+        lock: object_lock::parse_for_write(call, bucket)?,
         storage_class: storage_class(call.headers),
     };
-    let promised = Promised::parse(call.headers)?;
+    let declared = DeclaredDigests::parse(call.headers)?;
     let shared = call.shared;
-    let mut body = call.object_body(promised, Some(DEFAULT_CHECKSUM))?;
+    let mut body = call.object_body(declared, Some(DEFAULT_CHECKSUM))?;
     let outcome = shared.store.put_object(request, &mut body).await;
     let written = outcome.map_err(|error| body_or_store_error(&mut body, error))?;
     let mut response = response::empty(StatusCode::OK);

@@ -12,8 +12,8 @@ use super::get_object::Wants;
 use super::list_objects::Version;
 use super::route::Condition::{Header, Parameter, ParameterIs, Subresource};
 use super::route::{Condition, Resource, Route};
-use super::unconfigured::Unconfigured::{self, Absent, AlreadyRemoved, Empty, NoneNamed, NotNamed, Settle};
-use super::unconfigured::{self, Settled};
+use super::unconfigured::Unconfigured::{self, Absent, AlreadyRemoved, Empty, EmptyList, NoSuchId, SetDefault};
+use super::unconfigured::{self, FixedSetting};
 use super::{
     Call, abort_multipart_upload, bucket_access, bucket_cors, bucket_versioning, complete_multipart_upload, copy_object,
     create_bucket, create_multipart_upload, delete_bucket, delete_object, delete_objects, get_bucket_location, get_object,
@@ -24,7 +24,7 @@ use crate::auth::authorizer::Action;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature::{self, Feature};
 use crate::http::response::S3Response;
-use crate::observe::Notes;
+use crate::observe::RequestInfo;
 
 /// Generates [`Operation`], [`OperationLabel`], [`ROUTES`] and the dispatch from rows of this shape:
 ///
@@ -36,7 +36,7 @@ use crate::observe::Notes;
 /// must call [`Operation::action`] and authorize the request itself.
 macro_rules! operations {
     (
-        self_authorizing($call:ident, $notes:ident, $about:ident) {
+        self_authorizing($call:ident, $info:ident, $cors_bucket:ident) {
             $($own:ident: $own_method:ident $own_resource:ident $own_conditions:tt $own_action:ident => $own_handler:expr;)*
         }
         authorized($bucket_call:ident, $bucket:ident) {
@@ -68,12 +68,12 @@ macro_rules! operations {
             pub(super) async fn dispatch(
                 self,
                 $call: &mut Call<'_>,
-                $notes: &mut Notes,
-                $about: &OnceLock<Arc<Bucket>>,
+                $info: &mut RequestInfo,
+                $cors_bucket: &OnceLock<Arc<Bucket>>,
             ) -> S3Result<S3Response> {
                 let bucket = match self {
                     $(Self::$own => return $own_handler,)*
-                    _ => $call.authorize(self, $notes, $about).await?,
+                    _ => $call.authorize(self, $info, $cors_bucket).await?,
                 };
                 let ($bucket_call, $bucket) = ($call, &*bucket);
                 let result = match self {
@@ -82,7 +82,7 @@ macro_rules! operations {
                     Self::NotImplemented(name, feature) => Err(S3Error::not_implemented(name, feature)),
                     $(Self::$own)|* => Err(S3Error::new(&code::INTERNAL_ERROR)),
                 };
-                result.map_err(|error| $bucket_call.explain(error))
+                result.map_err(|error| $bucket_call.add_error_fields(error))
             }
         }
     };
@@ -141,11 +141,11 @@ const COPY: Condition = Header("x-amz-copy-source");
 const UPLOAD: Condition = Parameter("uploadId");
 
 operations! {
-    self_authorizing(call, notes, about) {
+    self_authorizing(call, info, cors_bucket) {
         // These have no existing bucket to look up, or their credentials are in the request body.
         ListBuckets: GET Service [] ListAllMyBuckets => list_buckets::run(call).await;
         CreateBucket: PUT Bucket [] CreateBucket => create_bucket::run(call).await;
-        PostObject: POST Bucket [] PutObject => post_object::run(call, notes, about).await;
+        PostObject: POST Bucket [] PutObject => post_object::run(call, info, cors_bucket).await;
     }
     authorized(call, bucket) {
         HeadBucket: HEAD Bucket [] ListBucket => head_bucket::run(call);
@@ -241,20 +241,20 @@ macro_rules! stubs {
 
 stubs! {
     GetBucketAbac: GET Bucket [Subresource("abac")] default(Unconfigured::Abac);
-    PutBucketAbac: PUT Bucket [Subresource("abac")] default(Settle(Settled::Abac));
+    PutBucketAbac: PUT Bucket [Subresource("abac")] default(SetDefault(FixedSetting::Abac));
 
     GetBucketAccelerateConfiguration: GET Bucket [Subresource("accelerate")] default(Empty("AccelerateConfiguration"));
     PutBucketAccelerateConfiguration: PUT Bucket [Subresource("accelerate")] unsupported(TRANSFER_ACCELERATION);
 
     GetBucketAcl: GET Bucket [Subresource("acl")] default(Unconfigured::Acl);
-    PutBucketAcl: PUT Bucket [Subresource("acl")] default(Settle(Settled::Acl));
+    PutBucketAcl: PUT Bucket [Subresource("acl")] default(SetDefault(FixedSetting::Acl));
     GetObjectAcl: GET Object [Subresource("acl")] default(Unconfigured::Acl);
-    PutObjectAcl: PUT Object [Subresource("acl")] default(Settle(Settled::Acl));
+    PutObjectAcl: PUT Object [Subresource("acl")] default(SetDefault(FixedSetting::Acl));
 
     GetBucketAnalyticsConfiguration: GET Bucket [Subresource("analytics")]
-        default(NoneNamed("ListBucketAnalyticsConfigurationResult"));
+        default(EmptyList("ListBucketAnalyticsConfigurationResult"));
     PutBucketAnalyticsConfiguration: PUT Bucket [Subresource("analytics")] unsupported(BUCKET_REPORTS);
-    DeleteBucketAnalyticsConfiguration: DELETE Bucket [Subresource("analytics")] default(NotNamed);
+    DeleteBucketAnalyticsConfiguration: DELETE Bucket [Subresource("analytics")] default(NoSuchId);
 
     GetBucketEncryption: GET Bucket [Subresource("encryption")]
         default(Absent(&code::SERVER_SIDE_ENCRYPTION_CONFIGURATION_NOT_FOUND));
@@ -263,20 +263,20 @@ stubs! {
     UpdateObjectEncryption: PUT Object [Subresource("encryption")] unsupported(ENCRYPTION);
 
     GetBucketIntelligentTieringConfiguration: GET Bucket [Subresource("intelligent-tiering")]
-        default(NoneNamed("ListBucketIntelligentTieringConfigurationsOutput"));
+        default(EmptyList("ListBucketIntelligentTieringConfigurationsOutput"));
     PutBucketIntelligentTieringConfiguration: PUT Bucket [Subresource("intelligent-tiering")] unsupported(INTELLIGENT_TIERING);
-    DeleteBucketIntelligentTieringConfiguration: DELETE Bucket [Subresource("intelligent-tiering")] default(NotNamed);
+    DeleteBucketIntelligentTieringConfiguration: DELETE Bucket [Subresource("intelligent-tiering")] default(NoSuchId);
 
-    GetBucketInventoryConfiguration: GET Bucket [Subresource("inventory")] default(NoneNamed("ListInventoryConfigurationsResult"));
+    GetBucketInventoryConfiguration: GET Bucket [Subresource("inventory")] default(EmptyList("ListInventoryConfigurationsResult"));
     PutBucketInventoryConfiguration: PUT Bucket [Subresource("inventory")] unsupported(INVENTORY);
-    DeleteBucketInventoryConfiguration: DELETE Bucket [Subresource("inventory")] default(NotNamed);
+    DeleteBucketInventoryConfiguration: DELETE Bucket [Subresource("inventory")] default(NoSuchId);
 
     GetBucketLifecycleConfiguration: GET Bucket [Subresource("lifecycle")] default(Absent(&code::NO_SUCH_LIFECYCLE_CONFIGURATION));
     PutBucketLifecycleConfiguration: PUT Bucket [Subresource("lifecycle")] unsupported(LIFECYCLE);
     DeleteBucketLifecycle: DELETE Bucket [Subresource("lifecycle")] default(AlreadyRemoved);
 
     GetBucketLogging: GET Bucket [Subresource("logging")] default(Empty("BucketLoggingStatus"));
-    PutBucketLogging: PUT Bucket [Subresource("logging")] default(Settle(Settled::Logging));
+    PutBucketLogging: PUT Bucket [Subresource("logging")] default(SetDefault(FixedSetting::Logging));
 
     GetBucketMetadataConfiguration: GET Bucket [Subresource("metadataConfiguration")]
         default(Absent(&code::METADATA_CONFIGURATION_NOT_FOUND));
@@ -287,12 +287,12 @@ stubs! {
     CreateBucketMetadataTableConfiguration: POST Bucket [Subresource("metadataTable")] unsupported(INVENTORY);
     DeleteBucketMetadataTableConfiguration: DELETE Bucket [Subresource("metadataTable")] unsupported(INVENTORY);
 
-    GetBucketMetricsConfiguration: GET Bucket [Subresource("metrics")] default(NoneNamed("ListMetricsConfigurationsResult"));
+    GetBucketMetricsConfiguration: GET Bucket [Subresource("metrics")] default(EmptyList("ListMetricsConfigurationsResult"));
     PutBucketMetricsConfiguration: PUT Bucket [Subresource("metrics")] unsupported(BUCKET_REPORTS);
-    DeleteBucketMetricsConfiguration: DELETE Bucket [Subresource("metrics")] default(NotNamed);
+    DeleteBucketMetricsConfiguration: DELETE Bucket [Subresource("metrics")] default(NoSuchId);
 
     GetBucketNotificationConfiguration: GET Bucket [Subresource("notification")] default(Empty("NotificationConfiguration"));
-    PutBucketNotificationConfiguration: PUT Bucket [Subresource("notification")] default(Settle(Settled::Notification));
+    PutBucketNotificationConfiguration: PUT Bucket [Subresource("notification")] default(SetDefault(FixedSetting::Notification));
     ListenNotification: GET Bucket [Subresource("events")] unsupported(NOTIFICATIONS);
 
     GetBucketPolicy: GET Bucket [Subresource("policy")] default(Absent(&code::NO_SUCH_BUCKET_POLICY));
@@ -305,7 +305,7 @@ stubs! {
     DeleteBucketReplication: DELETE Bucket [Subresource("replication")] default(AlreadyRemoved);
 
     GetBucketRequestPayment: GET Bucket [Subresource("requestPayment")] default(Unconfigured::RequestPayment);
-    PutBucketRequestPayment: PUT Bucket [Subresource("requestPayment")] default(Settle(Settled::RequestPayment));
+    PutBucketRequestPayment: PUT Bucket [Subresource("requestPayment")] default(SetDefault(FixedSetting::RequestPayment));
 
     GetBucketWebsite: GET Bucket [Subresource("website")] default(Absent(&code::NO_SUCH_WEBSITE_CONFIGURATION));
     PutBucketWebsite: PUT Bucket [Subresource("website")] unsupported(WEBSITES);

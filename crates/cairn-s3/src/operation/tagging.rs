@@ -23,7 +23,7 @@ pub const TAG_VALUE_CHARACTERS_MAX: usize = 256;
 
 /// The kind of resource being tagged. AWS's limits and messages depend on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TagsOf {
+pub enum TagTarget {
     /// An object.
     Object,
     /// An existing bucket.
@@ -37,15 +37,15 @@ pub enum TagsOf {
 pub(super) async fn get_object(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let version_id = call.version_id()?;
     let request = GetObject { bucket: bucket.id, key: call.key()?.clone(), version_id, part_number: None };
-    let head = call.store().head_object(request).await.map_err(about_version)?;
-    let mut answer = response::xml(document_of(&head.tags));
-    object_headers::set_version(answer.headers_mut(), head.version_id, head.versioning);
-    Ok(answer)
+    let head = call.store().head_object(request).await.map_err(version_error)?;
+    let mut response = response::xml(document_of(&head.tags));
+    object_headers::set_version(response.headers_mut(), head.version_id, head.versioning);
+    Ok(response)
 }
 
 pub(super) async fn put_object(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
-    let tags = parse_tagging(&document, TagsOf::Object)?;
+    let tags = parse_tagging(&document, TagTarget::Object)?;
     tag_object(call, bucket, tags, StatusCode::OK).await
 }
 
@@ -56,14 +56,14 @@ pub(super) async fn delete_object(call: &Call<'_>, bucket: &Bucket) -> S3Result<
 async fn tag_object(call: &Call<'_>, bucket: &Bucket, tags: Tags, status: StatusCode) -> S3Result<S3Response> {
     let version_id = call.version_id()?;
     let request = ChangeObject { bucket: bucket.id, key: call.key()?.clone(), version_id, change: VersionChange::Tags(tags) };
-    let tagged = call.store().change_object(request).await.map_err(about_version)?;
-    let mut answer = response::empty(status);
-    object_headers::set_version(answer.headers_mut(), tagged.version_id, tagged.versioning);
-    Ok(answer)
+    let tagged = call.store().change_object(request).await.map_err(version_error)?;
+    let mut response = response::empty(status);
+    object_headers::set_version(response.headers_mut(), tagged.version_id, tagged.versioning);
+    Ok(response)
 }
 
 /// Converts a store error. A delete marker has no tags or locks, so AWS returns 405 even if it is the current version.
-pub(super) fn about_version(error: StoreError) -> S3Error {
+pub(super) fn version_error(error: StoreError) -> S3Error {
     match error {
         StoreError::IsDeleteMarker { version_id, last_modified_ms } => delete_marker_error(version_id, last_modified_ms, true),
         other => other.into(),
@@ -71,7 +71,7 @@ pub(super) fn about_version(error: StoreError) -> S3Error {
 }
 
 /// Parses the `x-amz-tagging` header of a write. Setting tags also requires permission to tag.
-pub(super) fn of_write(call: &Call<'_>, bucket: &Bucket) -> S3Result<Tags> {
+pub(super) fn parse_for_write(call: &Call<'_>, bucket: &Bucket) -> S3Result<Tags> {
     let Some(value) = call.header("x-amz-tagging") else { return Ok(Tags::new()) };
     let tags = parse_tagging_header(value)?;
     if !tags.is_empty() {
@@ -105,7 +105,7 @@ pub(super) async fn get_bucket(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3R
 
 pub(super) async fn put_bucket(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
-    let tags = parse_tagging(&document, TagsOf::Bucket)?;
+    let tags = parse_tagging(&document, TagTarget::Bucket)?;
     let change = if tags.is_empty() {
         BucketConfigChange::delete::<BucketTagsRecord>()
     } else {
@@ -138,14 +138,14 @@ fn document_of(tags: &Tags) -> XmlWriter {
 }
 
 /// Parses a `Tagging` document.
-pub fn parse_tagging(document: &[u8], of: TagsOf) -> S3Result<Tags> {
+pub fn parse_tagging(document: &[u8], of: TagTarget) -> S3Result<Tags> {
     let root = reader::parse(document, "Tagging")?;
     // AWS treats a missing `TagSet` as empty.
     root.child("TagSet").map_or_else(|| Ok(Tags::new()), |set| parse_tag_set(set, of))
 }
 
 /// Parses the `Tag` children of an element.
-pub(super) fn parse_tag_set(set: &reader::Element, of: TagsOf) -> S3Result<Tags> {
+pub(super) fn parse_tag_set(set: &reader::Element, of: TagTarget) -> S3Result<Tags> {
     let tag = |tag: &reader::Element| -> S3Result<(String, String)> {
         let text = |name: &str| tag.child_text(name).map(str::to_owned).ok_or_else(reader::malformed);
         Ok((text("Key")?, text("Value")?))
@@ -172,7 +172,7 @@ pub fn parse_tagging_header(value: &[u8]) -> S3Result<Tags> {
     if duplicate(&tags).is_some() || tags.iter().any(|(key, _)| key.is_empty()) {
         return Err(invalid());
     }
-    checked(tags, TagsOf::Object)
+    checked(tags, TagTarget::Object)
 }
 
 fn duplicate(tags: &Tags) -> Option<&str> {
@@ -185,13 +185,15 @@ fn duplicate(tags: &Tags) -> Option<&str> {
 }
 
 /// Validates the tags and sorts them by key.
-fn checked(mut tags: Tags, of: TagsOf) -> S3Result<Tags> {
+fn checked(mut tags: Tags, of: TagTarget) -> S3Result<Tags> {
     let (count_max, too_many, reserved) = match of {
-        TagsOf::Object => (OBJECT_TAGS_MAX, "Object tags cannot be greater than 10", "Your TagKey cannot be prefixed with aws:"),
-        TagsOf::Bucket => {
+        TagTarget::Object => {
+            (OBJECT_TAGS_MAX, "Object tags cannot be greater than 10", "Your TagKey cannot be prefixed with aws:")
+        }
+        TagTarget::Bucket => {
             (BUCKET_TAGS_MAX, "Bucket tag count cannot be greater than 50", "System tags cannot be added/updated by requester")
         }
-        TagsOf::NewBucket => (
+        TagTarget::NewBucket => (
             BUCKET_TAGS_MAX,
             "Bucket tag count cannot be greater than 50",
             "User-defined tag keys can't start with \"aws:\". This prefix is reserved for system tags. Remove \"aws:\" from your tag keys and \
@@ -201,23 +203,23 @@ fn checked(mut tags: Tags, of: TagsOf) -> S3Result<Tags> {
     if tags.len() > count_max {
         return Err(S3Error::with_message(&code::BAD_REQUEST, too_many));
     }
-    let refuse = |message: &'static str, key: &str| S3Error::with_message(&code::INVALID_TAG, message).field("TagKey", key);
+    let reject = |message: &'static str, key: &str| S3Error::with_message(&code::INVALID_TAG, message).field("TagKey", key);
     for (key, value) in &tags {
-        if key.is_empty() || !can_stand_in_a_tag(key, TAG_KEY_CHARACTERS_MAX) {
-            return Err(refuse("The TagKey you have provided is invalid", key));
+        if key.is_empty() || !is_valid_tag_text(key, TAG_KEY_CHARACTERS_MAX) {
+            return Err(reject("The TagKey you have provided is invalid", key));
         }
         if key.starts_with("aws:") {
             return Err(match of {
-                TagsOf::NewBucket => S3Error::with_message(&code::INVALID_TAG, reserved),
-                TagsOf::Object | TagsOf::Bucket => refuse(reserved, key),
+                TagTarget::NewBucket => S3Error::with_message(&code::INVALID_TAG, reserved),
+                TagTarget::Object | TagTarget::Bucket => reject(reserved, key),
             });
         }
-        if !can_stand_in_a_tag(value, TAG_VALUE_CHARACTERS_MAX) {
-            return Err(refuse("The TagValue you have provided is invalid", key).field("TagValue", value));
+        if !is_valid_tag_text(value, TAG_VALUE_CHARACTERS_MAX) {
+            return Err(reject("The TagValue you have provided is invalid", key).field("TagValue", value));
         }
     }
     if let Some(key) = duplicate(&tags) {
-        return Err(refuse("Cannot provide multiple Tags with the same key", key));
+        return Err(reject("Cannot provide multiple Tags with the same key", key));
     }
     tags.sort_unstable();
     Ok(tags)
@@ -225,7 +227,7 @@ fn checked(mut tags: Tags, of: TagsOf) -> S3Result<Tags> {
 
 /// Checks the length and the characters: Unicode letters and digits, spaces, and `+ - = . _ : / @` (AWS, "Object key-value tag
 /// restrictions").
-fn can_stand_in_a_tag(text: &str, characters_max: usize) -> bool {
+fn is_valid_tag_text(text: &str, characters_max: usize) -> bool {
     let is_allowed = |character: char| {
         character.is_alphanumeric()
             || (character.is_whitespace() && !character.is_control())
@@ -248,7 +250,7 @@ mod tests {
     }
 
     fn objects(tags: &[(&str, &str)]) -> S3Result<Tags> {
-        parse_tagging(&document(tags), TagsOf::Object)
+        parse_tagging(&document(tags), TagTarget::Object)
     }
 
     #[test]
@@ -256,7 +258,7 @@ mod tests {
         let owned = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         assert_eq!(objects(&[("b", "2"), ("a", " é+-=._:/@ ")]).unwrap(), [owned("a", " é+-=._:/@ "), owned("b", "2")]);
         assert_eq!(objects(&[]).unwrap(), Vec::new());
-        assert_eq!(parse_tagging(b"<Tagging/>", TagsOf::Object).unwrap(), Vec::new());
+        assert_eq!(parse_tagging(b"<Tagging/>", TagTarget::Object).unwrap(), Vec::new());
         assert_eq!(parse_tagging_header(b"b=2&a=%2B+x%3D&c").unwrap(), [owned("a", "+ x="), owned("b", "2"), owned("c", "")]);
         assert_eq!(parse_tagging_header(b"").unwrap(), Vec::new());
         for malformed in [
@@ -265,12 +267,12 @@ mod tests {
             "<TagSet/>",
             "",
         ] {
-            assert_eq!(code_of(parse_tagging(malformed.as_bytes(), TagsOf::Object)), "MalformedXML", "{malformed}");
+            assert_eq!(code_of(parse_tagging(malformed.as_bytes(), TagTarget::Object)), "MalformedXML", "{malformed}");
         }
     }
 
     #[test]
-    fn the_bounds_are_awss() {
+    fn limits_match_aws() {
         let long = |count: usize| "é".repeat(count);
         assert!(objects(&[(&long(128), &long(256))]).is_ok());
         assert_eq!(code_of(objects(&[(&long(129), "")])), "InvalidTag");
@@ -283,8 +285,8 @@ mod tests {
         let pairs: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "v")).collect();
         assert_eq!(objects(&pairs[..10]).unwrap().len(), 10);
         assert_eq!(code_of(objects(&pairs[..11])), "BadRequest");
-        assert_eq!(parse_tagging(&document(&pairs[..50]), TagsOf::Bucket).unwrap().len(), 50);
-        assert_eq!(code_of(parse_tagging(&document(&pairs), TagsOf::Bucket)), "BadRequest");
+        assert_eq!(parse_tagging(&document(&pairs[..50]), TagTarget::Bucket).unwrap().len(), 50);
+        assert_eq!(code_of(parse_tagging(&document(&pairs), TagTarget::Bucket)), "BadRequest");
         for header in ["a=1&a=2", "a=%zz", "a=%ff", "a=1,b=2", "=", "=b"] {
             assert_eq!(code_of(parse_tagging_header(header.as_bytes())), "InvalidArgument", "{header}");
         }

@@ -29,16 +29,16 @@ pub enum Unconfigured {
     /// A read returns an empty document with this root element.
     Empty(&'static str),
     /// A read of configurations with IDs returns an empty list with this root element.
-    NoneNamed(&'static str),
+    EmptyList(&'static str),
     /// A delete of a configuration with an ID fails with `NoSuchConfiguration`.
-    NotNamed,
+    NoSuchId,
     /// A write succeeds only if it sets the default.
-    Settle(Settled),
+    SetDefault(FixedSetting),
 }
 
 /// A configuration that may be set only to its default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Settled {
+pub enum FixedSetting {
     /// `PutBucketAcl`, `PutObjectAcl`: only the owner has access.
     Acl,
     /// `PutBucketAbac`: disabled.
@@ -55,7 +55,7 @@ impl Unconfigured {
     /// Whether the request is a write or a delete.
     #[must_use]
     pub fn is_change(self) -> bool {
-        matches!(self, Self::AlreadyRemoved | Self::NotNamed | Self::Settle(_))
+        matches!(self, Self::AlreadyRemoved | Self::NoSuchId | Self::SetDefault(_))
     }
 }
 
@@ -79,9 +79,9 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket, what: Unconfigured
     match what {
         Unconfigured::Absent(code) => return Err(S3Error::new(code).field("BucketName", call.bucket_name)),
         Unconfigured::AlreadyRemoved => return Ok(response::empty(StatusCode::NO_CONTENT)),
-        Unconfigured::NoneNamed(_) if call.query.has("id") => return Err(S3Error::new(&code::NO_SUCH_CONFIGURATION)),
-        Unconfigured::NotNamed => return Err(S3Error::new(&code::NO_SUCH_CONFIGURATION)),
-        Unconfigured::Settle(what) => return settle(call, bucket, what).await,
+        Unconfigured::EmptyList(_) if call.query.has("id") => return Err(S3Error::new(&code::NO_SUCH_CONFIGURATION)),
+        Unconfigured::NoSuchId => return Err(S3Error::new(&code::NO_SUCH_CONFIGURATION)),
+        Unconfigured::SetDefault(what) => return set_default(call, bucket, what).await,
         Unconfigured::Acl => {
             writer.open_root("AccessControlPolicy");
             writer.open("Owner");
@@ -109,7 +109,7 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket, what: Unconfigured
             writer.text("Payer", "BucketOwner");
             writer.close("RequestPaymentConfiguration");
         }
-        Unconfigured::NoneNamed(name) => {
+        Unconfigured::EmptyList(name) => {
             writer.open_root(name);
             writer.value("IsTruncated", false);
             writer.close(name);
@@ -119,21 +119,23 @@ pub(super) async fn run(call: &mut Call<'_>, bucket: &Bucket, what: Unconfigured
             writer.close(name);
         }
     }
-    let mut answer = response::xml(writer);
+    let mut response = response::xml(writer);
     if let Some(head) = version {
-        super::object_headers::set_version(answer.headers_mut(), head.version_id, head.versioning);
+        super::object_headers::set_version(response.headers_mut(), head.version_id, head.versioning);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Succeeds only if the request sets the configuration to its default.
-async fn settle(call: &mut Call<'_>, bucket: &Bucket, what: Settled) -> S3Result<S3Response> {
+async fn set_default(call: &mut Call<'_>, bucket: &Bucket, what: FixedSetting) -> S3Result<S3Response> {
     let (operation, feature, root_name) = match what {
-        Settled::Acl => return settle_acl(call, bucket).await,
-        Settled::Abac => ("PutBucketAbac", &feature::ABAC, "AbacStatus"),
-        Settled::Logging => ("PutBucketLogging", &feature::LOGGING, "BucketLoggingStatus"),
-        Settled::Notification => ("PutBucketNotificationConfiguration", &feature::NOTIFICATIONS, "NotificationConfiguration"),
-        Settled::RequestPayment => ("PutBucketRequestPayment", &feature::REQUESTER_PAYS, "RequestPaymentConfiguration"),
+        FixedSetting::Acl => return set_default_acl(call, bucket).await,
+        FixedSetting::Abac => ("PutBucketAbac", &feature::ABAC, "AbacStatus"),
+        FixedSetting::Logging => ("PutBucketLogging", &feature::LOGGING, "BucketLoggingStatus"),
+        FixedSetting::Notification => {
+            ("PutBucketNotificationConfiguration", &feature::NOTIFICATIONS, "NotificationConfiguration")
+        }
+        FixedSetting::RequestPayment => ("PutBucketRequestPayment", &feature::REQUESTER_PAYS, "RequestPaymentConfiguration"),
     };
     let root = reader::parse(&call.document(call.limits().xml_bytes_max).await?, root_name)?;
     let is_off = |element: &str, off: &str, on: &str| match root.child_text(element) {
@@ -141,8 +143,8 @@ async fn settle(call: &mut Call<'_>, bucket: &Bucket, what: Settled) -> S3Result
         _ => Err(reader::malformed()),
     };
     let is_default = match what {
-        Settled::Abac => is_off("Status", "Disabled", "Enabled")?,
-        Settled::RequestPayment => is_off("Payer", "BucketOwner", "Requester")?,
+        FixedSetting::Abac => is_off("Status", "Disabled", "Enabled")?,
+        FixedSetting::RequestPayment => is_off("Payer", "BucketOwner", "Requester")?,
         // An empty document turns the feature off (AWS).
         _ => root.children.is_empty(),
     };
@@ -150,7 +152,7 @@ async fn settle(call: &mut Call<'_>, bucket: &Bucket, what: Settled) -> S3Result
 }
 
 /// Accepts a canned ACL or a document that grants access only to the owner. Headers with other grants have already been rejected.
-async fn settle_acl(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+async fn set_default_acl(call: &mut Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let is_canned = call.header("x-amz-acl").is_some();
     let document = call.document(call.limits().xml_bytes_max).await?;
     match (is_canned, document.is_empty()) {

@@ -32,7 +32,7 @@ fn check_value(name: &str, value: &[u8], operation: Operation) -> S3Result<()> {
             // ACLs are disabled on every bucket, and AWS has an error for that ("Controlling ownership of objects and disabling
             // ACLs").
             "authenticated-read" | "aws-exec-read" | "bucket-owner-read" | "log-delivery-write" | "public-read"
-            | "public-read-write" => no_access_lists(operation),
+            | "public-read-write" => acls_not_supported(operation),
             other => {
                 S3Error::invalid_argument("x-amz-acl", other, "The x-amz-acl header must name a canned ACL, such as private.")
             }
@@ -54,14 +54,14 @@ fn check_value(name: &str, value: &[u8], operation: Operation) -> S3Result<()> {
     Err(error)
 }
 
-/// Returns the storage class of a write that has passed [`refuse`].
+/// Returns the storage class of a write that has passed [`reject`].
 pub(super) fn storage_class(headers: &HeaderMap) -> StorageClass {
     let named = headers.get("x-amz-storage-class").and_then(|value| value.to_str().ok());
     StorageClass::ALL.into_iter().find(|class| Some(class.name()) == named).unwrap_or_default()
 }
 
 /// Returns the error for a request that grants access to anyone but the owner.
-pub(super) fn no_access_lists(operation: Operation) -> S3Error {
+pub(super) fn acls_not_supported(operation: Operation) -> S3Error {
     S3Error::new(match operation {
         Operation::CreateBucket => &code::INVALID_BUCKET_ACL_WITH_OBJECT_OWNERSHIP,
         _ => &code::ACCESS_CONTROL_LIST_NOT_SUPPORTED,
@@ -69,7 +69,7 @@ pub(super) fn no_access_lists(operation: Operation) -> S3Error {
 }
 
 /// Rejects a request with an unsupported header or header value.
-pub(super) fn refuse(headers: &HeaderMap, operation: Operation) -> S3Result<()> {
+pub(super) fn reject(headers: &HeaderMap, operation: Operation) -> S3Result<()> {
     for (name, value) in headers {
         let name = name.as_str();
         if !name.starts_with("x-amz-") {
@@ -79,7 +79,7 @@ pub(super) fn refuse(headers: &HeaderMap, operation: Operation) -> S3Result<()> 
             return Err(if headers.contains_key("x-amz-acl") {
                 S3Error::invalid_request("Specifying both Canned ACLs and Header Grants is not allowed")
             } else {
-                no_access_lists(operation)
+                acls_not_supported(operation)
             });
         }
         if let Some((_, feature)) = UNSUPPORTED_HEADERS.iter().find(|(prefix, _)| name.starts_with(prefix)) {

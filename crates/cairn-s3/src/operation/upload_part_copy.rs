@@ -37,7 +37,7 @@ pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response
             call.store().copy_part(request).await
         };
         match outcome.await {
-            Ok(part) => return Ok(answer(&head, &part, upload.checksum.is_some())),
+            Ok(part) => return Ok(build_response(&head, &part, upload.checksum.is_some())),
             Err(StoreError::SourceChanged) if attempt < ATTEMPTS => attempt += 1,
             Err(error) => return Err(error.into()),
         }
@@ -85,12 +85,12 @@ async fn digests(
     source.digest(call, head, range, algorithm).await
 }
 
-fn answer(head: &ObjectHead, part: &Part, tells_checksum: bool) -> S3Response {
+fn build_response(head: &ObjectHead, part: &Part, reports_checksum: bool) -> S3Response {
     let mut writer = XmlWriter::new(320);
     writer.open_root("CopyPartResult");
     writer.bytes("LastModified", &date::iso8601_whole_seconds(part.last_modified_ms));
     writer.etag("ETag", part.etag);
-    if let Some(checksum) = part.checksum.as_ref().filter(|_| tells_checksum) {
+    if let Some(checksum) = part.checksum.as_ref().filter(|_| reports_checksum) {
         writer.text(headers::element_name(checksum.algorithm()), &to_text(checksum));
     }
     writer.close("CopyPartResult");

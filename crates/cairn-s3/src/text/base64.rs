@@ -35,12 +35,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn comes_back(bytes: Vec<u8>) {
+        fn round_trips(bytes: Vec<u8>) {
             prop_assert_eq!(decode(encode(&bytes).as_bytes()), Some(bytes));
         }
 
         #[test]
-        fn one_text_for_each_value(text: Vec<u8>) {
+        fn encoding_is_unique(text: Vec<u8>) {
             if let Some(bytes) = decode(&text) {
                 prop_assert_eq!(encode(&bytes).into_bytes(), text);
             }

@@ -1,12 +1,13 @@
-//! Dates as S3 writes them: RFC 9110 (`Last-Modified`), ISO 8601 with milliseconds (XML), and the compact ISO 8601 of SigV4.
+//! S3's date formats: RFC 9110 (`Last-Modified`), ISO 8601 with milliseconds (XML) and compact ISO 8601 (Signature Version 4).
 //!
-//! `jiff` does the calendar arithmetic. The fixed-width formats are written into arrays here, because a listing formats a thousand
-//! dates and must not allocate for each.
+//! `jiff` does the calendar arithmetic. The fixed-width formats are written into arrays here, because a listing formats a
+//! thousand dates and must not allocate for each.
 
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
 
-/// The Unix epoch. This module uses civil times in UTC, because `jiff::Timestamp` ends before 9999-12-31, a common retention date.
+/// The Unix epoch. This module uses civil times in UTC, because `jiff::Timestamp` ends before 9999-12-31, a common retention
+/// date.
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 /// 9999-12-31T23:59:59Z, the last second that these formats can express.
 const SECONDS_MAX: u64 = 253_402_300_799;
@@ -17,10 +18,10 @@ fn to_civil(seconds: u64) -> DateTime {
 }
 
 /// Writes `value` into `out[at..at + digits]` as a zero-padded decimal number.
-fn put(out: &mut [u8], at: usize, digits: usize, value: impl Into<i16>) {
+fn write_digits(out: &mut [u8], at: usize, digits: usize, value: impl Into<i16>) {
     let mut value = value.into().unsigned_abs();
-    for place in (at..at + digits).rev() {
-        if let Some(byte) = out.get_mut(place) {
+    for index in (at..at + digits).rev() {
+        if let Some(byte) = out.get_mut(index) {
             *byte = b'0' + (value % 10) as u8;
         }
         value /= 10;
@@ -36,12 +37,12 @@ pub fn http(seconds: u64) -> [u8; 29] {
     let civil = to_civil(seconds);
     let mut out = *b"Sun, 00 Jan 0000 00:00:00 GMT";
     out[..3].copy_from_slice(WEEKDAYS[civil.weekday() as usize % 7]);
-    put(&mut out, 5, 2, civil.day());
+    write_digits(&mut out, 5, 2, civil.day());
     out[8..11].copy_from_slice(MONTHS[usize::from(civil.month().unsigned_abs()) - 1]);
-    put(&mut out, 12, 4, civil.year());
-    put(&mut out, 17, 2, civil.hour());
-    put(&mut out, 20, 2, civil.minute());
-    put(&mut out, 23, 2, civil.second());
+    write_digits(&mut out, 12, 4, civil.year());
+    write_digits(&mut out, 17, 2, civil.hour());
+    write_digits(&mut out, 20, 2, civil.minute());
+    write_digits(&mut out, 23, 2, civil.second());
     out
 }
 
@@ -50,13 +51,13 @@ pub fn http(seconds: u64) -> [u8; 29] {
 pub fn iso8601(milliseconds: u64) -> [u8; 24] {
     let civil = to_civil(milliseconds / 1000);
     let mut out = *b"0000-00-00T00:00:00.000Z";
-    put(&mut out, 0, 4, civil.year());
-    put(&mut out, 5, 2, civil.month());
-    put(&mut out, 8, 2, civil.day());
-    put(&mut out, 11, 2, civil.hour());
-    put(&mut out, 14, 2, civil.minute());
-    put(&mut out, 17, 2, civil.second());
-    put(&mut out, 20, 3, (milliseconds % 1000) as i16);
+    write_digits(&mut out, 0, 4, civil.year());
+    write_digits(&mut out, 5, 2, civil.month());
+    write_digits(&mut out, 8, 2, civil.day());
+    write_digits(&mut out, 11, 2, civil.hour());
+    write_digits(&mut out, 14, 2, civil.minute());
+    write_digits(&mut out, 17, 2, civil.second());
+    write_digits(&mut out, 20, 3, (milliseconds % 1000) as i16);
     out
 }
 
@@ -72,12 +73,12 @@ pub fn iso8601_whole_seconds(milliseconds: u64) -> [u8; 24] {
 pub fn compact(seconds: u64) -> [u8; 16] {
     let civil = to_civil(seconds);
     let mut out = *b"00000000T000000Z";
-    put(&mut out, 0, 4, civil.year());
-    put(&mut out, 4, 2, civil.month());
-    put(&mut out, 6, 2, civil.day());
-    put(&mut out, 9, 2, civil.hour());
-    put(&mut out, 11, 2, civil.minute());
-    put(&mut out, 13, 2, civil.second());
+    write_digits(&mut out, 0, 4, civil.year());
+    write_digits(&mut out, 4, 2, civil.month());
+    write_digits(&mut out, 6, 2, civil.day());
+    write_digits(&mut out, 9, 2, civil.hour());
+    write_digits(&mut out, 11, 2, civil.minute());
+    write_digits(&mut out, 13, 2, civil.second());
     out
 }
 
@@ -150,7 +151,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn writes_the_standards_examples() {
+    fn formats_and_parses_known_dates() {
         assert_eq!(&http(784_111_777), b"Sun, 06 Nov 1994 08:49:37 GMT");
         assert_eq!(&iso8601(1_369_353_600_007), b"2013-05-24T00:00:00.007Z");
         assert_eq!(&iso8601_whole_seconds(1_369_353_600_999), b"2013-05-24T00:00:00.000Z");
@@ -198,7 +199,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn comes_back(seconds in 0..253_402_300_799_u64) {
+        fn round_trips(seconds in 0..253_402_300_799_u64) {
             prop_assert_eq!(parse_iso8601(std::str::from_utf8(&iso8601(seconds * 1000)).unwrap()), Some(seconds * 1000));
             prop_assert_eq!(parse_compact(&compact(seconds)), Some(seconds));
             prop_assert_eq!(parse_http(std::str::from_utf8(&http(seconds)).unwrap()), Some(seconds));

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_header_can_show_is_shown_as_it_is() {
+    fn only_unprintable_values_are_encoded() {
         let shown = |value: &str| String::from_utf8(show(&Bytes::copy_from_slice(value.as_bytes())).to_vec()).unwrap();
         // The expected encoded words were observed from AWS.
         for (value, expected) in [

@@ -64,7 +64,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn comes_back(text: String, keep_slash: bool) {
+        fn round_trips(text: String, keep_slash: bool) {
             let encoded = encode(&text, keep_slash);
             prop_assert!(encoded.is_ascii());
             prop_assert_eq!(&decode_path(&encoded).unwrap(), &text);

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_small_document_is_refused() {
+    fn malformed_or_oversized_document_is_rejected() {
         let deep = format!("{}{}", "<A>".repeat(DEPTH_MAX + 1), "</A>".repeat(DEPTH_MAX + 1));
         let attributes = (0..=ATTRIBUTES_MAX).fold(String::from("<A"), |text, number| format!("{text} a{number}='1'")) + "/>";
         let many = format!("<A>{}</A>", "<B/>".repeat(ELEMENTS_MAX));
@@ -219,7 +219,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_written_is_read(key in "[^\u{0}-\u{8}\u{b}\u{c}\u{e}-\u{1f}\u{fffe}\u{ffff}]{1,50}") {
+        fn written_text_round_trips(key in "[^\u{0}-\u{8}\u{b}\u{c}\u{e}-\u{1f}\u{fffe}\u{ffff}]{1,50}") {
             let mut writer = super::super::writer::XmlWriter::new(0);
             writer.open_root("A");
             writer.text("Key", &key);

@@ -27,8 +27,8 @@ mod listings;
 mod multipart;
 #[path = "../suite/objects.rs"]
 mod objects;
-#[path = "../suite/observing.rs"]
-mod observing;
+#[path = "../suite/observability.rs"]
+mod observability;
 #[path = "../suite/tagging.rs"]
 mod tagging;
 #[path = "../suite/unconfigured.rs"]
@@ -71,8 +71,8 @@ async fn requests_share_a_connection_and_a_slow_one_stops_none() {
     let texts = futures::future::join_all(many).await;
     assert_eq!(texts, (0..50).map(|number| format!("k{number}")).collect::<Vec<_>>());
     // The stalled upload gets an error, and the connection stays usable.
-    let answer = read_answer(slow).await.unwrap();
-    assert_eq!((answer.status, answer.code()), (400, "RequestTimeout".to_owned()));
+    let response = read_answer(slow).await.unwrap();
+    assert_eq!((response.status, response.code()), (400, "RequestTimeout".to_owned()));
     assert_eq!(connection.send(&signed(&fixture, &object("GET", "slow"))).await.unwrap().status, 404);
     // The same holds for the stalled download.
     let mut body = unread.into_body();
@@ -92,44 +92,44 @@ async fn requests_share_a_connection_and_a_slow_one_stops_none() {
 }
 
 #[tokio::test]
-async fn the_client_is_told_to_go_on_only_when_it_may() {
+async fn continue_is_sent_only_after_authorization() {
     let fixture = Fixture::start().await;
     fixture.add_key("READER", Vec::new());
     let mut connection = open(&fixture).await;
     let put = object("PUT", "k").body("hello").header("expect", "100-continue");
     let (head, body) = request(&signed(&fixture, &put)).unwrap();
-    let (mut answering, mut sending) = connection.begin(head, true).await.unwrap();
-    let told = std::future::poll_fn(|context| answering.poll_informational(context));
-    let told = tokio::time::timeout(SOON, told).await.unwrap().unwrap().unwrap();
-    assert_eq!(told.status(), 100);
+    let (mut pending, mut sending) = connection.begin(head, true).await.unwrap();
+    let reported = std::future::poll_fn(|context| pending.poll_informational(context));
+    let reported = tokio::time::timeout(SOON, reported).await.unwrap().unwrap().unwrap();
+    assert_eq!(reported.status(), 100);
     send_all(&mut sending, body).await.unwrap();
-    assert_eq!(read_answer(answering).await.unwrap().status, 200);
+    assert_eq!(read_answer(pending).await.unwrap().status, 200);
 
     for client in [fixture.client.with_key("NOBODY", "x"), fixture.client_of("READER")] {
         let (head, _) = request(&client.signed(&put)).unwrap();
-        let (mut answering, _sending) = connection.begin(head, true).await.unwrap();
-        let mut is_told = false;
-        let answer = std::future::poll_fn(|context| {
-            is_told |= matches!(answering.poll_informational(context), std::task::Poll::Ready(Some(Ok(_))));
-            std::pin::Pin::new(&mut answering).poll(context)
+        let (mut pending, _sending) = connection.begin(head, true).await.unwrap();
+        let mut is_continued = false;
+        let response = std::future::poll_fn(|context| {
+            is_continued |= matches!(pending.poll_informational(context), std::task::Poll::Ready(Some(Ok(_))));
+            std::pin::Pin::new(&mut pending).poll(context)
         });
-        let answer = tokio::time::timeout(SOON, answer).await.unwrap().unwrap();
-        assert_eq!((answer.status().as_u16(), is_told), (403, false));
+        let response = tokio::time::timeout(SOON, response).await.unwrap().unwrap();
+        assert_eq!((response.status().as_u16(), is_continued), (403, false));
     }
 }
 
 #[tokio::test]
-async fn a_refused_body_is_not_read_for_ever_and_costs_no_connection() {
+async fn rejected_body_is_reset_and_the_connection_survives() {
     let fixture = Fixture::start().await;
     let mut connection = open(&fixture).await;
     let refused =
         fixture.client.with_key("NOBODY", "x").signed(&object("PUT", "k").body(vec![0; 1 << 20]).mode(BodyMode::Unsigned));
     let (head, body) = request(&refused).unwrap();
     for _ in 0..20 {
-        let (answering, mut sending) = connection.begin(head.clone(), true).await.unwrap();
+        let (pending, mut sending) = connection.begin(head.clone(), true).await.unwrap();
         sending.send_data(body.slice(..1000), false).unwrap();
         // The response arrives without the body being sent. A simultaneous reset could make the client lose it (curl 7.88).
-        assert_eq!(read_answer(answering).await.unwrap().code(), "InvalidAccessKeyId");
+        assert_eq!(read_answer(pending).await.unwrap().code(), "InvalidAccessKeyId");
         let reset = std::future::poll_fn(|context| sending.poll_reset(context));
         assert!(tokio::time::timeout(Duration::from_millis(50), reset).await.is_err());
         // A client that keeps sending eventually gets a reset with `NO_ERROR`.
@@ -143,24 +143,24 @@ async fn a_refused_body_is_not_read_for_ever_and_costs_no_connection() {
 }
 
 #[tokio::test]
-async fn a_document_has_to_say_its_length_unless_it_is_empty() {
+async fn non_empty_xml_body_requires_content_length() {
     let fixture = Fixture::start().await;
     let mut connection = open(&fixture).await;
     for (document, status) in [("<CreateBucketConfiguration/>", 411), ("", 200)] {
         let (mut head, body) = request(&signed(&fixture, &S3Request::new("PUT", "/another").body(document))).unwrap();
         head.headers_mut().remove("content-length");
-        let (answering, mut sending) = connection.begin(head, true).await.unwrap();
+        let (pending, mut sending) = connection.begin(head, true).await.unwrap();
         sending.send_data(body, true).unwrap();
-        assert_eq!(read_answer(answering).await.unwrap().status, status);
+        assert_eq!(read_answer(pending).await.unwrap().status, status);
     }
 }
 
 #[tokio::test]
-async fn heads_are_bounded() {
+async fn request_headers_are_limited() {
     let fixture = Fixture::start().await;
     let status = |bytes: Vec<u8>| {
         let address = fixture.client.address;
-        async move { Connection::open(address).await.unwrap().send(&bytes).await.map(|answer| answer.status) }
+        async move { Connection::open(address).await.unwrap().send(&bytes).await.map(|response| response.status) }
     };
     let many: String = (0..600).fold(String::new(), |text, number| format!("{text}x-{number}: 1\r\n"));
     assert_eq!(status(format!("GET / HTTP/1.1\r\nhost: a\r\n{many}\r\n").into_bytes()).await.unwrap(), 431);
@@ -170,19 +170,19 @@ async fn heads_are_bounded() {
     let mut connection = open(&fixture).await;
     let (mut head, _) = request(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     head.headers_mut().insert("host", "b".parse().unwrap());
-    let (answering, _) = connection.begin(head, false).await.unwrap();
-    assert_eq!(read_answer(answering).await.unwrap().status, 400);
+    let (pending, _) = connection.begin(head, false).await.unwrap();
+    assert_eq!(read_answer(pending).await.unwrap().status, 400);
     // `Content-Length` does not match the body.
     let (head, _) = request(&signed(&fixture, &object("PUT", "k").body("hello"))).unwrap();
-    let (answering, mut sending) = connection.begin(head, true).await.unwrap();
+    let (pending, mut sending) = connection.begin(head, true).await.unwrap();
     sending.send_data("hello, and more".into(), true).unwrap();
-    let outcome = read_answer(answering).await;
-    assert!(outcome.as_ref().map_or(true, |answer| answer.status == 400), "{outcome:?}");
+    let outcome = read_answer(pending).await;
+    assert!(outcome.as_ref().map_or(true, |response| response.status == 400), "{outcome:?}");
     assert_eq!(fixture.get("k").await.status, 404);
 }
 
 #[tokio::test]
-async fn too_many_requests_are_told_to_slow_down_and_the_connection_goes_on() {
+async fn excess_requests_get_slow_down_and_the_connection_survives() {
     let limits = Limits {
         requests_max: 1,
         requests_waiting_max: 1,
@@ -203,8 +203,8 @@ async fn too_many_requests_are_told_to_slow_down_and_the_connection_goes_on() {
         let (mut connection, get) = (connection.clone(), get.clone());
         async move { connection.send(&get).await.unwrap() }
     });
-    for answer in futures::future::join_all(many).await {
-        assert_eq!((answer.status, answer.code(), answer.header("retry-after")), (503, "SlowDown".into(), Some("1")));
+    for response in futures::future::join_all(many).await {
+        assert_eq!((response.status, response.code(), response.header("retry-after")), (503, "SlowDown".into(), Some("1")));
     }
     send_all(&mut sending, body).await.unwrap();
     assert_eq!(read_answer(slow).await.unwrap().status, 200);
@@ -212,14 +212,14 @@ async fn too_many_requests_are_told_to_slow_down_and_the_connection_goes_on() {
 }
 
 #[tokio::test]
-async fn streams_are_bounded_and_the_bound_is_told() {
+async fn stream_limit_is_advertised() {
     let http2 = Http2Limits { streams_max: 3, ..Http2Limits::default() };
     let fixture = Fixture::with(Config { limits: Limits { http2, ..small_limits() }, ..Config::default() }).await;
     let (sender, driving) = connect(&fixture).await;
     let mut sender = sender.ready().await.unwrap();
     let (head, _) = request(&signed(&fixture, &object("GET", "k"))).unwrap();
-    let (answering, _) = sender.send_request(head, true).unwrap();
-    answering.await.unwrap();
+    let (pending, _) = sender.send_request(head, true).unwrap();
+    pending.await.unwrap();
     assert_eq!(sender.current_max_send_streams(), 3);
     drop(sender);
     driving.abort();
@@ -233,14 +233,14 @@ async fn connect(fixture: &Fixture) -> (h2::client::SendRequest<bytes::Bytes>, J
 }
 
 /// Whether the server ended the connection for abuse. Its `GOAWAY` is lost if the client was still writing.
-async fn is_calmed(driving: JoinHandle<Result<(), h2::Error>>) -> bool {
+async fn is_closed_for_abuse(driving: JoinHandle<Result<(), h2::Error>>) -> bool {
     let end = tokio::time::timeout(SOON, driving).await.unwrap().unwrap();
     end.is_err_and(|error| error.reason().is_none_or(|reason| reason == h2::Reason::ENHANCE_YOUR_CALM))
 }
 
 /// "Rapid reset" (CVE-2023-44487): each stream is reset right after its headers, before the request starts.
 #[tokio::test]
-async fn who_takes_back_many_requests_at_once_loses_the_connection_and_others_do_not_notice() {
+async fn rapid_reset_closes_only_the_offending_connection() {
     let fixture = Fixture::start().await;
     let mut other = open(&fixture).await;
     let (sender, driving) = connect(&fixture).await;
@@ -253,14 +253,14 @@ async fn who_takes_back_many_requests_at_once_loses_the_connection_and_others_do
         sent += 1;
         tokio::task::yield_now().await;
     }
-    assert!(is_calmed(driving).await && sent < 100_000, "{sent}");
+    assert!(is_closed_for_abuse(driving).await && sent < 100_000, "{sent}");
     assert_eq!(fixture.service.running(), 0, "reset requests are dropped");
     assert_eq!(other.send(&signed(&fixture, &object("GET", "k"))).await.unwrap().status, 404);
 }
 
 /// The same for requests that have started, which `h2` does not count.
 #[tokio::test]
-async fn who_takes_back_many_requests_that_run_loses_the_connection() {
+async fn resetting_many_running_requests_closes_the_connection() {
     let http2 = Http2Limits { resets_max: 20, ..Http2Limits::default() };
     let fixture = Fixture::with(Config { limits: Limits { http2, ..small_limits() }, ..Config::default() }).await;
     let (sender, driving) = connect(&fixture).await;
@@ -279,7 +279,7 @@ async fn who_takes_back_many_requests_that_run_loses_the_connection() {
         taken_back += 1;
     }
     assert!((20..2000).contains(&taken_back), "{taken_back}");
-    assert!(is_calmed(driving).await);
+    assert!(is_closed_for_abuse(driving).await);
 }
 
 /// A connection that writes raw frames, including those that no real client sends.
@@ -336,7 +336,7 @@ impl Frames {
 
 /// "CONTINUATION flood" (CVE-2024-27316): a header block that never ends.
 #[tokio::test]
-async fn a_head_in_endless_pieces_ends_the_connection() {
+async fn continuation_flood_closes_the_connection() {
     const HEADERS: u8 = 1;
     const CONTINUATION: u8 = 9;
     let fixture = Fixture::start().await;
@@ -352,7 +352,7 @@ async fn a_head_in_endless_pieces_ends_the_connection() {
 
 /// Clients keep sending until they see the rejection. That data is never an error, and it is returned to the connection window.
 #[tokio::test]
-async fn bodies_that_come_after_their_refusal_cost_no_connection() {
+async fn data_after_a_rejection_does_not_close_the_connection() {
     const DATA: u8 = 0;
     const HEADERS: u8 = 1;
     const RST_STREAM: u8 = 3;
@@ -402,7 +402,7 @@ async fn bodies_that_come_after_their_refusal_cost_no_connection() {
 
 /// A client may open large windows and read nothing. The data buffered for all its streams together is bounded.
 #[tokio::test]
-async fn answers_that_nobody_reads_are_not_piled_up() {
+async fn unread_response_data_is_bounded() {
     let limits = Limits { body_idle_timeout: SOON * 100, ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
     fixture.put("k", vec![7; 200_000]).await;
@@ -413,21 +413,21 @@ async fn answers_that_nobody_reads_are_not_piled_up() {
     let (mut sender, connection) = builder.handshake::<_, bytes::Bytes>(stream).await.unwrap();
     let mut connection = std::pin::pin!(connection);
     let (first, _) = sender.send_request(head.clone(), true).unwrap();
-    let answers: Vec<_> = (1..120).map(|_| sender.send_request(head.clone(), true).unwrap()).collect();
+    let responses: Vec<_> = (1..120).map(|_| sender.send_request(head.clone(), true).unwrap()).collect();
     tokio::select! {
         ended = connection.as_mut() => panic!("{ended:?}"),
-        answer = first => assert_eq!(answer.unwrap().status(), 200),
+        response = first => assert_eq!(response.unwrap().status(), 200),
     }
     // The client now stops reading. 24 MB exceeds the kernel's buffers, so some requests keep running.
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert!(fixture.service.running() > 0);
     // Once the client reads again, everything arrives.
-    let read = futures::future::join_all(answers.into_iter().map(|(answering, _)| read_answer(answering)));
-    let answers = tokio::select! {
+    let read = futures::future::join_all(responses.into_iter().map(|(pending, _)| read_answer(pending)));
+    let responses = tokio::select! {
         ended = connection => panic!("{ended:?}"),
-        answers = tokio::time::timeout(SOON, read) => answers.unwrap(),
+        responses = tokio::time::timeout(SOON, read) => responses.unwrap(),
     };
-    assert!(answers.into_iter().all(|answer| answer.unwrap().body.len() == 200_000));
+    assert!(responses.into_iter().all(|response| response.unwrap().body.len() == 200_000));
 }
 
 /// Connects a client with this stream window.
@@ -442,19 +442,23 @@ async fn connect_with_window(fixture: &Fixture, bytes: u32) -> h2::client::SendR
 
 /// Errors need no credentials, so a client that reads none could cause any number of them.
 #[tokio::test]
-async fn answers_that_are_made_and_not_taken_keep_no_places() {
+async fn unread_buffered_responses_hold_no_permits() {
     let limits = Limits { requests_max: 4, request_wait_max: SOON / 3, body_idle_timeout: SOON * 100, ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
     let mut sender = connect_with_window(&fixture, 0).await;
     // Each error echoes its path, so together they exceed the connection's budget.
     let (head, _) = request(format!("GET /{} HTTP/1.1\r\nhost: a\r\n\r\n", "/".repeat(8000)).as_bytes()).unwrap();
-    let mut untaken = Vec::new();
+    let mut unread_response = Vec::new();
     for _ in 0..100 {
         sender = sender.ready().await.unwrap();
-        let (answering, _) = sender.send_request(head.clone(), true).unwrap();
-        let answer = answering.await;
-        assert!(answer.as_ref().map_or_else(|error| error.is_reset() && untaken.len() > 50, |answer| answer.status() == 400));
-        untaken.push(answer);
+        let (pending, _) = sender.send_request(head.clone(), true).unwrap();
+        let response = pending.await;
+        assert!(
+            response
+                .as_ref()
+                .map_or_else(|error| error.is_reset() && unread_response.len() > 50, |response| response.status() == 400)
+        );
+        unread_response.push(response);
     }
     let free = async {
         while fixture.service.running() > 0 {
@@ -466,19 +470,19 @@ async fn answers_that_are_made_and_not_taken_keep_no_places() {
 }
 
 /// Whether the window opens to this size before the timeout.
-async fn may_send(sending: &mut h2::SendStream<bytes::Bytes>, bytes: usize, patience: Duration) -> bool {
+async fn may_send(sending: &mut h2::SendStream<bytes::Bytes>, bytes: usize, slow_client: Duration) -> bool {
     sending.reserve_capacity(bytes);
     let opened = async {
         while sending.capacity() < bytes {
             std::future::poll_fn(|context| sending.poll_capacity(context)).await.unwrap().unwrap();
         }
     };
-    tokio::time::timeout(patience, opened).await.is_ok()
+    tokio::time::timeout(slow_client, opened).await.is_ok()
 }
 
 /// The default window limits an upload to 256 KiB per round trip.
 #[tokio::test]
-async fn a_large_body_may_come_as_fast_as_the_line_allows() {
+async fn large_upload_gets_wide_windows() {
     let mut limits = Limits::default();
     // Enough for one connection.
     limits.http2.wide_windows_bytes_max = 8 << 20;
@@ -486,20 +490,20 @@ async fn a_large_body_may_come_as_fast_as_the_line_allows() {
     // `h2` reopens the window only after a third of it was read, so only 5.3 of 8 MiB are certain to be open for the next body.
     let put = request(&signed(&fixture, &object("PUT", "k").body(vec![1; 5 << 20]))).unwrap();
     // Uploads a body, and returns whether the window allowed all of it at once.
-    let store = async |sender: &mut h2::client::SendRequest<bytes::Bytes>, patience| {
+    let store = async |sender: &mut h2::client::SendRequest<bytes::Bytes>, slow_client| {
         let (head, body) = put.clone();
         *sender = sender.clone().ready().await.unwrap();
-        let (answering, mut sending) = sender.send_request(head, false).unwrap();
-        let is_wide = may_send(&mut sending, body.len(), patience).await;
+        let (pending, mut sending) = sender.send_request(head, false).unwrap();
+        let is_wide = may_send(&mut sending, body.len(), slow_client).await;
         sending.send_data(body, true).unwrap();
-        assert_eq!(answering.await.unwrap().status(), 200);
+        assert_eq!(pending.await.unwrap().status(), 200);
         is_wide
     };
     // An unauthenticated client gets no enlarged window.
-    let mut stranger = connect_with_window(&fixture, 1 << 20).await.ready().await.unwrap();
+    let mut unauthenticated = connect_with_window(&fixture, 1 << 20).await.ready().await.unwrap();
     let (head, _) = request(b"PUT /bucket/k HTTP/1.1\r\nhost: a\r\ncontent-length: 6291456\r\n\r\n").unwrap();
-    let (answering, _sending) = stranger.send_request(head, false).unwrap();
-    assert_eq!(answering.await.unwrap().status(), 403);
+    let (pending, _sending) = unauthenticated.send_request(head, false).unwrap();
+    assert_eq!(pending.await.unwrap().status(), 403);
 
     let mut first = connect_with_window(&fixture, 1 << 20).await;
     for _ in 0..3 {
@@ -513,23 +517,23 @@ async fn a_large_body_may_come_as_fast_as_the_line_allows() {
 }
 
 #[tokio::test]
-async fn a_form_gets_wide_windows_only_when_its_fields_have_allowed_it() {
+async fn form_gets_wide_windows_only_after_authorization() {
     let fixture = Fixture::with(Config::default()).await;
     let mut sender = connect_with_window(&fixture, 1 << 20).await.ready().await.unwrap();
     let form = fixture.signed("k", "").file(vec![1; 6 << 20]).body();
     let post = S3Request::new("POST", "/bucket").header("content-type", "multipart/form-data; boundary=bOuNdArY").body(form);
     let (head, mut body) = request(&fixture.client.anonymous(&post)).unwrap();
-    let (answering, mut sending) = sender.send_request(head, false).unwrap();
-    for (bytes, patience, is_wide) in [(10, Duration::from_millis(500), false), (10_000, SOON, true)] {
+    let (pending, mut sending) = sender.send_request(head, false).unwrap();
+    for (bytes, slow_client, is_wide) in [(10, Duration::from_millis(500), false), (10_000, SOON, true)] {
         sending.send_data(body.split_to(bytes), false).unwrap();
-        assert_eq!(may_send(&mut sending, body.len(), patience).await, is_wide);
+        assert_eq!(may_send(&mut sending, body.len(), slow_client).await, is_wide);
     }
     sending.send_data(body, true).unwrap();
-    assert_eq!(answering.await.unwrap().status(), 204);
+    assert_eq!(pending.await.unwrap().status(), 204);
 }
 
 #[tokio::test]
-async fn a_connection_serves_so_many_requests_without_a_key_and_loses_none() {
+async fn unauthenticated_request_limit_sends_goaway_and_loses_no_request() {
     let http2 = Http2Limits { suspect_requests_max: 20, ..Http2Limits::default() };
     let fixture = Fixture::with(Config { limits: Limits { http2, ..Limits::default() }, ..Config::default() }).await;
     let mut connection = open(&fixture).await;
@@ -540,8 +544,8 @@ async fn a_connection_serves_so_many_requests_without_a_key_and_loses_none() {
     }
     let (head, _) = request(&fixture.client.anonymous(&object("GET", "none"))).unwrap();
     let mut count = 0;
-    while let Ok((answering, _)) = connection.begin(head.clone(), false).await {
-        assert_eq!(read_answer(answering).await.unwrap().status, 403);
+    while let Ok((pending, _)) = connection.begin(head.clone(), false).await {
+        assert_eq!(read_answer(pending).await.unwrap().status, 403);
         count += 1;
         assert!(count <= 20);
     }
@@ -561,15 +565,15 @@ async fn a_connection_serves_so_many_requests_without_a_key_and_loses_none() {
 
 /// Data queued for a stream is released when the stream is reset.
 #[tokio::test]
-async fn answers_that_are_taken_back_keep_no_others_from_being_sent() {
+async fn reset_streams_release_their_send_budget() {
     let fixture = Fixture::start().await;
     fixture.put("large", vec![7; 1 << 20]).await;
     let mut connection = open(&fixture).await;
     let get = signed(&fixture, &object("GET", "large"));
     let (head, _) = request(&get).unwrap();
     for _ in 0..50 {
-        let (answering, _) = connection.begin(head.clone(), false).await.unwrap();
-        let mut body = answering.await.unwrap().into_body();
+        let (pending, _) = connection.begin(head.clone(), false).await.unwrap();
+        let mut body = pending.await.unwrap().into_body();
         assert!(next_piece(&mut body).await.unwrap().is_some());
         // Dropping the response resets the stream.
     }
@@ -578,7 +582,7 @@ async fn answers_that_are_taken_back_keep_no_others_from_being_sent() {
 }
 
 #[tokio::test]
-async fn silence_ends_in_a_close() {
+async fn silent_connections_are_closed() {
     let limits = Limits { idle_timeout: Duration::from_millis(300), ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
     // The cases are: no bytes, half a preface, no request, and incomplete headers.
@@ -617,7 +621,7 @@ fn literal(name: &str, value: &str) -> Vec<u8> {
 
 /// A slow reader that keeps sending window updates gets its whole response, even during shutdown.
 #[tokio::test]
-async fn an_answer_that_is_still_being_read_at_a_stop_is_not_cut_off() {
+async fn shutdown_does_not_truncate_a_response() {
     const DATA: u8 = 0;
     const HEADERS: u8 = 1;
     const PING: u8 = 6;
@@ -677,18 +681,18 @@ async fn an_answer_that_is_still_being_read_at_a_stop_is_not_cut_off() {
 }
 
 #[tokio::test]
-async fn stopping_lets_requests_end() {
+async fn shutdown_lets_requests_finish() {
     let fixture = Fixture::start().await;
     let mut connection = open(&fixture).await;
     let (head, body) = request(&signed(&fixture, &object("PUT", "k").body("hello"))).unwrap();
-    let (answering, mut sending) = connection.begin(head.clone(), true).await.unwrap();
+    let (pending, mut sending) = connection.begin(head.clone(), true).await.unwrap();
     while fixture.service.running() == 0 {
         tokio::task::yield_now().await;
     }
     fixture.stop.send(true).unwrap();
     send_all(&mut sending, body).await.unwrap();
-    let (head_of_answer, _) = answering.await.unwrap().into_parts();
-    assert_eq!(head_of(&http::Response::from_parts(head_of_answer, ())).status, 200);
+    let (response_head, _) = pending.await.unwrap().into_parts();
+    assert_eq!(head_of(&http::Response::from_parts(response_head, ())).status, 200);
     drop((connection, sending));
     tokio::time::timeout(SOON, fixture.server).await.unwrap().unwrap();
     assert!(TcpStream::connect(fixture.client.address).await.is_err());

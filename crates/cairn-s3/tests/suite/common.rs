@@ -127,8 +127,8 @@ impl Fixture {
 
     /// Sends a signed request and returns the status and error code.
     pub async fn outcome(&self, request: &S3Request) -> (u16, String) {
-        let answer = self.send(request).await;
-        (answer.status, answer.code())
+        let response = self.send(request).await;
+        (response.status, response.code())
     }
 
     /// Sends a request without its last `count` bytes, and disconnects.
@@ -140,7 +140,7 @@ impl Fixture {
         let (mut sender, connection) = h2::client::handshake(stream).await.unwrap();
         let connection = tokio::spawn(connection);
         let (head, body) = http2::request(bytes).unwrap();
-        let (_answering, mut sending) = sender.send_request(head, false).unwrap();
+        let (_pending, mut sending) = sender.send_request(head, false).unwrap();
         sending.send_data(body.slice(..body.len() - count), false).unwrap();
         while self.service.running() == 0 {
             tokio::task::yield_now().await;
@@ -150,9 +150,9 @@ impl Fixture {
 
     /// Writes an object.
     pub async fn put(&self, key: &str, body: impl Into<Vec<u8>>) -> Answer {
-        let answer = self.send(&S3Request::new("PUT", path("bucket", key)).body(body)).await;
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        answer
+        let response = self.send(&S3Request::new("PUT", path("bucket", key)).body(body)).await;
+        assert_eq!(response.status, 200, "{}", response.text());
+        response
     }
 
     /// Reads an object.

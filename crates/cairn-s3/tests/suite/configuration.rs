@@ -25,13 +25,13 @@ fn owned_by(rule: &str) -> S3Request {
     controls("PUT").body(format!("<OwnershipControls>{rule}</OwnershipControls>"))
 }
 
-fn blocked(answer: &Answer) -> Vec<&'static str> {
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    BLOCKS.into_iter().filter(|name| answer.element(name).as_deref() == Some("true")).collect()
+fn blocked(response: &Answer) -> Vec<&'static str> {
+    assert_eq!(response.status, 200, "{}", response.text());
+    BLOCKS.into_iter().filter(|name| response.element(name).as_deref() == Some("true")).collect()
 }
 
 #[tokio::test]
-async fn what_is_blocked_of_public_access_is_kept_and_stays_deleted() {
+async fn public_access_block_is_stored_and_deleted() {
     let fixture = Fixture::start().await;
     assert_eq!(blocked(&fixture.send(&block("GET")).await), BLOCKS, "a new bucket");
     for names in [&BLOCKS[1..3], &[], &BLOCKS] {
@@ -91,12 +91,12 @@ async fn ownership(fixture: &Fixture) -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_bucket_is_made_with_its_ownership() {
+async fn create_bucket_stores_object_ownership() {
     let fixture = Fixture::start().await;
     let make = |name: &str, ownership: &str| S3Request::new("PUT", name).header("x-amz-object-ownership", ownership);
     assert_eq!(fixture.send(&make("/preferred", "BucketOwnerPreferred")).await.status, 200);
-    let told = fixture.send(&S3Request::new("GET", "/preferred").query("ownershipControls", "")).await;
-    assert_eq!(told.element("ObjectOwnership").as_deref(), Some("BucketOwnerPreferred"));
+    let reported = fixture.send(&S3Request::new("GET", "/preferred").query("ownershipControls", "")).await;
+    assert_eq!(reported.element("ObjectOwnership").as_deref(), Some("BucketOwnerPreferred"));
     // In us-east-1 the owner may create the bucket again, unless the request would appear to change it.
     assert_eq!(fixture.send(&S3Request::new("PUT", "/preferred")).await.status, 200);
     assert_eq!(fixture.outcome(&make("/preferred", "ObjectWriter")).await, refused(409, "BucketAlreadyOwnedByYou"));
@@ -104,7 +104,7 @@ async fn a_bucket_is_made_with_its_ownership() {
 }
 
 #[tokio::test]
-async fn nothing_becomes_public_by_what_is_not_blocked() {
+async fn disabling_block_public_access_makes_nothing_public() {
     let fixture = Fixture::start().await;
     fixture.put("k", "x").await;
     let refusals = [
@@ -119,22 +119,22 @@ async fn nothing_becomes_public_by_what_is_not_blocked() {
             assert_eq!(fixture.outcome(request).await, refused(*status, code), "{:?}", request.query);
         }
         for target in ["/bucket", "/bucket/k"] {
-            let nobody = fixture.client.anonymous(&S3Request::new("GET", target));
-            let answer = fixture.client.send_raw(&nobody, false).await.unwrap();
-            assert_eq!((answer.status, answer.code()), refused(403, "AccessDenied"));
+            let anonymous = fixture.client.anonymous(&S3Request::new("GET", target));
+            let response = fixture.client.send_raw(&anonymous, false).await.unwrap();
+            assert_eq!((response.status, response.code()), refused(403, "AccessDenied"));
         }
     }
 }
 
 #[tokio::test]
-async fn only_who_administers_a_bucket_sets_it() {
+async fn configuration_changes_require_admin_access() {
     let fixture = Fixture::start().await;
     let own = fixture.bucket("bucket").await.id;
     fixture.add_key("WRITER", vec![Grant { scope: GrantScope::Bucket(own), access: Access::Write }]);
     let writer = fixture.client_of("WRITER");
     for request in [blocking(&[]), block("DELETE"), owned_by("BucketOwnerEnforced"), controls("DELETE")] {
-        let answer = writer.send(&request).await.unwrap();
-        assert_eq!((answer.status, answer.code()), refused(403, "AccessDenied"), "{:?}", request.query);
+        let response = writer.send(&request).await.unwrap();
+        assert_eq!((response.status, response.code()), refused(403, "AccessDenied"), "{:?}", request.query);
     }
     for request in [block("GET"), controls("GET")] {
         assert_eq!(writer.send(&request).await.unwrap().status, 200);
@@ -151,7 +151,7 @@ fn tag(key: &str, value: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_new_bucket_has_its_tags_from_the_start() {
+async fn create_bucket_stores_tags() {
     let fixture = Fixture::start().await;
     let tags = |name: &str| S3Request::new("GET", format!("/{name}")).query("tagging", "");
     let one = format!("<Tags>{}{}</Tags>", tag("team", "alps"), tag("cost", "7"));
@@ -191,7 +191,7 @@ async fn a_new_bucket_has_its_tags_from_the_start() {
 }
 
 #[tokio::test]
-async fn elsewhere_a_bucket_is_made_once() {
+async fn recreating_a_bucket_fails_outside_us_east_1() {
     let config = Config { region: "eu-west-1".to_owned(), limits: small_limits(), ..Config::default() };
     let fixture = Fixture::with(config).await;
     assert_eq!(fixture.outcome(&create("bucket", "")).await, refused(409, "BucketAlreadyOwnedByYou"));

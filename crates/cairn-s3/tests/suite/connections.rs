@@ -19,7 +19,7 @@ impl Raw {
         self.0.get_mut().write_all(bytes).await.unwrap();
     }
 
-    async fn answer(&mut self) -> cairn_testkit::s3_client::Answer {
+    async fn response(&mut self) -> cairn_testkit::s3_client::Answer {
         read_answer(&mut self.0, false).await.unwrap()
     }
 
@@ -42,20 +42,20 @@ fn head_end(request: &[u8]) -> usize {
 }
 
 #[tokio::test]
-async fn every_answer_has_its_ids() {
+async fn every_response_has_request_ids() {
     let fixture = Fixture::start().await;
     let mut seen = Vec::new();
     for request in
         [object("PUT", "k").body("x"), object("GET", "k"), object("GET", "none"), object("HEAD", "none"), object("DELETE", "k")]
     {
-        let answer = fixture.send(&request).await;
-        let id = answer.header("x-amz-request-id").unwrap().to_owned();
+        let response = fixture.send(&request).await;
+        let id = response.header("x-amz-request-id").unwrap().to_owned();
         assert_eq!(id.len(), 16);
-        assert!(answer.header("x-amz-id-2").is_some() && answer.header("date").is_some());
-        assert_eq!(answer.header("server"), Some("Cairn"));
-        if !answer.body.is_empty() && answer.status >= 400 {
-            assert_eq!(answer.element("RequestId"), Some(id.clone()));
-            assert_eq!(answer.element("Resource").as_deref(), Some("/bucket/none"));
+        assert!(response.header("x-amz-id-2").is_some() && response.header("date").is_some());
+        assert_eq!(response.header("server"), Some("Cairn"));
+        if !response.body.is_empty() && response.status >= 400 {
+            assert_eq!(response.element("RequestId"), Some(id.clone()));
+            assert_eq!(response.element("Resource").as_deref(), Some("/bucket/none"));
         }
         assert!(!seen.contains(&id));
         seen.push(id);
@@ -65,7 +65,7 @@ async fn every_answer_has_its_ids() {
 }
 
 #[tokio::test]
-async fn a_connection_serves_on_after_an_error() {
+async fn connection_is_reused_after_an_error() {
     let fixture = Fixture::start().await;
     let mut raw = Raw::connect(&fixture).await;
     // The body of a rejected request is drained, so that it is not parsed as the next request.
@@ -73,36 +73,36 @@ async fn a_connection_serves_on_after_an_error() {
     let refused_put = fixture.client.with_key("NOBODY", "x").signed(&object("PUT", "k").body(smuggled));
     for _ in 0..3 {
         raw.write(&refused_put).await;
-        assert_eq!(raw.answer().await.code(), "InvalidAccessKeyId");
+        assert_eq!(raw.response().await.code(), "InvalidAccessKeyId");
     }
     raw.write(&fixture.client.signed(&object("PUT", "k").body("x"))).await;
-    assert_eq!(raw.answer().await.status, 200);
+    assert_eq!(raw.response().await.status, 200);
     // This body arrives after its request was rejected.
     let late = fixture.client.with_key("NOBODY", "x").signed(&object("PUT", "k").body(vec![0; 40_000]));
     raw.write(&late[..head_end(&late)]).await;
-    assert_eq!(raw.answer().await.code(), "InvalidAccessKeyId");
+    assert_eq!(raw.response().await.code(), "InvalidAccessKeyId");
     raw.write(&late[head_end(&late)..]).await;
     // Two pipelined requests.
     let get = fixture.client.signed(&object("GET", "k"));
     raw.write(&[get.clone(), get].concat()).await;
-    assert_eq!((raw.answer().await.text(), raw.answer().await.text()), ("x".into(), "x".into()));
+    assert_eq!((raw.response().await.text(), raw.response().await.text()), ("x".into(), "x".into()));
     assert_eq!(fixture.outcome(&object("GET", "smuggled")).await, refused(404, "NoSuchKey"));
 }
 
 #[tokio::test]
-async fn a_large_refused_body_is_not_read_for_ever() {
+async fn draining_a_rejected_body_is_bounded() {
     let fixture = Fixture::start().await;
     let client = fixture.client.with_key("NOBODY", "x");
     let whole = client.signed(&object("PUT", "k").body(vec![0; 1 << 20]).mode(BodyMode::Unsigned));
     let mut raw = Raw::connect(&fixture).await;
     // The response arrives without the body being sent.
     raw.write(&whole[..head_end(&whole) + 10]).await;
-    assert_eq!(raw.answer().await.code(), "InvalidAccessKeyId");
+    assert_eq!(raw.response().await.code(), "InvalidAccessKeyId");
     assert!(raw.is_closed().await);
 }
 
 #[tokio::test]
-async fn the_client_is_told_to_go_on_only_when_it_may() {
+async fn continue_is_sent_only_after_authorization() {
     let fixture = Fixture::start().await;
     let request = |client: &cairn_testkit::s3_client::S3Client, body: &str| {
         client.signed(&object("PUT", "k").body(body).header("expect", "100-continue"))
@@ -114,8 +114,8 @@ async fn the_client_is_told_to_go_on_only_when_it_may() {
     raw.0.read_exact(&mut continued).await.unwrap();
     assert_eq!(&continued, b"HTTP/1.1 100 Continue\r\n\r\n");
     raw.write(b"hello").await;
-    let answer = raw.answer().await;
-    assert_eq!((answer.status, answer.header("connection")), (200, None));
+    let response = raw.response().await;
+    assert_eq!((response.status, response.header("connection")), (200, None));
 
     fixture.add_key("READER", Vec::new());
     for client in [fixture.client.with_key("NOBODY", "x"), fixture.client_of("READER")] {
@@ -127,12 +127,12 @@ async fn the_client_is_told_to_go_on_only_when_it_may() {
         assert_eq!(&first, b"HTTP/1.1 403");
     }
     // The request is rejected before `100 Continue`, so the connection closes. botocore would misread the next response.
-    let answer = exchange(fixture.client.address, &request(&fixture.client, ""), false).await.unwrap();
-    assert_eq!((answer.status, answer.header("connection")), (200, Some("close")));
+    let response = exchange(fixture.client.address, &request(&fixture.client, ""), false).await.unwrap();
+    assert_eq!((response.status, response.header("connection")), (200, Some("close")));
 }
 
 #[tokio::test]
-async fn silence_ends_in_an_answer_or_a_close() {
+async fn stalled_requests_time_out() {
     let fixture = Fixture::start().await;
     fixture.put("k", "old").await;
     let whole = fixture.client.signed(&object("PUT", "k").body("hello"));
@@ -143,7 +143,7 @@ async fn silence_ends_in_an_answer_or_a_close() {
     // An incomplete body gets an error, and the connection closes.
     let mut raw = Raw::connect(&fixture).await;
     raw.write(&whole[..whole.len() - 1]).await;
-    assert_eq!(raw.answer().await.code(), "RequestTimeout");
+    assert_eq!(raw.response().await.code(), "RequestTimeout");
     // The client disconnects in the middle of the body.
     let mut raw = Raw::connect(&fixture).await;
     raw.write(&whole[..whole.len() - 1]).await;
@@ -154,11 +154,11 @@ async fn silence_ends_in_an_answer_or_a_close() {
 }
 
 #[tokio::test]
-async fn heads_are_bounded() {
+async fn request_headers_are_limited() {
     let fixture = Fixture::start().await;
     let send = |request: String| {
         let address = fixture.client.address;
-        async move { exchange(address, request.as_bytes(), false).await.map(|answer| answer.status) }
+        async move { exchange(address, request.as_bytes(), false).await.map(|response| response.status) }
     };
     let many: String = (0..600).fold(String::new(), |text, number| format!("{text}x-{number}: 1\r\n"));
     assert_eq!(send(format!("GET / HTTP/1.1\r\nhost: a\r\n{many}\r\n")).await.unwrap(), 431);
@@ -185,34 +185,34 @@ async fn heads_are_bounded() {
 }
 
 #[tokio::test]
-async fn a_request_names_its_host_once() {
+async fn request_needs_exactly_one_host() {
     let fixture = Fixture::start().await;
     for (version, hosts, status) in
         [("1.1", "", 400), ("1.1", "host: a\r\nhost: a\r\n", 400), ("1.1", "host: a\r\n", 403), ("1.0", "", 403)]
     {
         let request = format!("GET /bucket HTTP/{version}\r\n{hosts}\r\n");
-        let answer = exchange(fixture.client.address, request.as_bytes(), false).await.unwrap();
-        assert_eq!(answer.status, status, "{version} {hosts}: {}", answer.text());
+        let response = exchange(fixture.client.address, request.as_bytes(), false).await.unwrap();
+        assert_eq!(response.status, status, "{version} {hosts}: {}", response.text());
     }
 }
 
 /// The rest of a rejected body must not start the header timeout of a next request.
 #[tokio::test]
-async fn a_connection_may_rest_after_a_refused_body() {
+async fn connection_may_idle_after_a_rejected_body() {
     let fixture = Fixture::start().await;
     let refused_put = fixture.client.with_key("NOBODY", "x").signed(&object("PUT", "k").body(vec![0; 40_000]));
     let mut raw = Raw::connect(&fixture).await;
     raw.write(&refused_put[..head_end(&refused_put) + 10]).await;
-    assert_eq!(raw.answer().await.code(), "InvalidAccessKeyId");
+    assert_eq!(raw.response().await.code(), "InvalidAccessKeyId");
     raw.write(&refused_put[head_end(&refused_put) + 10..]).await;
     tokio::time::sleep(small_limits().header_timeout + Duration::from_millis(500)).await;
     raw.write(&fixture.client.signed(&object("GET", "none"))).await;
-    assert_eq!(raw.answer().await.status, 404);
+    assert_eq!(raw.response().await.status, 404);
 }
 
 /// Starting a form upload needs no credentials.
 #[tokio::test]
-async fn forms_of_nobody_take_few_places_and_not_for_long() {
+async fn unauthenticated_forms_are_limited_and_time_out() {
     let limits = Limits {
         requests_max: 16,
         header_timeout: Duration::from_secs(4),
@@ -231,27 +231,27 @@ async fn forms_of_nobody_take_few_places_and_not_for_long() {
     }
     let mut third = Raw::connect(&fixture).await;
     third.write(begun.as_bytes()).await;
-    assert_eq!(third.answer().await.code(), "SlowDown");
+    assert_eq!(third.response().await.code(), "SlowDown");
     for mut raw in silent {
-        assert_eq!(raw.answer().await.code(), "RequestTimeout");
+        assert_eq!(raw.response().await.code(), "RequestTimeout");
     }
 }
 
 #[tokio::test]
-async fn lengths_must_be_said() {
+async fn content_length_is_required() {
     let fixture = Fixture::start().await;
     let chunked = object("PUT", "k").header("transfer-encoding", "chunked").mode(BodyMode::Unsigned);
     let mut request = fixture.client.signed(&chunked);
     request.extend_from_slice(b"5\r\nhello\r\n0\r\n\r\n");
-    let answer = fixture.client.send_raw(&request, false).await.unwrap();
-    assert_eq!((answer.status, answer.code()), refused(411, "MissingContentLength"));
+    let response = fixture.client.send_raw(&request, false).await.unwrap();
+    assert_eq!((response.status, response.code()), refused(411, "MissingContentLength"));
     let large = object("PUT", "k").header("content-length", "1048577");
     assert_eq!(fixture.outcome(&large).await, refused(400, "EntityTooLarge"));
 }
 
 /// Object data counts only with its buffered part, but an XML document counts in full.
 #[tokio::test]
-async fn documents_count_with_all_their_length() {
+async fn xml_bodies_reserve_their_full_length() {
     const LENGTH: usize = 1 << 20;
     let limits = Limits { body_bytes_max: 3 * LENGTH as u64 / 2, body_idle_timeout: Duration::from_secs(60), ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
@@ -273,7 +273,7 @@ async fn documents_count_with_all_their_length() {
 }
 
 #[tokio::test]
-async fn too_many_requests_are_told_to_slow_down() {
+async fn excess_requests_get_slow_down() {
     let wait = Duration::from_millis(200);
     let limits = Limits { requests_max: 1, request_wait_max: wait, body_idle_timeout: Duration::from_secs(60), ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
@@ -281,8 +281,8 @@ async fn too_many_requests_are_told_to_slow_down() {
     let mut raw = Raw::connect(&fixture).await;
     raw.write(&slow[..slow.len() - 1]).await;
     eventually("the request is running", || fixture.service.running() == 1).await;
-    let (start, answer) = (tokio::time::Instant::now(), fixture.get("k").await);
-    assert_eq!((answer.status, answer.code(), answer.header("retry-after")), (503, "SlowDown".into(), Some("1")));
+    let (start, response) = (tokio::time::Instant::now(), fixture.get("k").await);
+    assert_eq!((response.status, response.code(), response.header("retry-after")), (503, "SlowDown".into(), Some("1")));
     assert!(start.elapsed() >= wait, "it was not waited for");
     // A queued request runs once there is capacity.
     let waiting = tokio::spawn({
@@ -291,7 +291,7 @@ async fn too_many_requests_are_told_to_slow_down() {
     });
     eventually("the request is queued", || fixture.service.waiting() == 1 || waiting.is_finished()).await;
     raw.write(b"o").await;
-    assert_eq!(raw.answer().await.status, 200);
+    assert_eq!(raw.response().await.status, 200);
     assert!(matches!(waiting.await.unwrap(), 404 | 503));
     assert_eq!(fixture.get("k").await.text(), "hello");
     assert_eq!((fixture.service.running(), fixture.service.waiting(), fixture.service.body_bytes()), (0, 0, 0));
@@ -306,13 +306,13 @@ async fn eventually(what: &str, holds: impl Fn() -> bool) {
     }
 }
 
-fn timeouts(fixture: &Fixture, waited_for: &str) -> u64 {
-    fixture.service.metrics().timeouts().find(|(name, _)| *name == waited_for).unwrap().1
+fn timeouts(fixture: &Fixture, kind: &str) -> u64 {
+    fixture.service.metrics().timeouts().find(|(name, _)| *name == kind).unwrap().1
 }
 
 /// An occasional byte avoids the stall timeout but not the minimum rate, in either direction.
 #[tokio::test]
-async fn who_drips_is_given_up() {
+async fn client_below_the_minimum_rate_times_out() {
     let limits = Limits { body_rate_min: 1 << 20, ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
     fixture.put("large", vec![7; 1 << 20]).await;
@@ -326,7 +326,7 @@ async fn who_drips_is_given_up() {
                 break;
             }
         }
-        writer.answer().await.code()
+        writer.response().await.code()
     };
     let code = tokio::time::timeout(Duration::from_secs(60), dripping).await.unwrap();
     assert_eq!((code.as_str(), timeouts(&fixture, "body")), ("RequestTimeout", 1));
@@ -342,7 +342,7 @@ async fn who_drips_is_given_up() {
 }
 
 #[tokio::test]
-async fn a_connection_that_rests_is_closed_and_one_that_begins_a_head_has_its_time() {
+async fn idle_and_header_timeouts_are_separate() {
     let limits = Limits {
         idle_timeout: Duration::from_millis(300),
         header_timeout: Duration::from_secs(2),
@@ -357,13 +357,13 @@ async fn a_connection_that_rests_is_closed_and_one_that_begins_a_head_has_its_ti
         // This exceeds the idle timeout, but the connection is not idle.
         tokio::time::sleep(Duration::from_millis(500)).await;
         raw.write(&get[10..]).await;
-        assert_eq!(raw.answer().await.status, 404);
+        assert_eq!(raw.response().await.status, 404);
     }
     assert!(raw.is_closed().await);
     assert_eq!(timeouts(&fixture, "head"), 0, "an idle close is not counted as a timeout");
     let mut raw = Raw::connect(&fixture).await;
     raw.write(&get).await;
-    raw.answer().await;
+    raw.response().await;
     raw.write(&get[..10]).await;
     assert!(raw.is_closed().await);
     assert_eq!(timeouts(&fixture, "head"), 1);
@@ -373,7 +373,7 @@ async fn a_connection_that_rests_is_closed_and_one_that_begins_a_head_has_its_ti
     raw.write(&put[..put.len() - 1]).await;
     tokio::time::sleep(Duration::from_millis(2500)).await;
     raw.write(b"o").await;
-    assert_eq!(raw.answer().await.status, 200);
+    assert_eq!(raw.response().await.status, 200);
     assert!(raw.is_closed().await);
     // They also apply after a body that arrived once its request was rejected.
     let late = fixture.client.with_key("NOBODY", "x").signed(&object("PUT", "k").body(vec![0; 40_000]));
@@ -381,7 +381,7 @@ async fn a_connection_that_rests_is_closed_and_one_that_begins_a_head_has_its_ti
     for _ in 0..2 {
         raw.write(&late[..head_end(&late)]).await;
         tokio::time::sleep(Duration::from_millis(1500)).await;
-        assert_eq!(raw.answer().await.code(), "InvalidAccessKeyId");
+        assert_eq!(raw.response().await.code(), "InvalidAccessKeyId");
         raw.write(&late[head_end(&late)..]).await;
     }
     assert!(raw.is_closed().await);
@@ -389,7 +389,7 @@ async fn a_connection_that_rests_is_closed_and_one_that_begins_a_head_has_its_ti
 
 /// A response is complete long before a slow client has read it. The connection is not idle until then.
 #[tokio::test]
-async fn a_slow_reader_gets_the_end_of_its_answer() {
+async fn slow_reader_receives_the_whole_response() {
     const MEBIBYTE: u64 = 1 << 20;
     let limits = Limits {
         idle_timeout: Duration::from_millis(300),
@@ -410,24 +410,24 @@ async fn a_slow_reader_gets_the_end_of_its_answer() {
             let mut raw = Raw(BufReader::new(socket.connect(fixture.client.address).await.unwrap()));
             raw.write(&fixture.client.signed(&object("GET", &name))).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
-            let answer = read_answer(&mut raw.0, false).await;
-            assert_eq!(answer.map(|answer| answer.body.len()).ok(), Some(length));
+            let response = read_answer(&mut raw.0, false).await;
+            assert_eq!(response.map(|response| response.body.len()).ok(), Some(length));
         }
     });
     futures::future::join_all(readers).await;
 }
 
 #[tokio::test]
-async fn a_large_answer_keeps_its_place_until_it_is_taken() {
+async fn large_response_holds_its_permit_until_it_is_read() {
     let limits = Limits { body_idle_timeout: Duration::from_secs(60), ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
     for number in 0..50 {
         fixture.put(&format!("{number:&<1000}"), "").await;
     }
     fixture.put("large", vec![7; 500_000]).await;
-    let (list, stranger) = (S3Request::new("GET", "/bucket"), fixture.client.with_key("NOBODY", "x"));
+    let (list, unauthenticated) = (S3Request::new("GET", "/bucket"), fixture.client.with_key("NOBODY", "x"));
     for (client, request, status, places) in
-        [(&fixture.client, &list, 200, 1), (&fixture.client, &object("GET", "large"), 200, 1), (&stranger, &list, 403, 0)]
+        [(&fixture.client, &list, 200, 1), (&fixture.client, &object("GET", "large"), 200, 1), (&unauthenticated, &list, 403, 0)]
     {
         let mut near = BufReader::new(pipe(&fixture, 64));
         near.write_all(&client.signed(request)).await.unwrap();
@@ -440,7 +440,7 @@ async fn a_large_answer_keeps_its_place_until_it_is_taken() {
 
 /// Each request is rejected before its body ends, with a response that has no body.
 #[tokio::test]
-async fn answers_that_nobody_reads_do_not_pile_up() {
+async fn unread_pipelined_responses_are_bounded() {
     const COUNT: usize = 5000;
     let request =
         b"HEAD /bucket HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n1\r\nb\r\n1\r\nc\r\n0\r\n\r\n";
@@ -466,7 +466,7 @@ async fn answers_that_nobody_reads_do_not_pile_up() {
 }
 
 #[tokio::test]
-async fn a_request_behind_an_answer_that_had_to_wait_is_answered() {
+async fn request_pipelined_after_a_blocked_response_is_served() {
     let limits = Limits { body_idle_timeout: Duration::from_secs(60), header_timeout: Duration::from_secs(60), ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
     tokio::time::pause();
@@ -477,14 +477,14 @@ async fn a_request_behind_an_answer_that_had_to_wait_is_answered() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     for _ in 0..3 {
-        let answer = tokio::time::timeout(Duration::from_secs(5), read_answer(&mut near, false)).await;
-        assert_eq!(answer.unwrap().unwrap().status, 403);
+        let response = tokio::time::timeout(Duration::from_secs(5), read_answer(&mut near, false)).await;
+        assert_eq!(response.unwrap().unwrap().status, 403);
     }
 }
 
 /// The first read never blocked, so no timer was started for it.
 #[tokio::test]
-async fn a_connection_whose_first_request_came_at_once_does_not_rest_for_ever() {
+async fn idle_timeout_applies_after_an_immediate_first_request() {
     let fixture = Fixture::start().await;
     tokio::time::pause();
     let mut near = pipe(&fixture, 4096);
@@ -494,7 +494,7 @@ async fn a_connection_whose_first_request_came_at_once_does_not_rest_for_ever() 
 }
 
 #[tokio::test]
-async fn a_source_has_as_many_connections_as_it_may() {
+async fn connections_per_source_are_limited() {
     let limits = Limits { connections_per_source_max: Some(2), ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
     eventually("the fixture's connection is closed", || fixture.service.metrics().connections() == 0).await;
@@ -503,7 +503,7 @@ async fn a_source_has_as_many_connections_as_it_may() {
     let mut second = Raw::connect(&fixture).await;
     for raw in [&mut first, &mut second] {
         raw.write(&get).await;
-        assert_eq!(raw.answer().await.status, 404);
+        assert_eq!(raw.response().await.status, 404);
     }
     assert!(Raw::connect(&fixture).await.is_closed().await);
     assert_eq!(fixture.service.metrics().connections_refused.get(), 1);
@@ -513,20 +513,20 @@ async fn a_source_has_as_many_connections_as_it_may() {
 }
 
 #[tokio::test]
-async fn stopping_lets_requests_end() {
+async fn shutdown_lets_requests_finish() {
     let fixture = Fixture::start().await;
     let request = fixture.client.signed(&object("PUT", "k").body("hello"));
     let mut busy = Raw::connect(&fixture).await;
     busy.write(&request[..request.len() - 1]).await;
     let mut idle = Raw::connect(&fixture).await;
     idle.write(&fixture.client.signed(&object("GET", "none"))).await;
-    idle.answer().await;
+    idle.response().await;
     tokio::time::sleep(Duration::from_millis(50)).await;
     fixture.stop.send(true).unwrap();
     assert!(idle.is_closed().await);
     busy.write(b"o").await;
-    let answer = busy.answer().await;
-    assert_eq!((answer.status, answer.header("connection")), (200, Some("close")));
+    let response = busy.response().await;
+    assert_eq!((response.status, response.header("connection")), (200, Some("close")));
     tokio::time::timeout(Duration::from_secs(8), fixture.server).await.unwrap().unwrap();
     assert!(TcpStream::connect(fixture.client.address).await.is_err());
 }

@@ -28,7 +28,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn rules_are_kept_as_they_are() {
+async fn rules_round_trip() {
     let fixture = Fixture::start().await;
     let get = bucket("GET").query("cors", "");
     assert_eq!(fixture.outcome(&get).await, refused(404, "NoSuchCORSConfiguration"));
@@ -52,20 +52,21 @@ async fn rules_are_kept_as_they_are() {
 }
 
 #[tokio::test]
-async fn a_preflight_is_answered_by_the_rules_alone() {
+async fn preflight_depends_only_on_the_rules() {
     let fixture = Fixture::start().await;
     fixture.put("k", "x").await;
     let (origin, put) = (("origin", "https://a.app.example"), ("access-control-request-method", "PUT"));
     // A bucket without rules is indistinguishable from a missing bucket.
     let without = fixture.preflight("/bucket/k", &[origin, put]).await;
     let missing = fixture.preflight("/missing/k", &[origin, put]).await;
-    for answer in [&without, &missing] {
-        assert_eq!((answer.status, answer.code()), refused(403, "AccessForbidden"), "{}", answer.text());
+    for response in [&without, &missing] {
+        assert_eq!((response.status, response.code()), refused(403, "AccessForbidden"), "{}", response.text());
     }
-    let told = |answer: &Answer| (answer.element("Message"), answer.element("Method"), answer.element("ResourceType"));
-    assert_eq!(told(&without), told(&missing));
-    assert_eq!(told(&without).1.as_deref(), Some("PUT"));
-    assert_eq!(told(&fixture.preflight("/bucket/k", &[origin]).await).1.as_deref(), Some("OPTIONS"));
+    let reported =
+        |response: &Answer| (response.element("Message"), response.element("Method"), response.element("ResourceType"));
+    assert_eq!(reported(&without), reported(&missing));
+    assert_eq!(reported(&without).1.as_deref(), Some("PUT"));
+    assert_eq!(reported(&fixture.preflight("/bucket/k", &[origin]).await).1.as_deref(), Some("OPTIONS"));
     fixture.set_rules().await;
     for target in ["/bucket/k", "/bucket/none", "/bucket"] {
         let allowed =
@@ -91,18 +92,18 @@ async fn a_preflight_is_answered_by_the_rules_alone() {
         (&[origin], 400, "BadRequest"),
         (&[put], 400, "BadRequest"),
     ] {
-        let answer = fixture.preflight("/bucket/k", headers).await;
-        assert_eq!((answer.status, answer.code()), refused(status, code), "{headers:?}");
-        assert_eq!(answer.header("access-control-allow-origin"), None);
+        let response = fixture.preflight("/bucket/k", headers).await;
+        assert_eq!((response.status, response.code()), refused(status, code), "{headers:?}");
+        assert_eq!(response.header("access-control-allow-origin"), None);
     }
     let other = fixture.preflight("/bucket", &[("origin", "https://evil.example"), put]).await;
-    assert_eq!((told(&other).1, told(&other).2), (Some("PUT".into()), Some("BUCKET".into())));
+    assert_eq!((reported(&other).1, reported(&other).2), (Some("PUT".into()), Some("BUCKET".into())));
     let service = fixture.preflight("/", &[origin, put]).await;
     assert_eq!((service.status, service.code()), refused(405, "MethodNotAllowed"));
 }
 
 #[tokio::test]
-async fn answers_tell_the_browser_who_may_see_them() {
+async fn responses_have_cors_headers() {
     let fixture = Fixture::start().await;
     fixture.put("k", "x").await;
     let from = |request: S3Request, origin: &str| request.header("origin", origin);
@@ -124,14 +125,14 @@ async fn answers_tell_the_browser_who_may_see_them() {
     // Errors have CORS headers too, including authentication errors, so that the page can read the code.
     let missing = fixture.send(&from(object("GET", "none"), "https://a.app.example")).await;
     assert_eq!((missing.status, missing.header("access-control-allow-origin")), (404, Some("https://a.app.example")));
-    let nobody = fixture.client.anonymous(&from(object("GET", "k"), "https://a.app.example"));
-    let nobody = fixture.client.send_raw(&nobody, false).await.unwrap();
-    assert_eq!((nobody.status, nobody.code()), refused(403, "AccessDenied"));
-    assert_eq!(nobody.header("access-control-allow-origin"), Some("https://a.app.example"));
+    let anonymous = fixture.client.anonymous(&from(object("GET", "k"), "https://a.app.example"));
+    let anonymous = fixture.client.send_raw(&anonymous, false).await.unwrap();
+    assert_eq!((anonymous.status, anonymous.code()), refused(403, "AccessDenied"));
+    assert_eq!(anonymous.header("access-control-allow-origin"), Some("https://a.app.example"));
 }
 
 #[tokio::test]
-async fn a_presigned_url_is_asked_for_in_its_keys_tenant() {
+async fn presigned_preflight_uses_the_tenant_of_its_access_key() {
     let fixture = Fixture::start().await;
     let tenant = TenantId(7);
     let account = AccountId([0x22; 32]);

@@ -70,12 +70,12 @@ impl Fixture {
     }
 }
 
-fn outcome(answer: &Answer) -> (u16, String) {
-    (answer.status, answer.code())
+fn outcome(response: &Answer) -> (u16, String) {
+    (response.status, response.code())
 }
 
 #[tokio::test]
-async fn a_file_is_uploaded_with_what_the_form_says_of_it() {
+async fn form_fields_become_object_metadata() {
     let fixture = Fixture::start().await;
     let more = r#"["starts-with", "$content-type", "text/"], {"x-amz-meta-by": "me"}, ["starts-with", "$tagging", ""]"#;
     let form = fixture
@@ -84,11 +84,11 @@ async fn a_file_is_uploaded_with_what_the_form_says_of_it() {
         .field("x-amz-meta-by", "me")
         .field("tagging", "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>")
         .field("x-ignore-this", "anything");
-    let answer = fixture.post(&form).await;
-    assert_eq!((answer.status, answer.body.len()), (204, 0), "{}", answer.text());
-    assert!(answer.header("location").is_some_and(|location| location.ends_with("/bucket/user/a%20b.txt")));
+    let response = fixture.post(&form).await;
+    assert_eq!((response.status, response.body.len()), (204, 0), "{}", response.text());
+    assert!(response.header("location").is_some_and(|location| location.ends_with("/bucket/user/a%20b.txt")));
     let got = fixture.get("user/a b.txt").await;
-    assert_eq!((got.text().as_str(), got.header("etag")), ("hello", answer.header("etag")));
+    assert_eq!((got.text().as_str(), got.header("etag")), ("hello", response.header("etag")));
     assert_eq!((got.header("content-type"), got.header("x-amz-meta-by")), (Some("text/plain"), Some("me")));
     assert_eq!(got.header("x-amz-tagging-count"), Some("1"));
     // `${filename}` in any field becomes the last path component. Without a file name, it stays unchanged.
@@ -109,7 +109,7 @@ async fn a_file_is_uploaded_with_what_the_form_says_of_it() {
 }
 
 #[tokio::test]
-async fn what_the_form_promises_of_the_file_is_held_kept_and_told() {
+async fn form_checksum_is_verified_stored_and_reported() {
     let fixture = Fixture::start().await;
     let any = r#"["starts-with", "$x-amz-checksum-algorithm", ""], ["starts-with", "$x-amz-checksum-sha256", ""], ["starts-with", "$x-amz-checksum-crc32", ""]"#;
     // The checksum of "hello".
@@ -117,9 +117,9 @@ async fn what_the_form_promises_of_the_file_is_held_kept_and_told() {
     let sent =
         |fields: &[(&str, &str)]| fields.iter().fold(fixture.signed("k", any), |form, (name, value)| form.field(name, value));
     for fields in [&[("x-amz-checksum-sha256", sha256)][..], &[("x-amz-checksum-algorithm", "SHA256")]] {
-        let answer = fixture.post(&sent(fields)).await;
-        assert_eq!((answer.status, answer.header("x-amz-checksum-sha256")), (204, Some(sha256)), "{}", answer.text());
-        assert_eq!(answer.header("x-amz-checksum-type"), Some("FULL_OBJECT"));
+        let response = fixture.post(&sent(fields)).await;
+        assert_eq!((response.status, response.header("x-amz-checksum-sha256")), (204, Some(sha256)), "{}", response.text());
+        assert_eq!(response.header("x-amz-checksum-type"), Some("FULL_OBJECT"));
         let head = fixture.send(&object("HEAD", "k").header("x-amz-checksum-mode", "ENABLED")).await;
         assert_eq!(head.header("x-amz-checksum-sha256"), Some(sha256), "{fields:?}");
         assert_eq!(fixture.send(&object("DELETE", "k")).await.status, 204);
@@ -133,14 +133,14 @@ async fn what_the_form_promises_of_the_file_is_held_kept_and_told() {
         // Like every field, it needs a condition in the policy.
         (&[("x-amz-checksum-crc64nvme", "M3eFcAZSQlc=")], 403, "AccessDenied"),
     ] {
-        let answer = fixture.post(&sent(fields)).await;
-        assert_eq!(outcome(&answer), refused(status, code), "{fields:?}: {}", answer.text());
+        let response = fixture.post(&sent(fields)).await;
+        assert_eq!(outcome(&response), refused(status, code), "{fields:?}: {}", response.text());
     }
     assert_eq!(fixture.get("k").await.status, 404, "a rejected form stores nothing");
 }
 
 #[tokio::test]
-async fn files_of_any_size_come_through_as_they_are() {
+async fn files_of_any_size_round_trip() {
     let fixture = Fixture::start().await;
     let line = b"\r\n--bOuNdAr\r\n--bOuNdAr";
     for length in [0, 1, 1000, 16 << 10, (16 << 10) + 1, 300_000] {
@@ -156,34 +156,34 @@ async fn files_of_any_size_come_through_as_they_are() {
 }
 
 #[tokio::test]
-async fn the_form_chooses_the_answer() {
+async fn form_selects_the_response() {
     let fixture = Fixture::start().await;
     let status = r#"["starts-with", "$success_action_status", ""]"#;
     for (value, expected) in [("200", 200), ("201", 201), ("204", 204), ("404", 204), ("", 204)] {
-        let answer = fixture.post(&fixture.signed("a b", status).field("success_action_status", value)).await;
-        assert_eq!(answer.status, expected, "{value}");
+        let response = fixture.post(&fixture.signed("a b", status).field("success_action_status", value)).await;
+        assert_eq!(response.status, expected, "{value}");
         if expected == 201 {
-            assert_eq!((answer.element("Bucket"), answer.element("Key")), (Some("bucket".into()), Some("a b".into())));
-            assert_eq!(answer.element("ETag").map(|etag| etag.replace("&quot;", "\"")).as_deref(), answer.header("etag"));
-            assert!(answer.element("Location").is_some_and(|location| location.ends_with("/bucket/a%20b")));
+            assert_eq!((response.element("Bucket"), response.element("Key")), (Some("bucket".into()), Some("a b".into())));
+            assert_eq!(response.element("ETag").map(|etag| etag.replace("&quot;", "\"")).as_deref(), response.header("etag"));
+            assert!(response.element("Location").is_some_and(|location| location.ends_with("/bucket/a%20b")));
         }
     }
     let redirect = r#"["starts-with", "$success_action_redirect", ""]"#;
     let go = |target: &str| fixture.signed("a b", redirect).field("success_action_redirect", target);
     let etag = fixture.get("a b").await.header("etag").unwrap().replace('"', "%22");
     for (target, separator) in [("https://app.example/done", '?'), ("http://app.example/done?x=1", '&')] {
-        let answer = fixture.post(&go(target)).await;
+        let response = fixture.post(&go(target)).await;
         let expected = format!("{target}{separator}bucket=bucket&key=a%20b&etag={etag}");
-        assert_eq!((answer.status, answer.header("location")), (303, Some(expected.as_str())));
+        assert_eq!((response.status, response.header("location")), (303, Some(expected.as_str())));
     }
     // Like AWS, ignore a redirect that is not an HTTP URL.
     assert_eq!(fixture.post(&go("javascript:alert(1)")).await.status, 204);
 }
 
 #[tokio::test]
-async fn the_policy_is_held() {
+async fn policy_is_enforced() {
     let fixture = Fixture::start().await;
-    let told = |answer: &Answer| answer.element("Message").unwrap_or_default().replace("&quot;", "\"");
+    let reported = |response: &Answer| response.element("Message").unwrap_or_default().replace("&quot;", "\"");
     let range = r#"["content-length-range", 3, 5]"#;
     for (form, status, code, message) in [
         (
@@ -212,21 +212,21 @@ async fn the_policy_is_held() {
             "",
         ),
     ] {
-        let answer = fixture.post(&form).await;
-        assert_eq!(outcome(&answer), refused(status, code), "{}", answer.text());
-        assert!(told(&answer).contains(message), "{message}: {}", answer.text());
+        let response = fixture.post(&form).await;
+        assert_eq!(outcome(&response), refused(status, code), "{}", response.text());
+        assert!(reported(&response).contains(message), "{message}: {}", response.text());
     }
     let expired = Form { fields: fixture.client.form_fields(ANY_KEY, -1), ..Form::new(&[]) }.field("key", "k");
-    let answer = fixture.post(&expired).await;
-    assert_eq!(outcome(&answer), refused(403, "AccessDenied"));
-    assert!(told(&answer).ends_with("Policy expired."));
+    let response = fixture.post(&expired).await;
+    assert_eq!(outcome(&response), refused(403, "AccessDenied"));
+    assert!(reported(&response).ends_with("Policy expired."));
     assert_eq!(fixture.post(&fixture.signed("k", range).file("three")).await.status, 204);
     assert_eq!(fixture.get("k").await.text(), "three");
     assert_eq!(fixture.send(&bucket("GET")).await.elements("Key"), ["k"], "a rejected form stores nothing");
 }
 
 #[tokio::test]
-async fn only_who_signed_may_upload() {
+async fn form_requires_a_valid_signature() {
     let fixture = Fixture::start().await;
     let with = |name: &str, value: &str| {
         let mut form = fixture.signed("k", "");
@@ -251,17 +251,17 @@ async fn only_who_signed_may_upload() {
         (with("AWSAccessKeyId", "x"), 400, "InvalidRequest"),
         (Form::new(&[("key", "k"), ("policy", &other_policy)]), 400, "InvalidArgument"),
     ] {
-        let answer = fixture.post(&form).await;
-        assert_eq!(outcome(&answer), refused(status, code), "{}", answer.text());
+        let response = fixture.post(&form).await;
+        assert_eq!(outcome(&response), refused(status, code), "{}", response.text());
     }
     // These fields let a developer debug a wrong signature, in either version.
     let v2 = [("key", "k"), ("AWSAccessKeyId", ROOT), ("signature", "AAAA"), ("policy", &other_policy)];
     for (form, claimed) in [(with("x-amz-signature", "x"), "x"), (Form::new(&v2), "AAAA")] {
         let sent = form.fields.iter().find(|(name, _)| name == "policy").map(|(_, value)| value.clone());
-        let answer = fixture.post(&form).await;
-        assert_eq!(outcome(&answer), refused(403, "SignatureDoesNotMatch"));
-        assert_eq!((answer.element("AWSAccessKeyId").as_deref(), answer.element("StringToSign")), (Some(ROOT), sent));
-        assert_eq!(answer.element("SignatureProvided").as_deref(), Some(claimed));
+        let response = fixture.post(&form).await;
+        assert_eq!(outcome(&response), refused(403, "SignatureDoesNotMatch"));
+        assert_eq!((response.element("AWSAccessKeyId").as_deref(), response.element("StringToSign")), (Some(ROOT), sent));
+        assert_eq!(response.element("SignatureProvided").as_deref(), Some(claimed));
     }
     assert_eq!(fixture.send(&S3Request::new("PUT", "/other")).await.status, 200);
     let (own, other) = (fixture.bucket("bucket").await.id, fixture.bucket("other").await.id);
@@ -270,15 +270,15 @@ async fn only_who_signed_may_upload() {
     {
         fixture.add_key(id, vec![Grant { scope: GrantScope::Bucket(scope), access }]);
         let fields = fixture.client_of(id).form_fields(ANY_KEY, 60);
-        let answer = fixture.post(&Form { fields, ..Form::new(&[]) }.field("key", id)).await;
+        let response = fixture.post(&Form { fields, ..Form::new(&[]) }.field("key", id)).await;
         let expected = if id == "WRITER" { (204, String::new()) } else { refused(403, "AccessDenied") };
-        assert_eq!(outcome(&answer), expected, "{id}");
+        assert_eq!(outcome(&response), expected, "{id}");
     }
     assert_eq!(fixture.send(&bucket("GET")).await.elements("Key"), ["WRITER"]);
 }
 
 #[tokio::test]
-async fn what_is_no_form_is_refused() {
+async fn malformed_form_is_rejected() {
     let fixture = Fixture::start().await;
     let whole = fixture.signed("k", "").body();
     let file_less = Form { file: None, ..fixture.signed("k", "") };
@@ -299,8 +299,8 @@ async fn what_is_no_form_is_refused() {
         ("multipart/form-data; boundary=other", 400, "MalformedPOSTRequest"),
     ] {
         let request = bucket("POST").header("content-type", content_type).body(whole.clone());
-        let answer = fixture.client.send_raw(&fixture.client.anonymous(&request), false).await.unwrap();
-        assert_eq!(outcome(&answer), refused(status, code), "{content_type}");
+        let response = fixture.client.send_raw(&fixture.client.anonymous(&request), false).await.unwrap();
+        assert_eq!(outcome(&response), refused(status, code), "{content_type}");
     }
     let request = bucket("POST").header("content-type", "multipart/form-data; boundary=bOuNdArY").body(whole.clone());
     assert_eq!(fixture.outcome(&request).await, refused(501, "NotImplemented"), "a form in a signed request");
@@ -309,7 +309,7 @@ async fn what_is_no_form_is_refused() {
 }
 
 #[tokio::test]
-async fn pages_of_other_origins_are_told() {
+async fn form_responses_have_cors_headers() {
     let fixture = Fixture::start().await;
     let rules = "<CORSConfiguration><CORSRule><AllowedOrigin>https://app.example</AllowedOrigin><AllowedMethod>POST</AllowedMethod>\
                  </CORSRule></CORSConfiguration>";
@@ -319,14 +319,14 @@ async fn pages_of_other_origins_are_told() {
             .header("content-type", "multipart/form-data; boundary=bOuNdArY")
             .header("origin", "https://app.example")
             .body(form.body());
-        let answer = fixture.client.send_raw(&fixture.client.anonymous(&request), false).await.unwrap();
-        assert_eq!((answer.status, answer.header("access-control-allow-origin")), (status, Some("https://app.example")));
+        let response = fixture.client.send_raw(&fixture.client.anonymous(&request), false).await.unwrap();
+        assert_eq!((response.status, response.header("access-control-allow-origin")), (status, Some("https://app.example")));
     }
 }
 
 /// `${filename}` is substituted before the form is authenticated.
 #[tokio::test]
-async fn a_long_name_that_is_asked_for_over_and_over_is_refused() {
+async fn filename_substitution_is_bounded() {
     let fixture = Fixture::start().await;
     let mut form = Form::new(&[("key", "k")]).field("x-ignore-this", &"${filename}".repeat(800));
     assert_eq!(outcome(&fixture.post(&form).await), refused(403, "AccessDenied"));

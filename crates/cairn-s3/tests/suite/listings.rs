@@ -4,12 +4,12 @@ use crate::common::{Fixture, bucket, object, refused};
 use cairn_store::api::{Access, Grant, GrantScope};
 use cairn_testkit::s3_client::{Answer, Checksum, S3Request};
 
-fn prefixes(answer: &Answer) -> Vec<String> {
-    answer.elements("CommonPrefixes").into_iter().map(|text| text.replace("<Prefix>", "").replace("</Prefix>", "")).collect()
+fn prefixes(response: &Answer) -> Vec<String> {
+    response.elements("CommonPrefixes").into_iter().map(|text| text.replace("<Prefix>", "").replace("</Prefix>", "")).collect()
 }
 
 #[tokio::test]
-async fn buckets_are_made_and_removed() {
+async fn buckets_are_created_and_deleted() {
     let fixture = Fixture::start().await;
     let at = |method: &str, path: &str| S3Request::new(method, path);
     // AWS allows this only in us-east-1.
@@ -18,9 +18,9 @@ async fn buckets_are_made_and_removed() {
         assert_eq!(fixture.outcome(&at("PUT", name)).await, refused(400, "InvalidBucketName"), "{name}");
         assert_eq!(fixture.outcome(&at("GET", name)).await, refused(400, "InvalidBucketName"), "{name}");
     }
-    let located = |place: &str| {
+    let located = |location: &str| {
         let document =
-            format!("<CreateBucketConfiguration><LocationConstraint>{place}</LocationConstraint></CreateBucketConfiguration>");
+            format!("<CreateBucketConfiguration><LocationConstraint>{location}</LocationConstraint></CreateBucketConfiguration>");
         at("PUT", "/second").body(document)
     };
     assert_eq!(fixture.outcome(&located("mars")).await, refused(400, "InvalidLocationConstraint"));
@@ -45,7 +45,7 @@ async fn buckets_are_made_and_removed() {
 }
 
 #[tokio::test]
-async fn a_key_sees_and_opens_its_bucket_only() {
+async fn bucket_key_lists_and_accesses_only_its_bucket() {
     let fixture = Fixture::start().await;
     assert_eq!(fixture.send(&S3Request::new("PUT", "/second")).await.status, 200);
     fixture.put("k", "v").await;
@@ -56,8 +56,8 @@ async fn a_key_sees_and_opens_its_bucket_only() {
     let outcome = |id: &'static str, request: S3Request| {
         let client = fixture.client_of(id);
         async move {
-            let answer = client.send(&request).await.unwrap();
-            (answer.status, answer.code())
+            let response = client.send(&request).await.unwrap();
+            (response.status, response.code())
         }
     };
     let denied = refused(403, "AccessDenied");
@@ -89,8 +89,8 @@ async fn a_key_sees_and_opens_its_bucket_only() {
     assert_eq!(list("NOBODY").await, [""; 0]);
     // Anonymous requests.
     for request in [object("GET", "k"), bucket("GET"), S3Request::new("GET", "/"), object("PUT", "k").body("x")] {
-        let answer = fixture.client.send_raw(&fixture.client.anonymous(&request), false).await.unwrap();
-        assert_eq!((answer.status, answer.code()), denied);
+        let response = fixture.client.send_raw(&fixture.client.anonymous(&request), false).await.unwrap();
+        assert_eq!((response.status, response.code()), denied);
     }
     // Each entry is authorized separately. Here all are denied.
     let document = "<Delete><Object><Key>k</Key></Object></Delete>";
@@ -112,7 +112,7 @@ async fn a_key_sees_and_opens_its_bucket_only() {
 }
 
 #[tokio::test]
-async fn folders_and_pages_are_shown() {
+async fn listings_have_common_prefixes_and_pages() {
     let fixture = Fixture::start().await;
     for key in ["a", "a/1", "a/2", "b/1", "b/2/3", "c", "c/", "d e"] {
         fixture.put(key, "x").await;
@@ -258,7 +258,7 @@ async fn versions_are_kept_hidden_and_removed() {
 
 /// macOS uses this name for a folder's icon.
 #[tokio::test]
-async fn a_key_is_deleted_by_every_character_of_it() {
+async fn delete_objects_does_not_trim_keys() {
     let fixture = Fixture::start().await;
     for (named, written) in
         [("Icon%0D", "Icon&#13;"), ("Icon%0A", "Icon&#xA;"), ("%09Icon", "\tIcon"), ("%0D", "&#13;"), ("%20", " ")]
@@ -276,7 +276,7 @@ async fn a_key_is_deleted_by_every_character_of_it() {
 }
 
 #[tokio::test]
-async fn many_are_deleted_at_once() {
+async fn delete_objects_deletes_in_bulk() {
     let fixture = Fixture::start().await;
     for key in ["a", "b&c", "d"] {
         fixture.put(key, "").await;
@@ -290,15 +290,15 @@ async fn many_are_deleted_at_once() {
     assert_eq!(fixture.outcome(&delete(bare).header("content-md5", "AAAAAAAAAAAAAAAAAAAAAA==")).await, refused(400, "BadDigest"));
     assert_eq!(fixture.outcome(&delete("<Delete/>")).await, refused(400, "MalformedXML"));
     assert_eq!(fixture.send(&object("HEAD", "a")).await.status, 200);
-    let answer = fixture
+    let response = fixture
         .send(&delete(
             "<Delete><Object><Key>a</Key></Object><Object><Key>b&amp;c</Key></Object><Object><Key>none</Key></Object>\
              <Object><Key>d</Key><VersionId>x</VersionId></Object></Delete>",
         ))
         .await;
-    assert_eq!((answer.status, answer.elements("Deleted").len()), (200, 3), "{}", answer.text());
+    assert_eq!((response.status, response.elements("Deleted").len()), (200, 3), "{}", response.text());
     assert_eq!(
-        answer.element("Error").unwrap(),
+        response.element("Error").unwrap(),
         "<Key>d</Key><VersionId>x</VersionId><Code>NoSuchVersion</Code><Message>The specified version does not exist.</Message>"
     );
     let quiet = fixture.send(&delete("<Delete><Quiet>true</Quiet><Object><Key>d</Key></Object></Delete>")).await;

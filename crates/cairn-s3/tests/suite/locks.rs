@@ -38,17 +38,17 @@ fn locked(method: &str, key: &str) -> S3Request {
     S3Request::new(method, format!("/locked/{key}"))
 }
 
-fn version(answer: &Answer) -> String {
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.header("x-amz-version-id").expect("a version").to_owned()
+fn version(response: &Answer) -> String {
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.header("x-amz-version-id").expect("a version").to_owned()
 }
 
 #[tokio::test]
-async fn a_bucket_has_a_lock_from_the_start_or_once_it_keeps_versions() {
+async fn object_lock_is_enabled_at_creation_or_after_versioning() {
     let fixture = start().await;
     let get = |name: &str| of(S3Request::new("GET", format!("/{name}")), "object-lock");
-    let answer = fixture.send(&get("locked")).await;
-    assert_eq!((answer.element("ObjectLockEnabled").as_deref(), answer.element("Rule")), (Some("Enabled"), None));
+    let response = fixture.send(&get("locked")).await;
+    assert_eq!((response.element("ObjectLockEnabled").as_deref(), response.element("Rule")), (Some("Enabled"), None));
     let versioning = fixture.send(&of(S3Request::new("GET", "/locked"), "versioning")).await;
     assert_eq!(versioning.element("Status").as_deref(), Some("Enabled"));
     let status = |name: &str, status: &str| {
@@ -77,8 +77,8 @@ async fn a_bucket_has_a_lock_from_the_start_or_once_it_keeps_versions() {
         assert_eq!(fixture.outcome(&put(document.clone())).await, refused(400, code), "{document}");
     }
     assert_eq!(fixture.send(&put(default_retention("<Mode>COMPLIANCE</Mode><Years>1</Years>"))).await.status, 200);
-    let answer = fixture.send(&get("bucket")).await;
-    assert_eq!((answer.element("Mode").as_deref(), answer.element("Years").as_deref()), (Some("COMPLIANCE"), Some("1")));
+    let response = fixture.send(&get("bucket")).await;
+    assert_eq!((response.element("Mode").as_deref(), response.element("Years").as_deref()), (Some("COMPLIANCE"), Some("1")));
     fixture.put("k", "x").await;
     let head = fixture.send(&object("HEAD", "k")).await;
     assert_eq!(head.header("x-amz-object-lock-mode"), Some("COMPLIANCE"));
@@ -86,7 +86,7 @@ async fn a_bucket_has_a_lock_from_the_start_or_once_it_keeps_versions() {
 }
 
 #[tokio::test]
-async fn writes_lock_what_they_make() {
+async fn lock_headers_apply_to_new_versions() {
     let fixture = start().await;
     let until = |request: S3Request| {
         request.header("x-amz-object-lock-mode", "GOVERNANCE").header("x-amz-object-lock-retain-until-date", LATER)
@@ -108,8 +108,8 @@ async fn writes_lock_what_they_make() {
         let document = format!("<Delete><Object><Key>{name}</Key><VersionId>{id}</VersionId></Object></Delete>");
         let checksum = Checksum::Crc32.value(document.as_bytes());
         let several = of(S3Request::new("POST", "/locked"), "delete").header("x-amz-checksum-crc32", checksum).body(document);
-        let answer = fixture.send(&several).await;
-        assert_eq!((answer.status, answer.element("Code").as_deref()), (200, Some("AccessDenied")), "{}", answer.text());
+        let response = fixture.send(&several).await;
+        assert_eq!((response.status, response.element("Code").as_deref()), (200, Some("AccessDenied")), "{}", response.text());
     }
     // Write access cannot bypass governance mode, and no access can bypass a legal hold.
     let own = fixture.bucket("locked").await.id;
@@ -141,7 +141,7 @@ async fn writes_lock_what_they_make() {
 }
 
 #[tokio::test]
-async fn locks_of_versions_are_set_and_told() {
+async fn version_locks_are_set_and_reported() {
     let fixture = start().await;
     assert_eq!(fixture.send(&locked("PUT", "k").body("x")).await.status, 200);
     for subresource in ["retention", "legal-hold"] {

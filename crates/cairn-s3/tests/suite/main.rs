@@ -1,6 +1,5 @@
 //! Tests of the S3 service over HTTP/1.1, with an in-memory store. They form one program to save build and link time.
 
-mod answers;
 mod client_requests;
 mod common;
 mod configuration;
@@ -11,7 +10,8 @@ mod listings;
 mod locks;
 mod multipart;
 mod objects;
-mod observing;
-mod readers;
+mod observability;
+mod read_only;
+mod responses;
 mod tagging;
 mod unconfigured;

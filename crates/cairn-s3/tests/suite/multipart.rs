@@ -4,9 +4,9 @@ use crate::common::{Fixture, bucket, object, refused};
 use cairn_testkit::s3_client::{BodyMode, Checksum, S3Request};
 
 async fn create(fixture: &Fixture, request: S3Request) -> String {
-    let answer = fixture.send(&request.query("uploads", "")).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.element("UploadId").unwrap()
+    let response = fixture.send(&request.query("uploads", "")).await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.element("UploadId").unwrap()
 }
 
 fn part(upload: &str, number: &str) -> S3Request {
@@ -14,9 +14,9 @@ fn part(upload: &str, number: &str) -> S3Request {
 }
 
 async fn add(fixture: &Fixture, upload: &str, number: u32, body: impl Into<Vec<u8>>) -> String {
-    let answer = fixture.send(&part(upload, &number.to_string()).body(body)).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.header("etag").unwrap().replace('"', "")
+    let response = fixture.send(&part(upload, &number.to_string()).body(body)).await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.header("etag").unwrap().replace('"', "")
 }
 
 fn complete(upload: &str, parts: &[(u32, &str)]) -> S3Request {
@@ -34,7 +34,7 @@ fn complete_with(upload: &str, parts: &[(u32, &str, String)]) -> S3Request {
 }
 
 #[tokio::test]
-async fn parts_make_an_object() {
+async fn parts_are_assembled_into_an_object() {
     let fixture = Fixture::start().await;
     let upload = create(&fixture, object("POST", "k").header("x-amz-meta-a", "b").header("content-type", "a/b")).await;
     let (first, second) = (vec![b'1'; 150], vec![b'2'; 50]);
@@ -62,9 +62,9 @@ async fn parts_make_an_object() {
     assert_eq!((uploads.elements("Key"), uploads.elements("UploadId")), (vec!["k".into()], vec![upload.clone()]));
     assert_eq!(fixture.outcome(&object("GET", "k")).await, refused(404, "NoSuchKey"));
 
-    let answer = fixture.send(&complete(&upload, &[(2, &one), (7, &two)])).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    assert!(answer.element("ETag").unwrap().ends_with("-2&quot;"));
+    let response = fixture.send(&complete(&upload, &[(2, &one), (7, &two)])).await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    assert!(response.element("ETag").unwrap().ends_with("-2&quot;"));
     let got = fixture.get("k").await;
     assert_eq!(
         (got.body, got.headers.iter().any(|header| header == &("x-amz-meta-a".into(), "b".into()))),
@@ -76,7 +76,7 @@ async fn parts_make_an_object() {
     assert_eq!(fixture.outcome(&object("GET", "k").query("partNumber", "3")).await, refused(416, "InvalidPartNumber"));
     assert_eq!(fixture.outcome(&object("GET", "k").query("partNumber", "0")).await, refused(400, "InvalidArgument"));
     // Retry, like a client that lost the response.
-    assert_eq!(fixture.send(&complete(&upload, &[(2, &one), (7, &two)])).await.element("ETag"), answer.element("ETag"));
+    assert_eq!(fixture.send(&complete(&upload, &[(2, &one), (7, &two)])).await.element("ETag"), response.element("ETag"));
     // A retry with other parts must not succeed.
     for other in [&[(2, one.as_str())][..], &[(2, &one), (7, &two), (9, &two)], &[(2, &one), (7, "x")]] {
         assert_eq!(fixture.outcome(&complete(&upload, other)).await, refused(404, "NoSuchUpload"), "{other:?}");
@@ -85,7 +85,7 @@ async fn parts_make_an_object() {
 }
 
 #[tokio::test]
-async fn wrong_lists_change_nothing() {
+async fn invalid_part_lists_change_nothing() {
     let fixture = Fixture::start().await;
     let upload = create(&fixture, object("POST", "k")).await;
     let small = add(&fixture, &upload, 1, "small").await;
@@ -130,7 +130,7 @@ async fn wrong_lists_change_nothing() {
 }
 
 #[tokio::test]
-async fn checksums_of_parts_make_the_objects() {
+async fn part_checksums_combine_into_the_object_checksum() {
     let fixture = Fixture::start().await;
     let (first, second) = (vec![b'1'; 150], vec![b'2'; 50]);
     let whole = [first.clone(), second.clone()].concat();
@@ -146,9 +146,9 @@ async fn checksums_of_parts_make_the_objects() {
         let mut etags = Vec::new();
         for (number, body) in [("1", &first), ("2", &second)] {
             let mode = BodyMode::ChunkedUnsignedTrailer(8192, checksum);
-            let answer = fixture.send(&part(&upload, number).body(body.clone()).mode(mode)).await;
-            assert_eq!(answer.header(checksum.header()), Some(checksum.value(body).as_str()), "{}", answer.text());
-            etags.push(answer.header("etag").unwrap().replace('"', ""));
+            let response = fixture.send(&part(&upload, number).body(body.clone()).mode(mode)).await;
+            assert_eq!(response.header(checksum.header()), Some(checksum.value(body).as_str()), "{}", response.text());
+            etags.push(response.header("etag").unwrap().replace('"', ""));
         }
         let element = |body: &[u8]| format!("<Checksum{algorithm}>{}</Checksum{algorithm}>", checksum.value(body));
         let request = complete_with(&upload, &[(1, &etags[0], element(&first)), (2, &etags[1], element(&second))]);
@@ -159,7 +159,7 @@ async fn checksums_of_parts_make_the_objects() {
             assert_eq!(fixture.outcome(&without).await, refused(400, "InvalidRequest"));
             assert_eq!(fixture.outcome(&part(&upload, "3").body("x")).await, refused(400, "InvalidRequest"));
         }
-        let answer = if kind == "FULL_OBJECT" {
+        let response = if kind == "FULL_OBJECT" {
             assert_eq!(
                 fixture.outcome(&request.clone().header(checksum.header(), checksum.value(b"other"))).await,
                 refused(400, "BadDigest")
@@ -168,7 +168,7 @@ async fn checksums_of_parts_make_the_objects() {
         } else {
             fixture.send(&request).await
         };
-        assert_eq!((answer.status, answer.element("ChecksumType").as_deref()), (200, Some(kind)), "{}", answer.text());
+        assert_eq!((response.status, response.element("ChecksumType").as_deref()), (200, Some(kind)), "{}", response.text());
         let head = fixture.send(&object("HEAD", "k").header("x-amz-checksum-mode", "ENABLED")).await;
         let shown = head.header(checksum.header()).unwrap();
         assert_eq!(head.header("x-amz-checksum-type"), Some(kind));
@@ -194,29 +194,29 @@ async fn checksums_of_parts_make_the_objects() {
 
 /// AWS appends the part count to a composite checksum and verifies both.
 #[tokio::test]
-async fn a_promised_composite_checksum_counts_its_parts() {
+async fn declared_composite_checksum_must_match_the_part_count() {
     let fixture = Fixture::start().await;
     let mut uploads = Vec::new();
     for _ in 0..2 {
         let upload = create(&fixture, object("POST", "k").header("x-amz-checksum-algorithm", "SHA256")).await;
         let mode = BodyMode::ChunkedUnsignedTrailer(8192, Checksum::Sha256);
-        let answer = fixture.send(&part(&upload, "1").body("one").mode(mode)).await;
-        let etag = answer.header("etag").unwrap().replace('"', "");
+        let response = fixture.send(&part(&upload, "1").body("one").mode(mode)).await;
+        let etag = response.header("etag").unwrap().replace('"', "");
         let element = format!("<ChecksumSHA256>{}</ChecksumSHA256>", Checksum::Sha256.value(b"one"));
         uploads.push(complete_with(&upload, &[(1, &etag, element)]));
     }
     let second = uploads.pop().unwrap();
     let shown = fixture.send(&uploads.pop().unwrap()).await.element("ChecksumSHA256").unwrap();
     let value = shown.strip_suffix("-1").unwrap();
-    let promise = |value: String| second.clone().header("x-amz-checksum-sha256", value);
-    assert_eq!(fixture.outcome(&promise(format!("{value}-2"))).await, refused(400, "BadDigest"));
-    assert_eq!(fixture.outcome(&promise(format!("{value}-one"))).await, refused(400, "InvalidRequest"));
-    assert_eq!(fixture.send(&promise(shown.clone())).await.status, 200);
+    let declared_digest = |value: String| second.clone().header("x-amz-checksum-sha256", value);
+    assert_eq!(fixture.outcome(&declared_digest(format!("{value}-2"))).await, refused(400, "BadDigest"));
+    assert_eq!(fixture.outcome(&declared_digest(format!("{value}-one"))).await, refused(400, "InvalidRequest"));
+    assert_eq!(fixture.send(&declared_digest(shown.clone())).await.status, 200);
 }
 
 /// An upload without an algorithm gets AWS's default checksum, whatever its parts are sent with, and reports no other.
 #[tokio::test]
-async fn an_upload_without_an_algorithm_has_the_default_one() {
+async fn upload_without_an_algorithm_gets_the_default_checksum() {
     let fixture = Fixture::start().await;
     let upload = create(&fixture, object("POST", "k")).await;
     let (first, second) = (vec![b'1'; 150], vec![b'2'; 50]);
@@ -225,9 +225,9 @@ async fn an_upload_without_an_algorithm_has_the_default_one() {
     for ((number, body), (header, checksum)) in [("1", &first), ("2", &second)].into_iter().zip(headers) {
         let request = |value: String| part(&upload, number).body(body.clone()).header(header, value);
         assert_eq!(fixture.outcome(&request(checksum.value(b"other"))).await, refused(400, "BadDigest"));
-        let answer = fixture.send(&request(checksum.value(body))).await;
-        assert_eq!(answer.header(header), Some(checksum.value(body).as_str()), "{}", answer.text());
-        etags.push(answer.header("etag").unwrap().replace('"', ""));
+        let response = fixture.send(&request(checksum.value(body))).await;
+        assert_eq!(response.header(header), Some(checksum.value(body).as_str()), "{}", response.text());
+        etags.push(response.header("etag").unwrap().replace('"', ""));
     }
     let list = fixture.send(&object("GET", "k").query("uploadId", upload.clone())).await;
     assert_eq!((list.elements("PartNumber").len(), list.element("ChecksumCRC32")), (2, None), "{}", list.text());
@@ -249,20 +249,20 @@ async fn an_upload_without_an_algorithm_has_the_default_one() {
     }
     let kind = fixture.send(&request.clone().header("x-amz-checksum-type", "COMPOSITE")).await;
     assert_eq!((kind.status, kind.text().contains("using the null checksum mode")), (400, true), "{}", kind.text());
-    let answer = fixture.send(&own).await;
+    let response = fixture.send(&own).await;
     let sum = Checksum::Crc64Nvme.value(&[first.clone(), second].concat());
-    assert_eq!(answer.element("ChecksumCRC64NVME"), Some(sum.clone()), "{}", answer.text());
-    assert_eq!(answer.element("ChecksumType").as_deref(), Some("FULL_OBJECT"));
+    assert_eq!(response.element("ChecksumCRC64NVME"), Some(sum.clone()), "{}", response.text());
+    assert_eq!(response.element("ChecksumType").as_deref(), Some("FULL_OBJECT"));
 
     // Reading one part returns the part's checksum, and reading the whole object returns the object's.
     let asked = |request: S3Request| request.header("x-amz-checksum-mode", "ENABLED");
     let one = fixture.send(&asked(object("GET", "k").query("partNumber", "1"))).await;
     let own = Checksum::Crc64Nvme.value(&first);
-    let told = (one.header("x-amz-checksum-crc64nvme"), one.header("x-amz-checksum-type"));
-    assert_eq!((one.status, told), (206, (Some(own.as_str()), Some("FULL_OBJECT"))));
+    let reported = (one.header("x-amz-checksum-crc64nvme"), one.header("x-amz-checksum-type"));
+    assert_eq!((one.status, reported), (206, (Some(own.as_str()), Some("FULL_OBJECT"))));
     for (range, shown) in [("bytes=0-199", Some(sum.as_str())), ("bytes=-200", Some(sum.as_str())), ("bytes=0-198", None)] {
-        let answer = fixture.send(&asked(object("GET", "k").header("range", range))).await;
-        assert_eq!((answer.status, answer.header("x-amz-checksum-crc64nvme")), (206, shown), "{range}");
+        let response = fixture.send(&asked(object("GET", "k").header("range", range))).await;
+        assert_eq!((response.status, response.header("x-amz-checksum-crc64nvme")), (206, shown), "{range}");
     }
     let none = fixture.send(&object("GET", "k").query("partNumber", "3")).await;
     assert_eq!((none.status, none.element("ActualPartCount").as_deref()), (416, Some("2")), "{}", none.text());
@@ -276,12 +276,12 @@ async fn an_upload_without_an_algorithm_has_the_default_one() {
 
 /// `GetObjectAttributes` reports a composite checksum without the part count, and lists the parts' checksums.
 #[tokio::test]
-async fn a_composite_checksum_is_told_by_part() {
+async fn composite_checksum_is_reported_per_part() {
     let fixture = Fixture::start().await;
     let upload = create(&fixture, object("POST", "k").header("x-amz-checksum-algorithm", "CRC32C")).await;
     let sum = Checksum::Crc32c.value(b"one");
-    let answer = fixture.send(&part(&upload, "1").body("one").header("x-amz-checksum-crc32c", sum.clone())).await;
-    let etag = answer.header("etag").unwrap().replace('"', "");
+    let response = fixture.send(&part(&upload, "1").body("one").header("x-amz-checksum-crc32c", sum.clone())).await;
+    let etag = response.header("etag").unwrap().replace('"', "");
     let other =
         complete_with(&upload, &[(1, &etag, format!("<ChecksumSHA256>{}</ChecksumSHA256>", Checksum::Sha256.value(b"one")))]);
     let refusal = fixture.send(&other).await;
@@ -308,7 +308,7 @@ async fn parts_are_copied() {
     let first = fixture.send(&copy("1")).await;
     let second = fixture.send(&copy("2").header("x-amz-copy-source-range", "bytes=10-19")).await;
     assert_eq!((first.status, second.status), (200, 200), "{}", second.text());
-    let etag = |answer: &cairn_testkit::s3_client::Answer| answer.element("ETag").unwrap().replace("&quot;", "");
+    let etag = |response: &cairn_testkit::s3_client::Answer| response.element("ETag").unwrap().replace("&quot;", "");
     for (bad, code) in [
         ("bytes=10-", "InvalidArgument"),
         ("bytes=-5", "InvalidArgument"),
@@ -319,8 +319,8 @@ async fn parts_are_copied() {
     ] {
         assert_eq!(fixture.outcome(&copy("3").header("x-amz-copy-source-range", bad)).await, refused(400, code), "{bad}");
     }
-    let answer = fixture.send(&complete(&upload, &[(1, &etag(&first)), (2, &etag(&second))])).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    let response = fixture.send(&complete(&upload, &[(1, &etag(&first)), (2, &etag(&second))])).await;
+    assert_eq!(response.status, 200, "{}", response.text());
     assert_eq!(fixture.get("k").await.body, [&source[..], &source[10..20]].concat());
     assert_eq!(fixture.put("same", &source[10..20]).await.header("etag").unwrap().replace('"', ""), etag(&second));
 }

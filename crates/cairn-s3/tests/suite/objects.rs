@@ -4,7 +4,7 @@ use crate::common::{Fixture, bucket, object, refused};
 use cairn_testkit::s3_client::{BodyMode, Checksum, S3Request, path};
 
 #[tokio::test]
-async fn bodies_come_back_however_they_were_sent() {
+async fn bodies_round_trip_in_every_payload_mode() {
     let fixture = Fixture::start().await;
     let bodies = [Vec::new(), b"hello".to_vec(), (0..200_000_u32).map(|byte| byte as u8).collect()];
     for body in &bodies {
@@ -32,7 +32,7 @@ async fn bodies_come_back_however_they_were_sent() {
 }
 
 #[tokio::test]
-async fn keys_of_any_bytes_are_told_apart() {
+async fn unusual_keys_stay_distinct() {
     let fixture = Fixture::start().await;
     let long = "k".repeat(1024);
     let emoji = "🪨".repeat(256);
@@ -105,7 +105,7 @@ async fn ranges_are_served() {
 }
 
 #[tokio::test]
-async fn conditions_decide() {
+async fn preconditions_are_evaluated() {
     let fixture = Fixture::start().await;
     let etag = fixture.put("k", "one").await.header("etag").unwrap().to_owned();
     let get = |name: &str, value: &str| object("GET", "k").header(name, value);
@@ -142,9 +142,9 @@ async fn conditions_decide() {
             "Multiple conditional request headers present in the request",
         ),
     ] {
-        let answer = fixture.send(&request).await;
-        assert_eq!((answer.status, answer.code()), refused(501, "NotImplemented"), "{header}");
-        let fields = (answer.element("Header"), answer.element("additionalMessage").map(|text| text.replace("&apos;", "'")));
+        let response = fixture.send(&request).await;
+        assert_eq!((response.status, response.code()), refused(501, "NotImplemented"), "{header}");
+        let fields = (response.element("Header"), response.element("additionalMessage").map(|text| text.replace("&apos;", "'")));
         assert_eq!(fields, (Some(header.to_owned()), Some(more.to_owned())));
     }
     assert_eq!(fixture.outcome(&object("PUT", "new").header("if-match", &etag)).await, refused(404, "NoSuchKey"));
@@ -213,7 +213,7 @@ async fn headers_are_kept_and_overridden() {
 }
 
 #[tokio::test]
-async fn digests_are_held_before_anything_is_written() {
+async fn digests_are_verified_before_commit() {
     let fixture = Fixture::start().await;
     fixture.put("k", "old").await;
     let put = |name: &str, value: &str| object("PUT", "k").body("hello").header(name, value);
@@ -230,8 +230,8 @@ async fn digests_are_held_before_anything_is_written() {
         assert_eq!(fixture.get("k").await.text(), "old");
     }
     let good = put("x-amz-checksum-crc32", "NhCmhg==").header("content-md5", "XUFAKrxLKna5cZ2REBfFkg==");
-    let answer = fixture.send(&good).await;
-    assert_eq!((answer.status, answer.header("x-amz-checksum-crc32")), (200, Some("NhCmhg==")));
+    let response = fixture.send(&good).await;
+    assert_eq!((response.status, response.header("x-amz-checksum-crc32")), (200, Some("NhCmhg==")));
     assert_eq!(fixture.get("k").await.header("x-amz-checksum-crc32"), None);
     let got = fixture.send(&object("GET", "k").header("x-amz-checksum-mode", "ENABLED")).await;
     assert_eq!(got.header("x-amz-checksum-crc32"), Some("NhCmhg=="));
@@ -240,7 +240,7 @@ async fn digests_are_held_before_anything_is_written() {
 }
 
 #[tokio::test]
-async fn forged_and_cut_streams_change_nothing() {
+async fn forged_and_truncated_streams_change_nothing() {
     let fixture = Fixture::start().await;
     fixture.put("k", "old").await;
     let body: Vec<u8> = (0..20_000_u32).map(|byte| byte as u8).collect();
@@ -255,17 +255,17 @@ async fn forged_and_cut_streams_change_nothing() {
         for at in [head_end + 1, head_end + 60, head_end + 5000, head_end + 12_000, good.len() - 20] {
             let mut forged = good.clone();
             forged[at] ^= 1;
-            let answer = fixture.client.send_raw(&forged, false).await.unwrap();
+            let response = fixture.client.send_raw(&forged, false).await.unwrap();
             let refusals = ["SignatureDoesNotMatch", "IncompleteBody", "BadDigest", "MalformedTrailerError", "InvalidRequest"];
-            assert!(answer.status >= 400 && refusals.contains(&answer.code().as_str()), "{mode:?} {at}: {}", answer.text());
+            assert!(response.status >= 400 && refusals.contains(&response.code().as_str()), "{mode:?} {at}: {}", response.text());
         }
         // Truncate the body and adjust `Content-Length`, so that the chunks fall short of the decoded length.
         for length in [0, 10, 9000, good.len() - head_end - 2] {
             let request = object("PUT", "k").body(body.clone()).mode(mode).header("content-length", length.to_string());
             let whole = fixture.client.signed(&request);
             let head_end = whole.windows(4).position(|window| window == b"\r\n\r\n").unwrap() + 4;
-            let answer = fixture.client.send_raw(&whole[..head_end + length], false).await.unwrap();
-            assert_eq!((answer.status, answer.code()), refused(400, "IncompleteBody"), "{mode:?} {length}");
+            let response = fixture.client.send_raw(&whole[..head_end + length], false).await.unwrap();
+            assert_eq!((response.status, response.code()), refused(400, "IncompleteBody"), "{mode:?} {length}");
         }
     }
     let small = object("PUT", "k").body(body.clone()).mode(BodyMode::ChunkedSigned(8191));
@@ -282,7 +282,7 @@ async fn forged_and_cut_streams_change_nothing() {
 
 /// Tools are often configured with a storage class, and display it.
 #[tokio::test]
-async fn storage_classes_are_kept_and_shown() {
+async fn storage_classes_are_stored_and_reported() {
     let fixture = Fixture::start().await;
     let class = ("x-amz-storage-class", "STANDARD_IA");
     assert_eq!(fixture.send(&object("PUT", "k").body("x").header(class.0, class.1)).await.status, 200);
@@ -307,7 +307,7 @@ async fn storage_classes_are_kept_and_shown() {
 }
 
 #[tokio::test]
-async fn what_is_not_implemented_says_so_and_changes_nothing() {
+async fn unsupported_features_return_501_and_change_nothing() {
     let fixture = Fixture::start().await;
     fixture.put("k", "old").await;
     for (name, value) in [
@@ -317,22 +317,22 @@ async fn what_is_not_implemented_says_so_and_changes_nothing() {
         ("x-amz-storage-class", "GLACIER"),
         ("x-amz-write-offset-bytes", "3"),
     ] {
-        let answer = fixture.send(&object("PUT", "k").body("new").header(name, value)).await;
-        assert_eq!((answer.status, answer.code()), refused(501, "NotImplemented"), "{name}");
-        assert_eq!(answer.element("Header").as_deref(), Some(name));
-        assert!(answer.element("Message").unwrap().contains("Cairn does not support"), "{name}");
+        let response = fixture.send(&object("PUT", "k").body("new").header(name, value)).await;
+        assert_eq!((response.status, response.code()), refused(501, "NotImplemented"), "{name}");
+        assert_eq!(response.element("Header").as_deref(), Some(name));
+        assert!(response.element("Message").unwrap().contains("Cairn does not support"), "{name}");
         let presigned = fixture.client.presigned_request(&object("PUT", "k").query(name, value), 60);
         assert_eq!(fixture.client.send_raw(&presigned, false).await.unwrap().status, 501, "{name} in the query");
     }
     for (method, subresource) in [("POST", "tagging"), ("POST", "retention"), ("POST", "restore"), ("GET", "torrent")] {
-        let answer = fixture.send(&object(method, "k").query(subresource, "").body("new")).await;
-        assert_eq!((answer.status, answer.code()), refused(501, "NotImplemented"), "{method} ?{subresource}");
+        let response = fixture.send(&object(method, "k").query(subresource, "").body("new")).await;
+        assert_eq!((response.status, response.code()), refused(501, "NotImplemented"), "{method} ?{subresource}");
     }
     for (method, subresource) in
         [("PUT", "policy"), ("PUT", "lifecycle"), ("POST", "cors"), ("PUT", "encryption"), ("PUT", "inventory")]
     {
-        let answer = fixture.send(&bucket(method).query(subresource, "").body("x")).await;
-        assert_eq!((answer.status, answer.code()), refused(501, "NotImplemented"), "{method} ?{subresource}");
+        let response = fixture.send(&bucket(method).query(subresource, "").body("x")).await;
+        assert_eq!((response.status, response.code()), refused(501, "NotImplemented"), "{method} ?{subresource}");
     }
     assert_eq!(fixture.get("k").await.text(), "old");
     for (subresource, status, code) in [
@@ -354,20 +354,20 @@ async fn what_is_not_implemented_says_so_and_changes_nothing() {
 
 /// The JavaScript SDK signs the checksum of an empty body into its URLs (aws-sdk-js-v3, issue 6994).
 #[tokio::test]
-async fn a_digest_in_the_query_of_a_presigned_url_promises_nothing() {
+async fn checksum_in_a_presigned_query_is_ignored() {
     let fixture = Fixture::start().await;
     for (name, value) in
         [("x-amz-checksum-crc32", "AAAAAA=="), ("x-amz-sdk-checksum-algorithm", "CRC32"), ("X-Amz-Checksum-Sha256", "AAAA")]
     {
         let presigned = fixture.client.presigned_request(&object("PUT", "k").query(name, value).body("text"), 60);
-        let answer = fixture.client.send_raw(&presigned, false).await.unwrap();
-        assert_eq!(answer.status, 200, "{name}: {}", answer.text());
+        let response = fixture.client.send_raw(&presigned, false).await.unwrap();
+        assert_eq!(response.status, 200, "{name}: {}", response.text());
         assert_eq!(fixture.get("k").await.body, b"text");
     }
     // Checksum options that affect the response are still read from the query.
     let presigned = fixture.client.presigned_request(&object("GET", "k").query("x-amz-checksum-mode", "ENABLED"), 60);
-    let answer = fixture.client.send_raw(&presigned, false).await.unwrap();
-    assert!(answer.headers.iter().any(|(name, _)| name.starts_with("x-amz-checksum-")), "{:?}", answer.headers);
+    let response = fixture.client.send_raw(&presigned, false).await.unwrap();
+    assert!(response.headers.iter().any(|(name, _)| name.starts_with("x-amz-checksum-")), "{:?}", response.headers);
 }
 
 #[tokio::test]
@@ -377,9 +377,9 @@ async fn copies_refer_to_their_source() {
     let etag = fixture.send(&put).await.header("etag").unwrap().to_owned();
     let copy = |target: &str, source: &str| object("PUT", target).header("x-amz-copy-source", source);
     let source = path("bucket", "a b/ü");
-    let answer = fixture.send(&copy("c", &source)).await;
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    assert_eq!(answer.element("ETag"), Some(etag.replace('"', "&quot;")));
+    let response = fixture.send(&copy("c", &source)).await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    assert_eq!(response.element("ETag"), Some(etag.replace('"', "&quot;")));
     let got = fixture.get("c").await;
     assert_eq!((got.text().as_str(), got.header("x-amz-meta-a"), got.header("content-type")), ("text", Some("1"), Some("a/b")));
     let replaced = copy("c", &source).header("x-amz-metadata-directive", "REPLACE").header("x-amz-meta-b", "2");
@@ -412,9 +412,9 @@ async fn copies_refer_to_their_source() {
     // Naming a storage class makes a copy onto itself legal.
     assert_eq!(fixture.send(&copy("a b/ü", &source).header("x-amz-storage-class", "STANDARD")).await.status, 200);
     // A checksum of another algorithm is computed from the source's data.
-    let answer = fixture.send(&copy("e", &source).header("x-amz-checksum-algorithm", "SHA256")).await;
+    let response = fixture.send(&copy("e", &source).header("x-amz-checksum-algorithm", "SHA256")).await;
     let sum = Checksum::Sha256.value(b"text");
-    assert_eq!(answer.element("ChecksumSHA256"), Some(sum.clone()));
+    assert_eq!(response.element("ChecksumSHA256"), Some(sum.clone()));
     let head = fixture.send(&object("HEAD", "e").header("x-amz-checksum-mode", "ENABLED")).await;
     assert_eq!(head.header("x-amz-checksum-sha256"), Some(sum.as_str()));
 }

@@ -9,9 +9,9 @@ fn tagging(tags: &[(&str, &str)]) -> String {
     format!("<Tagging><TagSet>{}</TagSet></Tagging>", tags.concat())
 }
 
-fn tags_in(answer: &Answer) -> Vec<(String, String)> {
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.elements("Key").into_iter().zip(answer.elements("Value")).collect()
+fn tags_in(response: &Answer) -> Vec<(String, String)> {
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.elements("Key").into_iter().zip(response.elements("Value")).collect()
 }
 
 fn owned(tags: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -25,7 +25,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn objects_have_tags_from_their_writing_on() {
+async fn object_tags_are_set_on_upload_and_changed_later() {
     let fixture = Fixture::start().await;
     let put = object("PUT", "k").body("x").header("x-amz-tagging", "team=alps&cost%20centre=7%2B1");
     assert_eq!(fixture.send(&put).await.status, 200);
@@ -56,7 +56,7 @@ async fn objects_have_tags_from_their_writing_on() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_a_tag_changes_nothing() {
+async fn invalid_tags_change_nothing() {
     let fixture = Fixture::start().await;
     let put = object("PUT", "k").body("x").header("x-amz-tagging", "a=b");
     assert_eq!(fixture.send(&put).await.status, 200);
@@ -91,8 +91,8 @@ async fn every_version_has_its_own_tags() {
     let second = fixture.put("k", "two").await.header("x-amz-version-id").unwrap().to_owned();
     for (version, value) in [(&first, "1"), (&second, "2")] {
         let set = object("PUT", "k").query("tagging", "").query("versionId", version.clone()).body(tagging(&[("n", value)]));
-        let answer = fixture.send(&set).await;
-        assert_eq!((answer.status, answer.header("x-amz-version-id")), (200, Some(version.as_str())));
+        let response = fixture.send(&set).await;
+        assert_eq!((response.status, response.header("x-amz-version-id")), (200, Some(version.as_str())));
     }
     assert_eq!(fixture.tags("k").await, owned(&[("n", "2")]));
     let older = object("GET", "k").query("tagging", "").query("versionId", first.clone());
@@ -107,7 +107,7 @@ async fn every_version_has_its_own_tags() {
 }
 
 #[tokio::test]
-async fn tags_go_with_copies_and_uploads() {
+async fn tags_follow_copies_and_multipart_uploads() {
     let fixture = Fixture::start().await;
     let put = object("PUT", "source").body("x").header("x-amz-tagging", "a=1");
     assert_eq!(fixture.send(&put).await.status, 200);
@@ -152,7 +152,7 @@ async fn buckets_have_tags() {
 }
 
 #[tokio::test]
-async fn keys_do_with_tags_what_they_may_do_with_objects() {
+async fn tagging_permissions_follow_the_access_level() {
     let fixture = Fixture::start().await;
     fixture.put("k", "x").await;
     assert_eq!(fixture.send(&S3Request::new("PUT", "/other")).await.status, 200);
@@ -182,15 +182,15 @@ async fn keys_do_with_tags_what_they_may_do_with_objects() {
     ];
     for (key, access) in [("READER", Some(Access::Read)), ("WRITER", Some(Access::Write)), ("STRANGER", None)] {
         for (request, needed) in &all {
-            let answer = fixture.client_of(key).send(request).await.unwrap();
-            let is_denied = (answer.status, answer.code()) == refused(403, "AccessDenied");
-            assert_eq!(is_denied, access < Some(*needed), "{key} {} {:?}: {}", request.method, request.query, answer.status);
+            let response = fixture.client_of(key).send(request).await.unwrap();
+            let is_denied = (response.status, response.code()) == refused(403, "AccessDenied");
+            assert_eq!(is_denied, access < Some(*needed), "{key} {} {:?}: {}", request.method, request.query, response.status);
         }
     }
     for (request, _) in &all {
-        let answer = fixture.client.send_raw(&fixture.client.anonymous(request), false).await.unwrap();
+        let response = fixture.client.send_raw(&fixture.client.anonymous(request), false).await.unwrap();
         assert_eq!(
-            (answer.status, answer.code()),
+            (response.status, response.code()),
             refused(403, "AccessDenied"),
             "anonymous: {} {:?}",
             request.method,
@@ -200,7 +200,7 @@ async fn keys_do_with_tags_what_they_may_do_with_objects() {
 }
 
 #[tokio::test]
-async fn attributes_tell_what_a_version_is() {
+async fn get_object_attributes_describes_a_version() {
     let fixture = Fixture::start().await;
     let etag = fixture.put("k", "hello").await.header("etag").unwrap().trim_matches('"').to_owned();
     let ask = |key: &str, names: &str| object("GET", key).query("attributes", "").header("x-amz-object-attributes", names);
@@ -247,11 +247,11 @@ async fn attributes_tell_what_a_version_is() {
         ("0", "0", &[], &[], "false", "0"),
         ("7", "5", &[], &[], "false", "0"),
     ] {
-        let answer = fixture.send(&page(after, limit)).await;
-        assert_eq!(answer.elements("PartNumber"), numbers, "{}", answer.text());
-        assert_eq!(answer.elements("Size"), sizes);
-        assert_eq!((answer.element("IsTruncated"), answer.element("PartsCount")), (Some(truncated.into()), Some("3".into())));
-        assert_eq!(answer.element("NextPartNumberMarker").as_deref(), Some(next));
+        let response = fixture.send(&page(after, limit)).await;
+        assert_eq!(response.elements("PartNumber"), numbers, "{}", response.text());
+        assert_eq!(response.elements("Size"), sizes);
+        assert_eq!((response.element("IsTruncated"), response.element("PartsCount")), (Some(truncated.into()), Some("3".into())));
+        assert_eq!(response.element("NextPartNumberMarker").as_deref(), Some(next));
     }
     assert_eq!(fixture.outcome(&page("x", "1")).await, refused(400, "InvalidArgument"));
     // Reading one part returns that part's checksum, so the client can verify it.
@@ -262,14 +262,14 @@ async fn attributes_tell_what_a_version_is() {
 
 /// "Conditional delete evaluations only apply to the current version of the object" (AWS).
 #[tokio::test]
-async fn conditions_of_a_delete_are_about_the_current_version() {
+async fn delete_preconditions_apply_to_the_current_version() {
     let fixture = Fixture::start().await;
     let enable = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     assert_eq!(fixture.send(&bucket("PUT").query("versioning", "").body(enable)).await.status, 200);
     let first = fixture.put("k", "one").await;
     let second = fixture.put("k", "two").await;
-    let etag = |answer: &Answer| answer.header("etag").unwrap().to_owned();
-    let version = |answer: &Answer| answer.header("x-amz-version-id").unwrap().to_owned();
+    let etag = |response: &Answer| response.header("etag").unwrap().to_owned();
+    let version = |response: &Answer| response.header("x-amz-version-id").unwrap().to_owned();
     let delete = |of: &Answer, tag: String| object("DELETE", "k").query("versionId", version(of)).header("if-match", tag);
     assert_eq!(fixture.outcome(&delete(&first, etag(&first))).await, refused(412, "PreconditionFailed"));
     assert_eq!(fixture.outcome(&delete(&second, etag(&first))).await, refused(412, "PreconditionFailed"));

@@ -9,7 +9,7 @@ fn of(request: S3Request, subresource: &str) -> S3Request {
 }
 
 #[tokio::test]
-async fn questions_get_true_answers() {
+async fn reads_return_aws_defaults() {
     let fixture = Fixture::start().await;
     fixture.put("k", "x").await;
     for (subresource, status, code) in [
@@ -57,8 +57,8 @@ async fn questions_get_true_answers() {
         ("notification", "NotificationConfiguration"),
         ("versioning", "VersioningConfiguration"),
     ] {
-        let answer = fixture.send(&of(bucket("GET"), subresource)).await;
-        assert!(answer.text().ends_with(&format!("\"></{root}>")), "{subresource}: {}", answer.text());
+        let response = fixture.send(&of(bucket("GET"), subresource)).await;
+        assert!(response.text().ends_with(&format!("\"></{root}>")), "{subresource}: {}", response.text());
     }
     for (subresource, status, code) in
         [("acl", 200, ""), ("tagging", 200, ""), ("retention", 400, "InvalidRequest"), ("legal-hold", 400, "InvalidRequest")]
@@ -71,7 +71,7 @@ async fn questions_get_true_answers() {
 }
 
 #[tokio::test]
-async fn only_what_holds_already_may_be_set() {
+async fn only_default_configurations_may_be_set() {
     let fixture = Fixture::start().await;
     let payer = |value: &str| format!("<RequestPaymentConfiguration><Payer>{value}</Payer></RequestPaymentConfiguration>");
     let acl = |value: &str| of(bucket("PUT"), "acl").header("x-amz-acl", value);
@@ -103,8 +103,8 @@ async fn only_what_holds_already_may_be_set() {
         // Setting the default still requires permission to configure the bucket.
         let own = fixture.bucket("bucket").await.id;
         fixture.add_key("WRITER", vec![Grant { scope: GrantScope::Bucket(own), access: Access::Write }]);
-        let answer = fixture.client_of("WRITER").send(&request).await.unwrap();
-        assert_eq!((answer.status, answer.code()), refused(403, "AccessDenied"), "{:?}", request.query);
+        let response = fixture.client_of("WRITER").send(&request).await.unwrap();
+        assert_eq!((response.status, response.code()), refused(403, "AccessDenied"), "{:?}", request.query);
     }
     for (request, status, code) in [
         (acl("public-read"), 400, "AccessControlListNotSupported"),
@@ -135,7 +135,7 @@ async fn only_what_holds_already_may_be_set() {
 }
 
 #[tokio::test]
-async fn an_objects_access_list_is_its_owners() {
+async fn object_acl_grants_only_the_owner() {
     let fixture = Fixture::start().await;
     for acl in ["private", "bucket-owner-full-control"] {
         assert_eq!(fixture.send(&object("PUT", "k").header("x-amz-acl", acl).body("x")).await.status, 200, "{acl}");

@@ -41,8 +41,8 @@ fn decode_all_ways(framing: Framing, length: u64, body: &[u8]) -> Result<Option<
 
 fn signed_body(chunks: &[&[u8]]) -> Vec<u8> {
     let mut body = Vec::new();
-    for (place, chunk) in chunks.iter().chain([&&b""[..]]).enumerate() {
-        body.extend_from_slice(format!("{:x};chunk-signature={}\r\n", chunk.len(), format!("{place:02x}").repeat(32)).as_bytes());
+    for (index, chunk) in chunks.iter().chain([&&b""[..]]).enumerate() {
+        body.extend_from_slice(format!("{:x};chunk-signature={}\r\n", chunk.len(), format!("{index:02x}").repeat(32)).as_bytes());
         body.extend_from_slice(chunk);
         if !chunk.is_empty() {
             body.extend_from_slice(b"\r\n");
@@ -82,7 +82,7 @@ fn trailers_are_read() {
 }
 
 #[test]
-fn what_is_not_the_coding_is_refused() {
+fn invalid_framing_is_rejected() {
     let signature = "ab".repeat(32);
     let malformed =
         |framing, body: &str| assert_eq!(decode_all_ways(framing, 5, body.as_bytes()), Err(ChunkedError::Malformed), "{body}");
@@ -103,7 +103,7 @@ fn what_is_not_the_coding_is_refused() {
 }
 
 #[test]
-fn lengths_are_held() {
+fn lengths_are_enforced() {
     let wrong = |length, body: &str| {
         assert_eq!(decode_all_ways(UNSIGNED_TRAILER, length, body.as_bytes()), Err(ChunkedError::WrongLength));
     };
@@ -139,8 +139,8 @@ fn trailers_are_bounded() {
 
 proptest! {
     #[test]
-    fn what_is_encoded_is_decoded(sizes in prop::collection::vec(8192_usize..20_000, 0..3), last in 1_usize..100, piece in 1_usize..30_000) {
-        let chunks: Vec<Vec<u8>> = sizes.into_iter().chain([last]).enumerate().map(|(place, size)| vec![place as u8; size]).collect();
+    fn encoded_body_round_trips(sizes in prop::collection::vec(8192_usize..20_000, 0..3), last in 1_usize..100, piece in 1_usize..30_000) {
+        let chunks: Vec<Vec<u8>> = sizes.into_iter().chain([last]).enumerate().map(|(index, size)| vec![index as u8; size]).collect();
         let all = chunks.concat();
         let body = signed_body(&chunks.iter().map(Vec::as_slice).collect::<Vec<_>>());
         let (data, signatures, _) = decode(SIGNED, all.len() as u64, &body, piece).unwrap().unwrap();
@@ -149,7 +149,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_body_is_never_whole(cut in 0_usize..500) {
+    fn truncated_body_never_completes(cut in 0_usize..500) {
         let body = signed_body(&[b"hello"]);
         let cut = cut % body.len();
         prop_assert_eq!(decode(SIGNED, 5, &body[..cut], 16), Ok(None));

@@ -38,7 +38,7 @@ fn form(fields: &[(&str, &str)], file: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_form_is_read_whatever_the_pieces() {
+fn form_is_parsed_with_any_read_size() {
     let bytes = form(&[("key", "a/${filename}"), ("empty", ""), ("lines", "one\r\n--two\r\n")], "hello\r\n--xYz world\r\n");
     for piece in 1..=bytes.len() {
         let (head, file) = read(&bytes, piece, 1000).unwrap().unwrap();
@@ -48,15 +48,15 @@ fn a_form_is_read_whatever_the_pieces() {
     }
     assert_eq!(read(&form(&[], ""), 7, 1000).unwrap().unwrap().1, b"");
     // Fields after the file are ignored.
-    let behind = [&form(&[], "x")[..], &form(&[("key", "late")], "y")].concat();
+    let remainder = [&form(&[], "x")[..], &form(&[("key", "late")], "y")].concat();
     assert_eq!(
-        read(&behind, 9, 1000).unwrap().unwrap(),
+        read(&remainder, 9, 1000).unwrap().unwrap(),
         (FormHead { fields: Vec::new(), file_name: "a b.txt".into() }, b"x".to_vec())
     );
 }
 
 #[test]
-fn a_file_that_breaks_off_has_no_end() {
+fn truncated_file_never_completes() {
     let bytes = form(&[("key", "k")], "hello");
     // The final CRLF is optional.
     let end = bytes.len() - b"\r\n".len();
@@ -91,7 +91,7 @@ fn names_are_read_as_browsers_and_others_write_them() {
 }
 
 #[test]
-fn what_is_no_form_is_refused_and_a_head_is_bounded() {
+fn malformed_or_oversized_form_is_rejected() {
     for (bytes, expected) in [
         (&b"preamble\r\n--xYzZY\r\n"[..], FormError::Malformed),
         (b"--xYzZY--\r\n", FormError::NoFile),
@@ -126,7 +126,7 @@ fn boundaries_are_read() {
 
 proptest! {
     #[test]
-    fn pieces_never_matter(
+    fn result_is_independent_of_read_size(
         text in "(--xYzZY|\r\n|--|Content-Disposition: form-data; name=|\"file\"|\"a\"|; filename=\"b\"|\r\n\r\n|[a-zé\"]{1,4}){0,24}",
         piece in 1_usize..40,
     ) {
@@ -134,7 +134,7 @@ proptest! {
     }
 
     #[test]
-    fn a_file_comes_out_as_it_went_in(file in prop::collection::vec(prop_oneof![Just(b'\r'), Just(b'\n'), Just(b'-'), any::<u8>()], 0..200), piece in 1_usize..60) {
+    fn file_round_trips(file in prop::collection::vec(prop_oneof![Just(b'\r'), Just(b'\n'), Just(b'-'), any::<u8>()], 0..200), piece in 1_usize..60) {
         let mut bytes = part("key", "", "k").into_bytes();
         bytes.extend_from_slice(format!("--{BOUNDARY}\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\n").as_bytes());
         bytes.extend_from_slice(&file);

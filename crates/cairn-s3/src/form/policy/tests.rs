@@ -32,12 +32,12 @@ fn denied_for(outcome: &Result<(), String>) -> &str {
 }
 
 #[test]
-fn conditions_are_held() {
+fn conditions_are_enforced() {
     let all = r#"{"bucket": "b"}, ["StArTs-WiTh", "$KeY", "user/"], ["eq", "$acl", "private"], {"x-amz-meta-n": 7}"#;
     let fields =
         [("key", "user/a"), ("acl", "private"), ("x-amz-meta-n", "7"), ("file", ""), ("policy", "…"), ("x-ignore-me", "1")];
     assert_eq!(check(all, &fields), Ok(()));
-    for (changed, told) in [
+    for (changed, expected) in [
         (("key", "other/a"), r#"Policy Condition failed: ["starts-with", "$key", "user/"]"#),
         (("acl", "public-read"), r#"Policy Condition failed: ["eq", "$acl", "private"]"#),
         (("x-amz-meta-n", "8"), r#"Policy Condition failed: ["eq", "$x-amz-meta-n", "7"]"#),
@@ -46,7 +46,7 @@ fn conditions_are_held() {
         let mut fields = fields.to_vec();
         fields.retain(|(name, _)| *name != changed.0);
         fields.push(changed);
-        assert_eq!(denied_for(&check(all, &fields)), told);
+        assert_eq!(denied_for(&check(all, &fields)), expected);
     }
     assert_eq!(denied_for(&check(r#"{"bucket": "other"}"#, &[])), r#"Policy Condition failed: ["eq", "$bucket", "other"]"#);
     // A missing field does not equal the empty string. An empty prefix matches everything.
@@ -55,8 +55,8 @@ fn conditions_are_held() {
     let images = r#"{"bucket": "b"}, ["starts-with", "$Content-Type", "image/"]"#;
     assert_eq!(check(images, &[("content-type", "image/png, image/jpeg")]), Ok(()));
     for other in ["image/png,text/html", "text/html,image/png", "image/png,", "", "text/html"] {
-        let told = r#"Policy Condition failed: ["starts-with", "$content-type", "image/"]"#;
-        assert_eq!(denied_for(&check(images, &[("content-type", other)])), told, "{other}");
+        let expected = r#"Policy Condition failed: ["starts-with", "$content-type", "image/"]"#;
+        assert_eq!(denied_for(&check(images, &[("content-type", other)])), expected, "{other}");
     }
     // A form field named `bucket` does not override the real bucket.
     assert_eq!(
@@ -69,7 +69,7 @@ fn conditions_are_held() {
 }
 
 #[test]
-fn what_cannot_be_met_never_is() {
+fn unsatisfiable_conditions_deny() {
     for (condition, shown) in [
         (r#"["eq", "key", "k"]"#, r#"["eq", "key", "k"]"#),
         (r#"["content-length-range", "test", "10"]"#, r#"["content-length-range", "test", "10"]"#),
@@ -80,7 +80,7 @@ fn what_cannot_be_met_never_is() {
 }
 
 #[test]
-fn a_policy_ends() {
+fn policy_expires() {
     let form = Form(Vec::new());
     let policy = policy(r#"{"bucket": "b"}"#).unwrap();
     assert!(policy.check(&form, "b", NOW).is_ok());
@@ -95,7 +95,7 @@ fn lengths_are_read() {
 }
 
 #[test]
-fn what_is_no_policy_is_refused() {
+fn malformed_policy_is_rejected() {
     for conditions in [
         r#"["content-length-range", 0]"#,
         r#"["content-length-range", 0, null]"#,

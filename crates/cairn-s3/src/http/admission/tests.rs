@@ -15,14 +15,14 @@ fn admission(running_max: usize, bytes_max: u64, waiting_max: usize) -> Arc<Admi
 }
 
 /// Starts an admission and polls it once.
-fn ask(admission: &Arc<Admission>, number: u8, bytes: u64) -> (Admitting, Option<Result<Admitted, Refused>>) {
+fn try_admit(admission: &Arc<Admission>, number: u8, bytes: u64) -> (Admitting, Option<Result<Admitted, Refused>>) {
     let admission = admission.clone();
     let mut admitting: Admitting = Box::pin(async move { admission.admit(source(number), bytes).await });
-    let outcome = look(&mut admitting);
+    let outcome = poll_once(&mut admitting);
     (admitting, outcome)
 }
 
-fn look(admitting: &mut Admitting) -> Option<Result<Admitted, Refused>> {
+fn poll_once(admitting: &mut Admitting) -> Option<Result<Admitted, Refused>> {
     match admitting.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(outcome) => Some(outcome),
         Poll::Pending => None,
@@ -34,138 +34,139 @@ fn admitted(outcome: Option<Result<Admitted, Refused>>) -> Admitted {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_too_long_or_is_one_too_many_is_refused() {
+async fn queue_is_limited_in_length_and_time() {
     let admission = admission(1, 100, 2);
-    let running = admitted(ask(&admission, 1, 0).1);
-    let (mut first, outcome) = ask(&admission, 1, 0);
+    let running = admitted(try_admit(&admission, 1, 0).1);
+    let (mut first, outcome) = try_admit(&admission, 1, 0);
     assert!(outcome.is_none());
-    let (second, _) = ask(&admission, 1, 0);
+    let (second, _) = try_admit(&admission, 1, 0);
     assert_eq!(admission.waiting(), 2);
-    assert_eq!(ask(&admission, 1, 0).1.unwrap().unwrap_err(), Refused);
+    assert_eq!(try_admit(&admission, 1, 0).1.unwrap().unwrap_err(), Refused);
     drop(second);
     assert_eq!(admission.waiting(), 1, "a cancelled request leaves the queue");
     tokio::time::advance(Duration::from_millis(2001)).await;
-    assert_eq!(look(&mut first).unwrap().unwrap_err(), Refused);
+    assert_eq!(poll_once(&mut first).unwrap().unwrap_err(), Refused);
     assert_eq!((admission.running(), admission.waiting()), (1, 0));
     drop(running);
     assert_eq!(admission.running(), 0);
-    drop(admitted(ask(&admission, 1, 0).1));
+    drop(admitted(try_admit(&admission, 1, 0).1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_let_in_and_goes_away_gives_its_room_to_the_next() {
+async fn dropped_permit_passes_to_the_next_waiter() {
     let admission = admission(1, 100, 10);
-    let running = admitted(ask(&admission, 1, 0).1);
-    let (gone, _) = ask(&admission, 1, 0);
-    let (mut late, _) = ask(&admission, 1, 0);
-    let (mut last, _) = ask(&admission, 1, 0);
+    let running = admitted(try_admit(&admission, 1, 0).1);
+    let (gone, _) = try_admit(&admission, 1, 0);
+    let (mut late, _) = try_admit(&admission, 1, 0);
+    let (mut last, _) = try_admit(&admission, 1, 0);
     drop(running);
     // This request was admitted but never polled.
     drop(gone);
     assert_eq!(admission.running(), 1);
     // This one was admitted too. Its permit is valid although its timeout has passed.
     tokio::time::advance(Duration::from_secs(10)).await;
-    let late = admitted(look(&mut late));
-    assert_eq!(look(&mut last).unwrap().unwrap_err(), Refused);
+    let late = admitted(poll_once(&mut late));
+    assert_eq!(poll_once(&mut last).unwrap().unwrap_err(), Refused);
     drop(late);
     assert_eq!((admission.running(), admission.waiting()), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn sources_have_turns() {
+async fn sources_are_admitted_round_robin() {
     let admission = admission(1, 100, 100);
-    let mut running = admitted(ask(&admission, 1, 0).1);
-    let mut many: VecDeque<_> = (0..10).map(|_| ask(&admission, 1, 0).0).collect();
-    let mut few: VecDeque<_> = (0..2).map(|_| ask(&admission, 2, 0).0).collect();
+    let mut running = admitted(try_admit(&admission, 1, 0).1);
+    let mut many: VecDeque<_> = (0..10).map(|_| try_admit(&admission, 1, 0).0).collect();
+    let mut few: VecDeque<_> = (0..2).map(|_| try_admit(&admission, 2, 0).0).collect();
     let mut order = Vec::new();
     for _ in 0..12 {
         drop(running);
-        let next = many.front_mut().and_then(look).map(|next| (1, next));
-        let (who, next) = next.or_else(|| few.front_mut().and_then(look).map(|next| (2, next))).expect("no request was admitted");
-        if who == 1 {
+        let next = many.front_mut().and_then(poll_once).map(|next| (1, next));
+        let (winner, next) =
+            next.or_else(|| few.front_mut().and_then(poll_once).map(|next| (2, next))).expect("no request was admitted");
+        if winner == 1 {
             many.pop_front()
         } else {
             few.pop_front()
         };
-        order.push(who);
+        order.push(winner);
         running = next.unwrap();
     }
     assert_eq!(order, [1, 2, 1, 2, 1, 1, 1, 1, 1, 1, 1, 1]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_no_more_may_wait_the_source_with_the_most_gives_way() {
+async fn full_queue_evicts_from_the_longest_source() {
     let admission = admission(1, 100, 4);
-    let _running = admitted(ask(&admission, 1, 0).1);
-    let mut many: Vec<_> = (0..4).map(|_| ask(&admission, 1, 0).0).collect();
-    let (mut other, outcome) = ask(&admission, 2, 0);
+    let _running = admitted(try_admit(&admission, 1, 0).1);
+    let mut many: Vec<_> = (0..4).map(|_| try_admit(&admission, 1, 0).0).collect();
+    let (mut other, outcome) = try_admit(&admission, 2, 0);
     assert!(outcome.is_none(), "the request is queued");
-    assert_eq!(look(&mut many[3]).unwrap().unwrap_err(), Refused, "the longest queue loses its newest request");
-    let (_another, outcome) = ask(&admission, 2, 0);
+    assert_eq!(poll_once(&mut many[3]).unwrap().unwrap_err(), Refused, "the longest queue loses its newest request");
+    let (_another, outcome) = try_admit(&admission, 2, 0);
     assert!(outcome.is_none());
-    assert_eq!(look(&mut many[2]).unwrap().unwrap_err(), Refused);
-    assert_eq!(ask(&admission, 2, 0).1.unwrap().unwrap_err(), Refused, "both queues are equally long");
-    assert_eq!(ask(&admission, 1, 0).1.unwrap().unwrap_err(), Refused);
-    assert!(look(&mut many[0]).is_none() && look(&mut other).is_none());
+    assert_eq!(poll_once(&mut many[2]).unwrap().unwrap_err(), Refused);
+    assert_eq!(try_admit(&admission, 2, 0).1.unwrap().unwrap_err(), Refused, "both queues are equally long");
+    assert_eq!(try_admit(&admission, 1, 0).1.unwrap().unwrap_err(), Refused);
+    assert!(poll_once(&mut many[0]).is_none() && poll_once(&mut other).is_none());
     assert_eq!(admission.waiting(), 4);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_needs_no_memory_passes_those_who_wait_for_it() {
+async fn bodiless_request_overtakes_those_waiting_for_memory() {
     let admission = admission(3, 100, 10);
-    let large = admitted(ask(&admission, 1, 80).1);
-    let (mut waits, outcome) = ask(&admission, 1, 30);
+    let large = admitted(try_admit(&admission, 1, 80).1);
+    let (mut waits, outcome) = try_admit(&admission, 1, 30);
     assert!(outcome.is_none());
     // This request would fit, but must not overtake.
-    let (mut small, outcome) = ask(&admission, 2, 10);
+    let (mut small, outcome) = try_admit(&admission, 2, 10);
     assert!(outcome.is_none());
-    let read = admitted(ask(&admission, 2, 0).1);
+    let read = admitted(try_admit(&admission, 2, 0).1);
     assert_eq!((admission.running(), admission.waiting(), admission.bytes()), (2, 2, 80));
     drop(large);
-    let (waits, small) = (admitted(look(&mut waits)), admitted(look(&mut small)));
+    let (waits, small) = (admitted(poll_once(&mut waits)), admitted(poll_once(&mut small)));
     assert_eq!((admission.running(), admission.bytes()), (3, 40));
     drop((waits, small, read));
     assert_eq!((admission.running(), admission.bytes()), (0, 0));
     // A request for more than the limit is capped at the limit.
-    let all = admitted(ask(&admission, 1, u64::MAX).1);
+    let all = admitted(try_admit(&admission, 1, u64::MAX).1);
     assert_eq!(admission.bytes(), 100);
     drop(all);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_needs_no_memory_is_let_in_also_where_no_more_may_wait_for_it() {
+async fn bodiless_request_is_admitted_despite_a_full_queue() {
     let admission = admission(3, 100, 2);
-    let _large = admitted(ask(&admission, 1, 100).1);
-    let (_first, outcome) = ask(&admission, 1, 1);
+    let _large = admitted(try_admit(&admission, 1, 100).1);
+    let (_first, outcome) = try_admit(&admission, 1, 1);
     assert!(outcome.is_none());
-    let (_second, outcome) = ask(&admission, 1, 1);
+    let (_second, outcome) = try_admit(&admission, 1, 1);
     assert!(outcome.is_none());
-    assert_eq!(ask(&admission, 1, 1).1.unwrap().unwrap_err(), Refused);
-    let _read = admitted(ask(&admission, 1, 0).1);
+    assert_eq!(try_admit(&admission, 1, 1).1.unwrap().unwrap_err(), Refused);
+    let _read = admitted(try_admit(&admission, 1, 0).1);
     assert_eq!((admission.running(), admission.waiting()), (2, 2));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_comes_after_one_who_gives_up_is_let_in() {
+async fn cancelled_waiter_unblocks_later_ones() {
     let admission = admission(3, 100, 10);
-    let _large = admitted(ask(&admission, 1, 70).1);
-    let (gone, _) = ask(&admission, 1, 40);
-    let (mut small, _) = ask(&admission, 2, 10);
+    let _large = admitted(try_admit(&admission, 1, 70).1);
+    let (gone, _) = try_admit(&admission, 1, 40);
+    let (mut small, _) = try_admit(&admission, 2, 10);
     drop(gone);
-    let _small = admitted(look(&mut small));
+    let _small = admitted(poll_once(&mut small));
     assert_eq!((admission.running(), admission.waiting(), admission.bytes()), (2, 0, 80));
-    let (mut late, _) = ask(&admission, 1, 30);
+    let (mut late, _) = try_admit(&admission, 1, 30);
     tokio::time::advance(Duration::from_secs(1)).await;
-    let (mut small, _) = ask(&admission, 2, 10);
+    let (mut small, _) = try_admit(&admission, 2, 10);
     tokio::time::advance(Duration::from_millis(1001)).await;
-    assert_eq!(look(&mut late).unwrap().unwrap_err(), Refused);
-    drop(admitted(look(&mut small)));
+    assert_eq!(poll_once(&mut late).unwrap().unwrap_err(), Refused);
+    drop(admitted(poll_once(&mut small)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_turns_out_to_need_more_memory_gets_what_is_free() {
+async fn reservation_grows_into_free_memory() {
     let admission = admission(10, 100, 10);
-    let (one, other) = (admitted(ask(&admission, 1, 10).1), admitted(ask(&admission, 2, 10).1));
+    let (one, other) = (admitted(try_admit(&admission, 1, 10).1), admitted(try_admit(&admission, 2, 10).1));
     assert_eq!((one.hold(60).await, admission.bytes()), (Ok(()), 70));
     assert_eq!((one.hold(20).await, admission.bytes()), (Ok(()), 70), "the reservation never shrinks");
     assert_eq!((other.hold(41).await, admission.bytes()), (Err(Refused), 60));
@@ -178,9 +179,9 @@ async fn who_turns_out_to_need_more_memory_gets_what_is_free() {
 
 /// Each request holds memory that the other needs.
 #[tokio::test(start_paused = true)]
-async fn two_who_need_more_memory_get_it_one_after_the_other() {
+async fn growing_reservations_do_not_deadlock() {
     let admission = &admission(10, 100, 10);
-    let [one, other] = [1, 2].map(|source| admitted(ask(admission, source, 40).1)).map(|request| async move {
+    let [one, other] = [1, 2].map(|source| admitted(try_admit(admission, source, 40).1)).map(|request| async move {
         let held = request.hold(90).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         (held, admission.bytes())
@@ -191,32 +192,32 @@ async fn two_who_need_more_memory_get_it_one_after_the_other() {
 
 /// Any number of slow requests from one address leaves capacity for other addresses.
 #[tokio::test(start_paused = true)]
-async fn one_source_never_has_all_places_nor_all_memory() {
+async fn one_source_never_takes_all_permits_or_memory() {
     let admission = admission(90, 9000, 1000);
     let mut greedy = Vec::new();
     let mut waits = Vec::new();
     for _ in 0..200 {
-        match ask(&admission, 1, 1) {
+        match try_admit(&admission, 1, 1) {
             (_, Some(outcome)) => greedy.push(outcome.unwrap()),
             (waiting, None) => waits.push(waiting),
         }
     }
     assert_eq!(greedy.len(), 80, "eight times the free permits");
     // Other sources overtake the queued requests, and a second greedy source also leaves capacity free.
-    let others: Vec<_> = (0..20).filter_map(|_| ask(&admission, 2, 1).1).map(Result::unwrap).collect();
+    let others: Vec<_> = (0..20).filter_map(|_| try_admit(&admission, 2, 1).1).map(Result::unwrap).collect();
     assert_eq!(others.len(), 9);
-    let last = admitted(ask(&admission, 3, 1).1);
+    let last = admitted(try_admit(&admission, 3, 1).1);
     assert_eq!(admission.running(), 90);
     drop((last, others));
-    assert!(look(&mut waits[0]).is_none(), "the source is at its share");
+    assert!(poll_once(&mut waits[0]).is_none(), "the source is at its share");
     greedy.truncate(70);
-    assert!(look(&mut waits[0]).is_some());
+    assert!(poll_once(&mut waits[0]).is_some());
 
     // The same applies to memory: a source that holds eight ninths is queued, and others are not.
     let admission = self::admission(1000, 90, 1000);
-    let _held: Vec<_> = (0..80).map(|_| admitted(ask(&admission, 1, 1).1)).collect();
-    let (_more, outcome) = ask(&admission, 1, 1);
+    let _held: Vec<_> = (0..80).map(|_| admitted(try_admit(&admission, 1, 1).1)).collect();
+    let (_more, outcome) = try_admit(&admission, 1, 1);
     assert!(outcome.is_none());
-    drop(admitted(ask(&admission, 2, 5).1));
-    drop(admitted(ask(&admission, 1, 0).1));
+    drop(admitted(try_admit(&admission, 2, 5).1));
+    drop(admitted(try_admit(&admission, 1, 0).1));
 }

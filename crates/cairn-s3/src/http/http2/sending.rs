@@ -19,35 +19,35 @@ use h2::{Reason, SendStream};
 use http_body::Body as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::Ended;
-use crate::http::patience::Patience;
+use super::StreamOutcome;
 use crate::http::response::ResponseBody;
 use crate::http::service::S3Service;
-use crate::observe::WaitedFor;
+use crate::http::slow_client::SlowClientTimer;
+use crate::observe::TimeoutKind;
 
 /// The per-connection budget for data that has been passed to `h2` but not sent.
 pub const UNSENT_BYTES_MAX: usize = 256 << 10;
 /// The per-connection budget for in-memory responses that have released their permit.
-const MADE_BYTES_MAX: usize = 512 << 10;
+const BUFFERED_BYTES_MAX: usize = 512 << 10;
 /// The total time for sending an error that exceeds those budgets. It is short, because the error keeps its permit and any client
 /// can cause errors.
-const UNKEPT_ERROR_WAIT_MAX: Duration = Duration::from_millis(20);
+const OVER_BUDGET_ERROR_TIMEOUT: Duration = Duration::from_millis(20);
 /// The minimum size of a write, unless less remains. Every client accepts frames of this size (RFC 9113, section 4.2).
 const PIECE_BYTES_MIN: usize = 16 << 10;
 
 /// A buffer that counts against the connection's budget until it is dropped.
-pub struct Piece {
+pub struct SendBuffer {
     bytes: Bytes,
     _held: Option<OwnedSemaphorePermit>,
 }
 
-impl Piece {
+impl SendBuffer {
     fn empty() -> Self {
         Self { bytes: Bytes::new(), _held: None }
     }
 }
 
-impl Buf for Piece {
+impl Buf for SendBuffer {
     fn remaining(&self) -> usize {
         self.bytes.remaining()
     }
@@ -63,27 +63,27 @@ impl Buf for Piece {
 
 /// The send budgets of one connection.
 #[derive(Clone)]
-pub struct Unsent {
-    given: Arc<Semaphore>,
-    made: Arc<Semaphore>,
+pub struct SendBudget {
+    in_flight: Arc<Semaphore>,
+    buffered: Arc<Semaphore>,
 }
 
-impl Unsent {
+impl SendBudget {
     /// Creates the budgets for a new connection.
     pub fn new() -> Self {
-        Self { given: Arc::new(Semaphore::new(UNSENT_BYTES_MAX)), made: Arc::new(Semaphore::new(MADE_BYTES_MAX)) }
+        Self { in_flight: Arc::new(Semaphore::new(UNSENT_BYTES_MAX)), buffered: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)) }
     }
 
     /// Returns the size of the next write. It shrinks as the budget fills up.
     fn piece_bytes(&self) -> usize {
-        (self.given.available_permits() / 4).max(PIECE_BYTES_MIN)
+        (self.in_flight.available_permits() / 4).max(PIECE_BYTES_MIN)
     }
 }
 
 /// Why sending a body was aborted.
-enum Broken {
+enum SendAborted {
     /// The client reset the stream or closed the connection.
-    TakenBack,
+    Reset,
     /// The client reads too slowly.
     Slow,
 }
@@ -93,18 +93,18 @@ pub async fn send_body(
     service: &S3Service,
     mut body: ResponseBody,
     is_error: bool,
-    mut stream: SendStream<Piece>,
-    (unsent, mut patience): (Unsent, Patience),
-) -> Ended {
-    let made = if body.is_stream() { None } else { body.size_hint().exact().and_then(|length| u32::try_from(length).ok()) };
-    let held = made.and_then(|length| {
-        let of_connection = unsent.made.clone().try_acquire_many_owned(length).ok()?;
-        Some((of_connection, service.shared().made_answers.clone().try_acquire_many_owned(length).ok()?))
+    mut stream: SendStream<SendBuffer>,
+    (budget, mut slow_client): (SendBudget, SlowClientTimer),
+) -> StreamOutcome {
+    let buffered = if body.is_stream() { None } else { body.size_hint().exact().and_then(|length| u32::try_from(length).ok()) };
+    let held = buffered.and_then(|length| {
+        let of_connection = budget.buffered.clone().try_acquire_many_owned(length).ok()?;
+        Some((of_connection, service.shared().buffered_responses.clone().try_acquire_many_owned(length).ok()?))
     });
     if held.is_some() {
-        drop(body.take_place());
+        drop(body.take_permit());
     } else if is_error {
-        patience = Patience::new(UNKEPT_ERROR_WAIT_MAX, u64::MAX);
+        slow_client = SlowClientTimer::new(OVER_BUDGET_ERROR_TIMEOUT, u64::MAX);
     }
     loop {
         let frame = poll_fn(|context| {
@@ -114,53 +114,53 @@ pub async fn send_body(
             stream.poll_reset(context).map(|_| None)
         });
         let mut data = match frame.await {
-            None => return Ended::TakenBack,
+            None => return StreamOutcome::Reset,
             Some(None) => {
-                let _ = stream.send_data(Piece::empty(), true);
-                return Ended::Served;
+                let _ = stream.send_data(SendBuffer::empty(), true);
+                return StreamOutcome::Served;
             }
             Some(Some(Err(_))) => {
                 // Reset the stream, so that the client cannot mistake partial data for the object.
                 stream.send_reset(Reason::INTERNAL_ERROR);
-                return Ended::Served;
+                return StreamOutcome::Served;
             }
             Some(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
         };
         let is_end = body.is_end_stream();
         while !data.is_empty() {
-            let (length, held) = match room(&mut stream, &unsent, &mut patience, data.len()).await {
-                Ok(room) => room,
-                Err(Broken::TakenBack) => return Ended::TakenBack,
-                Err(Broken::Slow) => {
-                    service.metrics().timed_out(WaitedFor::Reader);
+            let (length, held) = match reserve(&mut stream, &budget, &mut slow_client, data.len()).await {
+                Ok(reserve) => reserve,
+                Err(SendAborted::Reset) => return StreamOutcome::Reset,
+                Err(SendAborted::Slow) => {
+                    service.metrics().timed_out(TimeoutKind::Reader);
                     stream.send_reset(Reason::CANCEL);
-                    return Ended::Served;
+                    return StreamOutcome::Served;
                 }
             };
-            let piece = Piece { bytes: data.split_to(length), _held: held };
+            let piece = SendBuffer { bytes: data.split_to(length), _held: held };
             let is_last = is_end && data.is_empty();
             if stream.send_data(piece, is_last).is_err() {
-                return Ended::TakenBack;
+                return StreamOutcome::Reset;
             }
             if is_last {
-                return Ended::Served;
+                return StreamOutcome::Served;
             }
         }
     }
 }
 
 /// Waits until up to `wanted` bytes can be sent. Returns the length and its share of the budget.
-async fn room(
-    stream: &mut SendStream<Piece>,
-    unsent: &Unsent,
-    patience: &mut Patience,
+async fn reserve(
+    stream: &mut SendStream<SendBuffer>,
+    budget: &SendBudget,
+    slow_client: &mut SlowClientTimer,
     wanted: usize,
-) -> Result<(usize, Option<OwnedSemaphorePermit>), Broken> {
-    let wanted = wanted.min(unsent.piece_bytes());
+) -> Result<(usize, Option<OwnedSemaphorePermit>), SendAborted> {
+    let wanted = wanted.min(budget.piece_bytes());
     stream.reserve_capacity(wanted);
     // Wait for the window first, so that a stalled stream does not hold budget that others need.
     let length = poll_fn(|context| {
-        waiting(stream, patience, context, |stream, context| {
+        poll_client(stream, slow_client, context, |stream, context| {
             if stream.capacity() > 0 {
                 return Poll::Ready(Some(stream.capacity()));
             }
@@ -172,25 +172,26 @@ async fn room(
         })
     });
     let length = length.await?.min(wanted);
-    let mut holding = pin!(unsent.given.clone().acquire_many_owned(u32::try_from(length).unwrap_or(u32::MAX)));
-    let held = poll_fn(|context| waiting(stream, patience, context, |_, context| holding.as_mut().poll(context).map(Result::ok)));
+    let mut holding = pin!(budget.in_flight.clone().acquire_many_owned(u32::try_from(length).unwrap_or(u32::MAX)));
+    let held =
+        poll_fn(|context| poll_client(stream, slow_client, context, |_, context| holding.as_mut().poll(context).map(Result::ok)));
     let held = held.await?;
-    patience.moved(length);
+    slow_client.moved(length);
     Ok((length, Some(held)))
 }
 
 /// Polls something that depends on the client, until the stream is reset or the client times out.
-fn waiting<T>(
-    stream: &mut SendStream<Piece>,
-    patience: &mut Patience,
+fn poll_client<T>(
+    stream: &mut SendStream<SendBuffer>,
+    slow_client: &mut SlowClientTimer,
     context: &mut Context<'_>,
-    mut poll: impl FnMut(&mut SendStream<Piece>, &mut Context<'_>) -> Poll<Option<T>>,
-) -> Poll<Result<T, Broken>> {
+    mut poll: impl FnMut(&mut SendStream<SendBuffer>, &mut Context<'_>) -> Poll<Option<T>>,
+) -> Poll<Result<T, SendAborted>> {
     if stream.poll_reset(context).is_ready() {
-        return Poll::Ready(Err(Broken::TakenBack));
+        return Poll::Ready(Err(SendAborted::Reset));
     }
     match poll(stream, context) {
-        Poll::Ready(found) => Poll::Ready(found.ok_or(Broken::TakenBack)),
-        Poll::Pending => patience.poll_lost(context).map(|()| Err(Broken::Slow)),
+        Poll::Ready(found) => Poll::Ready(found.ok_or(SendAborted::Reset)),
+        Poll::Pending => slow_client.poll_expired(context).map(|()| Err(SendAborted::Slow)),
     }
 }

@@ -12,7 +12,7 @@ fn named(bucket: &str, key: &str) -> (Option<String>, Option<String>) {
 }
 
 #[test]
-fn paths_are_read_as_they_are() {
+fn paths_are_not_normalized() {
     assert_eq!(target("h", "/"), (None, None));
     assert_eq!(target("h", "/b"), (Some("b".into()), None));
     assert_eq!(target("h", "/b/"), (Some("b".into()), None));
@@ -35,7 +35,7 @@ fn paths_are_read_as_they_are() {
 }
 
 #[test]
-fn hosts_below_a_domain_name_the_bucket() {
+fn subdomain_selects_the_bucket() {
     assert_eq!(target("my.bucket.s3.example", "/k"), named("my.bucket", "k"));
     assert_eq!(target("B.S3.Example:9000", "/a/b"), named("b", "a/b"));
     assert_eq!(target("s3.example:9000", "/b/k"), named("b", "k"));
@@ -76,7 +76,7 @@ fn copy_sources_are_decoded_once() {
 
 proptest! {
     #[test]
-    fn every_key_finds_its_way(key in "\\PC{1,200}") {
+    fn every_key_round_trips(key in "\\PC{1,200}") {
         let path = format!("/bucket/{}", percent::encode(&key, true));
         let target = parse_target(None, &path).unwrap();
         let found = target.key.unwrap();
@@ -93,7 +93,7 @@ proptest! {
 }
 
 #[test]
-fn of_domains_within_each_other_the_longer_is_meant() {
+fn longest_matching_domain_wins() {
     let domains = ["example", "s3.example"].map(str::to_owned);
     for (host, bucket) in [("b.s3.example", Some("b")), ("s3.example", None), ("bs3.example", Some("bs3")), ("example", None)] {
         assert_eq!(bucket_of_host(host, &domains).as_deref(), bucket, "{host}");
@@ -102,6 +102,6 @@ fn of_domains_within_each_other_the_longer_is_meant() {
 
 /// `domains = []` and an empty variable can both arrive as one empty string.
 #[test]
-fn an_empty_domain_is_none() {
+fn empty_domain_is_ignored() {
     assert_eq!(bucket_of_host("s3.example.:9000", &[String::new()]), None);
 }

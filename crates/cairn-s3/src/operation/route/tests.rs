@@ -14,14 +14,14 @@ fn names(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn the_page_says_what_is_done_and_what_is_refused() {
+fn compatibility_page_matches_the_operation_table() {
     let (done, refused) = PAGE.split_once("## Unsupported features").unwrap();
     let others = [Label::Unconfigured, Label::NotImplemented, Label::Preflight, Label::Unknown];
     let mut all: Vec<_> = Label::ALL.into_iter().filter(|label| !others.contains(label)).map(Label::name).collect();
-    let mut told = names(done.split_once("## Supported operations").unwrap().1.split("\n## ").next().unwrap());
+    let mut listed = names(done.split_once("## Supported operations").unwrap().1.split("\n## ").next().unwrap());
     all.sort_unstable();
-    told.sort_unstable();
-    assert_eq!(told, all);
+    listed.sort_unstable();
+    assert_eq!(listed, all);
 
     let documented = names(refused);
     let mut rejected = Vec::new();
@@ -95,7 +95,7 @@ fn find(method: &str, path: &str, copy: bool) -> Result<Operation, &'static str>
 }
 
 #[test]
-fn every_operation_is_found() {
+fn every_operation_is_routed() {
     use Operation as O;
     for (method, path, operation) in [
         ("GET", "/", O::ListBuckets),
@@ -123,7 +123,7 @@ fn every_operation_is_found() {
         ("POST", "/b/k?uploadId=x", O::CompleteMultipartUpload),
         ("DELETE", "/b/k?uploadId=x", O::AbortMultipartUpload),
         ("GET", "/b/k?uploadId=x", O::ListParts),
-        ("PUT", "/b?acl", O::Unconfigured(Unconfigured::Settle(super::super::unconfigured::Settled::Acl))),
+        ("PUT", "/b?acl", O::Unconfigured(Unconfigured::SetDefault(super::super::unconfigured::FixedSetting::Acl))),
         ("PUT", "/b?encryption", O::NotImplemented("PutBucketEncryption", &feature::ENCRYPTION)),
         ("PUT", "/b?policy", O::NotImplemented("PutBucketPolicy", &feature::BUCKET_POLICIES)),
         ("GET", "/b?policy", O::Unconfigured(Unconfigured::Absent(&code::NO_SUCH_BUCKET_POLICY))),
@@ -171,7 +171,7 @@ fn a_subresource_never_falls_through_to_the_object() {
 
 /// Covers subresources that AWS may add later, or that exist only for buckets.
 #[test]
-fn an_unknown_subresource_is_no_object_and_no_deletion() {
+fn unknown_subresource_never_writes_or_deletes() {
     for (method, path) in [
         ("PUT", "/b/k?checksum"),
         ("PUT", "/b/k?website="),

@@ -8,7 +8,7 @@ use cairn_testkit::s3_client::{Checksum, S3Request, read_answer};
 use tokio::io::{AsyncWriteExt as _, BufReader};
 
 #[tokio::test]
-async fn listings_refuse_what_means_nothing() {
+async fn listings_validate_their_parameters() {
     let fixture = Fixture::start().await;
     for (name, value) in [("encoding-type", ""), ("encoding-type", "base64")] {
         for kind in ["prefix", "list-type", "versions", "uploads"] {
@@ -31,7 +31,7 @@ async fn listings_refuse_what_means_nothing() {
 
 /// `aws s3 sync --exact-timestamps` compares them with file times, which it sets in whole seconds.
 #[tokio::test]
-async fn moments_are_shown_in_whole_seconds() {
+async fn timestamps_have_whole_seconds() {
     let fixture = Fixture::start().await;
     fixture.put("k", "x").await;
     for (request, element) in [
@@ -46,7 +46,7 @@ async fn moments_are_shown_in_whole_seconds() {
 }
 
 #[tokio::test]
-async fn buckets_tell_their_region_where_they_are_selected() {
+async fn filtered_bucket_listing_reports_the_region() {
     let fixture = Fixture::start().await;
     assert_eq!(fixture.send(&S3Request::new("GET", "/")).await.element("BucketRegion"), None);
     let selected = fixture.send(&S3Request::new("GET", "/").query("prefix", "b")).await;
@@ -61,7 +61,7 @@ async fn buckets_tell_their_region_where_they_are_selected() {
 }
 
 #[tokio::test]
-async fn delete_markers_are_named_as_such() {
+async fn delete_markers_are_reported() {
     let fixture = Fixture::start().await;
     let versioning = |status: &str| {
         bucket("PUT").query("versioning", "").body(format!("<VersioningConfiguration>{status}</VersioningConfiguration>"))
@@ -86,7 +86,7 @@ async fn delete_markers_are_named_as_such() {
 }
 
 #[tokio::test]
-async fn metadata_that_no_header_can_show_is_encoded() {
+async fn non_ascii_metadata_is_encoded() {
     let fixture = Fixture::start().await;
     assert_eq!(
         fixture
@@ -114,7 +114,7 @@ async fn a_presigned_url_can_carry_a_condition() {
 
 /// As on AWS, the last page has next markers too, and `Prefix` is omitted unless it was requested.
 #[tokio::test]
-async fn pages_of_uploads_say_where_they_end() {
+async fn upload_listing_has_next_markers() {
     let fixture = Fixture::start().await;
     let list = || bucket("GET").query("uploads", "");
     let empty = fixture.send(&list()).await;
@@ -133,7 +133,7 @@ async fn pages_of_uploads_say_where_they_end() {
 
 /// This attack needs only an access key ID, which every presigned URL reveals.
 #[tokio::test]
-async fn a_header_that_is_signed_over_and_over_is_refused_before_it_is_copied() {
+async fn repeated_signed_header_is_rejected_before_it_is_copied() {
     let fixture = Fixture::start().await;
     let signed = String::from_utf8(fixture.client.signed(&bucket("GET").header("long", "x".repeat(10_000)))).unwrap();
     for (more, code) in [
@@ -149,23 +149,28 @@ async fn a_header_that_is_signed_over_and_over_is_refused_before_it_is_copied() 
 }
 
 #[tokio::test]
-async fn an_error_repeats_any_key_whole_and_only_the_beginning_of_what_is_longer() {
+async fn error_echoes_a_whole_key_and_truncates_longer_input() {
     let fixture = Fixture::start().await;
     assert_eq!(fixture.get(&"\"".repeat(1024)).await.element("Key"), Some("&quot;".repeat(1024)));
     let document = format!("<Delete><Object><Key>{0}</Key><VersionId>{0}</VersionId></Object></Delete>", "é\"".repeat(20_000));
     let deletion = bucket("POST").query("delete", "").header("x-amz-checksum-crc32", Checksum::Crc32.value(document.as_bytes()));
-    let stranger = fixture.client.with_key(ROOT, "not its secret");
-    for answer in [
+    let unauthenticated = fixture.client.with_key(ROOT, "not its secret");
+    for response in [
         fixture.send(&S3Request::new("GET", format!("/bucket/{}", "&".repeat(30_000)))).await,
-        stranger.send(&bucket("GET").header("long", "\"".repeat(30_000))).await.unwrap(),
+        unauthenticated.send(&bucket("GET").header("long", "\"".repeat(30_000))).await.unwrap(),
         fixture.send(&deletion.body(document)).await,
     ] {
-        assert!(answer.body.len() < 26_000 && answer.text().contains("…</"), "{} of {} bytes", answer.code(), answer.body.len());
+        assert!(
+            response.body.len() < 26_000 && response.text().contains("…</"),
+            "{} of {} bytes",
+            response.code(),
+            response.body.len()
+        );
     }
 }
 
 #[tokio::test]
-async fn who_is_told_to_slow_down_has_no_say_in_the_length_of_that() {
+async fn slow_down_response_does_not_echo_the_request() {
     let limits = Limits { requests_max: 0, requests_waiting_max: 0, ..small_limits() };
     let environment = cairn_disk::Environment::real();
     let (store, config) = (Fixture::start().await.store.clone(), Config { limits, ..Config::default() });
@@ -174,6 +179,6 @@ async fn who_is_told_to_slow_down_has_no_say_in_the_length_of_that() {
     let (_stop, stopped) = tokio::sync::watch::channel(false);
     tokio::spawn(serve_connection(far, None, service, stopped));
     near.write_all(format!("GET /{} HTTP/1.1\r\nhost: a\r\n\r\n", "&".repeat(1000)).as_bytes()).await.unwrap();
-    let answer = read_answer(&mut BufReader::new(near), false).await.unwrap();
-    assert!(answer.code() == "SlowDown" && answer.body.len() < 512, "{}", answer.text());
+    let response = read_answer(&mut BufReader::new(near), false).await.unwrap();
+    assert!(response.code() == "SlowDown" && response.body.len() < 512, "{}", response.text());
 }

@@ -34,9 +34,9 @@ async fn eventually(what: &str, holds: impl Fn() -> bool) {
     assert!(tokio::time::timeout(Duration::from_secs(30), waiting).await.is_ok(), "not within 30 s: {what}");
 }
 
-fn counts<T>(fixture: &Fixture, operation: &str, look: impl Fn(&OperationCounts) -> T) -> T {
+fn counts<T>(fixture: &Fixture, operation: &str, read: impl Fn(&OperationCounts) -> T) -> T {
     let metrics = fixture.service.metrics();
-    let found = metrics.operations().find(|(name, _)| *name == operation).map(|(_, counts)| look(counts));
+    let found = metrics.operations().find(|(name, _)| *name == operation).map(|(_, counts)| read(counts));
     found.unwrap()
 }
 
@@ -80,7 +80,7 @@ async fn every_request_is_counted_once_with_its_bytes() {
 }
 
 #[tokio::test]
-async fn buckets_beyond_the_bound_share_their_numbers() {
+async fn buckets_beyond_the_limit_share_metrics() {
     let limits = Limits { counted_buckets_max: 2, ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
     for name in ["one", "two", "three", "four"] {
@@ -96,7 +96,7 @@ async fn buckets_beyond_the_bound_share_their_numbers() {
 }
 
 #[tokio::test]
-async fn a_client_that_goes_away_is_counted_and_told() {
+async fn client_disconnect_is_counted_and_logged() {
     let (fixture, lines) = logged(all(Form::Json)).await;
     let whole = fixture.client.signed(&object("PUT", "k").body(vec![0; 50_000]));
     fixture.send_all_but(&whole, 10_000).await;
@@ -112,15 +112,15 @@ async fn a_client_that_goes_away_is_counted_and_told() {
 }
 
 #[tokio::test]
-async fn a_line_says_what_the_client_sees() {
+async fn log_line_matches_the_response() {
     let (fixture, lines) = logged(all(Form::Json)).await;
-    let answer = fixture.send(&object("PUT", "photos/a b.jpg").body("hello").header("user-agent", "test/1 \"x\"")).await;
+    let response = fixture.send(&object("PUT", "photos/a b.jpg").body("hello").header("user-agent", "test/1 \"x\"")).await;
     let missing = fixture.send(&object("GET", "none")).await;
-    let nobody = fixture.client.with_key("NOBODY", "x").send(&object("GET", "k")).await.unwrap();
+    let anonymous = fixture.client.with_key("NOBODY", "x").send(&object("GET", "k")).await.unwrap();
     eventually("three lines", || lines.lock().len() == 3).await;
     let lines: Vec<Value> = lines.lock().iter().map(|line| serde_json::from_str(line).unwrap()).collect();
     let [put, get, refused] = lines.as_slice() else { panic!("{lines:?}") };
-    assert_eq!(put["request_id"], answer.header("x-amz-request-id").unwrap());
+    assert_eq!(put["request_id"], response.header("x-amz-request-id").unwrap());
     for (name, value) in [
         ("operation", "PutObject"),
         ("method", "PUT"),
@@ -141,7 +141,7 @@ async fn a_line_says_what_the_client_sees() {
     assert_eq!(get["sent_bytes"], missing.body.len());
     assert_eq!((&refused["status"], &refused["error"]), (&403.into(), &"InvalidAccessKeyId".into()));
     assert_eq!(refused["access_key_id"], "NOBODY", "the claimed access key is logged");
-    assert_eq!(refused["request_id"], nobody.header("x-amz-request-id").unwrap());
+    assert_eq!(refused["request_id"], anonymous.header("x-amz-request-id").unwrap());
 }
 
 #[tokio::test]
@@ -172,7 +172,7 @@ async fn hostile_names_stay_in_their_field() {
 }
 
 #[tokio::test]
-async fn no_secret_and_no_signature_is_in_a_line() {
+async fn log_contains_no_secret_or_signature() {
     let (fixture, lines) = logged(all(Form::Logfmt)).await;
     let client = &fixture.client;
     let signature = |bytes: &[u8]| {
@@ -192,8 +192,8 @@ async fn no_secret_and_no_signature_is_in_a_line() {
     let forged = client.with_key(ROOT, "another");
     for request in [forged.signed(&object("GET", "k")), forged.presigned_request(&object("GET", "k"), 60)] {
         secrets.push(signature(&request));
-        let answer = client.send_raw(&request, false).await.unwrap();
-        assert_eq!(answer.code(), "SignatureDoesNotMatch");
+        let response = client.send_raw(&request, false).await.unwrap();
+        assert_eq!(response.code(), "SignatureDoesNotMatch");
     }
     eventually("five lines", || lines.lock().len() == 5).await;
     assert!(secrets.iter().skip(1).all(|secret| secret.len() == 64), "{secrets:?}");
@@ -206,7 +206,7 @@ async fn no_secret_and_no_signature_is_in_a_line() {
 }
 
 #[tokio::test]
-async fn what_is_left_out_is_what_was_said() {
+async fn log_filters_and_sampling_follow_the_configuration() {
     let send = async |fixture: &Fixture| {
         for key in ["a", "b", "c", "d"] {
             fixture.put(key, "x").await;

@@ -7,7 +7,7 @@ use cairn_testkit::s3_client::{Checksum, S3Request};
 
 /// Whether an operation reads or writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Does {
+enum AccessKind {
     Read,
     Write,
 }
@@ -23,8 +23,8 @@ const HOLD: &str = "<LegalHold><Status>ON</Status></LegalHold>";
 const DELETE: &str = "<Delete><Object><Key>k</Key></Object></Delete>";
 
 /// Returns a request for the operation that succeeds with sufficient permissions, or `None` if this test does not cover it.
-fn request_of(operation: OperationLabel, upload: &str) -> Option<(Does, S3Request)> {
-    use Does::{Read, Write};
+fn request_of(operation: OperationLabel, upload: &str) -> Option<(AccessKind, S3Request)> {
+    use AccessKind::{Read, Write};
     use OperationLabel as O;
     let to_bucket = |method: &str, subresource: &str| {
         let request = S3Request::new(method, "/locked");
@@ -92,7 +92,7 @@ fn request_of(operation: OperationLabel, upload: &str) -> Option<(Does, S3Reques
 }
 
 #[tokio::test]
-async fn a_key_that_only_reads_changes_nothing() {
+async fn read_only_key_cannot_write() {
     let fixture = Fixture::start().await;
     let make = S3Request::new("PUT", "/locked").header("x-amz-bucket-object-lock-enabled", "true");
     assert_eq!(fixture.send(&make).await.status, 200);
@@ -112,16 +112,16 @@ async fn a_key_that_only_reads_changes_nothing() {
     };
     let before = state().await;
     for operation in OperationLabel::ALL {
-        let Some((does, request)) = request_of(operation, &upload) else { continue };
-        let answer = reader.send(&request).await.unwrap();
-        match does {
-            Does::Read => assert_ne!(answer.status, 403, "{operation:?}: {}", answer.text()),
+        let Some((kind, request)) = request_of(operation, &upload) else { continue };
+        let response = reader.send(&request).await.unwrap();
+        match kind {
+            AccessKind::Read => assert_ne!(response.status, 403, "{operation:?}: {}", response.text()),
             // `DeleteObjects` reports an error for each entry.
-            Does::Write if operation == OperationLabel::DeleteObjects => {
-                let code = answer.element("Code").unwrap_or_default();
-                assert_eq!(code, "AccessDenied", "{operation:?}: {}", answer.text());
+            AccessKind::Write if operation == OperationLabel::DeleteObjects => {
+                let code = response.element("Code").unwrap_or_default();
+                assert_eq!(code, "AccessDenied", "{operation:?}: {}", response.text());
             }
-            Does::Write => assert_eq!((answer.status, answer.code()), refused(403, "AccessDenied"), "{operation:?}"),
+            AccessKind::Write => assert_eq!((response.status, response.code()), refused(403, "AccessDenied"), "{operation:?}"),
         }
     }
     assert_eq!(state().await, before);

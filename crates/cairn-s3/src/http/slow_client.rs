@@ -13,7 +13,7 @@ use tokio::time::{Instant, Sleep};
 
 /// The remaining time budget of one client in one direction.
 #[derive(Debug)]
-pub struct Patience {
+pub struct SlowClientTimer {
     full: Duration,
     left: Duration,
     bytes_per_second_min: u64,
@@ -21,7 +21,7 @@ pub struct Patience {
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl Patience {
+impl SlowClientTimer {
     /// Allows a stall of `full`, and requires a sustained rate of `bytes_per_second_min`. A rate of 0 accepts any progress.
     #[must_use]
     pub fn new(full: Duration, bytes_per_second_min: u64) -> Self {
@@ -44,7 +44,7 @@ impl Patience {
     }
 
     /// Waits for the client. Becomes ready when the budget is used up.
-    pub fn poll_lost(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    pub fn poll_expired(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.waiting_since.is_none() {
             let now = Instant::now();
             self.waiting_since = Some(now);
@@ -66,38 +66,42 @@ mod tests {
     use super::*;
 
     /// Returns the seconds until a client times out if it transfers `bytes` at each interval of `every`.
-    async fn lost_after(mut patience: Patience, bytes: usize, every: Duration) -> Option<u64> {
+    async fn times_out_after(mut slow_client: SlowClientTimer, bytes: usize, every: Duration) -> Option<u64> {
         let start = Instant::now();
         for _ in 0..100 {
-            let lost = std::future::poll_fn(|context| patience.poll_lost(context));
+            let lost = std::future::poll_fn(|context| slow_client.poll_expired(context));
             if tokio::time::timeout(every, lost).await.is_ok() {
                 return Some(start.elapsed().as_secs());
             }
-            patience.moved(bytes);
+            slow_client.moved(bytes);
         }
         None
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_keeps_to_the_rate_is_never_lost_and_who_drips_is() {
-        let patience = || Patience::new(Duration::from_secs(60), 100);
+    async fn only_clients_below_the_minimum_rate_time_out() {
+        let slow_client = || SlowClientTimer::new(Duration::from_secs(60), 100);
         let seconds = Duration::from_secs;
-        assert_eq!(lost_after(patience(), 0, seconds(1000)).await, Some(60), "silence");
-        assert_eq!(lost_after(patience(), 5000, seconds(50)).await, None, "exactly the minimum rate, in bursts");
-        assert_eq!(lost_after(patience(), 1_000_000, seconds(59)).await, None);
-        assert_eq!(lost_after(patience(), 1_000_000, seconds(61)).await, Some(60), "the budget is capped");
-        assert_eq!(lost_after(patience(), 1, seconds(1)).await, Some(60), "single bytes");
-        assert_eq!(lost_after(patience(), 1, seconds(59)).await, Some(60));
-        assert_eq!(lost_after(Patience::new(seconds(60), 0), 1, seconds(59)).await, None, "without a rate, silence alone counts");
+        assert_eq!(times_out_after(slow_client(), 0, seconds(1000)).await, Some(60), "silence");
+        assert_eq!(times_out_after(slow_client(), 5000, seconds(50)).await, None, "exactly the minimum rate, in bursts");
+        assert_eq!(times_out_after(slow_client(), 1_000_000, seconds(59)).await, None);
+        assert_eq!(times_out_after(slow_client(), 1_000_000, seconds(61)).await, Some(60), "the budget is capped");
+        assert_eq!(times_out_after(slow_client(), 1, seconds(1)).await, Some(60), "single bytes");
+        assert_eq!(times_out_after(slow_client(), 1, seconds(59)).await, Some(60));
+        assert_eq!(
+            times_out_after(SlowClientTimer::new(seconds(60), 0), 1, seconds(59)).await,
+            None,
+            "without a rate, silence alone counts"
+        );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn time_in_which_nobody_waits_does_not_count() {
-        let mut patience = Patience::new(Duration::from_secs(60), 1 << 20);
+    async fn server_busy_time_does_not_count() {
+        let mut slow_client = SlowClientTimer::new(Duration::from_secs(60), 1 << 20);
         for _ in 0..100 {
             tokio::time::sleep(Duration::from_secs(50)).await;
-            patience.moved(1);
+            slow_client.moved(1);
         }
-        assert_eq!(lost_after(patience, 0, Duration::from_secs(1000)).await, Some(60));
+        assert_eq!(times_out_after(slow_client, 0, Duration::from_secs(1000)).await, Some(60));
     }
 }
