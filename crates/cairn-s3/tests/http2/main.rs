@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cairn_s3::{Config, Http2Limits, Limits};
 use cairn_testkit::s3_client::http2::{Connection, head_of, next_piece, read_answer, request, send_all};
-use cairn_testkit::s3_client::{BodyMode, S3Request};
+use cairn_testkit::s3_client::{BodyMode, S3Client, S3Request};
 use common::{Fixture, IS_HTTP2, object, small_limits};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -696,4 +696,17 @@ async fn shutdown_lets_requests_finish() {
     drop((connection, sending));
     tokio::time::timeout(SOON, fixture.server).await.unwrap().unwrap();
     assert!(TcpStream::connect(fixture.client.address).await.is_err());
+}
+
+#[tokio::test]
+async fn host_may_differ_from_the_authority_by_a_default_port() {
+    let fixture = Fixture::start().await;
+    let client = S3Client { host: "s3.test".to_owned(), ..fixture.client.clone() };
+    let mut connection = open(&fixture).await;
+    for (host, status) in [("s3.test:443", 200), ("s3.test:8443", 400)] {
+        let (mut head, _) = request(&client.signed(&S3Request::new("GET", "/bucket"))).unwrap();
+        head.headers_mut().insert("host", host.parse().unwrap());
+        let (pending, _) = connection.begin(head, false).await.unwrap();
+        assert_eq!(read_answer(pending).await.unwrap().status, status, "{host}");
+    }
 }
