@@ -248,6 +248,15 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "upgrade",
+        what: "an upgraded store can be rolled back to the released binary until the upgrade is finalized",
+        when: When::Long,
+        needs: e2e::release::STORE_TOOLS,
+        minutes_max: 30,
+        run: e2e::release::upgrade::run,
+        ..SUITE
+    },
+    Step {
         name: "public-names",
         what: "every released command, option, route, field, metric, Secret key, chart value and SQL name still works",
         needs: e2e::release::names::TOOLS,

@@ -6,6 +6,7 @@ mod freeze;
 mod gateway;
 pub mod names;
 mod store;
+pub mod upgrade;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -29,6 +30,7 @@ const WAIT_SECONDS_MAX: u64 = 60;
 
 /// The files that hold one released store.
 struct Fixture {
+    format: u32,
     archive: PathBuf,
     /// What the released binary returned for everything in the store.
     snapshot: PathBuf,
@@ -37,7 +39,7 @@ struct Fixture {
 impl Fixture {
     fn new(workspace: &Workspace, format: u32, mode: Mode) -> Self {
         let stem = workspace.root().join(format!("tests/fixtures/format-{format}")).join(mode.name());
-        Self { archive: stem.with_extension("tar.xz"), snapshot: stem.with_extension("json") }
+        Self { format, archive: stem.with_extension("tar.xz"), snapshot: stem.with_extension("json") }
     }
 }
 
@@ -46,11 +48,25 @@ pub fn stores(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let workspace = context.workspace;
     let formats = (1..).take_while(|format| *format == 1 || Fixture::new(workspace, *format, Mode::Embedded).archive.exists());
     let mut counts = Counts::default();
-    for (format, mode) in formats.flat_map(|format| Mode::ALL.map(|mode| (format, mode))) {
+    for format in formats {
+        counts = counts.and(check_each_mode(context, format, check_store)?);
+    }
+    Ok(counts)
+}
+
+/// Runs `check` on the fixture of each deployment mode. The store's directory is kept only if the check fails.
+fn check_each_mode(
+    context: &mut Context<'_>,
+    format: u32,
+    check: impl Fn(&mut Checks<'_, '_>, &Fixture, Mode, &Path) -> anyhow::Result<()>,
+) -> anyhow::Result<Counts> {
+    let workspace = context.workspace;
+    let mut counts = Counts::default();
+    for mode in Mode::ALL {
         let name = format!("format-{format}-{}", mode.name());
         let directory = workspace.target().join("e2e").join(context.name).join(&name);
         let mut checks = Checks { context, name: &name, passed: 0 };
-        let result = check_store(&mut checks, &Fixture::new(workspace, format, mode), mode, &directory);
+        let result = check(&mut checks, &Fixture::new(workspace, format, mode), mode, &directory);
         counts = counts.and(Counts { passed: checks.passed, failed: u64::from(result.is_err()) });
         match result {
             Ok(()) => std::fs::remove_dir_all(&directory)?,
@@ -74,8 +90,14 @@ fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direc
         .run("locks, keys and quotas hold; the upload completes, the trashed bucket is restored, writes succeed", |context| {
             context.run(&mut gateway.script(context, "test_store.py"))
         })?;
-    checks.run("old and new data survive a restart, and a full audit is clean", |context| {
+    checks.run("the store has kept its format", |_| {
+        let status = gateway.admin("upgrade status")?;
+        ensure!(status["format"] == fixture.format && status["canRollBack"] != status["finalized"], "{status}");
+        Ok(())
+    })?;
+    checks.run("old and new data survive finalizing the upgrade and a restart, and a full audit is clean", |context| {
         context.run(gateway.script(context, "snapshot.py").args(["record", "changed.json"]))?;
+        gateway.finalize_upgrade()?;
         gateway.stop()?;
         let gateway = store.serve(context, &binary)?;
         context.run(gateway.script(context, "snapshot.py").args(["verify", "changed.json"]))?;

@@ -106,6 +106,13 @@ impl Gateway {
         Ok(())
     }
 
+    /// Raises the store to the latest format.
+    pub fn finalize_upgrade(&self) -> anyhow::Result<()> {
+        let status = self.admin("upgrade finalize")?;
+        ensure!(status["format"] == status["latestFormat"] && status["canRollBack"] == false, "{status}");
+        Ok(())
+    }
+
     /// Shuts the gateway down gracefully.
     pub fn stop(mut self) -> anyhow::Result<()> {
         let status = self.running.stop()?;
