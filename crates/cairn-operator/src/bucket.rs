@@ -1,4 +1,4 @@
-//! The resource `Bucket`, and its definition.
+//! The `Bucket` resource and its CRD. Doc comments on the spec and status types become the CRD's descriptions.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,16 +11,15 @@ use kube::{CustomResource, CustomResourceExt as _, KubeSchema, Resource};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The group of the resource's annotations and finalizer, and the API group in which it is served where nothing else is said.
+/// The default API group. Annotations and the finalizer always use this prefix.
 pub const GROUP: &str = "apps.cozystack.io";
-/// The version of the resource.
 const VERSION: &str = "v1alpha1";
 const KIND: &str = "Bucket";
 const PLURAL: &str = "buckets";
-/// A DNS name has no more characters (RFC 1123).
+/// The maximum length of a DNS name (RFC 1123).
 const GROUP_LENGTH_MAX: usize = 253;
 
-/// The API group in which buckets are served: [`GROUP`], or another one where that belongs to another program.
+/// The API group of the resource: [`GROUP`], or another one if Cozystack already serves that group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ApiGroup(String);
 
@@ -41,34 +40,34 @@ impl FromStr for ApiGroup {
                 && label.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
         };
         let is_group = text.len() <= GROUP_LENGTH_MAX && text.contains('.') && text.split('.').all(is_label);
-        if is_group { Ok(Self(text.to_owned())) } else { Err("it is a DNS name such as storage.example.com".to_owned()) }
+        if is_group { Ok(Self(text.to_owned())) } else { Err("expected a DNS name such as storage.example.com".to_owned()) }
     }
 }
 
 impl ApiGroup {
-    /// Its name.
+    /// Returns the group's name.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The resource's full name, as `kubectl` takes it.
+    /// Returns the resource's qualified name, such as `buckets.apps.cozystack.io`.
     #[must_use]
     pub fn buckets(&self) -> String {
         format!("{PLURAL}.{}", self.0)
     }
 }
 
-/// The resource as it is read and written, in whichever API group.
+/// A `Bucket` resource in an API group that is chosen at run time.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Bucket {
-    /// Its name, and what Kubernetes keeps of it.
+    /// Standard object metadata.
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// The desired state.
     #[serde(default)]
     pub spec: BucketSpec,
-    /// How it stands.
+    /// The observed state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<BucketStatus>,
 }
@@ -102,7 +101,7 @@ impl Resource for Bucket {
     }
 }
 
-/// An S3 bucket with the resource's name, keys that open it, and Secrets with them. Nothing has to be said of it: `spec: {}` is enough.
+/// The desired state of the bucket. All fields are optional.
 #[derive(CustomResource, KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[kube(
     group = "apps.cozystack.io",
@@ -113,129 +112,132 @@ impl Resource for Bucket {
     shortname = "s3b",
     namespaced,
     status = "BucketStatus",
-    doc = "An S3 bucket with the resource's name, keys that open it, and Secrets with them.",
+    doc = "An S3 bucket with the same name as the resource, its access keys, and Secrets that hold them.",
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type=='Ready')].status"),
     printcolumn(name = "Endpoint", type_ = "string", json_path = ".status.endpoint"),
     printcolumn(name = "Objects", type_ = "integer", json_path = ".status.usage.objects"),
     printcolumn(name = "Size", type_ = "string", json_path = ".status.usage.size"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("self.metadata.name.size() >= 3 && self.metadata.name.size() <= 63")
-        .message("a bucket's name has 3 to 63 characters")
+        .message("a bucket name must have 3 to 63 characters")
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("!has(self.locking) || !self.locking || !has(self.versioning) || self.versioning")
-        .message("a bucket with locking keeps versions: leave versioning out, or make it true"),
+        .message("locking requires versioning: omit versioning or set it to true"),
     validation = Rule::new("(has(oldSelf.locking) && oldSelf.locking) == (has(self.locking) && self.locking)")
-        .message("locking is said when the bucket is made: it is neither given nor taken away later")
+        .message("locking cannot be changed after the bucket is created")
 )]
 pub struct BucketSpec {
-    /// Whether the bucket keeps every version of its objects. Once they were kept, `false` keeps those that there are and makes no more. Where it is not given, the bucket
-    /// stays as it is, and a new one keeps none.
+    /// `true` enables versioning. `false` suspends it and keeps existing versions. If unset, the bucket's setting stays as it is,
+    /// and a new bucket is unversioned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub versioning: Option<bool>,
-    /// Further users, by name: each gets a key of its own, in the Secret `BUCKET-USER-credentials`.
+    /// Additional users by name. Each gets its own access key in the Secret `BUCKET-USER-credentials`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64))]
     pub users: BTreeMap<String, User>,
-    /// What becomes of the bucket when this resource is deleted: `Delete`, where nothing is said, or `Retain`.
+    /// What happens to the bucket when this resource is deleted: `Delete` (the default) or `Retain`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_policy: Option<DeletionPolicy>,
-    /// Whether the bucket has Object Lock: it keeps every version, and nobody can remove one for 365 days (compliance mode). It is said when the bucket is made, and stays.
+    /// Enables Object Lock in compliance mode: no one can delete a version for 365 days. It cannot change after creation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locking: Option<bool>,
-    /// What the bucket may hold. Where it is not given, anything.
+    /// Limits on the bucket's size and object count. Unlimited if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quota>,
-    /// The store that keeps it, by the name that the operator has been given for it. Nothing has to be said where there is one.
+    /// The store that holds the bucket. If set, it must match the operator's storage pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_pool: Option<String>,
 }
 
-/// A further user of a bucket.
+/// An additional user of a bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct User {
-    /// Whether the key reads and lists, and changes nothing. Changing this makes a new key.
+    /// Restricts the user to reading and listing. Changing this issues a new access key.
     #[serde(default)]
     pub readonly: bool,
 }
 
-/// What becomes of a bucket whose resource is deleted.
+/// What happens to a bucket when its resource is deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DeletionPolicy {
-    /// It is deleted with what it holds, and an administrator can have it back for 7 days. Its name is free at once. One with versions that are retained stays, and so does the resource.
+    /// Deletes the bucket and frees its name. An administrator can restore it from the trash, by default for 7 days. While Object
+    /// Lock retains a version, the bucket and the resource remain.
     #[default]
     Delete,
-    /// It stays with all that it holds, and is taken up again by a resource of the same name in the same namespace. Its keys are revoked.
+    /// Keeps the bucket and revokes its keys. A new resource with the same name and namespace adopts it.
     Retain,
 }
 
-/// What a bucket may hold.
+/// Limits on a bucket's contents.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Quota {
-    /// Bytes of all versions and open uploads, as a Kubernetes quantity such as `10Gi`.
+    /// Maximum size of all versions and incomplete multipart uploads, as a quantity such as `10Gi`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 30))]
-    #[x_kube(validation = Rule::new("isQuantity(self) && self.matches('^[0-9.]+([kMGTPE]|[KMGTPE]i|[eE][+]?[0-9]+)?$')").message("a quantity such as 10Gi"))]
+    #[x_kube(validation = Rule::new("isQuantity(self) && self.matches('^[0-9.]+([kMGTPE]|[KMGTPE]i|[eE][+]?[0-9]+)?$')").message("expected a quantity such as 10Gi"))]
     pub size: Option<String>,
-    /// Objects.
+    /// Maximum number of objects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub objects: Option<i64>,
 }
 
-/// How it stands with a bucket.
+/// The observed state of the bucket.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BucketStatus {
-    /// The generation of the resource that this status is about.
+    /// The generation of the resource that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// `Ready`: a request with the key of the Secret was answered. `CredentialsReady`: all Secrets are there. `QuotaExceeded`: it holds as much as it may. `Stalled`: somebody has to change something.
+    /// `Ready`: a request with each user's key succeeded. `CredentialsReady`: every user has a Secret. `CozystackSecretsReady`:
+    /// the per-user Secrets for Cozystack are up to date. `QuotaExceeded`: the bucket has reached its quota. `Stalled`: the
+    /// operator cannot continue until you change something.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
-    /// Where S3 is served.
+    /// URL of the S3 endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
-    /// The bucket's name there.
+    /// Name of the bucket at that endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket_name: Option<String>,
-    /// What it holds.
+    /// The bucket's object count and size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<Usage>,
 }
 
-/// What a bucket held when it was last looked at. It is written at most every five minutes, and when it has changed by a hundredth.
+/// A bucket's usage. It is updated at most every five minutes, and only after a change of at least 1 %.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Usage {
-    /// Objects.
+    /// Number of objects.
     pub objects: i64,
-    /// Bytes, all versions and open uploads with them.
+    /// Size in bytes, including all versions and incomplete multipart uploads.
     pub bytes: i64,
-    /// The same for people.
+    /// The size in human-readable form.
     pub size: String,
-    /// When that was.
+    /// When the usage was measured.
     pub observed: Time,
 }
 
-/// The definition of the resource in this group, for `kubectl apply`.
+/// Returns the CRD for this API group.
 #[must_use]
 pub fn definition(group: &ApiGroup) -> CustomResourceDefinition {
     let mut definition = Defined::crd();
     definition.metadata.name = Some(group.buckets());
     group.as_str().clone_into(&mut definition.spec.group);
-    // A resource without `spec` is as good as one with an empty one.
+    // A missing `spec` defaults to an empty one.
     for version in &mut definition.spec.versions {
         let Some(schema) = version.schema.as_mut().and_then(|schema| schema.open_api_v3_schema.as_mut()) else { continue };
         schema.title = Some(KIND.to_owned());
         schema.required.iter_mut().for_each(|required| required.retain(|name| name != "spec"));
         schema.required.take_if(|required| required.is_empty());
         if let Some(spec) = schema.properties.as_mut().and_then(|properties| properties.get_mut("spec")) {
-            // `quota: null`, as templates write it, is no quota.
+            // The API server then drops `quota: null`, which templates often produce.
             let fields = spec.properties.iter_mut().flat_map(|fields| fields.values_mut());
             fields.for_each(|field| field.nullable = None);
             spec.default = Some(k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSON(serde_json::json!({})));

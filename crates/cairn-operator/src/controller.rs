@@ -1,4 +1,4 @@
-//! The operator as a program: what it needs to start, and what it watches.
+//! The operator's startup checks, leader election and watches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,43 +24,44 @@ use crate::reconcile::{self, Operator};
 use crate::secrets::{Endpoint, MANAGED_BY};
 use crate::tally::Tally;
 
-/// Resources that are seen to at one time; where namespaces are named, in each of them.
+/// Concurrent reconciles per watch. Each named namespace has its own watch.
 const AT_ONCE: u16 = 16;
 
-/// What an operator is told.
+/// The operator's configuration.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The API group in which buckets are served.
+    /// The API group of the resource.
     pub group: ApiGroup,
-    /// The namespaces that are watched; all where none is named.
+    /// The namespaces to watch, or empty for all.
     pub namespaces: Vec<String>,
-    /// Where users reach S3.
+    /// The S3 endpoint that is written into Secrets.
     pub endpoint: Endpoint,
-    /// The name of this Kubernetes cluster among those of the gateway; its own UID where it is not given.
+    /// The name of this Kubernetes cluster in tenant names. Defaults to the UID of `kube-system`.
     pub cluster: Option<String>,
-    /// The storage pool that buckets may ask for by name.
+    /// The name that Buckets may give in `spec.storagePool`.
     pub pool: Option<String>,
-    /// How long a key lives on that was replaced on demand.
+    /// How long the old key stays valid after a rotation.
     pub overlap: Duration,
-    /// The name of the Lease by which one operator of several works.
+    /// The name of the Lease for leader election.
     pub lease: String,
-    /// This operator's name among them.
+    /// This replica's holder identity in the Lease.
     pub identity: String,
-    /// What it does is counted here.
+    /// The counters behind `/metrics`.
     pub tally: Arc<Tally>,
-    /// Ends it in the middle, for tests.
+    /// Lets tests crash the operator between two writes.
     pub fuse: Fuse,
 }
 
-/// Why an operator does not work.
+/// A fatal error of the operator.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct OperatorError(pub String);
 
-/// Works until `stop` is ready, or another operator has taken over.
+/// Runs the operator until `stop` completes.
 ///
 /// # Errors
-/// Where the API server cannot be reached or refuses what is needed, where the resource is not defined there or is served by another program, and when the Lease is lost.
+/// Fails if a startup request to the API server fails, if the CRD is missing, if another API server serves the group, or if the
+/// Lease is lost.
 pub async fn run(
     settings: Settings,
     gateway: Arc<dyn Gateway>,
@@ -68,16 +69,16 @@ pub async fn run(
 ) -> Result<(), OperatorError> {
     let unreachable = |error: &dyn std::fmt::Display| {
         OperatorError(format!(
-            "no Kubernetes cluster can be reached: {error}. In a pod, the operator uses its service account; elsewhere $KUBECONFIG or ~/.kube/config."
+            "cannot reach the Kubernetes API server: {error}. In a pod the operator uses its service account, and elsewhere $KUBECONFIG or ~/.kube/config."
         ))
     };
     let client = with_timeouts(Client::try_default().await.map_err(|error| unreachable(&error))?);
     let version = client.apiserver_version().await.map_err(|error| unreachable(&error))?;
-    tracing::info!(version = version.git_version, "the operator speaks with a Kubernetes cluster");
+    tracing::info!(version = version.git_version, "connected to the Kubernetes API server");
     is_defined(&client, &settings.group).await?;
     let mut cluster = cluster_name(&client, settings.cluster).await?;
     if settings.group != ApiGroup::default() {
-        // Two resources of one name are two buckets, each in its group.
+        // Each API group gets its own tenants, so resources with the same name are different buckets.
         cluster = format!("{}.{cluster}", settings.group.as_str());
     }
     let mut election = Election::new(client.clone(), &settings.lease, settings.identity.clone());
@@ -86,10 +87,10 @@ pub async fn run(
         () = election.win() => {}
         () = &mut stop => return Ok(()),
     }
-    // Others may have been installed while this one waited.
+    // Cozystack may have been installed while this replica was on standby.
     is_defined(&client, &settings.group).await?;
     settings.tally.works.set(1);
-    tracing::info!(cluster, endpoint = settings.endpoint.url(), "the operator sees to buckets");
+    tracing::info!(cluster, endpoint = settings.endpoint.url(), "acquired the Lease; reconciling Buckets");
     let reporter = Reporter { controller: "cairn-operator".to_owned(), instance: Some(settings.identity) };
     let operator = Operator {
         recorder: Recorder::new(client.clone(), reporter),
@@ -111,8 +112,8 @@ pub async fn run(
     let operator = Arc::new(operator);
     tokio::select! {
         () = ending::see_to_all(Arc::clone(&operator)) => Ok(()),
-        () = watch_all(operator, settings.namespaces) => Err(OperatorError("the watch of buckets has ended".to_owned())),
-        () = election.keep() => Err(OperatorError("another operator works now, or the Lease could not be renewed".to_owned())),
+        () = watch_all(operator, settings.namespaces) => Err(OperatorError("the watch of Buckets ended unexpectedly".to_owned())),
+        () = election.keep() => Err(OperatorError("lost the Lease: another replica took it, or it could not be renewed".to_owned())),
         () = stop => {
             election.resign().await;
             Ok(())
@@ -121,10 +122,10 @@ pub async fn run(
 }
 
 fn refused(what: &str, error: &kube::Error) -> OperatorError {
-    OperatorError(format!("{what} cannot be had: {error}"))
+    OperatorError(format!("cannot read {what}: {error}"))
 }
 
-/// The resource must be defined, and nobody else may serve it.
+/// Checks that the CRD exists and that no aggregated API server serves the group.
 async fn is_defined(client: &Client, group: &ApiGroup) -> Result<(), OperatorError> {
     let services: Api<APIService> = Api::all(client.clone());
     let (buckets, name) = (group.buckets(), format!("{}.{}", Bucket::version(group), group.as_str()));
@@ -133,25 +134,25 @@ async fn is_defined(client: &Client, group: &ApiGroup) -> Result<(), OperatorErr
             if let Some(service) = found.and_then(|found| found.spec).and_then(|spec| spec.service) {
                 let (namespace, name) = (service.namespace.unwrap_or_default(), service.name.unwrap_or_default());
                 return Err(OperatorError(format!(
-                    "the API group {} is served by another program here, the service {namespace}/{name}: its buckets are not this operator's. Nothing was changed. Buckets can have a group of their own: --api-group, here and with `cairn crd`.",
+                    "the API group {} is already served by the Service {namespace}/{name}. Nothing was changed. Choose another group with --api-group, for both `cairn operator` and `cairn crd`.",
                     group.as_str()
                 )));
             }
         }
-        Err(error) => return Err(refused("who serves the API group", &error)),
+        Err(error) => return Err(refused(&format!("the APIService {name}"), &error)),
     }
     let definitions: Api<CustomResourceDefinition> = Api::all(client.clone());
     match definitions.get_opt(&buckets).await {
         Ok(Some(_)) => Ok(()),
         Ok(None) => Err(OperatorError(format!(
-            "the cluster does not know {buckets}. Define it: cairn crd{} | kubectl apply --server-side -f -",
+            "the CRD {buckets} is not installed. Install it with: cairn crd{} | kubectl apply --server-side -f -",
             if *group == ApiGroup::default() { String::new() } else { format!(" --api-group {}", group.as_str()) }
         ))),
-        Err(error) => Err(refused("the definition of buckets", &error)),
+        Err(error) => Err(refused(&format!("the CRD {buckets}"), &error)),
     }
 }
 
-/// A cluster is known by the UID of the namespace that all have and nobody makes again.
+/// Returns the configured name, or else the UID of `kube-system`, which every cluster has and never recreates.
 async fn cluster_name(client: &Client, given: Option<String>) -> Result<String, OperatorError> {
     if let Some(given) = given {
         return Ok(given);
@@ -160,7 +161,7 @@ async fn cluster_name(client: &Client, given: Option<String>) -> Result<String, 
     match namespaces.get("kube-system").await {
         Ok(found) => Ok(found.uid().unwrap_or_default()),
         Err(error) => {
-            Err(OperatorError(format!("the cluster's own name is not known ({error}). Give it one with --cluster-name.")))
+            Err(OperatorError(format!("cannot read the namespace kube-system to identify the cluster: {error}. Set --cluster-name.")))
         }
     }
 }
@@ -170,7 +171,7 @@ async fn watch_all(operator: Arc<Operator>, namespaces: Vec<String>) {
         return watch(operator, None).await;
     }
     let mut all: FuturesUnordered<_> = namespaces.iter().map(|name| watch(Arc::clone(&operator), Some(name))).collect();
-    // Each goes on for ever.
+    // A watch never ends, so the first one that does is an error.
     all.next().await;
 }
 
@@ -183,14 +184,14 @@ async fn watch(operator: Arc<Operator>, namespace: Option<&str>) {
     let writer = Writer::new(group.clone());
     let reader = writer.as_reader();
     operator.caches.lock().push(reader.clone());
-    // What the operator itself writes into a status is no reason to look again.
+    // The operator's own status updates must not trigger a reconcile.
     let is_news = predicates::generation.combine(predicates::annotations).combine(predicates::finalizers);
     let changed = reflector(writer, watcher(buckets, watch_config()))
         .default_backoff()
         .applied_objects()
         .predicate_filter(is_news, PredicateConfig::default());
     let of_ours = watch_config().labels(&format!("{}={}", MANAGED_BY.0, MANAGED_BY.1));
-    // When a watch begins anew it tells all that there is.
+    // A restarted watch lists every Secret again. The filter drops those that did not change.
     let secrets =
         watcher(secrets, of_ours).touched_objects().predicate_filter(predicates::resource_version, PredicateConfig::default());
     Controller::for_stream_with(changed, reader, group)
@@ -200,9 +201,9 @@ async fn watch(operator: Arc<Operator>, namespace: Option<&str>) {
         .for_each(|seen| {
             match seen {
                 Err(error @ kube::runtime::controller::Error::QueueError(_)) => {
-                    tracing::warn!(namespace, %error, "buckets cannot be watched; it is tried again");
+                    tracing::warn!(namespace, %error, "watch failed; retrying");
                 }
-                Err(error) => tracing::debug!(%error, "a bucket was not seen to"),
+                Err(error) => tracing::debug!(%error, "reconcile did not complete"),
                 Ok(_) => {}
             }
             std::future::ready(())

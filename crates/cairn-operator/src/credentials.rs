@@ -1,31 +1,32 @@
-//! Which key of a bucket's user stays, and which are revoked. Pure.
+//! Decides which of a user's access keys to keep and which to revoke. No I/O.
 //!
-//! The gateway makes a key before the Secret has it. So whatever stops the operator, a key that is in no Secret is one that nobody has: it is revoked, and not looked for.
+//! The gateway creates a key before the operator writes it to a Secret. After a crash in between, no client has that key, so the
+//! next reconcile revokes it.
 
 use kube::ResourceExt;
 
 use crate::bucket::Bucket;
 use crate::gateway::{Access, Credentials, Key};
 
-/// The resource that keys are made for.
+/// The Bucket resource that keys are issued for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holder {
-    /// Its namespace.
+    /// The resource's namespace.
     pub namespace: String,
-    /// Its name, which is the bucket's.
+    /// The name of the resource and of its bucket.
     pub name: String,
-    /// Its UID: another resource of that name is another holder.
+    /// The resource's UID. A recreated resource is a different owner.
     pub uid: String,
 }
 
 impl Holder {
-    /// This resource.
+    /// Identifies this resource.
     #[must_use]
     pub fn of(bucket: &Bucket) -> Self {
         Self { namespace: bucket.namespace().unwrap_or_default(), name: bucket.name_any(), uid: bucket.uid().unwrap_or_default() }
     }
 
-    /// What the gateway notes of a key: for people, and for [`Holder::user_of`].
+    /// Returns the key description that the gateway stores. It is a stored format, which [`Holder::user_of`] parses.
     #[must_use]
     pub fn description(&self, user: Option<&str>) -> String {
         let Self { namespace, name, uid } = self;
@@ -33,20 +34,21 @@ impl Holder {
         format!("Kubernetes {namespace}/{name} ({uid}){user}")
     }
 
-    /// How the descriptions begin of its keys, and of those of earlier resources of its name: a namespace may have thousands of others.
+    /// Returns the description prefix shared by this resource and earlier ones of the same name. Listing by prefix skips the
+    /// namespace's other keys, which can number thousands.
     #[must_use]
     pub fn begins(&self) -> String {
         let Self { namespace, name, .. } = self;
         format!("Kubernetes {namespace}/{name} (")
     }
 
-    /// Whether a key was made for an earlier resource of this namespace and name, which is gone.
+    /// Whether the key belongs to a deleted resource with the same namespace and name.
     #[must_use]
     pub fn is_after(&self, key: &Key) -> bool {
         key.description.starts_with(&self.begins()) && self.user_of(key).is_none()
     }
 
-    /// For which of its users a key was made, `None` being the bucket's own; `None` altogether for keys of others.
+    /// Returns the user that the key was issued for: `Some(None)` for the default user, and `None` for another owner's key.
     #[must_use]
     pub fn user_of<'key>(&self, key: &'key Key) -> Option<Option<&'key str>> {
         match key.description.strip_prefix(&self.description(None))? {
@@ -56,22 +58,24 @@ impl Holder {
     }
 }
 
-/// What is to be done with the keys of one user.
+/// What to do with one user's keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// Keys to revoke.
+    /// The IDs of the keys to revoke.
     pub revoke: Vec<String>,
-    /// Whether the Secret's key stays; otherwise one is made.
+    /// Whether the key in the Secret is kept. Otherwise a new one is issued.
     pub keep: bool,
 }
 
-/// Decides about the keys of one user of a bucket. `held` is what its Secret has, and `keys` are those that were made for it. One that ends by itself was replaced: it does not stay, and is left until then, unless the Secret
-/// was taken away.
+/// Decides about one user's `keys`. `held` is the key in the user's Secret.
+///
+/// A key with an expiry was rotated out. It is not kept in the Secret, but stays valid until it expires, unless the Secret was
+/// deleted.
 #[must_use]
 pub fn plan(bucket: &str, access: Access, held: Option<&Credentials>, keys: &[&Key]) -> Plan {
     let stays = |key: &Key| {
         let is_held = held.is_some_and(|held| held.access_key_id == key.access_key_id);
-        // A bucket that was removed and made again is another one: the key does not open it.
+        // A key grants no access to a bucket that was deleted and recreated.
         is_held && !key.ends && key.opens.as_ref().is_some_and(|(name, opens)| name == bucket && *opens == access)
     };
     let revoke =
@@ -127,7 +131,7 @@ mod tests {
         assert_eq!(
             plan(None, &[&replaced]),
             Plan { revoke: revoke(&["good"]), keep: false },
-            "whoever deletes the Secret means all"
+            "deleting the Secret revokes every key"
         );
     }
 

@@ -1,6 +1,7 @@
-//! The end of a bucket's resource: what becomes of the bucket and its keys.
+//! Finalizes a deleted Bucket: applies its deletion policy and revokes its keys.
 //!
-//! A namespace that is deleted waits for nobody. Where the gateway does not answer then, or Object Lock retains something, what is left to do is noted in a `ConfigMap` beside the operator, the resource goes, and [`see_to_all`] does it when it can be done.
+//! A terminating namespace must not wait. If the gateway is unavailable or Object Lock retains data, the operator writes a
+//! cleanup record (a `ConfigMap` in its own namespace) and removes the finalizer. [`see_to_all`] finishes the cleanup later.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -17,48 +18,48 @@ use crate::credentials::Holder;
 use crate::gateway::{GatewayError, Key};
 use crate::reconcile::{Failure, Operator};
 
-/// By which the notes are found.
+/// The label of cleanup records.
 const LABEL: (&str, &str) = ("apps.cozystack.io/ended-bucket", "yes");
-/// How often it is looked whether something is left to do.
+/// How often cleanup records are processed.
 const EVERY: Duration = Duration::from_secs(20);
-/// How often that is tried for what Object Lock retains.
+/// The retry interval for a bucket that Object Lock retains.
 const RETAINED_EVERY: Duration = Duration::from_secs(3600);
 
-/// A bucket whose resource goes.
+/// The cleanup of a deleted Bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ending {
-    /// The resource.
+    /// The deleted resource.
     pub holder: Holder,
     /// The UID of its namespace.
     pub namespace_uid: String,
-    /// What is to become of the bucket.
+    /// Its deletion policy.
     pub policy: DeletionPolicy,
 }
 
-/// How far it has come.
+/// The result of a cleanup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ended {
     /// Nothing is left to do.
     Wholly,
-    /// Its keys are revoked, and the gateway keeps the bucket for as long as it has to.
+    /// The keys are revoked, but the bucket remains until its retention ends.
     Retained,
 }
 
 impl Ending {
-    /// Of a resource in a namespace with this UID.
+    /// Describes the cleanup of a Bucket in the namespace with this UID.
     #[must_use]
     pub fn of(bucket: &Bucket, namespace_uid: String) -> Self {
         Self { holder: Holder::of(bucket), namespace_uid, policy: bucket.spec.deletion_policy.unwrap_or_default() }
     }
 
-    /// As it is noted by the operator with this Lease.
+    /// Builds the cleanup record. `lease` identifies the operator that is responsible for it.
     fn note(&self, lease: &str) -> ConfigMap {
         let Self { holder: Holder { namespace, name, uid }, namespace_uid, policy } = self;
         let policy = if *policy == DeletionPolicy::Retain { "Retain" } else { "Delete" };
         let data = [
             (
                 "about",
-                "The namespace of this bucket was deleted, and the operator has still to see to what the gateway has of it.",
+                "The namespace of this bucket was deleted. The operator still has to clean up the bucket and its access keys.",
             ),
             ("operator", lease),
             ("namespace", namespace),
@@ -78,7 +79,7 @@ impl Ending {
         }
     }
 
-    /// What [`Ending::note`] has written; `None` for a note of another operator, whose gateway may be another one, or of somebody else.
+    /// Parses a cleanup record. Returns `None` if it is malformed or belongs to another operator, which may use another gateway.
     fn read(note: &ConfigMap, lease: &str) -> Option<Self> {
         let text = |name: &str| note.data.as_ref()?.get(name).filter(|value| !value.is_empty()).cloned();
         if text("operator")? != lease {
@@ -94,12 +95,12 @@ impl Ending {
     }
 }
 
-/// Does what was noted, again and again, and never returns.
+/// Processes cleanup records periodically. Never returns.
 pub async fn see_to_all(operator: Arc<Operator>) {
     let mut later: HashMap<String, Instant> = HashMap::new();
     loop {
         if let Err(error) = operator.see_to_notes(&mut later).await {
-            tracing::warn!(%error, "the notes of buckets whose namespace has ended cannot be read");
+            tracing::warn!(%error, "cannot read the cleanup records of deleted namespaces");
         }
         tokio::time::sleep(EVERY).await;
     }
@@ -121,7 +122,7 @@ impl Operator {
                 continue;
             }
             if self.is_living(&ending).await? {
-                tracing::warn!(note = name, "a note says that a namespace has ended, and it has not: nothing was done");
+                tracing::warn!(note = name, "skipping a cleanup record: its namespace still exists");
                 later.insert(name, Instant::now() + RETAINED_EVERY);
                 continue;
             }
@@ -130,21 +131,21 @@ impl Operator {
                     tracing::info!(
                         bucket = ending.holder.name,
                         namespace = ending.holder.namespace,
-                        "a bucket has ended after its namespace"
+                        "cleaned up a bucket of a deleted namespace"
                     );
                     self.fuse.burn();
                     if let Err(error) = self.notes().delete(&name, &DeleteParams::default()).await {
-                        tracing::warn!(note = name, %error, "the note of a bucket that has ended is still there");
+                        tracing::warn!(note = name, %error, "cannot delete a finished cleanup record");
                     }
                 }
                 Ok(Ended::Retained) => drop(later.insert(name, Instant::now() + RETAINED_EVERY)),
-                Err(failure) => tracing::warn!(note = name, %failure, "a bucket whose namespace has ended was not seen to"),
+                Err(failure) => tracing::warn!(note = name, %failure, "cannot clean up a bucket of a deleted namespace; retrying"),
             }
         }
         Ok(())
     }
 
-    /// Whether the namespace is there, and stays: somebody else has written such a note.
+    /// Whether the namespace exists and is not terminating. In that case the operator did not write the record.
     async fn is_living(&self, ending: &Ending) -> Result<bool, kube::Error> {
         let found = Api::<Namespace>::all(self.client.clone()).get_opt(&ending.holder.namespace).await?;
         Ok(found.is_some_and(|found| {
@@ -152,7 +153,7 @@ impl Operator {
         }))
     }
 
-    /// Notes what is left to do. Once that is written, the resource may go.
+    /// Writes the cleanup record. After that the finalizer can be removed.
     pub(crate) async fn note(&self, ending: &Ending) -> Result<(), Failure> {
         let note = ending.note(&self.lease);
         self.fuse.burn();
@@ -160,21 +161,21 @@ impl Operator {
             Err(kube::Error::Api(status)) if status.is_already_exists() => {}
             outcome => return Ok(outcome.map(drop)?),
         }
-        // By an operator that ended before it could take the finalizer away, or by somebody who wants it not to be done.
+        // Either an operator crashed before it removed the finalizer, or an unrelated ConfigMap would suppress the cleanup.
         let name = note.name_any();
         if Ending::read(&self.notes().get(&name).await?, &self.lease).as_ref() == Some(ending) {
             return Ok(());
         }
-        let message = format!("the ConfigMap {name} beside the operator says something else than it should: delete it");
+        let message = format!("the ConfigMap {name} in the operator's namespace is not this bucket's cleanup record. Delete it");
         Err(Failure::Waits { reason: "NoteTaken", message })
     }
 
-    /// Sees to the bucket and its keys. Kubernetes removes its Secrets.
+    /// Applies the deletion policy and revokes the keys. The Kubernetes garbage collector deletes the Secrets.
     pub(crate) async fn end(&self, ending: &Ending, namespace_ends: bool) -> Result<Ended, Failure> {
         let Ending { holder, namespace_uid, policy } = ending;
         let Ok(name) = holder.name.parse() else { return Ok(Ended::Wholly) };
         let Some(tenant) = self.tenant(&holder.namespace, namespace_uid, false).await? else {
-            // Nothing was ever made for it, or an administrator has given to others what was: then it is theirs, but for the keys.
+            // The tenant was never created, or another namespace has adopted it. In that case only the keys are still ours.
             for tenant in self.tenant_names(&holder.namespace, namespace_uid) {
                 self.revoke(&tenant, holder, |key| holder.user_of(key).is_some()).await?;
             }
@@ -222,9 +223,9 @@ mod tests {
             let ending = Ending { holder: holder.clone(), namespace_uid: "3-4".to_owned(), policy };
             let mut note = ending.note("cairn-operator");
             assert_eq!(Ending::read(&note, "cairn-operator"), Some(ending));
-            assert_eq!(Ending::read(&note, "other-operator"), None, "another operator sees to it");
+            assert_eq!(Ending::read(&note, "other-operator"), None, "the record belongs to another operator");
             note.data.as_mut().unwrap().insert("deletionPolicy".to_owned(), "Perhaps".to_owned());
-            assert_eq!(Ending::read(&note, "cairn-operator"), None, "what is not understood is left alone");
+            assert_eq!(Ending::read(&note, "cairn-operator"), None, "a malformed record is ignored");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the operator asks of a gateway: its administration, and S3 as users see it.
+//! The operator's interface to the gateways: the admin API, and S3 probes with a user's key.
 
 use std::time::Duration;
 
@@ -7,75 +7,75 @@ use futures::future::BoxFuture;
 
 use crate::secrets::Endpoint;
 
-/// Why a gateway did not do something.
+/// A failed gateway request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GatewayError {
-    /// There is one already.
+    /// The entity already exists.
     #[error("{0}")]
     Exists(String),
-    /// There is no such thing.
+    /// The entity does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// It still holds something.
+    /// The entity is not empty.
     #[error("{0}")]
     InUse(String),
-    /// It holds something that Object Lock may retain.
+    /// Object Lock may retain some of the bucket's versions.
     #[error("{0}")]
     Retained(String),
-    /// The tenant has as many buckets as it may have.
+    /// The tenant has reached its bucket limit.
     #[error("{0}")]
     TooMany(String),
-    /// Anything else: it does not answer, refuses, or the outcome is unknown. It is asked again.
+    /// Any other failure, including an unknown outcome. The operator retries.
     #[error("{0}")]
     Other(String),
 }
 
-/// What a gateway answers.
+/// The future that a gateway request returns.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T, GatewayError>>;
 
-/// A tenant: the scope of a namespace's buckets.
+/// A tenant, which holds the buckets of one namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tenant {
-    /// Its name.
+    /// The tenant's name.
     pub name: String,
     /// The UID of its namespace.
     pub uid: Option<String>,
 }
 
-/// A bucket as the gateway has it.
+/// A bucket's state in the gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// Whether it keeps versions now; `None` where it never did.
+    /// Whether versioning is enabled or suspended. `None` if it was never enabled.
     pub versioning: Option<bool>,
-    /// For how many days Object Lock retains each new version, whoever asks; 0 where it retains none, or has exceptions.
+    /// The default retention in compliance mode, in days. 0 if there is none or if it is in governance mode.
     pub retained_days: u32,
-    /// What it may hold.
+    /// The bucket's quota.
     pub quota: Quota,
-    /// Objects in it.
+    /// The number of objects.
     pub objects: u64,
-    /// Bytes, all versions and open uploads with them.
+    /// The size of all versions and incomplete multipart uploads.
     pub bytes: u64,
-    /// When it was made, which tells it from another one of its name.
+    /// The creation time, which distinguishes the bucket from a recreated one.
     pub created: String,
 }
 
-/// What a bucket may hold; `None` for no bound.
+/// A bucket's limits. `None` is unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Quota {
-    /// [`Found::objects`].
+    /// The limit on [`Found::objects`].
     pub objects: Option<u64>,
-    /// [`Found::bytes`].
+    /// The limit on [`Found::bytes`].
     pub bytes: Option<u64>,
 }
 
 impl Found {
-    /// Whether it holds as much as it may.
+    /// Whether the bucket has reached its quota.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.reaches(10)
     }
 
-    /// Whether it holds nine tenths of that: a large object may not fit any more.
+    /// Whether the bucket has reached 90 % of its quota, so that a large object may not fit.
     #[must_use]
     pub fn is_nearly_full(&self) -> bool {
         self.reaches(9)
@@ -87,34 +87,34 @@ impl Found {
     }
 }
 
-/// What a key may do in its bucket.
+/// A key's permissions on its bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     /// Read and list.
     Read,
-    /// Also write and delete.
+    /// Read, list, write and delete.
     Write,
 }
 
-/// A key as the gateway has it, without its secret.
+/// An access key as the gateway lists it, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Key {
-    /// The public half.
+    /// The access key ID.
     pub access_key_id: String,
-    /// Whom it was made for, as it was said then.
+    /// The description that identifies its owner and user.
     pub description: String,
-    /// Whether it ends by itself.
+    /// Whether it has an expiry in the future.
     pub ends: bool,
-    /// The one bucket that it opens, and how far; `None` for all other keys, and where the bucket is gone.
+    /// Its only grant: a bucket and the access to it. `None` for all other keys, and if the bucket was deleted.
     pub opens: Option<(String, Access)>,
 }
 
-/// Both halves of a key.
+/// An access key with its secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credentials {
-    /// The public half.
+    /// The access key ID.
     pub access_key_id: String,
-    /// The secret half.
+    /// The secret access key.
     pub secret_access_key: String,
 }
 
@@ -124,48 +124,49 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-/// How a request was answered that a user of the key could have made.
+/// The result of probing a bucket with a user's key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Probed {
-    /// As it should be.
+    /// The key works.
     Opens,
-    /// Not so, in words: it is asked again.
+    /// The probe failed, with this message. The operator retries.
     Not(String),
 }
 
-/// A gateway, or several behind one address.
+/// One gateway, or several behind one address.
 pub trait Gateway: Send + Sync {
-    /// A tenant by its name.
+    /// Returns the tenant with this name.
     fn tenant<'a>(&'a self, name: &'a str) -> Answer<'a, Option<Tenant>>;
 
-    /// Makes a tenant. Errors: [`GatewayError::Exists`].
+    /// Creates a tenant. Errors: [`GatewayError::Exists`].
     fn create_tenant<'a>(&'a self, name: &'a str, uid: &'a str) -> Answer<'a, ()>;
 
-    /// A bucket of a tenant.
+    /// Returns a bucket of a tenant.
     fn bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName) -> Answer<'a, Option<Found>>;
 
-    /// Makes a bucket. Errors: [`GatewayError::Exists`].
+    /// Creates a bucket. Errors: [`GatewayError::Exists`], [`GatewayError::TooMany`].
     fn create_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName) -> Answer<'a, ()>;
 
-    /// Enables versioning, or suspends it.
+    /// Enables or suspends versioning.
     fn set_versioning<'a>(&'a self, tenant: &'a str, name: &'a BucketName, enabled: bool) -> Answer<'a, ()>;
 
-    /// Gives a bucket that keeps versions Object Lock, by which each is retained for so many days, whoever asks.
+    /// Enables Object Lock on a versioned bucket, with a default retention in compliance mode.
     fn set_lock<'a>(&'a self, tenant: &'a str, name: &'a BucketName, days: u32) -> Answer<'a, ()>;
 
-    /// Sets what a bucket may hold.
+    /// Sets a bucket's quota.
     fn set_quota<'a>(&'a self, tenant: &'a str, name: &'a BucketName, quota: Quota) -> Answer<'a, ()>;
 
-    /// Removes the empty bucket that was made at this moment: a request that arrives late must not find another one of its name. Errors: [`GatewayError::NotFound`], [`GatewayError::InUse`].
+    /// Deletes an empty bucket. `created` keeps a delayed request from deleting a recreated bucket. Errors:
+    /// [`GatewayError::NotFound`], [`GatewayError::InUse`].
     fn delete_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName, created: &'a str) -> Answer<'a, ()>;
 
-    /// Deletes such a bucket with what it holds, so that an administrator can have it back for a while. Errors: [`GatewayError::NotFound`], [`GatewayError::Retained`].
+    /// Moves a bucket with its contents to the trash. Errors: [`GatewayError::NotFound`], [`GatewayError::Retained`].
     fn trash_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName, created: &'a str) -> Answer<'a, ()>;
 
-    /// The keys of a tenant whose description begins so.
+    /// Lists the tenant's keys whose description starts with `description`.
     fn keys<'a>(&'a self, tenant: &'a str, description: &'a str) -> Answer<'a, Vec<Key>>;
 
-    /// Makes a key for one bucket.
+    /// Creates a key for one bucket.
     fn create_key<'a>(
         &'a self,
         tenant: &'a str,
@@ -174,13 +175,13 @@ pub trait Gateway: Send + Sync {
         description: &'a str,
     ) -> Answer<'a, Credentials>;
 
-    /// Has a key end after a while. Errors: [`GatewayError::NotFound`].
+    /// Sets a key to expire after a delay. Errors: [`GatewayError::NotFound`].
     fn expire_key<'a>(&'a self, access_key_id: &'a str, after: Duration) -> Answer<'a, ()>;
 
-    /// Revokes a key. One that is not there is revoked.
+    /// Revokes a key. Succeeds if the key does not exist.
     fn revoke_key<'a>(&'a self, access_key_id: &'a str) -> Answer<'a, ()>;
 
-    /// Makes requests with a key as its user would, through the endpoint that the user is given. They leave nothing behind.
+    /// Sends requests with a user's key to the published endpoint. They leave no object behind.
     fn probe<'a>(
         &'a self,
         endpoint: &'a Endpoint,

@@ -1,6 +1,7 @@
-//! One operator works at a time: the one that holds a Lease. Others wait, and take it over when it was not renewed for a while.
+//! Leader election through a Lease. A standby takes over when the leader stops renewing it.
 //!
-//! It spares work and noise, and nothing depends on it: two that work at once come to the same end ([`crate::credentials`]).
+//! Correctness does not depend on it: two concurrent operators converge on the same state ([`crate::credentials`]). It only
+//! avoids duplicate work.
 
 use std::time::Duration;
 
@@ -11,57 +12,58 @@ use kube::api::PostParams;
 use kube::{Api, Client};
 use tokio::time::Instant;
 
-/// How long a Lease holds without being renewed.
+/// How long a Lease is valid without renewal.
 const HOLDS: Duration = Duration::from_secs(15);
-/// How often it is renewed, and asked for.
+/// The interval between attempts to acquire or renew the Lease.
 const EVERY: Duration = Duration::from_secs(3);
-/// When whoever could not renew it gives up: well before others may take it.
+/// The leader steps down after this long without a renewal, well before a standby can take over.
 const GIVES_UP: Duration = Duration::from_secs(10);
 
-/// Asks for the right to work.
+/// One replica's part in the election.
 pub struct Election {
     leases: Api<Lease>,
     name: String,
     identity: String,
-    /// The Lease as it was last seen, and when it was first seen so: by this clock alone, whatever the others' say.
+    /// The Lease's last observed resource version, and when it was first observed. Using only the local clock makes clock skew
+    /// irrelevant.
     seen: Option<(Option<String>, Instant)>,
 }
 
 impl Election {
-    /// For the Lease of this name in the client's own namespace.
+    /// Uses the Lease of this name in the client's namespace.
     pub fn new(client: Client, name: &str, identity: String) -> Self {
         Self { leases: Api::default_namespaced(client), name: name.to_owned(), identity, seen: None }
     }
 
-    /// Returns once this is the one that works.
+    /// Returns once this replica is the leader.
     pub async fn win(&mut self) {
         loop {
             match self.attempt().await {
                 Ok(true) => return,
                 Ok(false) => {}
-                Err(error) => tracing::warn!(%error, "the Lease of the operator that works cannot be had now"),
+                Err(error) => tracing::warn!(%error, "cannot acquire the Lease; retrying"),
             }
             tokio::time::sleep(EVERY).await;
         }
     }
 
-    /// Renews the right, and returns when it was lost.
+    /// Keeps renewing the Lease, and returns when it is lost.
     pub async fn keep(&mut self) {
         let mut renewed = Instant::now();
         while renewed.elapsed() < GIVES_UP {
             tokio::time::sleep(EVERY).await;
-            // Others count from when they see it: that is later than this.
+            // Standbys count from when they observe the renewal, which is later than this.
             let asked = Instant::now();
             match tokio::time::timeout(EVERY, self.attempt()).await {
                 Ok(Ok(true)) => renewed = asked,
                 Ok(Ok(false)) => return,
-                Ok(Err(error)) => tracing::warn!(%error, "the Lease could not be renewed"),
-                Err(_) => tracing::warn!("the Lease could not be renewed in time"),
+                Ok(Err(error)) => tracing::warn!(%error, "cannot renew the Lease"),
+                Err(_) => tracing::warn!("renewing the Lease timed out"),
             }
         }
     }
 
-    /// Lets others take the right at once.
+    /// Releases the Lease, so that a standby can take over at once.
     pub async fn resign(&self) {
         // Shutdown must fit into the pod's grace period. A Lease that is not released expires.
         let _ = tokio::time::timeout(EVERY, self.clear_holder()).await;
@@ -74,7 +76,7 @@ impl Election {
         let _ = self.leases.replace(&self.name, &PostParams::default(), &lease).await;
     }
 
-    /// Takes the Lease or renews it, where nobody else holds it. Whether it is held now.
+    /// Acquires or renews the Lease unless another replica holds it. Returns whether this replica holds it now.
     async fn attempt(&mut self) -> Result<bool, kube::Error> {
         let found = self.leases.get_opt(&self.name).await?;
         let now = MicroTime(Timestamp::now());
@@ -96,7 +98,7 @@ impl Election {
             ..LeaseSpec::default()
         };
         let written = if let Some(lease) = found {
-            // With the version that was seen: of two that try at once, one is refused.
+            // The resource version makes one of two concurrent attempts fail.
             let lease = Lease { spec: Some(spec), ..lease };
             self.leases.replace(&self.name, &PostParams::default(), &lease).await
         } else {
@@ -110,7 +112,7 @@ impl Election {
         }
     }
 
-    /// Whether another's Lease has not changed for as long as it holds.
+    /// Whether another replica's Lease has been unchanged for its whole duration.
     fn has_run_out(&mut self, version: Option<String>) -> bool {
         match &self.seen {
             Some((seen, since)) if *seen == version => since.elapsed() >= HOLDS,

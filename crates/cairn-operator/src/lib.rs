@@ -1,14 +1,15 @@
-//! Buckets as Kubernetes resources.
+//! The Kubernetes operator for `Bucket` resources.
 //!
-//! A [`Bucket`] with a name is enough: [`run`] keeps a bucket of that name in a gateway, keys that open it and nothing else, and Secrets with them, and says in the
-//! resource's status how that goes. What it guarantees, whatever stops it at any step, and however many run at once:
+//! For each [`Bucket`], [`run`] maintains a bucket in the gateway, access keys limited to that bucket, Secrets that hold the
+//! keys, and the resource's status. These guarantees hold after a crash at any step, and with several operators at once:
 //!
-//! - a resource is `Ready` only after a request with the very key in its Secret has been answered;
-//! - a Secret that belongs to somebody else is never written to;
-//! - for each user of a bucket one key is live in the end, and it is the one in the Secret;
-//! - a namespace's buckets are in a tenant that carries the namespace's UID: one that is made again under the same name finds nothing.
+//! - A resource is `Ready` only after a request with the key in its Secret has succeeded.
+//! - A Secret that belongs to something else is never overwritten.
+//! - Each user eventually has exactly one key without an expiry: the one in its Secret.
+//! - A namespace's tenant is bound to the namespace's UID, so a recreated namespace does not see the old buckets.
 //!
-//! What is to be done is decided by pure functions ([`credentials`], [`secrets`], [`status`]); [`reconcile`] does it. The gateway is known by [`gateway::Gateway`] only.
+//! [`credentials`], [`secrets`], `cozystack` and [`status`] make the decisions without I/O, and `reconcile` carries them out. The
+//! binary implements [`gateway::Gateway`].
 
 pub mod bucket;
 mod client;

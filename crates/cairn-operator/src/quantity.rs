@@ -1,16 +1,16 @@
-//! Kubernetes' quantities: `10Gi`, `1.5G`, `2e9` (Kubernetes, "Resource quantities").
+//! Parses Kubernetes resource quantities such as `10Gi`, `1.5G` and `2e9`.
 
-/// A text that is no quantity of whole things.
+/// A string that is not a valid quantity.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no quantity: a number with one of the units k, M, G, T, P, E (powers of 1000) or Ki, Mi, Gi, Ti, Pi, Ei (powers of 1024), or none"
+    "{0:?} is not a quantity: expected a number with an optional suffix k, M, G, T, P, E (powers of 1000) or Ki, Mi, Gi, Ti, Pi, Ei (powers of 1024)"
 )]
 pub struct NoQuantity(pub String);
 
-/// So many whole things; what is a part of one is left out.
+/// Parses a quantity and rounds it down to an integer.
 ///
 /// # Errors
-/// Where the text is no quantity, is below 0, or above what can be counted.
+/// Fails if the text is not a quantity, is negative, or overflows.
 pub fn parse(text: &str) -> Result<u64, NoQuantity> {
     let none = || NoQuantity(text.to_owned());
     let end = text.find(|character: char| !character.is_ascii_digit() && character != '.').unwrap_or(text.len());

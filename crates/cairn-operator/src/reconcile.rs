@@ -1,4 +1,5 @@
-//! Brings one resource, its bucket, keys and Secrets to where they should be. Every step can be the last one, and is found done or not done by the next attempt.
+//! Reconciles one Bucket resource with its bucket, keys and Secrets. Every step is idempotent, so the operator can crash after
+//! any of them.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -28,60 +29,60 @@ use crate::status::{self, COZYSTACK_SECRETS_READY, CREDENTIALS_READY, READY, STA
 use crate::tally::{DONE, Tally};
 use crate::{cozystack, quantity};
 
-/// Keeps a resource until its bucket is seen to.
+/// Keeps a deleted resource until its bucket is cleaned up.
 const FINALIZER: &str = "apps.cozystack.io/bucket";
-/// Whose fields are whose.
+/// The field manager for server-side apply.
 const MANAGER: &str = "cairn-operator";
-/// How often a resource is looked at when nothing happens.
+/// How often an unchanged resource is reconciled.
 const LOOKED_AT_EVERY: Duration = Duration::from_secs(300);
-/// The same where a bucket has a quota: whoever is refused looks whether it is full.
+/// The same for a bucket with a quota, so that its status soon explains a `QuotaExceeded` error, and after a conflict over a
+/// Cozystack Secret.
 const BOUNDED_LOOKED_AT_EVERY: Duration = Duration::from_secs(60);
-/// The time between two looks at what was as it should be when the operator started.
+/// The spacing between the first reconciles of Buckets that were already ready at startup.
 const FIRST_LOOK_EVERY: Duration = Duration::from_millis(30);
 /// The delay after the API server failed to write a Cozystack Secret, which may still hold a replaced key.
 const COPY_RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// The longest pause after failures.
+/// The longest backoff after failures.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The status of a patch whose tests do not hold.
+/// The HTTP status of a JSON patch whose `test` operation fails.
 const UNPROCESSABLE: u16 = 422;
-/// When the watch will have told what is new.
+/// Long enough for the watch to deliver the current version of a resource.
 const SOON: Duration = Duration::from_millis(500);
-/// What has not failed for longer than any pause is gone.
+/// A resource that has not failed for this long, which exceeds any backoff, was deleted.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
-/// So many keys are made for one user within [`KEYS_COUNTED_FOR`], and then the next one waits.
+/// At most this many keys are issued for one user within [`KEYS_COUNTED_FOR`].
 const KEYS_MAX: usize = 6;
-/// See [`KEYS_MAX`].
 const KEYS_COUNTED_FOR: Duration = Duration::from_secs(60);
-/// Longer names make no label, and no name of a Secret.
+/// The maximum length of a DNS label.
 const USER_LENGTH_MAX: usize = 63;
 
-/// Why a resource is not where it should be.
+/// Why a reconcile failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// The API server did not do something.
-    #[error("the Kubernetes API: {0}")]
+    /// A request to the API server failed.
+    #[error("Kubernetes API request failed: {0}")]
     Kubernetes(#[from] kube::Error),
-    /// The gateway did not.
-    #[error("the gateway: {0}")]
+    /// A request to the gateway failed.
+    #[error("admin API request failed: {0}")]
     Gateway(#[from] GatewayError),
-    /// Something else has to happen first, that is expected to.
+    /// A condition that is expected to clear by itself.
     #[error("{message}")]
     Waits {
-        /// One word for programs.
+        /// The condition's reason.
         reason: &'static str,
-        /// A sentence for people.
+        /// The condition's message.
         message: String,
     },
-    /// Somebody has to change something.
+    /// A condition that a user or an administrator must resolve.
     #[error("{message}")]
     Stalls {
-        /// One word for programs.
+        /// The condition's reason.
         reason: &'static str,
-        /// A sentence for people: what, and how.
+        /// The cause and the next step.
         message: String,
     },
-    /// A finalizer could not be written or taken away.
-    #[error("the Kubernetes API: {0}")]
+    /// The finalizer could not be added or removed.
+    #[error("Kubernetes API request failed: {0}")]
     Finalizer(String),
 }
 
@@ -95,44 +96,34 @@ impl Failure {
     }
 }
 
-/// What the operator works with.
+/// State shared by all reconciles. [`crate::Settings`] describes the configuration fields.
 pub struct Operator {
-    /// The API server.
     pub client: Client,
-    /// The API group in which buckets are served.
     pub group: ApiGroup,
-    /// The gateway.
     pub gateway: Arc<dyn Gateway>,
-    /// What users are told.
     pub endpoint: Endpoint,
-    /// How long a key lives on that was replaced on demand.
     pub overlap: Duration,
-    /// The name of this Kubernetes cluster among those of the gateway.
     pub cluster: String,
-    /// The storage pool that buckets may ask for by name.
     pub pool: Option<String>,
-    /// The Lease by which this operator works: its notes are told from those of others by that.
+    /// The name of the Lease, which also marks this operator's cleanup records.
     pub lease: String,
-    /// For events.
     pub recorder: Recorder,
-    /// How often resources have failed in a row, by their UIDs, and when they did last.
+    /// The number of consecutive failures and the time of the last one, by resource UID.
     pub failures: Mutex<HashMap<String, (u32, Instant)>>,
-    /// When keys were made last, by the resource's UID and the user.
+    /// When keys were recently issued, by resource UID and user.
     pub made: Mutex<HashMap<(String, String), Vec<Instant>>>,
-    /// The resources that this operator has met, by their UIDs.
+    /// The UIDs of the resources seen since startup.
     pub met: Mutex<HashSet<String>>,
     /// The cached Buckets of each watch.
     pub caches: Mutex<Vec<Store<Bucket>>>,
-    /// What was done, in numbers.
     pub tally: Arc<Tally>,
-    /// Burns before each change.
     pub fuse: Fuse,
 }
 
-/// The Secrets that are labelled with a bucket, by name.
+/// The Secrets that carry a Bucket's label, by name.
 type Listed = BTreeMap<String, Secret>;
 
-/// A resource that is being seen to.
+/// One reconcile of one resource.
 struct Work<'a> {
     operator: &'a Operator,
     bucket: &'a Bucket,
@@ -141,7 +132,7 @@ struct Work<'a> {
     tenant: String,
 }
 
-/// Sees to a resource.
+/// Reconciles or finalizes a resource.
 pub async fn reconcile(bucket: Arc<Bucket>, operator: Arc<Operator>) -> Result<Action, Failure> {
     let buckets: Api<Bucket> =
         Api::namespaced_with(operator.client.clone(), &bucket.namespace().unwrap_or_default(), &operator.group);
@@ -162,12 +153,12 @@ pub async fn reconcile(bucket: Arc<Bucket>, operator: Arc<Operator>) -> Result<A
     let outcome = match done {
         Ok(action) => Ok(action),
         Err(finalizer::Error::ApplyFailed(failure) | finalizer::Error::CleanupFailed(failure)) => Err(failure),
-        // It is gone: somebody else has taken the finalizer away.
+        // Another client removed the finalizer, and the resource is gone.
         Err(
             finalizer::Error::AddFinalizer(kube::Error::Api(status))
             | finalizer::Error::RemoveFinalizer(kube::Error::Api(status)),
         ) if status.is_not_found() => Ok(Action::await_change()),
-        // Its finalizers are no longer what the watch has last told.
+        // The cached list of finalizers is stale.
         Err(finalizer::Error::AddFinalizer(kube::Error::Api(status))) if status.code == UNPROCESSABLE => {
             Ok(Action::requeue(SOON))
         }
@@ -177,14 +168,14 @@ pub async fn reconcile(bucket: Arc<Bucket>, operator: Arc<Operator>) -> Result<A
     if outcome.is_ok() {
         let mut failures = operator.failures.lock();
         failures.remove(&uid);
-        // One that is gone is not tried again, and nobody says so.
+        // A deleted resource is not retried, so its entry has to expire.
         failures.retain(|_, (_, last)| last.elapsed() < FORGOTTEN_AFTER);
         operator.tally.failing.set(failures.len() as u64);
     }
     outcome
 }
 
-/// When a resource that failed is seen to again: later and later, and not all at one time.
+/// Schedules the retry of a failed reconcile.
 pub fn after_failure(bucket: &Bucket, failure: &Failure, operator: &Operator) -> Action {
     let uid = bucket.uid().unwrap_or_default();
     let mut failures = operator.failures.lock();
@@ -192,11 +183,11 @@ pub fn after_failure(bucket: &Bucket, failure: &Failure, operator: &Operator) ->
     (*count, *last) = (count.saturating_add(1), Instant::now());
     let pause = pause(*count, &uid);
     operator.tally.failing.set(failures.len() as u64);
-    tracing::warn!(bucket = %bucket.name_any(), namespace = bucket.namespace(), %failure, ?pause, "a bucket is not where it should be");
+    tracing::warn!(bucket = %bucket.name_any(), namespace = bucket.namespace(), %failure, ?pause, "reconcile failed; retrying");
     Action::requeue(pause)
 }
 
-/// From a quarter of a second on, doubled each time; shorter by up to a half, as the resource has it.
+/// Exponential backoff from 250 ms, shortened by up to half with jitter derived from the UID.
 fn pause(failures: u32, uid: &str) -> Duration {
     let whole = Duration::from_millis(250).saturating_mul(1 << failures.min(10).saturating_sub(1)).min(PAUSE_MAX);
     let share = uid.bytes().fold(failures, |sum, byte| sum.wrapping_mul(31).wrapping_add(u32::from(byte))) % 1000;
@@ -204,7 +195,8 @@ fn pause(failures: u32, uid: &str) -> Duration {
 }
 
 impl Operator {
-    /// An operator that starts finds all resources at once. Those that were as they should be are looked at one by one, so that whoever makes another one does not wait behind thousands.
+    /// Returns a delay for the first reconcile of a Bucket that is already ready. Spreading these out after startup keeps a new
+    /// Bucket from waiting behind thousands of others.
     fn may_wait(&self, bucket: &Bucket, uid: &str) -> Option<Duration> {
         let mut met = self.met.lock();
         let is_settled = bucket.metadata.deletion_timestamp.is_none()
@@ -222,26 +214,26 @@ impl Operator {
 
     async fn apply(&self, buckets: &Api<Bucket>, bucket: &Bucket) -> Result<Action, Failure> {
         if bucket.status.as_ref().is_none_or(|status| status.conditions.is_empty()) {
-            // What waits for it must not take silence for success.
-            let says = [Says::new(READY, None, "Creating", "the bucket is being made")];
+            // Some tools treat a resource without conditions as healthy.
+            let says = [Says::new(READY, None, "Creating", "creating the bucket")];
             self.say(buckets, bucket, &says, |status| status.conditions.len() == says.len()).await?;
         }
         let outcome = async {
             let namespace = self.namespace(bucket).await?;
             if namespace.metadata.deletion_timestamp.is_some() {
-                let message = "its namespace is being deleted, and nothing is made in it any more".to_owned();
+                let message = "the namespace is terminating".to_owned();
                 return Err(Failure::Waits { reason: "NamespaceEnds", message });
             }
             let name = bucket.name_any().parse().map_err(|error: InvalidBucketName| Failure::Stalls {
                 reason: "InvalidName",
-                message: format!("{error}; make a resource with another name"),
+                message: format!("{error}; create a Bucket with another name"),
             })?;
             self.check_pool(bucket)?;
             let uid = namespace.uid().unwrap_or_default();
             let tenant = self.tenant(&namespace.name_any(), &uid, true).await?.ok_or_else(|| Failure::Stalls {
                 reason: "TenantTaken",
                 message: format!(
-                    "the gateway's tenants for the namespace {} of the cluster {} belong to other namespaces",
+                    "both tenant names for the namespace {} of the cluster {} belong to other namespaces; see `cairn admin tenant list`",
                     namespace.name_any(),
                     self.cluster
                 ),
@@ -256,7 +248,7 @@ impl Operator {
                     Some(failure) => Says::new(COZYSTACK_SECRETS_READY, false, failure.reason(), failure.to_string()),
                 };
                 let says = [
-                    Says::new(READY, true, "Available", "a request with the key of its Secret was answered"),
+                    Says::new(READY, true, "Available", "a request with the key in the Secret succeeded"),
                     Says::new(CREDENTIALS_READY, true, "Issued", "every user has a Secret with a key"),
                     Says::new(STALLED, false, "Available", ""),
                     status::room(&found),
@@ -283,7 +275,7 @@ impl Operator {
         }
     }
 
-    /// Says in the resource, and in an event, why it is not ready. What is said already is not said again.
+    /// Reports a failure in the status and, if the status changed, in an event.
     async fn say_failure(&self, buckets: &Api<Bucket>, bucket: &Bucket, failure: &Failure) {
         let (reason, message) = (failure.reason(), failure.to_string());
         let stalls = matches!(failure, Failure::Stalls { .. });
@@ -295,11 +287,12 @@ impl Operator {
         match self.say(buckets, bucket, &says, |_| true).await {
             Ok(false) => {}
             Ok(true) => self.tell(bucket, reason, message).await,
-            Err(error) => tracing::warn!(bucket = %bucket.name_any(), %error, "its status could not be written"),
+            Err(error) => tracing::warn!(bucket = %bucket.name_any(), %error, "cannot update the Bucket's status"),
         }
     }
 
-    /// Writes a status where it says something new, and where `change` agrees, which may add to it. Whether it was written.
+    /// Writes the status if it differs from the stored one. `change` can modify it, or return false to skip the write. Returns
+    /// whether it was written.
     async fn say(
         &self,
         buckets: &Api<Bucket>,
@@ -308,7 +301,7 @@ impl Operator {
         change: impl FnOnce(&mut BucketStatus) -> bool,
     ) -> Result<bool, kube::Error> {
         let generation = bucket.metadata.generation;
-        // As it is now, and not as the watch has last seen it.
+        // The cached status may be stale.
         let found = buckets.get_status(&bucket.name_any()).await?;
         let before = found.status;
         let mut now = before.clone().unwrap_or_default();
@@ -320,7 +313,7 @@ impl Operator {
         let patch = serde_json::json!({
             "apiVersion": Bucket::api_version(&self.group),
             "kind": Bucket::kind(&self.group),
-            // Of this very resource.
+            // Keeps the patch from applying to a recreated resource.
             "metadata": { "uid": bucket.uid() },
             "status": now,
         });
@@ -334,11 +327,11 @@ impl Operator {
         let event =
             Event { type_: EventType::Warning, reason: reason.to_owned(), note, action: "Reconcile".to_owned(), secondary: None };
         if let Err(error) = self.recorder.publish(&event, &bucket.object_ref(&self.group)).await {
-            tracing::debug!(%error, "an event could not be published");
+            tracing::debug!(%error, "cannot publish an event");
         }
     }
 
-    /// Two programs that each put their own key into a Secret would go on for ever, as fast as they can.
+    /// Rate-limits new keys. Two programs that overwrite each other's Secret would otherwise create keys in a tight loop.
     fn may_make_key(&self, uid: &str, user: Option<&str>) -> Result<(), Failure> {
         let mut all = self.made.lock();
         all.retain(|_, made| made.last().is_some_and(|last| last.elapsed() < KEYS_COUNTED_FOR));
@@ -349,24 +342,24 @@ impl Operator {
             return Ok(());
         }
         let message = format!(
-            "{KEYS_MAX} keys were made for one Secret within {} s: does another program write it, too? The next one follows after that time",
+            "issued {KEYS_MAX} keys for one Secret within {} s and paused. Check whether another program also writes this Secret",
             KEYS_COUNTED_FOR.as_secs()
         );
         Err(Failure::Waits { reason: "TooManyKeys", message })
     }
 
-    /// Nothing moves from one store to another because a resource says so.
+    /// Refuses a Bucket that names another store. Changing `spec.storagePool` never migrates data.
     fn check_pool(&self, bucket: &Bucket) -> Result<(), Failure> {
         let Some(asked) = bucket.spec.storage_pool.as_ref().filter(|asked| self.pool.as_ref() != Some(asked)) else {
             return Ok(());
         };
         let instead = match &self.pool {
-            None => "leave spec.storagePool out".to_owned(),
-            Some(pool) => format!("leave spec.storagePool out, or make it {pool}"),
+            None => "remove spec.storagePool".to_owned(),
+            Some(pool) => format!("remove spec.storagePool, or set it to {pool}"),
         };
         Err(Failure::Stalls {
             reason: "UnknownStoragePool",
-            message: format!("there is no storage pool {asked:?} here: {instead}"),
+            message: format!("unknown storage pool {asked:?}: {instead}"),
         })
     }
 
@@ -374,16 +367,17 @@ impl Operator {
         Api::<Namespace>::all(self.client.clone()).get(&bucket.namespace().unwrap_or_default()).await
     }
 
-    /// What the tenant of a namespace may be called.
+    /// Returns the two possible tenant names of a namespace, in order of preference.
     pub(crate) fn tenant_names(&self, namespace: &str, uid: &str) -> [String; 2] {
         let short = uid.split('-').next().unwrap_or_default();
         [format!("{namespace}.{}", self.cluster), format!("{namespace}-{short}.{}", self.cluster)]
     }
 
-    /// The tenant of a namespace: the one that carries its UID. A namespace that was made again under the same name gets another tenant.
+    /// Returns the tenant that is bound to the namespace's UID, and optionally creates it. A recreated namespace gets a new
+    /// tenant.
     pub(crate) async fn tenant(&self, namespace: &str, uid: &str, is_made: bool) -> Result<Option<String>, Failure> {
         let is_it = |found: &Tenant| found.uid.as_deref() == Some(uid);
-        // Both are looked at before one is made: the first may have become free since the second was taken.
+        // Check both names before creating one: the first may have become free after the second was taken.
         let mut free = None;
         for candidate in self.tenant_names(namespace, uid) {
             match self.gateway.tenant(&candidate).await? {
@@ -394,7 +388,7 @@ impl Operator {
         }
         let Some(free) = free.filter(|_| is_made) else { return Ok(None) };
         match self.gateway.create_tenant(&free, uid).await {
-            // Of many buckets that a new namespace has at once, each finds no tenant.
+            // Concurrent reconciles in a new namespace race to create the tenant.
             Err(GatewayError::Exists(_)) if self.gateway.tenant(&free).await?.as_ref().is_some_and(is_it) => {}
             outcome => outcome?,
         }
@@ -405,7 +399,7 @@ impl Operator {
         let outcome = async {
             let namespace = self.namespace(bucket).await?;
             let namespace_ends = namespace.metadata.deletion_timestamp.is_some();
-            // Another operator may have done this, and somebody made another resource of that name since.
+            // Another operator may have finalized the resource, and a user may have recreated it since.
             if buckets.get_opt(&bucket.name_any()).await?.is_none_or(|found| found.uid() != bucket.uid()) {
                 return Ok(());
             }
@@ -413,9 +407,9 @@ impl Operator {
             match self.end(&ending, namespace_ends).await {
                 Ok(Ended::Wholly) => Ok(()),
                 Ok(Ended::Retained) => Ok(self.note(&ending).await?),
-                // A namespace does not wait until the gateway is back.
+                // A terminating namespace must not wait for the gateway.
                 Err(Failure::Gateway(error)) if namespace_ends => {
-                    tracing::warn!(bucket = %bucket.name_any(), namespace = bucket.namespace(), %error, "a bucket whose namespace ends is seen to later");
+                    tracing::warn!(bucket = %bucket.name_any(), namespace = bucket.namespace(), %error, "deferring the cleanup of a bucket in a terminating namespace");
                     Ok(self.note(&ending).await?)
                 }
                 Err(failure) => Err(failure),
@@ -425,16 +419,16 @@ impl Operator {
         if let Err(failure) = &outcome {
             self.say_failure(buckets, bucket, failure).await;
         }
-        // The finalizer is taken away next.
+        // The next write removes the finalizer.
         self.fuse.burn();
         outcome.map(|()| Action::await_change())
     }
 }
 
-/// For how long a bucket with locking retains its versions.
+/// The default retention of a bucket with `spec.locking`.
 const RETENTION_DAYS: u32 = 365;
 
-/// A quota as the gateway takes it.
+/// Converts `spec.quota` to the gateway's form.
 fn wanted_quota(quota: &crate::bucket::Quota) -> Result<Quota, Failure> {
     let bytes = quota
         .size
@@ -445,7 +439,7 @@ fn wanted_quota(quota: &crate::bucket::Quota) -> Result<Quota, Failure> {
     Ok(Quota { objects: quota.objects.map(|objects| u64::try_from(objects).unwrap_or(0)), bytes })
 }
 
-/// The reason where a Secret belongs to somebody else.
+/// The condition reason for a Secret name that is taken.
 const CONFLICT: &str = "SecretNameConflict";
 
 impl<'a> Work<'a> {
@@ -470,7 +464,7 @@ impl<'a> Work<'a> {
             }
             found = gateway.bucket(&self.tenant, &self.name).await?;
         }
-        let found = found.ok_or_else(|| GatewayError::Other("the bucket was made, and is not there".to_owned()))?;
+        let found = found.ok_or_else(|| GatewayError::Other("the bucket disappeared right after it was created".to_owned()))?;
         let found = self.configure(found).await?;
         let (users, mut problem) = self.users();
         let keys = gateway.keys(&self.tenant, &self.holder.begins()).await?;
@@ -478,7 +472,7 @@ impl<'a> Work<'a> {
         let listed = self.secrets().list(&of_ours).await?.items;
         let mut listed: Listed = listed.into_iter().map(|secret| (secret.name_any(), secret)).collect();
         self.forget_others(&mut listed, &keys, &users).await?;
-        // What is wrong with one user keeps no other from its key.
+        // A failure for one user must not block the others.
         let mut issued = Vec::new();
         for (&user, &access) in &users {
             let outcome = async {
@@ -519,7 +513,7 @@ impl<'a> Work<'a> {
         secrets::belongs(secret, self.bucket, &self.operator.group) == Belongs::ToUs
     }
 
-    /// What the bucket does with what is in it, and how much that may be.
+    /// Applies the versioning, Object Lock and quota settings.
     async fn configure(&self, mut found: Found) -> Result<Found, Failure> {
         let (gateway, spec) = (&*self.operator.gateway, &self.bucket.spec);
         let is_locked = spec.locking.unwrap_or(false);
@@ -539,7 +533,7 @@ impl<'a> Work<'a> {
         Ok(found)
     }
 
-    /// The users of the bucket, `None` being its own, and what is wrong with a name of another.
+    /// Returns the valid users, with `None` for the default user, and a failure if any name is invalid.
     fn users(&self) -> (BTreeMap<Option<&str>, Access>, Option<Failure>) {
         let mut problem = None;
         let mut users: BTreeMap<Option<&str>, Access> = BTreeMap::from([(None, Access::Write)]);
@@ -550,7 +544,7 @@ impl<'a> Work<'a> {
                 && !user.ends_with('-');
             if !is_name || user.is_empty() {
                 let message = format!(
-                    "spec.users: {user:?} is no name for a user; it has 1 to {USER_LENGTH_MAX} characters of a-z, 0-9 and '-', and neither begins nor ends with '-'"
+                    "spec.users: invalid user name {user:?}: use 1 to {USER_LENGTH_MAX} characters of a-z, 0-9 and '-', and no '-' at the start or end"
                 );
                 problem = Some(Failure::Stalls { reason: "InvalidUser", message });
                 continue;
@@ -573,7 +567,7 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Takes away what users had who are not named any more, and an earlier resource of this name.
+    /// Deletes the Secrets and keys of removed users, and the keys of earlier resources with the same name.
     async fn forget_others(
         &self,
         listed: &mut Listed,
@@ -597,7 +591,7 @@ impl<'a> Work<'a> {
         Ok(())
     }
 
-    /// Removes this very Secret, and no other that has its name by now.
+    /// Deletes this version of the Secret, and not one that has replaced it.
     async fn delete(&self, secret: &Secret) -> Result<(), kube::Error> {
         let preconditions = Preconditions { uid: secret.uid(), resource_version: secret.resource_version() };
         let parameters = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
@@ -643,7 +637,7 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// The key of a user, which its Secret has when this returns.
+    /// Makes sure that the user's Secret holds a valid key, and returns that key.
     async fn credentials(
         &self,
         user: Option<&str>,
@@ -655,11 +649,11 @@ impl<'a> Work<'a> {
         let keys: Vec<&Key> = keys.iter().filter(|key| self.holder.user_of(key) == Some(user)).collect();
         let found = self.own(listed, &name).await?;
         if found.as_ref().is_some_and(|found| found.metadata.deletion_timestamp.is_some()) {
-            // Whoever deletes a Secret wants its key to end, and not when somebody's finalizer is done.
+            // Deleting a Secret revokes its key at once, even while a finalizer holds the Secret.
             for key in keys {
                 self.operator.gateway.revoke_key(&key.access_key_id).await?;
             }
-            let message = format!("the Secret {name} is deleted, and a finalizer keeps it: another one is made when it is gone");
+            let message = format!("the Secret {name} was deleted, but a finalizer holds it. It is recreated once it is gone");
             return Err(Failure::Waits { reason: "SecretEnds", message });
         }
         let held = found.as_ref().and_then(secrets::held);
@@ -669,13 +663,13 @@ impl<'a> Work<'a> {
         if !keep || is_to_rotate {
             self.operator.may_make_key(&self.holder.uid, user)?;
             if found.is_none() {
-                // A key that no Secret can take, because of a quota or a webhook, would be revoked and made again for ever.
+                // If a quota or a webhook rejects the Secret, every retry would create and revoke a key.
                 let nothing = Credentials { access_key_id: "none".to_owned(), secret_access_key: "none".to_owned() };
                 self.try_to_create(&secrets::credentials(self.bucket, group, user, endpoint, &nothing)).await?;
             }
         }
         if let Some(held) = held.as_ref().filter(|_| keep && is_to_rotate) {
-            // First, so that it ends whatever comes: one that ends is replaced.
+            // Set the expiry first. After a crash, the next reconcile replaces a key that has an expiry.
             self.operator.gateway.expire_key(&held.access_key_id, self.operator.overlap).await?;
             keep = false;
         }
@@ -692,18 +686,19 @@ impl<'a> Work<'a> {
         Ok(credentials)
     }
 
-    /// Makes a Secret, or puts right what the one that was found says.
+    /// Creates the Secret, or updates the existing one.
     async fn write(&self, found: Option<Secret>, mut wanted: Secret) -> Result<(), Failure> {
         match found {
             Some(found) if secrets::says(&found, &wanted) => Ok(()),
             Some(found) if secrets::is_to_replace(&found, &wanted) => {
                 wanted.immutable = found.immutable;
-                // With the same key. Where this ends in between, the Secret is one that was deleted, and gets another key: nobody could tell that from a user who wants the old one to end.
+                // The replacement has the same key. A crash between the two calls looks like a deletion by the user, and so
+                // results in a new key.
                 self.delete(&found).await?;
                 Ok(self.create(&wanted).await.map(drop)?)
             }
             Some(found) => {
-                // Only over what was looked at.
+                // The update fails if the Secret changed after it was read.
                 wanted.metadata.resource_version = found.resource_version();
                 wanted.metadata.uid = found.uid();
                 let parameters = PatchParams::apply(MANAGER).force();
@@ -714,13 +709,13 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Asks whether a Secret could be made, and makes none.
+    /// Checks with a dry run that the API server would accept the Secret.
     async fn try_to_create(&self, secret: &Secret) -> Result<(), kube::Error> {
         let parameters = PostParams { dry_run: true, field_manager: Some(MANAGER.to_owned()) };
         self.secrets().create(&parameters, secret).await.map(drop)
     }
 
-    /// Not by applying it, which would write over one that is made at this moment.
+    /// Uses create, because apply would overwrite a Secret that another client creates concurrently.
     async fn create(&self, secret: &Secret) -> Result<Secret, kube::Error> {
         let parameters = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
         self.operator.fuse.burn();

@@ -1,4 +1,4 @@
-//! The Secrets of a bucket: what stands in them, and whose they are. Pure.
+//! The contents and ownership of a Bucket's primary Secrets. No I/O.
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -10,61 +10,61 @@ use sha2::{Digest, Sha256};
 use crate::bucket::{ApiGroup, Bucket};
 use crate::gateway::Credentials;
 
-/// Who wrote a Secret.
+/// The label on every Secret that the operator writes.
 pub const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "cairn-operator");
-/// The bucket that a Secret is of.
+/// The label that names a Secret's Bucket.
 pub const BUCKET_LABEL: &str = "apps.cozystack.io/bucket";
 
-/// A digest of the key that was written: a key that somebody changed is none that the gateway made.
+/// The annotation with a digest of the key. It distinguishes an edited key from one that a gateway does not know yet.
 const DIGEST: &str = "apps.cozystack.io/credentials-digest";
 
-/// The authority's certificate in a Secret, by the name that such files have in pods.
+/// The conventional Secret key for a CA certificate.
 const AUTHORITY: &str = "ca.crt";
 
-/// On a [`Bucket`]: any text; another one asks for new keys.
+/// The annotation on a [`Bucket`] that requests a key rotation whenever its value changes.
 pub const ROTATE: &str = "apps.cozystack.io/rotate-credentials";
-/// On a Secret: the text for which its key was made.
+/// The annotation on a Secret that records the value of [`ROTATE`] for which its key was issued.
 const ROTATED: &str = "apps.cozystack.io/rotated-credentials";
 
-/// Whether another key was asked for since the one in this Secret was made.
+/// Whether a rotation was requested after the Secret's key was issued.
 #[must_use]
 pub fn is_to_rotate(bucket: &Bucket, found: &Secret) -> bool {
     bucket.annotations().get(ROTATE).is_some_and(|asked| found.annotations().get(ROTATED) != Some(asked))
 }
 
-/// Where users reach S3.
+/// The S3 endpoint that clients use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
     /// `http` or `https`.
     pub protocol: &'static str,
-    /// Its name or address, an IPv6 address in brackets.
+    /// A host name or an IP address. An IPv6 address is in brackets.
     pub host: String,
-    /// Its port.
+    /// The TCP port.
     pub port: u16,
-    /// The region that requests are signed for.
+    /// The region that clients sign requests for.
     pub region: String,
-    /// The authority of its certificate, PEM, where it is none that machines trust.
+    /// The certificate (PEM) of the private CA, if there is one.
     pub ca_bundle: Option<String>,
 }
 
 impl Endpoint {
-    /// Reads a URL such as `https://s3.example:9000`.
+    /// Parses a URL such as `https://s3.example:9000`.
     ///
     /// # Errors
-    /// In words.
+    /// Returns a message for the administrator if the URL is invalid or the CA bundle contains a private key.
     pub fn parse(url: &str, region: &str, ca_bundle: Option<String>) -> Result<Self, String> {
         let wrong = |words: &str| {
-            format!("{url:?} cannot be the endpoint of S3: {words}. Write it as https://HOST or https://HOST:PORT.")
+            format!("invalid S3 endpoint {url:?}: {words}. Expected https://HOST or https://HOST:PORT.")
         };
         let (protocol, rest) = match url.split_once("://") {
             Some(("https", rest)) => ("https", rest),
             Some(("http", rest)) => ("http", rest),
-            _ => return Err(wrong("it begins neither with https:// nor with http://")),
+            _ => return Err(wrong("the scheme must be https or http")),
         };
         let authority = rest.strip_suffix('/').unwrap_or(rest);
-        // The colons of an IPv6 address stand in its brackets.
+        // Colons inside brackets belong to an IPv6 address.
         let (host, port) = match authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
-            Some((host, port)) => (host, port.parse().map_err(|_| wrong("its port is no number from 0 to 65535"))?),
+            Some((host, port)) => (host, port.parse().map_err(|_| wrong("the port must be a number from 0 to 65535"))?),
             None => (authority, if protocol == "https" { 443 } else { 80 }),
         };
         let is_host = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
@@ -72,18 +72,18 @@ impl Endpoint {
             None => !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)),
         };
         if !is_host {
-            return Err(wrong("it has no host, or more than one"));
+            return Err(wrong("the host is missing or invalid"));
         }
         if ca_bundle.as_ref().is_some_and(|text| text.contains("PRIVATE KEY")) {
             return Err(
-                "the file of S3's authority holds a private key, and every bucket's Secret would get it. Give certificates only."
+                "the S3 CA file contains a private key, which would be copied into every bucket's Secret. Include only certificates."
                     .to_owned(),
             );
         }
         Ok(Self { protocol, host: host.to_owned(), port, region: region.to_owned(), ca_bundle })
     }
 
-    /// The host, with the port where it is not the protocol's own.
+    /// Returns the URL's authority: the host, and the port unless it is the default.
     #[must_use]
     pub fn authority(&self) -> String {
         match (self.protocol, self.port) {
@@ -92,14 +92,14 @@ impl Endpoint {
         }
     }
 
-    /// As a URL.
+    /// Returns the endpoint as a URL.
     #[must_use]
     pub fn url(&self) -> String {
         format!("{}://{}", self.protocol, self.authority())
     }
 }
 
-/// `bucketInfo`, as tools of Cozystack read it.
+/// The JSON document under the Secret key `bucketInfo`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct BucketInfo<'a> {
@@ -112,7 +112,7 @@ struct BucketInfo<'a> {
     ca_bundle: Option<&'a str>,
 }
 
-/// The Secret with the key of a bucket, or of one of its further users.
+/// Builds the Secret with the key of a user, or of the default user.
 #[must_use]
 pub fn credentials(
     bucket: &Bucket,
@@ -158,14 +158,14 @@ pub(crate) fn cozystack_fields(bucket: &Bucket, endpoint: &Endpoint, credentials
     ]
 }
 
-/// The secret half has 238 random bits: nothing is learnt of it from this.
+/// The secret access key has 238 random bits, so its digest reveals nothing.
 fn digest(credentials: &Credentials) -> String {
     let text = format!("{}\n{}", credentials.access_key_id, credentials.secret_access_key);
     let digits = Sha256::digest(text.as_bytes()).into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
     digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
 
-/// The name of the Secret with a key.
+/// Returns the name of the Secret that [`credentials`] builds.
 #[must_use]
 pub fn credentials_name(bucket: &str, user: Option<&str>) -> String {
     match user {
@@ -174,7 +174,7 @@ pub fn credentials_name(bucket: &str, user: Option<&str>) -> String {
     }
 }
 
-/// The Secret for tools that were written against the Container Object Storage Interface (its `BucketInfo`).
+/// Builds the Secret with a `BucketInfo` in the format of the Container Object Storage Interface (COSI).
 #[must_use]
 pub fn container_object_storage(bucket: &Bucket, group: &ApiGroup, endpoint: &Endpoint, credentials: &Credentials) -> Secret {
     let name = bucket.name_any();
@@ -195,7 +195,7 @@ pub fn container_object_storage(bucket: &Bucket, group: &ApiGroup, endpoint: &En
     secret(bucket, group, container_object_storage_name(&name), vec![("BucketInfo", info.to_string())])
 }
 
-/// The name of that Secret.
+/// Returns the name of the default user's COSI Secret.
 #[must_use]
 pub fn container_object_storage_name(bucket: &str) -> String {
     format!("bucket-{bucket}")
@@ -225,18 +225,18 @@ pub(crate) fn secret(bucket: &Bucket, group: &ApiGroup, name: String, data: Vec<
     }
 }
 
-/// Whose a Secret is that has the name of one of ours.
+/// The owner of an existing Secret, relative to a Bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Belongs {
-    /// This resource's.
+    /// The Bucket owns it.
     ToUs,
-    /// It is left of a resource that had this one's name and is gone: deleted, or of the namespace or the cluster that a backup was made of. What it opens is not this bucket.
+    /// An earlier Bucket of the same name left it behind, or it was restored from a backup. Its key is not for this bucket.
     ToOneBefore,
-    /// Somebody else's, who keeps it.
+    /// Something else owns it.
     ToOthers,
 }
 
-/// Whose a Secret is.
+/// Determines who owns a Secret.
 #[must_use]
 pub fn belongs(secret: &Secret, bucket: &Bucket, group: &ApiGroup) -> Belongs {
     let owners = secret.owner_references();
@@ -246,19 +246,19 @@ pub fn belongs(secret: &Secret, bucket: &Bucket, group: &ApiGroup) -> Belongs {
     };
     let mut buckets = owners.iter().filter(is_bucket);
     let has = |label: &str, value: &str| secret.labels().get(label).is_some_and(|found| found == value);
-    // Velero and others restore what was owned without its owner.
+    // Velero and similar tools strip owner references when they restore.
     let is_restored = owners.is_empty() && has(MANAGED_BY.0, MANAGED_BY.1) && has(BUCKET_LABEL, &name);
     if owners.iter().any(|owner| Some(&owner.uid) == uid.as_ref()) {
         Belongs::ToUs
     } else if is_restored || buckets.any(|owner| owner.name == name) {
-        // Two resources of one name are never there at one time.
+        // Two resources with the same name never exist at the same time.
         Belongs::ToOneBefore
     } else {
         Belongs::ToOthers
     }
 }
 
-/// The key that a Secret holds, if it holds one as it was written.
+/// Returns the key in a Secret, unless it is missing or was edited.
 #[must_use]
 pub fn held(secret: &Secret) -> Option<Credentials> {
     let text = |name: &str| {
@@ -269,14 +269,15 @@ pub fn held(secret: &Secret) -> Option<Credentials> {
     (secret.annotations().get(DIGEST) == Some(&digest(&held))).then_some(held)
 }
 
-/// Whether a Secret holds all that it should. What others have added to it is theirs.
+/// Whether a Secret contains all the wanted data. Entries that others added are ignored.
 #[must_use]
 pub fn holds(found: &Secret, wanted: &Secret) -> bool {
     let mut all = wanted.data.iter().flatten();
     all.all(|(name, value)| found.data.as_ref().and_then(|data| data.get(name)) == Some(value))
 }
 
-/// Whether a Secret has to make room for another one: nobody can put right what is immutable, or take out of it an authority that is no longer needed.
+/// Whether the Secret must be deleted and recreated: it is immutable and wrong, or it has an obsolete CA certificate, which an
+/// apply would not remove.
 #[must_use]
 pub fn is_to_replace(found: &Secret, wanted: &Secret) -> bool {
     found.immutable == Some(true) && !holds(found, wanted) || has_old_authority(found, wanted)
@@ -287,7 +288,7 @@ fn has_old_authority(found: &Secret, wanted: &Secret) -> bool {
     has(found) && !has(wanted)
 }
 
-/// Whether it holds all that, has its labels, by which it is found, and nothing that misleads.
+/// Whether a Secret has the wanted data and labels, and no obsolete CA certificate.
 #[must_use]
 pub fn says(found: &Secret, wanted: &Secret) -> bool {
     let mut labels = wanted.labels().iter();
@@ -433,7 +434,7 @@ mod tests {
         let secret = credentials(&bucket("my-data", "1"), &group(), None, &endpoint, &key());
         assert_eq!(belongs(&secret, &bucket("my-data", "1"), &group()), Belongs::ToUs);
         assert_eq!(belongs(&secret, &bucket("my-data", "2"), &group()), Belongs::ToOneBefore);
-        // Bucket `my` with the user `data`, and bucket `my-data`.
+        // The user `data` of the Bucket `my` has the same Secret name as the Bucket `my-data`.
         let of_user = credentials(&bucket("my", "3"), &group(), Some("data"), &endpoint, &key());
         assert_eq!(of_user.name_any(), secret.name_any());
         assert_eq!(belongs(&of_user, &bucket("my-data", "1"), &group()), Belongs::ToOthers);
@@ -444,7 +445,7 @@ mod tests {
         };
         assert_eq!(belongs(&restored(secret.clone()), &bucket("my-data", "2"), &group()), Belongs::ToOneBefore);
         assert_eq!(belongs(&restored(of_user), &bucket("my-data", "2"), &group()), Belongs::ToOthers);
-        // A resource of that name in another program's group.
+        // A resource of the same name in another API group.
         let other = "storage.example.com".parse().unwrap();
         assert_eq!(belongs(&secret, &bucket("my-data", "2"), &other), Belongs::ToOthers);
     }

@@ -1,4 +1,4 @@
-//! What a resource's status says. Pure.
+//! Computes a Bucket's status. No I/O.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
@@ -6,55 +6,55 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use crate::bucket::Usage;
 use crate::gateway::Found;
 
-/// A request with the key of the Secret was answered.
+/// A request with each user's key succeeded.
 pub const READY: &str = "Ready";
-/// All Secrets are there.
+/// Every user has a Secret with a key.
 pub const CREDENTIALS_READY: &str = "CredentialsReady";
 /// Every user has its two Cozystack Secrets. This does not affect [`READY`].
 pub const COZYSTACK_SECRETS_READY: &str = "CozystackSecretsReady";
-/// Somebody has to change something before it can go on.
+/// The operator cannot continue until a user changes something.
 pub const STALLED: &str = "Stalled";
-/// The bucket holds as much as it may.
+/// The bucket has reached its quota.
 pub const QUOTA_EXCEEDED: &str = "QuotaExceeded";
 
-/// How often usage is written at most.
+/// The minimum interval between updates of the usage.
 const USAGE_EVERY: SignedDuration = SignedDuration::from_mins(5);
 
-/// A condition to set.
+/// A new value for one condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Says {
-    /// `Ready` and the like.
+    /// The condition's type, such as `Ready`.
     pub kind: &'static str,
-    /// Whether it is so; `None` where that is not known yet.
+    /// The condition's status, or `None` for `Unknown`.
     pub is_so: Option<bool>,
-    /// One word for programs.
+    /// A machine-readable reason.
     pub reason: &'static str,
-    /// A sentence for people.
+    /// A human-readable message.
     pub message: String,
 }
 
 impl Says {
-    /// A condition.
+    /// Creates an update.
     pub fn new(kind: &'static str, is_so: impl Into<Option<bool>>, reason: &'static str, message: impl Into<String>) -> Self {
         Self { kind, is_so: is_so.into(), reason, message: message.into() }
     }
 }
 
-/// Whether there is room in a bucket for more.
+/// Returns the `QuotaExceeded` condition.
 #[must_use]
 pub fn room(found: &Found) -> Says {
     if found.is_full() {
-        let message = "the bucket holds as much as spec.quota allows: nothing more comes in";
+        let message = "the bucket has reached spec.quota; writes are refused";
         Says::new(QUOTA_EXCEEDED, true, "Full", message)
     } else if found.is_nearly_full() {
-        let message = "the bucket holds nine tenths of what spec.quota allows, or more: what does not fit is refused";
+        let message = "the bucket has reached 90 % of spec.quota; writes that do not fit are refused";
         Says::new(QUOTA_EXCEEDED, false, "NearlyFull", message)
     } else {
         Says::new(QUOTA_EXCEEDED, false, "HasRoom", "")
     }
 }
 
-/// The conditions after these were set. Those of other kinds stay; one that says the same as before keeps its time.
+/// Applies the updates. Other conditions are kept, and a transition time changes only with the status.
 #[must_use]
 pub fn conditions(before: &[Condition], says: &[Says], generation: Option<i64>, now: Timestamp) -> Vec<Condition> {
     let mut all: Vec<Condition> = before.to_vec();
@@ -78,7 +78,7 @@ pub fn conditions(before: &[Condition], says: &[Says], generation: Option<i64>, 
     all
 }
 
-/// What is to stand as usage: what stood there, until it is five minutes old and something has changed by a hundredth.
+/// Returns the usage to report. The old value is kept until it is five minutes old and differs by at least 1 %.
 #[must_use]
 pub fn usage(before: Option<&Usage>, found: &Found, now: Timestamp) -> Usage {
     let number = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
@@ -91,14 +91,14 @@ pub fn usage(before: Option<&Usage>, found: &Found, now: Timestamp) -> Usage {
     }
 }
 
-/// Bytes for people.
+/// Formats a size in binary units.
 #[must_use]
 pub fn size(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if bytes < 1024 {
         return format!("{bytes} B");
     }
-    // In tenths, so that nothing is rounded before the end.
+    // Computed in tenths, to keep one decimal place.
     let mut tenths = u128::from(bytes) * 10;
     let mut unit = "B";
     for larger in UNITS {
@@ -166,7 +166,7 @@ mod tests {
         let first = usage(None, &found(1000, 5 << 20), at(0));
         assert_eq!((first.objects, first.size.as_str()), (1000, "5.0 MiB"));
         assert_eq!(usage(Some(&first), &found(2000, 0), at(4)), first, "too soon");
-        assert_eq!(usage(Some(&first), &found(1009, 5 << 20), at(6)), first, "less than a hundredth");
+        assert_eq!(usage(Some(&first), &found(1009, 5 << 20), at(6)), first, "less than 1 %");
         assert_eq!(usage(Some(&first), &found(1010, 5 << 20), at(6)).objects, 1010);
         let empty = usage(None, &found(0, 0), at(0));
         assert_eq!(usage(Some(&empty), &found(0, 0), at(60)), empty);

@@ -1,4 +1,4 @@
-//! What an operator has done, in numbers.
+//! The operator's metrics.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,19 +6,19 @@ use std::time::Duration;
 use cairn_metrics::{Gauge, Histogram, HistogramSnapshot};
 use parking_lot::Mutex;
 
-/// The outcome of seeing to a resource that is where it should be.
+/// The outcome label of a successful reconcile.
 pub const DONE: &str = "Done";
 
-/// Counts from the start of the process.
+/// Metrics since the start of the process.
 #[derive(Debug)]
 pub struct Tally {
-    /// Whether this operator works, or waits for another one's end: 1 or 0.
+    /// 1 for the leader, and 0 for a standby.
     pub works: Gauge,
-    /// How long it took to see to a resource.
+    /// Reconcile durations.
     times: Histogram,
-    /// How often that ended how: [`DONE`], or the reason that the resource says.
+    /// Reconciles by outcome: [`DONE`] or a failure reason.
     outcomes: Mutex<BTreeMap<&'static str, u64>>,
-    /// Resources that are not where they should be.
+    /// The number of resources whose last reconcile failed.
     pub failing: Gauge,
 }
 
@@ -29,18 +29,18 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// A resource was seen to.
+    /// Records a reconcile.
     pub fn saw(&self, outcome: &'static str, took: Duration) {
         self.times.observe_time(took);
         *self.outcomes.lock().entry(outcome).or_default() += 1;
     }
 
-    /// How often it ended how.
+    /// Returns the number of reconciles by outcome.
     pub fn outcomes(&self) -> BTreeMap<&'static str, u64> {
         self.outcomes.lock().clone()
     }
 
-    /// How long it took, in microseconds.
+    /// Returns the reconcile durations in microseconds.
     pub fn times(&self) -> HistogramSnapshot {
         self.times.snapshot()
     }

@@ -74,7 +74,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     })?;
     suite.check("what this version does not keep is refused, and said", |suite| {
         for (spec, words) in [
-            (serde_json::json!({ "locking": true, "versioning": false }), "locking keeps versions"),
+            (serde_json::json!({ "locking": true, "versioning": false }), "locking requires versioning"),
             (serde_json::json!({ "quota": { "size": "much" } }), "a quantity such as 10Gi"),
             (serde_json::json!({ "quota": { "size": "100m" } }), "a quantity such as 10Gi"),
         ] {
@@ -93,7 +93,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
             suite.scratch.join("resource.json"),
             bucket("my-data", &serde_json::json!({ "locking": true })).to_string(),
         )?;
-        suite.fails_with(&mut world.command(suite, "kubectl apply -f resource.json"), "locking is said when the bucket is made")
+        suite.fails_with(&mut world.command(suite, "kubectl apply -f resource.json"), "locking cannot be changed")
     })?;
     suite.check("a user that only reads cannot write, and one that is not named any more has nothing", |suite| {
         let users = serde_json::json!({ "users": { "reader": { "readonly": true } }, "versioning": true });
@@ -276,7 +276,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         std::fs::write(suite.scratch.join("resource.json"), bucket("ledger", &serde_json::json!({})).to_string())?;
         suite.fails_with(
             &mut world.command(suite, "kubectl --namespace vault apply -f resource.json"),
-            "neither given nor taken away",
+            "locking cannot be changed",
         )?;
         world.shell(suite, "kubectl --namespace vault delete buckets.apps.cozystack.io ledger --wait=false")?;
         World::until("the resource says until when it stays", || {

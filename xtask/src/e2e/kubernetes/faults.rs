@@ -225,7 +225,7 @@ fn groups(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     world.apply(suite, "default", &service)?;
     let but = of_group("taken.example.com");
     let mut command = world.operator_command(suite, &launch(&but))?;
-    let refused = suite.fails_with(&mut command, "served by another program here, the service default/another");
+    let refused = suite.fails_with(&mut command, "already served by the Service default/another");
     // Else namespaces do not end: nobody can say what is in them.
     world.shell(suite, "kubectl delete apiservice v1alpha1.taken.example.com")?;
     refused
