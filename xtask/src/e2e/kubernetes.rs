@@ -1,4 +1,4 @@
-//! The operator against a real Kubernetes API, and the real gateway: what a user of `kubectl` and of the Secrets sees. The lines that users type are those of `docs/getting-started/kubernetes.md`.
+//! The operator and the chart against a real Kubernetes API server and a real gateway, as a user of `kubectl` sees them.
 
 mod chart;
 pub(super) mod cluster;
@@ -25,14 +25,14 @@ use crate::process::{Running, Streams, capture};
 use crate::steps::{Context, Counts};
 use crate::{clock, http, ports};
 
-/// Buckets that are applied at once.
+/// How many Buckets are applied at once.
 const MANY: usize = 60;
 /// The same with `--long`.
 const MANY_AT_FULL_SIZE: usize = 500;
 
-/// How long it may take until another operator works after one was killed, seconds.
+/// The limit for a standby to take over from a killed leader, in seconds.
 const FAIL_OVER_SECONDS_MAX: f64 = 25.0;
-/// The median time from `kubectl apply` to a bucket that is ready stays below this, seconds.
+/// The limit for the median time from `kubectl apply` to `Ready`, in seconds.
 const READY_SECONDS_MAX: f64 = 3.0;
 
 /// Runs every scenario.
@@ -40,7 +40,7 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     with_schemes(context, &[Scheme::Https], scenarios)
 }
 
-/// Runs Velero's.
+/// Runs the Velero scenarios.
 pub fn velero(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     with_schemes(context, &[Scheme::Https], velero::scenarios)
 }
@@ -48,7 +48,7 @@ pub fn velero(context: &mut Context<'_>) -> anyhow::Result<Counts> {
 fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let mut world = World::start(suite)?;
     let silent = faults::SilentApiServer::start(&world, suite)?;
-    suite.check("a bucket with nothing but a name has a Secret that opens it, and only it", |suite| {
+    suite.check("a Bucket with only a name gets a Secret with access to that bucket alone", |suite| {
         std::fs::write(
             suite.scratch.join("bucket.yaml"),
             "apiVersion: apps.cozystack.io/v1alpha1\nkind: Bucket\nmetadata:\n  name: my-data\nspec: {}\n",
@@ -69,10 +69,10 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         suite.output(&mut world.aws(suite, &key, "s3 cp note s3://my-data/note"))?;
         suite.fails_with(&mut world.aws(suite, &key, "s3 cp note s3://other/note"), "AccessDenied")?;
         let found = suite.output(&mut world.aws(suite, &key, "s3 ls s3://my-data"))?;
-        ensure!(found.lines().count() == 1, "the probe left something: {found}");
+        ensure!(found.lines().count() == 1, "the probe left an object: {found}");
         Ok(())
     })?;
-    suite.check("what this version does not keep is refused, and said", |suite| {
+    suite.check("invalid Buckets are refused with the cause", |suite| {
         for (spec, words) in [
             (serde_json::json!({ "locking": true, "versioning": false }), "locking requires versioning"),
             (serde_json::json!({ "quota": { "size": "much" } }), "a quantity such as 10Gi"),
@@ -84,7 +84,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         std::fs::write(suite.scratch.join("resource.json"), bucket("no", &Value::Null).to_string())?;
         suite.fails_with(&mut world.command(suite, "kubectl apply -f resource.json"), "3 to 63 characters")?;
         world.apply(suite, "default", &bucket("10.0.0.1", &Value::Null))?;
-        World::until("the resource says that S3 has no such names", || {
+        World::until("the Bucket reports InvalidName", || {
             let found = world.get(suite, "default", "buckets.apps.cozystack.io 10.0.0.1")?;
             Ok(condition(&found, "Stalled") == ("True".to_owned(), "InvalidName".to_owned()))
         })?;
@@ -95,64 +95,64 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         )?;
         suite.fails_with(&mut world.command(suite, "kubectl apply -f resource.json"), "locking cannot be changed")
     })?;
-    suite.check("a user that only reads cannot write, and one that is not named any more has nothing", |suite| {
+    suite.check("a read-only user cannot write, and a removed user loses access", |suite| {
         let users = serde_json::json!({ "users": { "reader": { "readonly": true } }, "versioning": true });
         world.apply(suite, "default", &bucket("my-data", &users))?;
         World::until("the reader has a Secret", || Ok(world.key(suite, "default", "my-data-reader-credentials").is_ok()))?;
         let key = world.key(suite, "default", "my-data-reader-credentials")?;
-        World::until("its key opens the bucket", || {
+        World::until("its key can read the bucket", || {
             let read = world.aws(suite, &key, "s3 cp s3://my-data/note -").output()?;
             Ok(read.stdout == b"to be kept")
         })?;
         suite.fails_with(&mut world.aws(suite, &key, "s3 cp note s3://my-data/other"), "AccessDenied")?;
         suite.fails_with(&mut world.aws(suite, &key, "s3api delete-object --bucket my-data --key note"), "AccessDenied")?;
         suite.fails_with(&mut world.aws(suite, &key, "s3 mb s3://my-data"), "AccessDenied")?;
-        // Who may write is told that the bucket is there, and makes no other.
+        // A read-write key learns that its own bucket exists, and cannot create others.
         let owner = world.key(suite, "default", "my-data-credentials")?;
         for (name, words) in [("my-data", "BucketAlreadyOwnedByYou"), ("other", "AccessDenied"), ("another", "AccessDenied")] {
             suite.fails_with(&mut world.aws(suite, &owner, &format!("s3 mb s3://{name}")), words)?;
         }
         world.apply(suite, "default", &bucket("my-data", &serde_json::json!({ "versioning": true })))?;
         World::until("its Secret is gone", || Ok(world.key(suite, "default", "my-data-reader-credentials").is_err()))?;
-        World::until("its key opens nothing", || Ok(!world.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success()))?;
+        World::until("its key is revoked", || Ok(!world.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success()))?;
         let owner = world.key(suite, "default", "my-data-credentials")?;
         let versioning = suite.output(&mut world.aws(suite, &owner, "s3api get-bucket-versioning --bucket my-data"))?;
         ensure!(versioning.contains("Enabled"), "{versioning}");
         Ok(())
     })?;
-    suite.check("a Secret that is deleted or changed is made anew, with another key, and the old one opens nothing", |suite| {
+    suite.check("a deleted or edited Secret gets a new key, and the old key is revoked", |suite| {
         let mut before = world.key(suite, "default", "my-data-credentials")?;
         let wrong = r#"kubectl patch secret my-data-credentials --type=json -p '[{"op":"replace","path":"/data/accessSecretKey","value":"d3Jvbmc="}]'"#;
         for lines in ["kubectl delete secret my-data-credentials", wrong] {
             world.shell(suite, lines)?;
-            World::until("there is another key, and it opens the bucket", || {
+            World::until("a new key can access the bucket", || {
                 let now = world.key(suite, "default", "my-data-credentials")?;
                 Ok(now.id != before.id && world.aws(suite, &now, "s3 ls s3://my-data").output()?.status.success())
             })?;
-            World::until("the old one opens nothing", || Ok(!world.aws(suite, &before, "s3 ls s3://my-data").output()?.status.success()))?;
+            World::until("the old key is revoked", || Ok(!world.aws(suite, &before, "s3 ls s3://my-data").output()?.status.success()))?;
             before = world.key(suite, "default", "my-data-credentials")?;
         }
         world.shell(suite, &format!("{READY}/my-data")).map(drop)
     })?;
-    suite.check("another key on demand, and the old one goes on for a while", |suite| {
+    suite.check("a rotation issues a new key, and the old one expires later", |suite| {
         let before = world.key(suite, "default", "my-data-credentials")?;
         world.shell(suite, "kubectl annotate buckets.apps.cozystack.io/my-data apps.cozystack.io/rotate-credentials=now")?;
-        World::until("there is another key", || Ok(world.key(suite, "default", "my-data-credentials")?.id != before.id))?;
+        World::until("a new key is issued", || Ok(world.key(suite, "default", "my-data-credentials")?.id != before.id))?;
         let after = world.key(suite, "default", "my-data-credentials")?;
         for key in [&before, &after] {
             suite.output(&mut world.aws(suite, key, "s3 ls s3://my-data"))?;
         }
-        World::until("the old one has ended", || {
+        World::until("the old key has expired", || {
             Ok(!world.aws(suite, &before, "s3 ls s3://my-data").output()?.status.success())
         })?;
         suite.output(&mut world.aws(suite, &after, "s3 ls s3://my-data"))?;
-        ensure!(world.key(suite, "default", "my-data-credentials")?.id == after.id, "it was replaced again");
+        ensure!(world.key(suite, "default", "my-data-credentials")?.id == after.id, "the key was rotated twice");
         Ok(())
     })?;
-    suite.check("a Secret of somebody else is left as it is", |suite| {
+    suite.check("a Secret that belongs to something else is not overwritten", |suite| {
         world.shell(suite, "kubectl create secret generic taken-credentials --from-literal=mine=yes")?;
         world.apply(suite, "default", &bucket("taken", &Value::Null))?;
-        World::until("the resource says so", || {
+        World::until("the Bucket reports the cause", || {
             let found = world.get(suite, "default", "buckets.apps.cozystack.io taken")?;
             Ok(condition(&found, "Stalled") == ("True".to_owned(), "SecretNameConflict".to_owned()))
         })?;
@@ -161,28 +161,28 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         world.shell(suite, "kubectl delete secret taken-credentials")?;
         world.shell(suite, &format!("{READY}/taken")).map(drop)
     })?;
-    suite.check("two namespaces have a bucket of one name each, and one that was made again finds nothing", |suite| {
+    suite.check("namespaces have separate buckets, and a recreated namespace starts empty", |suite| {
         world.shell(suite, "kubectl create namespace shop")?;
         world.apply(suite, "shop", &bucket("my-data", &Value::Null))?;
         world.shell(suite, &format!("{READY}/my-data --namespace shop"))?;
         let key = world.key(suite, "shop", "my-data-credentials")?;
         let listed = suite.output(&mut world.aws(suite, &key, "s3 ls s3://my-data"))?;
-        ensure!(listed.is_empty(), "it sees another's: {listed}");
+        ensure!(listed.is_empty(), "the key lists another namespace's objects: {listed}");
         suite.output(&mut world.aws(suite, &key, "s3 cp note s3://my-data/of-shop"))?;
         world.shell(suite, "kubectl delete namespace shop --timeout=60s")?;
         ensure!(
             !world.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success(),
-            "a key of a namespace that is gone opens something"
+            "a key of a deleted namespace still works"
         );
         world.shell(suite, "kubectl create namespace shop")?;
         world.apply(suite, "shop", &bucket("my-data", &Value::Null))?;
         world.shell(suite, &format!("{READY}/my-data --namespace shop"))?;
         let again = world.key(suite, "shop", "my-data-credentials")?;
         let listed = suite.output(&mut world.aws(suite, &again, "s3 ls s3://my-data"))?;
-        ensure!(listed.is_empty(), "it inherits: {listed}");
+        ensure!(listed.is_empty(), "the recreated namespace has the old objects: {listed}");
         Ok(())
     })?;
-    suite.check("a namespace that was made again has the old buckets where an administrator says so", |suite| {
+    suite.check("a recreated namespace can adopt the old tenant", |suite| {
         world.shell(suite, "kubectl create namespace farm")?;
         world.apply(suite, "farm", &bucket("seeds", &serde_json::json!({ "deletionPolicy": "Retain" })))?;
         world.shell(suite, &format!("{READY}/seeds --namespace farm"))?;
@@ -200,7 +200,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         ensure!(found == "to be kept", "{found}");
         Ok(())
     })?;
-    suite.check("a bucket that is deleted has its name free at once, and an administrator has it back", |suite| {
+    suite.check("a deleted bucket frees its name and can be restored from the trash", |suite| {
         let key = world.key(suite, "default", "other-credentials")?;
         suite.output(&mut world.aws(suite, &key, "s3 cp note s3://other/note"))?;
         world.shell(suite, "kubectl delete buckets.apps.cozystack.io other --timeout=60s")?;
@@ -209,7 +209,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         world.shell(suite, &format!("{READY}/other"))?;
         let key = world.key(suite, "default", "other-credentials")?;
         let listed = suite.output(&mut world.aws(suite, &key, "s3 ls s3://other"))?;
-        ensure!(listed.is_empty(), "the new one has what the old one held: {listed}");
+        ensure!(listed.is_empty(), "the new bucket has the old objects: {listed}");
         let trash = world.shell(suite, "cairn admin --data data bucket trash")?;
         ensure!(trash.contains("other") && trash.contains("default.test"), "{trash}");
         world.shell(suite, "cairn admin --data data bucket restore other --as rescued")?;
@@ -222,22 +222,22 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         ensure!(found == "to be kept", "{found}");
         Ok(())
     })?;
-    suite.check("a bucket takes what its quota allows, and the resource says that it is full", |suite| {
+    suite.check("a quota is enforced and reported in the status", |suite| {
         let quota = |objects: u32| serde_json::json!({ "quota": { "size": "1Ki", "objects": objects } });
         world.apply(suite, "default", &bucket("small", &quota(1)))?;
         world.shell(suite, &format!("{READY}/small"))?;
         let key = world.key(suite, "default", "small-credentials")?;
         suite.output(&mut world.aws(suite, &key, "s3 cp note s3://small/note"))?;
         suite.fails_with(&mut world.aws(suite, &key, "s3 cp note s3://small/another"), "QuotaExceeded")?;
-        // Looked at again because somebody has touched it.
+        // A new annotation triggers a reconcile.
         world.shell(suite, "kubectl annotate buckets.apps.cozystack.io small looked=at")?;
         let exceeded = |world: &World, suite: &Suite<'_, '_>| {
             let found = world.get(suite, "default", "buckets.apps.cozystack.io small")?;
             anyhow::Ok(condition(&found, "QuotaExceeded").0)
         };
-        World::until("it says that it is full", || Ok(exceeded(&world, suite)? == "True"))?;
+        World::until("QuotaExceeded is true", || Ok(exceeded(&world, suite)? == "True"))?;
         world.apply(suite, "default", &bucket("small", &quota(2)))?;
-        World::until("there is room", || Ok(exceeded(&world, suite)? == "False"))?;
+        World::until("QuotaExceeded is false", || Ok(exceeded(&world, suite)? == "False"))?;
         suite.output(&mut world.aws(suite, &key, "s3 cp note s3://small/another"))?;
         world.apply(suite, "default", &bucket("small", &quota(3)))?;
         world.shell(suite, "head -c 2048 /dev/zero > large")?;
@@ -249,7 +249,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         suite.output(&mut world.aws(suite, &key, "s3 cp note s3://small/third"))?;
         suite.output(&mut world.aws(suite, &key, "s3 rm --recursive s3://small")).map(drop)
     })?;
-    suite.check("a bucket with locking loses no version, whoever asks", |suite| {
+    suite.check("no key can delete a version from a bucket with locking", |suite| {
         world.shell(suite, "kubectl create namespace vault")?;
         world.apply(suite, "vault", &bucket("ledger", &serde_json::json!({ "locking": true })))?;
         world.shell(suite, &format!("{READY}/ledger --namespace vault"))?;
@@ -262,9 +262,9 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let mode = "s3api head-object --bucket ledger --key note --query ObjectLockMode --output text";
         ensure!(
             suite.output(&mut world.aws(suite, &key, mode))?.trim() == "COMPLIANCE",
-            "the version is not retained from everybody"
+            "the version is not in compliance mode"
         );
-        // One that may bypass governance.
+        // This key may bypass governance mode.
         let made = world.shell(suite, "cairn admin --data data --output json key create --whole-tenant --tenant vault.test")?;
         let made: Value = serde_json::from_str(&made)?;
         let text = |name: &str| made[name].as_str().map(str::to_owned).context("the key");
@@ -279,20 +279,20 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
             "locking cannot be changed",
         )?;
         world.shell(suite, "kubectl --namespace vault delete buckets.apps.cozystack.io ledger --wait=false")?;
-        World::until("the resource says until when it stays", || {
+        World::until("the Bucket reports the end of the retention", || {
             let found = world.get(suite, "vault", "buckets.apps.cozystack.io ledger")?;
             let is_retained = condition(&found, "Stalled") == ("True".to_owned(), "Retained".to_owned());
             Ok(is_retained && contract::says_until_when(&found))
         })?;
         world.shell(suite, "kubectl delete namespace vault --timeout=60s")?;
         let left = world.shell(suite, "cairn admin --data data bucket list --tenant vault.test")?;
-        ensure!(left.contains("ledger"), "the gateway has not kept it: {left}");
+        ensure!(left.contains("ledger"), "the locked bucket was deleted: {left}");
         Ok(())
     })?;
     suite
-        .check("an operator that is killed while many buckets are made leaves none behind", |suite| killed(&mut world, suite))?;
-    suite.check("a steady state writes nothing but what is told of usage", |suite| steady(&mut world, suite))?;
-    suite.check("a bucket is there for its user within seconds", |suite| quick(&world, suite))?;
+        .check("a standby finishes the buckets of a killed leader", |suite| killed(&mut world, suite))?;
+    suite.check("the steady state writes only usage updates", |suite| steady(&mut world, suite))?;
+    suite.check("a Bucket becomes ready within seconds", |suite| quick(&world, suite))?;
     contract::scenarios(&world, suite)?;
     cozystack::scenarios(&world, suite)?;
     faults::scenarios(&mut world, suite)?;
@@ -300,7 +300,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("the commands in the Kubernetes pages work", |suite| page(&world, suite))?;
     if let Some(mut operator) = world.operator.take() {
         let ended = operator.stop()?;
-        suite.check("the operator ends well when it is asked to stop", |_| {
+        suite.check("the operator exits successfully on SIGTERM", |_| {
             ensure!(ended.is_some_and(|status| status.success()), "{ended:?}");
             Ok(())
         })?;
@@ -308,7 +308,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("an operator whose API server never responds times out and exits", |suite| silent.check(suite))
 }
 
-/// Kills the operator in the middle, and looks whether another one finishes what it had begun.
+/// Kills the leader while it creates many buckets, and checks that the standby finishes them.
 fn killed(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let many = if suite.context.long { MANY_AT_FULL_SIZE } else { MANY };
     let list = buckets((0..many).map(|number| bucket(&format!("many-{number}"), &Value::Null)));
@@ -322,24 +322,24 @@ fn killed(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let mut apply = world.command(suite, "kubectl apply -f many.json");
     let mut apply = Running::start(&mut apply, Streams::to_log(&suite.context.log)?)?;
     World::until("some are ready", || Ok(ready(world, suite)?.0 > before))?;
-    // As a second replica of the chart does, one waits for the Lease.
+    // The standby, like the chart's second replica.
     let (port, lease) = (ports::port(), format!("lease cairn-operator --namespace {}", chart::NAMESPACE));
     let holder = |world: &World, suite: &Suite<'_, '_>| -> anyhow::Result<Value> {
         Ok(world.get(suite, chart::NAMESPACE, &lease)?["spec"]["holderIdentity"].clone())
     };
     let listen = format!("127.0.0.1:{port}");
     let standby = world.launch(suite, &Launch { but: &[("--listen", &listen)], ..AS_INSTALLED })?;
-    World::until("the second one waits", || Ok(is_ready(port) || http::ask(port, "/healthz").is_some()))?;
+    World::until("the standby is running", || Ok(is_ready(port) || http::ask(port, "/healthz").is_some()))?;
     let first = holder(world, suite)?;
     drop(world.operator.take());
     let began = clock::now();
     (world.operator, world.metrics_port) = (Some(standby), port);
     ensure!(apply.wait(suite.context.deadline)?.success(), "kubectl failed");
     let (then, all) = ready(world, suite)?;
-    ensure!(then < all, "all {all} were ready before it was killed: nothing was tested");
-    World::until("the other one has taken over", || Ok(holder(world, suite)? != first))?;
+    ensure!(then < all, "all {all} were ready before the kill, so nothing was tested");
+    World::until("the standby has taken over", || Ok(holder(world, suite)? != first))?;
     let waited = began.elapsed().as_secs_f64();
-    ensure!(waited < FAIL_OVER_SECONDS_MAX || suite.context.long, "that took {waited:.1} s");
+    ensure!(waited < FAIL_OVER_SECONDS_MAX || suite.context.long, "the failover took {waited:.1} s");
     World::until("all are ready", || {
         let (ready, all) = ready(world, suite)?;
         Ok(ready == all && all >= many)
@@ -347,37 +347,37 @@ fn killed(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let took = began.elapsed().as_secs_f64();
     suite
         .context
-        .say(&format!("{then} of {all} were ready when it was killed; another one took over after {waited:.1} s, and all were ready after {took:.1} s"))?;
-    // One key each: what the killed operator had made and not written down is revoked.
+        .say(&format!("{then} of {all} were ready at the kill; failover after {waited:.1} s; all ready after {took:.1} s"))?;
+    // Keys that the killed operator created but did not write to a Secret must have been revoked.
     let of_default = world.lasting_keys(suite, "default.test")?.len();
     ensure!(of_default == all, "{of_default} keys for {all} buckets");
     Ok(())
 }
 
-/// Counts what is written while nothing is asked of the operator, and buckets are used.
+/// Counts API writes while buckets are in use but no resource changes.
 fn steady(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let key = world.key(suite, "default", "my-data-credentials")?;
     let all = |world: &World, suite: &Suite<'_, '_>| -> anyhow::Result<Vec<Value>> {
         let found = world.get(suite, "default", "buckets.apps.cozystack.io")?;
         found["items"].as_array().cloned().context("a list")
     };
-    ensure!(is_ready(world.metrics_port), "the operator does not say that it is there");
+    ensure!(is_ready(world.metrics_port), "the operator is not ready");
     world.stop_operator()?;
     let (before, written, leases) = (all(world, suite)?, writes(world, suite, &WRITTEN)?, writes(world, suite, &["leases"])?);
-    // One that has just started looks at every bucket.
+    // A restarted operator reconciles every Bucket.
     world.start_operator(suite)?;
     let (began, mut seen) = (clock::now(), 0);
     while seen < before.len() as u64 || began.elapsed() < Duration::from_secs(10) {
         suite.output(&mut world.aws(suite, &key, "s3 cp note s3://my-data/again"))?;
         sleep(Duration::from_secs(1));
         seen = world.metric("cairn_operator_reconciliations_total").ok().flatten().unwrap_or(0);
-        ensure!(began.elapsed() < Duration::from_secs(60), "it has seen to {seen} buckets of {}", before.len());
+        ensure!(began.elapsed() < Duration::from_secs(60), "reconciled only {seen} of {} Buckets", before.len());
     }
     let (after, written) = (all(world, suite)?, writes(world, suite, &WRITTEN)?.saturating_sub(written));
-    // It is taken once, and renewed every three seconds; the API server has one of its own.
+    // The operator acquires its Lease once and renews it every 3 s. The API server renews its own every 10 s.
     let seconds = began.elapsed().as_secs();
     let (leases, most) = (writes(world, suite, &["leases"])?.saturating_sub(leases), seconds / 3 + seconds / 10 + 3);
-    ensure!(leases <= most, "the Lease was written {leases} times, and not {most}");
+    ensure!(leases <= most, "Leases were written {leases} times, expected at most {most}");
     let mut told = 0;
     for (before, after) in before.iter().zip(&after) {
         if before["metadata"]["resourceVersion"] == after["metadata"]["resourceVersion"] {
@@ -388,14 +388,14 @@ fn steady(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let observed = |one: &Value| one["status"]["usage"]["observed"].clone();
         ensure!(but_usage(before) == but_usage(after) && observed(before) != observed(after), "{before} became {after}");
     }
-    ensure!(before.len() == after.len() && written <= told, "{written} writes, and {told} buckets that tell their usage");
+    ensure!(before.len() == after.len() && written <= told, "{written} writes, but only {told} usage updates");
     Ok(())
 }
 
-/// What an operator writes, but for its Lease.
+/// The resources that an operator writes, apart from its Lease.
 const WRITTEN: [&str; 5] = ["buckets", "secrets", "events", "namespaces", "configmaps"];
 
-/// How often anybody has written such resources since the API server started.
+/// Returns the number of writes to these resources since the API server started.
 fn writes(world: &World, suite: &Suite<'_, '_>, resources: &[&str]) -> anyhow::Result<u64> {
     let metrics = capture(&mut world.cluster.kubectl(suite, "get --raw /metrics"))?;
     let is_write = |line: &&str| {
@@ -408,7 +408,7 @@ fn writes(world: &World, suite: &Suite<'_, '_>, resources: &[&str]) -> anyhow::R
     Ok(counts.sum())
 }
 
-/// How long users wait from `kubectl apply` to the condition, one after another.
+/// Measures the time from `kubectl apply` to `Ready`, for one Bucket at a time.
 fn quick(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let mut seconds = Vec::new();
     for number in 0..7 {
@@ -419,14 +419,14 @@ fn quick(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     }
     seconds.sort_by(f64::total_cmp);
     suite.context.say(&format!("seconds from apply to ready: {seconds:.1?}"))?;
-    ensure!(seconds[seconds.len() / 2] < READY_SECONDS_MAX, "users wait longer than {READY_SECONDS_MAX} s");
+    ensure!(seconds[seconds.len() / 2] < READY_SECONDS_MAX, "the median exceeds {READY_SECONDS_MAX} s");
     Ok(())
 }
 
-/// Runs the page's blocks of shell lines, as they stand there.
+/// Runs the shell blocks of the Kubernetes pages verbatim.
 fn page(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let blocks = [world::page(suite, "getting-started/kubernetes.md")?, world::page(suite, "operations/kubernetes.md")?].concat();
-    let authority = suite.service.certificate_authority().context("it speaks TLS")?.to_path_buf();
+    let authority = suite.service.certificate_authority().context("the service has no CA certificate")?.to_path_buf();
     let key = world.key(suite, "default", "my-data-credentials")?;
     world.apply(suite, "default", &bucket("old-data", &Value::Null))?;
     world.shell(suite, &format!("{READY}/old-data"))?;
@@ -441,7 +441,7 @@ fn page(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let lines: String = values.map(|(name, value)| format!("RCLONE_CONFIG_{remote}_{name}='{value}'\n")).concat();
         std::fs::write(suite.scratch.join(format!("{}.env", remote.to_lowercase())), lines)?;
     }
-    // Later blocks are typed into the same shell.
+    // A reader types later blocks into the same shell, so they inherit the settings.
     let (mut settings, mut ran) = (String::new(), 0);
     for block in blocks {
         match block.kind {

@@ -1,4 +1,4 @@
-//! The Helm chart: what it says to Kubernetes for several sets of values, and that a gateway and an operator work with what it gives them.
+//! Installs the Helm chart, and runs a gateway and an operator with the configuration and permissions that it gives them.
 
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt as _;
@@ -13,12 +13,12 @@ use super::{manifests, probes, upgrade};
 use crate::ports;
 use crate::process::{Running, Streams};
 
-/// Where it is installed.
+/// The namespace of the main release.
 pub const NAMESPACE: &str = "storage";
-/// How long a key lives on that was replaced on demand.
+/// How long the old key stays valid after a rotation.
 const OVERLAP_SECONDS: u64 = 20;
 
-/// Installs the chart, which defines the resource and gives the operator its rights.
+/// Installs the chart, which provides the CRD and the operator's RBAC rules.
 pub fn install(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let values = serde_json::json!({
         "image": { "repository": "registry.example/cairn" },
@@ -43,11 +43,11 @@ pub fn scenarios(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result
     suite.check("SeaweedFS pods are ready only while their zone can serve", |suite| probes::follow_the_zone(world, suite))?;
     upgrade::scenarios(world, suite)?;
     suite.check(
-        "a gateway serves with the configuration and the Secrets of the chart, and keeps nothing where pods lose it",
+        "a gateway serves with the chart's configuration, and keeps no data in its emptyDir",
         |suite| serves(world, suite),
     )?;
-    suite.check("an operator with rights in two namespaces sees to these, and to no other", |suite| narrow(world, suite))?;
-    suite.check("the chart is uninstalled and installed again, and every bucket stays", |suite| {
+    suite.check("an operator limited to two namespaces reconciles only those", |suite| narrow(world, suite))?;
+    suite.check("buckets survive an uninstall and a reinstall", |suite| {
         let before = world.key(suite, "default", "my-data-credentials")?;
         world.stop_operator()?;
         world.shell(suite, &format!("helm uninstall cairn --namespace {NAMESPACE} --wait --timeout 60s"))?;
@@ -57,12 +57,12 @@ pub fn scenarios(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result
         world.apply(suite, "default", &bucket("after", &Value::Null))?;
         world.shell(suite, &format!("{READY}/after"))?;
         let after = world.key(suite, "default", "my-data-credentials")?;
-        ensure!(after.id == before.id, "it has another key");
+        ensure!(after.id == before.id, "the key was replaced");
         suite.output(&mut world.aws(suite, &after, "s3 ls s3://my-data")).map(drop)
     })
 }
 
-/// Writes what a Secret holds as its volume would have it.
+/// Writes a Secret's entries to files, like a Secret volume.
 fn mount(world: &World, suite: &Suite<'_, '_>, secret: &str, directory: &Path) -> anyhow::Result<()> {
     let found = world.get(suite, NAMESPACE, &format!("secret {secret}"))?;
     fresh_directory(directory)?;
@@ -74,7 +74,7 @@ fn mount(world: &World, suite: &Suite<'_, '_>, secret: &str, directory: &Path) -
     Ok(())
 }
 
-/// Runs `cairn serve` as a pod of the chart does: its volumes are directories here, and its ports others.
+/// Runs `cairn serve` like the chart's pod, with directories for volumes and with loopback ports.
 fn serves(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let pod = suite.directory("pod")?;
     let root = pod.display().to_string();
@@ -83,7 +83,7 @@ fn serves(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let found = world.get(suite, NAMESPACE, "configmap cairn")?;
     let mut text = found["data"]["cairn.toml"].as_str().context("the configuration")?.to_owned();
     for mounted in ["/etc/cairn", "/var/lib/cairn", "/zones"] {
-        ensure!(text.contains(&format!("\"{mounted}/")), "nothing is below {mounted}: {text}");
+        ensure!(text.contains(&format!("\"{mounted}/")), "no path is under {mounted}: {text}");
         text = text.replace(&format!("\"{mounted}/"), &format!("\"{root}{mounted}/"));
     }
     let ports = [9000, 9001, 9443, 9100].map(|port| (port, ports::port()));
@@ -106,11 +106,11 @@ fn serves(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let running = Running::start(&mut command, Streams::to_log(&log)?)?;
         World::until("the gateway is ready", || Ok(is_ready(health))).with_context(|| {
             let said = std::fs::read_to_string(pod.join("log")).unwrap_or_default();
-            format!("it said: {said}")
+            format!("gateway log: {said}")
         })?;
         Ok(running)
     };
-    // As one who has forwarded the port does it.
+    // The same command works through `kubectl port-forward`.
     let administer = format!(
         "cairn admin --admin-endpoint https://localhost:{admin} --token-file pod/etc/cairn/admin-token/tokens --ca-cert pod/etc/cairn/admin-tls/ca.crt"
     );
@@ -132,25 +132,25 @@ fn serves(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.output(&mut aws(world, suite, "mb s3://kept"))?;
     suite.output(&mut aws(world, suite, "cp note s3://kept/note"))?;
     drop(running);
-    // What is no volume of its own goes with the pod.
+    // The emptyDir volume is lost with the pod.
     std::fs::remove_dir_all(pod.join("var/lib/cairn"))?;
     std::fs::create_dir(pod.join("var/lib/cairn"))?;
     let running = start(suite)?;
     let found = suite.output(&mut aws(world, suite, "cp s3://kept/note -"))?;
     ensure!(found == "to be kept", "{found}");
     drop(running);
-    // An upgrade leaves the keys and the certificate as they are, and the store in its mode.
+    // An upgrade keeps the generated Secrets, and cannot change the mode.
     let secrets = "secret cairn-admin-token cairn-admin-tls cairn-root";
     let before = world.get(suite, NAMESPACE, secrets)?;
     world.shell(suite, &format!("helm upgrade cairn chart --namespace {NAMESPACE} --values values.yaml"))?;
     let after = world.get(suite, NAMESPACE, secrets)?;
     let data = |found: &Value| [0, 1, 2].map(|at| found["items"][at]["data"].clone());
-    ensure!(data(&before) == data(&after) && data(&before).iter().all(Value::is_object), "an upgrade has made others");
+    ensure!(data(&before) == data(&after) && data(&before).iter().all(Value::is_object), "the upgrade replaced a generated Secret");
     let clusters = format!("helm upgrade cairn chart --namespace {NAMESPACE} --values chart/ci/clusters-values.yaml");
     suite.fails_with(&mut world.command(suite, &clusters), "a store in the other mode")
 }
 
-/// An operator of a release of its own, whose rights end where its namespaces do.
+/// Runs the operator of a second release that can access Secrets in only two namespaces.
 fn narrow(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     world.shell(
         suite,
@@ -160,7 +160,7 @@ fn narrow(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let (group, account) = ("buckets.apps.cozystack.io", "system:serviceaccount:narrow:narrow-cairn-operator");
     let may = |namespace: &str| format!("kubectl auth can-i list secrets --as={account} --namespace {namespace}");
     world.shell(suite, &format!("{} && ! {} && ! {}", may("one"), may("three"), may("default")))?;
-    // The other one sees to all namespaces.
+    // The main operator watches all namespaces.
     world.stop_operator()?;
     let launch = Launch { release: ("narrow", "narrow-cairn-operator"), ..AS_INSTALLED };
     let mut running = world.launch(suite, &launch)?;
@@ -170,12 +170,12 @@ fn narrow(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     for namespace in ["one", "two"] {
         world.shell(suite, &format!("{READY}/my-data --namespace {namespace}"))?;
     }
-    // Its Role is gone before the bucket is.
+    // The namespace loses its Role before its Bucket is finalized.
     let key = world.key(suite, "two", "my-data-credentials")?;
     world.shell(suite, "kubectl delete namespace two --timeout=60s")?;
     ensure!(
         !world.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success(),
-        "a key of a namespace that is gone opens something"
+        "a key of a deleted namespace still works"
     );
     let unseen = world.get(suite, "three", &format!("{group} my-data"))?;
     ensure!(unseen["status"].is_null() && unseen["metadata"]["finalizers"].is_null(), "{unseen}");

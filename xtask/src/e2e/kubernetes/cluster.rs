@@ -1,4 +1,4 @@
-//! A Kubernetes cluster without nodes: a real API server on a real etcd, and the controllers that remove namespaces and what belongs to nobody, count quotas, and nothing else.
+//! A Kubernetes cluster without nodes: a real API server and etcd, and the namespace, garbage collector and quota controllers.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -16,26 +16,26 @@ use crate::process::{self, Running, Streams};
 use crate::provision::{ETCD, KUBERNETES};
 use crate::{clock, ports};
 
-/// How long the API server may take from its start to being ready, in seconds.
+/// The startup limit of the API server, in seconds.
 const READY_SECONDS_MAX: u64 = 90;
-/// Opens a cluster that lives for one test on loopback.
+/// The administrator's token. The cluster listens only on loopback and lives for one test run.
 const TOKEN: &str = "a-token-for-one-test";
 
-/// A cluster, for as long as this is there.
+/// A running cluster. Dropping it stops its processes.
 pub struct Cluster {
     directory: PathBuf,
     endpoint: String,
     authority: PathBuf,
-    /// By name, in the order in which they end.
+    /// The processes by name, in shutdown order.
     running: Vec<(&'static str, Running)>,
     etcd: String,
 }
 
 impl Cluster {
-    /// Starts one, with the configuration of kubectl at `home/.kube/config`, where every tool looks for it.
+    /// Starts a cluster and writes its kubeconfig to `home/.kube/config`.
     ///
     /// # Errors
-    /// Where a part does not start, or is not ready in time.
+    /// Fails if a component does not start or is not ready in time.
     pub fn start(suite: &mut Suite<'_, '_>) -> anyhow::Result<Self> {
         let directory = suite.scratch.join("kubernetes");
         fresh_directory(&directory)?;
@@ -82,7 +82,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts the API server, or another one in the place of one that was stopped, and waits until it is ready.
+    /// Starts the API server and waits until it is ready.
     fn start_api_server(&mut self, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let file = |name: &str| self.directory.join(name).display().to_string();
         let port = self.endpoint.rsplit(':').next().unwrap_or_default();
@@ -114,12 +114,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops the API server, and starts another one on the same etcd.
+    /// Restarts the API server on the same etcd.
     ///
     /// # Errors
-    /// Where it does not end, or the other one is not ready in time.
+    /// Fails if it does not stop, or is not ready again in time.
     pub fn restart_api_server(&mut self, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-        let at = self.running.iter().position(|(name, _)| *name == "kube-apiserver").context("there is none")?;
+        let at = self.running.iter().position(|(name, _)| *name == "kube-apiserver").context("the API server is not running")?;
         self.running.remove(at).1.stop()?;
         self.start_api_server(suite)?;
         let started = self.running.remove(0);
@@ -127,7 +127,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Has the controllers stand still for a while.
+    /// Pauses the controller manager while `meanwhile` runs.
     pub fn without_controllers<T>(&self, meanwhile: impl FnOnce() -> T) -> T {
         let controllers = self.running.iter().find(|(name, _)| *name == "kube-controller-manager");
         let signal = |signal| controllers.iter().for_each(|(_, running)| process::signal(running.id(), signal));
@@ -145,10 +145,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Writes a configuration of clients that reach the cluster with this token, and are in this namespace.
+    /// Writes a kubeconfig with this token and default namespace.
     ///
     /// # Errors
-    /// Where the file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn configure(&self, path: &Path, token: &str, namespace: &str) -> anyhow::Result<()> {
         let configuration = serde_json::json!({
             "apiVersion": "v1",
@@ -159,15 +159,15 @@ impl Cluster {
             "current-context": "test",
         });
         std::fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))?;
-        std::fs::write(path, configuration.to_string()).context("the configuration of kubectl")
+        std::fs::write(path, configuration.to_string()).context("cannot write the kubeconfig")
     }
 
-    /// The directory with `kubectl`.
+    /// Returns the directory that contains `kubectl`.
     pub fn programs(&self) -> &Path {
         &self.directory
     }
 
-    /// kubectl with these words.
+    /// Builds a `kubectl` command from space-separated arguments.
     pub fn kubectl(&self, suite: &Suite<'_, '_>, words: &str) -> Command {
         let mut command = suite.command(&self.directory.join("kubectl"));
         command.args(words.split(' '));
@@ -178,7 +178,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for (_, running) in &mut self.running {
-            // They are killed at the latest when they are dropped; what they hold is of no use to anyone.
+            // Dropping a process kills it anyway, and its data is not needed.
             let _ = running.stop();
         }
     }

@@ -1,4 +1,4 @@
-//! What people and other programs read of a Bucket: its status, its events, whose Secrets are whose, and what GitOps tools make of it.
+//! What users and GitOps tools read from a Bucket: its status, its events and the ownership of its Secrets.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -11,30 +11,30 @@ use super::world::{READY, World, bucket, buckets, condition, message, page};
 use crate::pages::Kind;
 use crate::{clock, process};
 
-/// How many buckets are applied at one time, with `--long`.
+/// How many Buckets `--long` applies at once.
 const FLOOD: usize = 500;
-/// How long they may take until all are ready, seconds.
+/// The limit for all of them to become ready, in seconds.
 const FLOOD_SECONDS_MAX: f64 = 60.0;
-/// The block of `docs/operations/kubernetes.md` that Argo CD runs.
+/// The name of the Argo CD health script in `docs/operations/kubernetes.md`.
 pub const HEALTH: &str = "the health of a Bucket";
 
 /// Runs every scenario.
 pub fn scenarios(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    suite.check("a storage pool that there is not is said to be unknown, and nothing is made", |suite| pool(world, suite))?;
-    suite.check("of two Secrets of one name the first stays, whichever bucket it is of", |suite| alike(world, suite))?;
-    suite.check("nothing is made in a namespace that is being deleted", |suite| closing(world, suite))?;
-    suite.check("who applies a Bucket from a repository keeps its fields, and Argo CD knows how it is", |suite| {
+    suite.check("an unknown storage pool is reported, and no bucket is created", |suite| pool(world, suite))?;
+    suite.check("of two Buckets that need one Secret name, the first keeps it", |suite| alike(world, suite))?;
+    suite.check("no key is issued in a terminating namespace", |suite| closing(world, suite))?;
+    suite.check("the operator leaves a GitOps tool's fields alone, and the Argo CD health script works", |suite| {
         repository(world, suite)?;
         health(world, suite)
     })?;
     if suite.context.long {
-        suite.check("five hundred buckets are ready within a minute, and no error is left", |suite| flood(world, suite))?;
-        suite.check("what has vanished is noticed, also where nobody touches the resource", |suite| unasked(world, suite))?;
+        suite.check("500 Buckets become ready within a minute without errors", |suite| flood(world, suite))?;
+        suite.check("the periodic reconcile replaces a revoked key", |suite| unasked(world, suite))?;
     }
     Ok(())
 }
 
-/// What `kubectl get` and the status say of a bucket that is ready.
+/// Checks the `kubectl get` columns and the status of a ready Bucket.
 pub fn told(world: &World, suite: &mut Suite<'_, '_>, name: &str) -> anyhow::Result<()> {
     let table = world.shell(suite, &format!("kubectl get buckets.apps.cozystack.io {name}"))?;
     let endpoint = suite.service.endpoint().to_owned();
@@ -54,7 +54,7 @@ pub fn told(world: &World, suite: &mut Suite<'_, '_>, name: &str) -> anyhow::Res
 
 fn pool(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     world.apply(suite, "default", &bucket("pooled", &serde_json::json!({ "storagePool": "fast" })))?;
-    World::until("the resource says so", || {
+    World::until("the Bucket reports the cause", || {
         let found = world.get(suite, "default", "buckets.apps.cozystack.io pooled")?;
         Ok(condition(&found, "Stalled") == ("True".to_owned(), "UnknownStoragePool".to_owned()))
     })?;
@@ -64,7 +64,7 @@ fn pool(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     world.shell(suite, &format!("{READY}/pooled")).map(drop)
 }
 
-/// Bucket `the` with the user `data`, and Bucket `the-data`.
+/// The user `data` of the Bucket `the` needs the same Secret name as the Bucket `the-data`.
 fn alike(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let with_user = bucket("the", &serde_json::json!({ "users": { "data": {} } }));
     let plain = bucket("the-data", &Value::Null);
@@ -75,12 +75,12 @@ fn alike(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         world.shell(suite, &format!("{READY}/{} --namespace {namespace}", name(first)))?;
         let before = world.key(suite, namespace, "the-data-credentials")?;
         world.apply(suite, namespace, second)?;
-        World::until("the second one says that it is the second", || {
+        World::until("the second Bucket reports the conflict", || {
             let found = world.get(suite, namespace, &format!("buckets.apps.cozystack.io {}", name(second)))?;
             let is_conflict = |kind, is_so: &str| condition(&found, kind) == (is_so.to_owned(), "SecretNameConflict".to_owned());
             Ok(is_conflict("Stalled", "True") && is_conflict("Ready", "False") && is_conflict("CredentialsReady", "False"))
         })?;
-        World::until("an event says so", || {
+        World::until("an event reports the conflict", || {
             let events = world.get(suite, namespace, "events.events.k8s.io")?;
             let all = events["items"].as_array().into_iter().flatten();
             let mut of_second = all.filter(|event| event["regarding"]["name"] == name(second).as_str());
@@ -89,16 +89,16 @@ fn alike(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
                     && event["note"].as_str().is_some_and(|note| note.contains("the-data-credentials"))
             }))
         })?;
-        ensure!(world.key(suite, namespace, "the-data-credentials")?.id == before.id, "the first one has another key");
+        ensure!(world.key(suite, namespace, "the-data-credentials")?.id == before.id, "the first Bucket's key was replaced");
         suite.output(&mut world.aws(suite, &before, &format!("s3 ls s3://{}", name(first))))?;
-        // Once the name is free, the second has it.
+        // The remaining Bucket gets the name once it is free.
         world.shell(suite, &format!("kubectl --namespace {namespace} delete buckets.apps.cozystack.io {}", name(&with_user)))?;
         world.shell(suite, &format!("{READY}/the-data --namespace {namespace}"))?;
     }
     Ok(())
 }
 
-/// While the controllers stand still, a namespace is ending, and its buckets are not yet.
+/// Pausing the controllers leaves a namespace terminating while its Buckets still exist.
 fn closing(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     const TENANT: &str = "closing.test";
     world.shell(suite, "kubectl create namespace closing")?;
@@ -108,12 +108,12 @@ fn closing(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     world.cluster.without_controllers(|| {
         world.shell(suite, "kubectl delete namespace closing --wait=false")?;
         world.shell(suite, "kubectl --namespace closing delete secret my-data-credentials")?;
-        World::until("the resource says why nothing happens", || {
+        World::until("the Bucket reports NamespaceEnds", || {
             let found = world.get(suite, "closing", "buckets.apps.cozystack.io my-data")?;
             Ok(condition(&found, "Ready") == ("False".to_owned(), "NamespaceEnds".to_owned()))
         })?;
         let now = world.lasting_keys(suite, TENANT)?;
-        ensure!(now == before, "keys were made: {before:?} became {now:?}");
+        ensure!(now == before, "keys were issued: {before:?} became {now:?}");
         Ok(())
     })?;
     world.shell(suite, "kubectl wait --for=delete namespace/closing --timeout=60s")?;
@@ -122,10 +122,10 @@ fn closing(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The fields that each manager has in a resource.
+/// Returns the fields that each manager owns in a Bucket.
 fn managed(world: &World, suite: &Suite<'_, '_>, name: &str) -> anyhow::Result<Vec<(String, Value)>> {
     let found = world.get(suite, "default", &format!("buckets.apps.cozystack.io {name} --show-managed-fields"))?;
-    let all = found["metadata"]["managedFields"].as_array().context("who manages its fields")?;
+    let all = found["metadata"]["managedFields"].as_array().context("the Bucket has no managedFields")?;
     Ok(all.iter().map(|one| (one["manager"].as_str().unwrap_or_default().to_owned(), one["fieldsV1"].clone())).collect())
 }
 
@@ -133,7 +133,7 @@ fn repository(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     for objects in [10, 20, 20] {
         let spec = serde_json::json!({ "versioning": true, "quota": { "objects": objects } });
         std::fs::write(suite.scratch.join("resource.json"), bucket("gitops", &spec).to_string())?;
-        // Without --force-conflicts: whoever else had written a field would be named.
+        // Without --force-conflicts, this fails if another manager owns one of the fields.
         world.shell(suite, "kubectl apply --server-side --field-manager=argocd -f resource.json")?;
         world.shell(suite, &format!("{READY}/gitops"))?;
     }
@@ -147,7 +147,7 @@ fn repository(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A value as Lua writes it.
+/// Converts JSON to a Lua literal.
 fn lua(value: &Value) -> String {
     match value {
         Value::Null => "nil".to_owned(),
@@ -160,7 +160,7 @@ fn lua(value: &Value) -> String {
     }
 }
 
-/// Runs the script that the docs give to Argo CD, as it would, over resources in every state.
+/// Runs the documented Argo CD health script on resources in every state.
 fn health(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let script = page(suite, "operations/kubernetes.md")?
         .into_iter()
@@ -181,7 +181,7 @@ fn health(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let program = format!("obj = {}\nlocal function check()\n{script}\nend\nio.write(check().status)", lua(&resource));
         std::fs::write(suite.scratch.join("health.lua"), program)?;
         let said = suite.output(&mut world.command(suite, "lua5.4 health.lua"))?;
-        ensure!(said == health, "{said}, and not {health}: {resource}");
+        ensure!(said == health, "got {said}, expected {health}: {resource}");
     }
     Ok(())
 }
@@ -199,9 +199,9 @@ fn flood(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         Ok(all.len() == FLOOD && all.iter().all(|one| condition(one, "Ready").0 == "True"))
     })?;
     let took = began.elapsed().as_secs_f64();
-    suite.context.say(&format!("{FLOOD} buckets were applied in {applied:.1} s, and ready {took:.1} s after the beginning"))?;
+    suite.context.say(&format!("applied {FLOOD} Buckets in {applied:.1} s; all were ready after {took:.1} s"))?;
     ensure!(took < FLOOD_SECONDS_MAX, "that is more than {FLOOD_SECONDS_MAX} s");
-    ensure!(world.metric("cairn_operator_buckets_failing")? == Some(0), "some are said to fail");
+    ensure!(world.metric("cairn_operator_buckets_failing")? == Some(0), "some Buckets are failing");
     let events = world.get(suite, "flood", "events.events.k8s.io")?;
     ensure!(events["items"].as_array().is_some_and(Vec::is_empty), "there are warnings: {events}");
     Ok(())
@@ -212,15 +212,15 @@ fn unasked(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     world.shell(suite, &format!("{READY}/watched"))?;
     let before = world.key(suite, "default", "watched-credentials")?;
     world.shell(suite, &format!("cairn admin --data data key revoke {}", before.id))?;
-    // It is looked at once a minute.
+    // A Bucket with a quota is reconciled once a minute.
     sleep(Duration::from_secs(30));
-    World::until("there is another key, and it opens the bucket", || {
+    World::until("a new key can access the bucket", || {
         let now = world.key(suite, "default", "watched-credentials")?;
         Ok(now.id != before.id && process::capture(&mut world.aws(suite, &now, "s3 ls s3://watched")).is_ok())
     })
 }
 
-/// Whether the words say until when a bucket stays.
+/// Whether the `Stalled` message gives the end of the retention.
 pub fn says_until_when(resource: &Value) -> bool {
     let words = message(resource, "Stalled");
     let date = words.split_once(" until ").map_or("", |(_, date)| date);

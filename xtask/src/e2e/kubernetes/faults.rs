@@ -1,4 +1,4 @@
-//! Whatever ends or is away in the middle: buckets, keys and Secrets come to where they should be.
+//! Buckets, keys and Secrets converge after crashes, outages and concurrent writes.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -13,43 +13,43 @@ use super::world::{AS_INSTALLED, Launch, READY, World, bucket, buckets, conditio
 use crate::clock;
 use crate::process::{Running, Streams};
 
-/// More changes than any step makes.
+/// More writes than any step needs.
 const CHANGES_MAX: u64 = 40;
-/// How long one life may take, in seconds.
+/// The limit for one run of an operator with a failpoint, in seconds.
 const LIFE_SECONDS_MAX: u64 = 60;
 
 /// Runs every scenario.
 pub fn scenarios(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    // These have operators of their own, and the chart's sees to every namespace.
+    // These scenarios start their own operators, and the main one watches all namespaces.
     world.stop_operator()?;
-    suite.check("an operator that ends before any change finds its way the next time, and leaves no key behind", |suite| {
+    suite.check("an operator recovers from a crash before any write, and leaks no key", |suite| {
         steps(world, suite)
     })?;
-    suite.check("two operators at once come to the same end", |suite| twins(world, suite))?;
-    suite.check("a group that another program serves is left alone, and buckets may be in another one", |suite| {
+    suite.check("two concurrent operators converge", |suite| twins(world, suite))?;
+    suite.check("a group with an aggregated API server is refused, and another group works", |suite| {
         groups(world, suite)
     })?;
     suite.check(
-        "two clusters have buckets of their own, and one that takes the place of a lost one adopts what it had",
+        "clusters have separate buckets, and a replacement cluster can adopt them",
         |suite| clusters(world, suite),
     )?;
-    suite.check("a bucket whose endpoint does not answer is not ready", |suite| unserved(world, suite))?;
+    suite.check("a Bucket whose endpoint does not respond is not ready", |suite| unserved(world, suite))?;
     world.start_operator(suite)?;
-    suite.check("a key that an administrator revokes and a bucket that he deletes are made anew", |suite| {
+    suite.check("a revoked key and a deleted bucket are recreated", |suite| {
         vanished(world, suite)
     })?;
-    suite.check("a Secret that cannot be changed is replaced, with the same key", |suite| immutable(world, suite))?;
-    suite.check("Secrets that come out of a backup neither open the source's bucket nor end its key", |suite| {
+    suite.check("an immutable Secret is replaced with the same key", |suite| immutable(world, suite))?;
+    suite.check("restored Secrets get new keys, and the source's key stays valid", |suite| {
         restored(world, suite)
     })?;
-    suite.check("a gateway that is away is waited for by new buckets, and not by a namespace that ends", |suite| {
+    suite.check("new Buckets wait for an offline gateway, but a terminating namespace does not", |suite| {
         away(world, suite)
     })?;
-    suite.check("an API server that starts again finds the operator at work", |suite| restarted(world, suite))?;
-    suite.check("whoever else writes at the same time, the last word counts, and no key is replaced", |suite| {
+    suite.check("the operator continues after an API server restart", |suite| restarted(world, suite))?;
+    suite.check("concurrent edits converge on the last one, and keep the key", |suite| {
         edits(world, suite)
     })?;
-    suite.check("a namespace has as many buckets as its ResourceQuota allows, when fifty are made at once", |suite| {
+    suite.check("a ResourceQuota and the tenant's bucket limit are enforced", |suite| {
         bounded(world, suite)
     })
 }
@@ -86,7 +86,7 @@ impl SilentApiServer {
     }
 }
 
-/// Operators that end before their first change, their second, and so on, until one has come to where `is_done`. How many it took.
+/// Runs operators that crash after 0, 1, 2 and more writes, until `is_done`. Returns the number of crashes.
 fn lives(
     world: &World,
     suite: &mut Suite<'_, '_>,
@@ -103,11 +103,11 @@ fn lives(
             if is_done(suite)? {
                 return Ok(changes);
             }
-            ensure!(clock::now() < patience, "{step}: with {changes} changes it neither ended nor got there");
+            ensure!(clock::now() < patience, "{step}: with {changes} writes allowed, the operator neither crashed nor finished");
             sleep(Duration::from_millis(100));
         }
     }
-    bail!("{step}: it needs more than {CHANGES_MAX} changes")
+    bail!("{step}: needs more than {CHANGES_MAX} writes")
 }
 
 fn steps(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
@@ -122,16 +122,16 @@ fn steps(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         was_unknown.set(was_unknown.get() || condition(&found, "Ready") == ("Unknown".to_owned(), "Creating".to_owned()));
         Ok(condition(&found, "Ready").0 == "True")
     })?;
-    ensure!(was_unknown.get(), "it did not say at first that it was being made");
+    ensure!(was_unknown.get(), "the Bucket never reported Creating");
     let held = |suite: &Suite<'_, '_>| world.held_keys(suite, "steps", &names);
     let before = held(suite)?;
-    ensure!(world.lasting_keys(suite, TENANT)? == before, "after it was made, other keys live than those of its Secrets");
+    ensure!(world.lasting_keys(suite, TENANT)? == before, "after creation, the valid keys differ from those in the Secrets");
     world.shell(
         suite,
         "kubectl --namespace steps annotate buckets.apps.cozystack.io/walk apps.cozystack.io/rotate-credentials=now",
     )?;
     let rotated = lives(world, suite, "rotating", |suite| {
-        // The last one that is written.
+        // The default user's COSI Secret is written after its primary Secret.
         let found = world.get(suite, "steps", "secret bucket-walk")?;
         let info: Value = serde_json::from_str(&decode(found["data"]["BucketInfo"].as_str().context("BucketInfo")?)?)?;
         let now = held(suite)?;
@@ -139,7 +139,7 @@ fn steps(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         Ok(is_there && now.iter().all(|id| !before.contains(id)))
     })?;
     let after = held(suite)?;
-    ensure!(world.lasting_keys(suite, TENANT)? == after, "after rotating, other keys live than those of its Secrets");
+    ensure!(world.lasting_keys(suite, TENANT)? == after, "after rotation, the valid keys differ from those in the Secrets");
     for name in names {
         let key = world.key(suite, "steps", name)?;
         suite.output(&mut world.aws(suite, &key, "s3 ls s3://walk"))?;
@@ -149,11 +149,11 @@ fn steps(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let found = world.get(suite, "steps", "buckets.apps.cozystack.io")?;
         Ok(found["items"].as_array().is_some_and(Vec::is_empty))
     })?;
-    ensure!(world.lasting_keys(suite, TENANT)?.is_empty(), "a key is left of a bucket that is gone");
+    ensure!(world.lasting_keys(suite, TENANT)?.is_empty(), "a deleted Bucket still has a key");
     let left = world.shell(suite, &format!("cairn admin --data data bucket list --tenant {TENANT}"))?;
     ensure!(!left.contains("walk"), "{left}");
-    suite.context.say(&format!("lives: {made} to make it, {rotated} to rotate its keys, {deleted} to delete it"))?;
-    ensure!(made >= 4 && rotated >= 2 && deleted >= 2, "too few for each step to have been the last");
+    suite.context.say(&format!("crashes: {made} while creating, {rotated} while rotating, {deleted} while deleting"))?;
+    ensure!(made >= 4 && rotated >= 2 && deleted >= 2, "too few crashes to have interrupted each step");
     Ok(())
 }
 
@@ -170,18 +170,18 @@ fn twins(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     world.shell(suite, &format!("{READY} --all --namespace twice"))?;
     let secrets: Vec<String> = names.iter().map(|name| format!("{name}-credentials")).collect();
     let held = |suite: &Suite<'_, '_>| world.held_keys(suite, "twice", &secrets);
-    World::until("the keys that live are those of the Secrets", || Ok(world.lasting_keys(suite, "twice.test")? == held(suite)?))?;
+    World::until("the valid keys are those in the Secrets", || Ok(world.lasting_keys(suite, "twice.test")? == held(suite)?))?;
     let settled = held(suite)?;
     sleep(Duration::from_secs(3));
-    ensure!(held(suite)? == settled, "they go on replacing each other's keys");
+    ensure!(held(suite)? == settled, "the operators keep replacing each other's keys");
     for operator in &mut running {
-        ensure!(operator.ended()?.is_none(), "one of them has ended");
+        ensure!(operator.ended()?.is_none(), "an operator has exited");
     }
     Ok(())
 }
 
 fn groups(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    // What was stored under the first definition that there was stays good under this one.
+    // A resource that was stored under the first CRD stays valid under the current one.
     let first = suite.context.workspace.root().join("crates/cairn-operator/fixtures/first.crd.yaml");
     world.shell(
         suite,
@@ -226,12 +226,12 @@ fn groups(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let but = of_group("taken.example.com");
     let mut command = world.operator_command(suite, &launch(&but))?;
     let refused = suite.fails_with(&mut command, "already served by the Service default/another");
-    // Else namespaces do not end: nobody can say what is in them.
+    // An unavailable APIService would block the deletion of every namespace.
     world.shell(suite, "kubectl delete apiservice v1alpha1.taken.example.com")?;
     refused
 }
 
-/// Another cluster is another name that the operator goes by, and has namespaces of its own: here, the same is made again.
+/// Simulates several clusters with different cluster names and a recreated namespace.
 fn clusters(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let mut keys = Vec::new();
     for (cluster, adopts, sees) in [("north", None, ""), ("south", None, ""), ("north", Some("alike.north"), "north")] {
@@ -250,7 +250,7 @@ fn clusters(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         suite.output(&mut world.aws(suite, &key, &format!("s3 cp note s3://my-data/{cluster}")))?;
         keys.push(key);
         operator.stop()?;
-        // It is lost, with all that it knew, and nobody has told the gateway.
+        // The cluster is lost without any cleanup in the gateway.
         world.shell(
             suite,
             r#"kubectl --namespace alike patch buckets.apps.cozystack.io my-data --type=merge -p '{"metadata":{"finalizers":null}}'
@@ -261,18 +261,18 @@ fn clusters(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     ensure!(listed.lines().count() == 1 && listed.contains("south"), "{listed}");
     ensure!(
         !world.aws(suite, &keys[0], "s3 ls s3://my-data").output()?.status.success(),
-        "the key of a cluster that was lost still opens what another one has adopted"
+        "the lost cluster's key still works after the adoption"
     );
     Ok(())
 }
 
-/// A bucket is not ready because it was made, but because its user is answered.
+/// A Bucket is ready only when its endpoint responds, not when the bucket exists.
 fn unserved(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     world.shell(suite, "kubectl create namespace unserved")?;
     world.apply(suite, "unserved", &bucket("my-data", &Value::Null))?;
     let but = [("--lease", "unserved"), ("--watch-namespaces", "unserved"), ("--s3-endpoint", "http://127.0.0.1:1")];
     let mut operator = world.launch(suite, &Launch { but: &but, may_all: true, ..AS_INSTALLED })?;
-    World::until("the resource says that nobody answers", || {
+    World::until("the Bucket reports NotAnswering", || {
         let found = world.get(suite, "unserved", "buckets.apps.cozystack.io my-data")?;
         Ok(condition(&found, "Ready") == ("False".to_owned(), "NotAnswering".to_owned()))
     })?;
@@ -282,16 +282,16 @@ fn unserved(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     operator.stop().map(drop)
 }
 
-/// What the gateway lacks is noticed when a bucket is looked at: every few minutes, or when somebody has touched it.
+/// A missing key or bucket is noticed at the next reconcile, which an annotation triggers here.
 fn vanished(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     world.apply(suite, "default", &bucket("fleeting", &Value::Null))?;
     world.shell(suite, &format!("{READY}/fleeting"))?;
     for vanishes in ["key revoke KEY", "bucket delete fleeting --tenant default.test"] {
         let before = world.key(suite, "default", "fleeting-credentials")?;
         world.shell(suite, &format!("cairn admin --data data {}", vanishes.replace("KEY", &before.id)))?;
-        ensure!(!world.aws(suite, &before, "s3 ls s3://fleeting").output()?.status.success(), "it is still there");
+        ensure!(!world.aws(suite, &before, "s3 ls s3://fleeting").output()?.status.success(), "the old key still works");
         world.shell(suite, &format!("kubectl annotate --overwrite buckets.apps.cozystack.io fleeting looked={}", before.id))?;
-        World::until("there is another key, and it opens the bucket", || {
+        World::until("a new key can access the bucket", || {
             let now = world.key(suite, "default", "fleeting-credentials")?;
             Ok(now.id != before.id && world.aws(suite, &now, "s3 ls s3://fleeting").output()?.status.success())
         })?;
@@ -305,17 +305,17 @@ fn immutable(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         Ok(world.get(suite, "default", "secret my-data-credentials")?["metadata"]["uid"].clone())
     };
     let first = uid(suite)?;
-    // It says what it should not, and nobody can put that right.
+    // The Secret is now wrong and cannot be updated.
     world
         .shell(suite, r#"kubectl patch secret my-data-credentials -p '{"data":{"endpoint":"ZWxzZXdoZXJl"},"immutable":true}'"#)?;
-    World::until("another one has taken its place", || Ok(uid(suite)? != first))?;
+    World::until("the Secret is replaced", || Ok(uid(suite)? != first))?;
     let found = world.get(suite, "default", "secret my-data-credentials")?;
     ensure!(found["immutable"] == true && found["data"]["endpoint"] != "ZWxzZXdoZXJl", "{found}");
-    ensure!(world.key(suite, "default", "my-data-credentials")?.id == before.id, "it has another key");
+    ensure!(world.key(suite, "default", "my-data-credentials")?.id == before.id, "the key was replaced");
     suite.output(&mut world.aws(suite, &before, "s3 ls s3://my-data")).map(drop)
 }
 
-/// Some tools restore what was owned without its owner, others with one that is not there.
+/// Some backup tools strip owner references, and others restore stale ones.
 fn restored(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let source = world.key(suite, "default", "my-data-credentials")?;
     for (namespace, keeps_owner) in [("restored", false), ("stale", true)] {
@@ -331,9 +331,9 @@ fn restored(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         world.apply(suite, namespace, &bucket("my-data", &Value::Null))?;
         world.shell(suite, &format!("{READY}/my-data --namespace {namespace}"))?;
         let key = world.key(suite, namespace, "my-data-credentials")?;
-        ensure!(key.id != source.id, "{namespace}: it has the source's key");
+        ensure!(key.id != source.id, "{namespace}: the Secret still holds the source's key");
         let listed = suite.output(&mut world.aws(suite, &key, "s3 ls s3://my-data"))?;
-        ensure!(listed.is_empty(), "{namespace}: it sees what the source holds: {listed}");
+        ensure!(listed.is_empty(), "{namespace}: the key lists the source's objects: {listed}");
     }
     suite.output(&mut world.aws(suite, &source, "s3 ls s3://my-data/note")).map(drop)
 }
@@ -349,23 +349,23 @@ fn away(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let mut get = world.cluster.kubectl(suite, "get buckets.apps.cozystack.io patient -o json");
     suite.service.away(|| {
         crate::process::capture(&mut apply)?;
-        World::until("the resource says that the gateway does not answer", || {
+        World::until("the Bucket reports GatewayError", || {
             let found: Value = serde_json::from_str(&crate::process::capture(&mut get)?)?;
             Ok(condition(&found, "Ready") == ("False".to_owned(), "GatewayError".to_owned()))
         })
     })?;
     world.shell(suite, &format!("{READY}/patient"))?;
-    World::until("the key of the namespace that is gone opens nothing", || {
+    World::until("the deleted namespace's key is revoked", || {
         Ok(!world.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success())
     })?;
-    World::until("its bucket is in the trash, and nothing is left to do", || {
+    World::until("its bucket is in the trash and its cleanup record is gone", || {
         let trash = world.shell(suite, "cairn admin --data data bucket trash")?;
         let notes = world.get(suite, super::chart::NAMESPACE, "configmaps --selector apps.cozystack.io/ended-bucket")?;
         Ok(trash.contains("leaving.test") && notes["items"].as_array().is_some_and(|notes| notes.iter().all(is_of_vault)))
     })
 }
 
-/// What Object Lock retains is left to do for a year.
+/// The cleanup record of the locked bucket remains for a year.
 fn is_of_vault(note: &Value) -> bool {
     note["data"]["namespace"] == "vault"
 }
@@ -376,13 +376,13 @@ fn restarted(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()>
     if let Some(operator) = &mut world.operator
         && let Some(status) = operator.ended()?
     {
-        // It ends when it cannot renew its Lease for ten seconds, and its pod is started again.
-        suite.context.say(&format!("the operator has ended with {status}"))?;
+        // The operator exits after 10 s without renewing its Lease, and Kubernetes would restart its pod.
+        suite.context.say(&format!("the operator exited with {status}"))?;
         world.start_operator(suite)?;
     }
     world.apply(suite, "default", &bucket("later", &Value::Null))?;
     world.shell(suite, &format!("{READY}/later"))?;
-    ensure!(world.key(suite, "default", "my-data-credentials")?.id == before.id, "it has another key");
+    ensure!(world.key(suite, "default", "my-data-credentials")?.id == before.id, "the key was replaced");
     Ok(())
 }
 
@@ -402,12 +402,12 @@ fn edits(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let mut all = found["items"].as_array().into_iter().flatten();
         Ok(all.any(|one| one["name"] == "later" && one["quota"]["objects"] == 10))
     })?;
-    World::until("the Secret says what it should", || {
+    World::until("the Secret is repaired", || {
         let found = world.get(suite, "default", "secret later-credentials")?;
         Ok(found["data"]["endpoint"] != "ZWxzZXdoZXJl")
     })?;
     world.shell(suite, &format!("{READY}/later"))?;
-    ensure!(world.key(suite, "default", "later-credentials")?.id == before.id, "it has another key");
+    ensure!(world.key(suite, "default", "later-credentials")?.id == before.id, "the key was replaced");
     Ok(())
 }
 
@@ -418,7 +418,7 @@ fn bounded(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         suite,
         &format!("kubectl --namespace bounded create quota buckets --hard=count/buckets.apps.cozystack.io={ALLOWED}"),
     )?;
-    World::until("the quota counts", || {
+    World::until("the ResourceQuota is active", || {
         let found = world.get(suite, "bounded", "resourcequota buckets")?;
         Ok(found["status"]["used"]["count/buckets.apps.cozystack.io"] == "0")
     })?;
@@ -426,8 +426,8 @@ fn bounded(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let list = buckets((0..5).map(|number| bucket(&format!("one-{part}-{number}"), &Value::Null)));
         std::fs::write(suite.scratch.join(format!("part-{part}.json")), list.to_string())?;
     }
-    // The API server counts what it admits. The quota's controller now and then writes its own count over that, from a cache that lacks what
-    // is just being made: in the middle of these, Kubernetes would admit too many.
+    // The API server counts the objects that it admits. The quota controller sometimes overwrites that count from a stale cache,
+    // which would admit too many here.
     let said = world.cluster.without_controllers(|| {
         world.shell(
             suite,
@@ -439,13 +439,13 @@ fn bounded(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let count = found["items"].as_array().map_or(0, Vec::len);
     ensure!(count == ALLOWED, "there are {count}");
     world.shell(suite, &format!("{READY} --all --namespace bounded"))?;
-    // The gateway's own bound, where nobody has set one in the cluster.
+    // The gateway's own limit applies without a ResourceQuota.
     world.shell(suite, &format!("cairn admin --data data tenant set-quota bounded.test --buckets {ALLOWED}"))?;
     world.shell(suite, "kubectl --namespace bounded delete resourcequota buckets")?;
-    World::until("it is not refused by the cluster any more", || {
+    World::until("the API server admits another Bucket", || {
         world.apply(suite, "bounded", &bucket("one-more", &Value::Null)).map(|()| true)
     })?;
-    World::until("the resource says why it waits", || {
+    World::until("the Bucket reports TooManyBuckets", || {
         let found = world.get(suite, "bounded", "buckets.apps.cozystack.io one-more")?;
         Ok(condition(&found, "Stalled") == ("True".to_owned(), "TooManyBuckets".to_owned()))
     })?;

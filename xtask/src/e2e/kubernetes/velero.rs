@@ -1,4 +1,4 @@
-//! Velero, with the lines of its page: its server runs beside the API server, because there are no nodes for its pod.
+//! Velero, run with the commands on its page. The cluster has no nodes, so its server is a plain process.
 
 use std::fs::File;
 use std::process::Command;
@@ -20,7 +20,7 @@ pub fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         found.next().map(|block| block.text.clone()).with_context(|| format!("docs/tools/velero.md has no block {name:?}"))
     };
     let mut server = None;
-    suite.check("it is installed by the key of a Secret", |suite| {
+    suite.check("Velero installs with the key from a Bucket's Secret", |suite| {
         std::fs::write(suite.scratch.join("note"), "to be kept")?;
         world.shell(
             suite,
@@ -40,33 +40,33 @@ pub fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let phase = |suite: &Suite<'_, '_>, what: &str| -> anyhow::Result<String> {
         Ok(world.get(suite, "velero", what)?["status"]["phase"].as_str().unwrap_or_default().to_owned())
     };
-    suite.check("it backs a namespace up, lists, describes, and shows what it did", |suite| {
+    suite.check("Velero backs up a namespace and shows the backup's details and logs", |suite| {
         let said = world.shell(suite, &lines("backup")?)?;
         ensure!(phase(suite, "backups.velero.io first")? == "Completed" && said.contains("prices"), "{said}");
         Ok(())
     })?;
-    suite.check("a namespace is restored under another name, and its bucket is another one", |suite| {
+    suite.check("a namespace restored under another name gets a new bucket", |suite| {
         let source = world.key(suite, "shop", "orders-credentials")?;
         suite.output(&mut world.aws(suite, &source, "s3 cp note s3://orders/note"))?;
         world.shell(suite, &lines("restore")?)?;
-        ensure!(phase(suite, "restores.velero.io again")? == "Completed", "it is not complete");
+        ensure!(phase(suite, "restores.velero.io again")? == "Completed", "the phase is not Completed");
         let found = world.get(suite, "shop-again", "configmap prices")?;
         ensure!(found["data"]["tea"] == "3", "{found}");
         world.shell(suite, &format!("{READY}/orders --namespace shop-again"))?;
         let again = world.key(suite, "shop-again", "orders-credentials")?;
-        ensure!(again.id != source.id, "the restored Secret opens the bucket that it was made for");
+        ensure!(again.id != source.id, "the restored Secret still holds the source's key");
         let listed = suite.output(&mut world.aws(suite, &again, "s3 ls s3://orders"))?;
         ensure!(listed.is_empty(), "{listed}");
         suite.output(&mut world.aws(suite, &source, "s3 ls s3://orders/note")).map(drop)
     })?;
-    suite.check("it backs up by a schedule", |suite| {
+    suite.check("Velero backs up on a schedule", |suite| {
         world.shell(suite, &lines("schedule")?)?;
-        ensure!(phase(suite, "backups.velero.io second")? == "Completed", "it is not complete");
+        ensure!(phase(suite, "backups.velero.io second")? == "Completed", "the phase is not Completed");
         Ok(())
     })?;
-    suite.check("a backup that is deleted leaves nothing in the bucket", |suite| {
+    suite.check("a deleted backup leaves nothing in the bucket", |suite| {
         world.shell(suite, &lines("delete")?)?;
-        World::until("it is gone", || Ok(phase(suite, "backups.velero.io first").is_err()))?;
+        World::until("the backup is gone", || Ok(phase(suite, "backups.velero.io first").is_err()))?;
         let key = world.key(suite, "velero", "backups-credentials")?;
         let left = suite.output(&mut world.aws(suite, &key, "s3 ls --recursive s3://backups"))?;
         ensure!(!left.contains("backups/first/") && left.contains("backups/second/"), "{left}");
@@ -76,7 +76,7 @@ pub fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     world.stop_operator()
 }
 
-/// The server, as its pod runs it.
+/// Starts the Velero server as its pod would.
 fn serve(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<Running> {
     let tools = suite.context.workspace.tools();
     let plugins = suite.directory("plugins")?;

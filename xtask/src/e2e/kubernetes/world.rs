@@ -1,4 +1,4 @@
-//! A cluster with the chart installed, an operator that works in it, and the hands of a user.
+//! The test fixture: a cluster with the chart installed, a running operator, and a user's command-line tools.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,38 +18,38 @@ use crate::process::{Running, Streams, capture};
 use crate::provision::{AWS_CLI_1, HELM, MC, RCLONE, RESTIC, S3CMD, VELERO};
 use crate::{clock, http, ports};
 
-/// How long anything may take until it is as it should be, in seconds.
+/// The limit for a polled condition, in seconds.
 const PATIENCE_SECONDS: u64 = 60;
 
-/// A cluster with an operator that works in it.
+/// A cluster with a running operator.
 pub struct World {
-    /// The cluster.
+    /// The Kubernetes control plane.
     pub cluster: Cluster,
-    /// The operator of the chart, while there is one.
+    /// The main release's operator, while it runs.
     pub operator: Option<Running>,
-    /// Where it serves its metrics.
+    /// The port of its metrics endpoint.
     pub metrics_port: u16,
 }
 
-/// An operator that is to be started: as the chart of a release starts it, but for what is said here.
+/// How to start an operator: with the arguments of a release's Deployment, and these differences.
 #[derive(Clone, Copy)]
 pub struct Launch<'a> {
-    /// The release's namespace, and what its operator is called there.
+    /// The release's namespace and the name of its operator Deployment.
     pub release: (&'a str, &'a str),
-    /// Arguments that differ, or that the chart does not give.
+    /// Arguments to override or add.
     pub but: &'a [(&'a str, &'a str)],
-    /// Whether it may do all that there is, and not only what the chart allows.
+    /// Whether it runs as cluster administrator instead of the chart's service account.
     pub may_all: bool,
-    /// After how many changes it ends itself.
+    /// After how many writes it aborts.
     pub changes_max: Option<u64>,
 }
 
-/// As the chart has it.
+/// The main release's operator, unchanged.
 pub const AS_INSTALLED: Launch<'_> =
     Launch { release: (chart::NAMESPACE, "cairn-operator"), but: &[], may_all: false, changes_max: None };
 
 impl World {
-    /// Starts all of it.
+    /// Starts the cluster, installs the chart and starts the operator.
     pub fn start(suite: &mut Suite<'_, '_>) -> anyhow::Result<Self> {
         let mut world = Self { cluster: Cluster::start(suite)?, operator: None, metrics_port: ports::port() };
         File::create(Self::operator_log(suite))?;
@@ -58,13 +58,13 @@ impl World {
         Ok(world)
     }
 
-    /// Starts the operator as it was installed.
+    /// Starts the main release's operator.
     pub fn start_operator(&mut self, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         self.operator = Some(self.launch(suite, &AS_INSTALLED)?);
         Ok(())
     }
 
-    /// Asks it to stop, so that the next one need not wait until its Lease has run out.
+    /// Stops the operator gracefully, so that the next one does not wait for the Lease to expire.
     pub fn stop_operator(&mut self) -> anyhow::Result<()> {
         if let Some(mut operator) = self.operator.take() {
             operator.stop()?;
@@ -72,7 +72,7 @@ impl World {
         Ok(())
     }
 
-    /// Starts another one.
+    /// Starts an additional operator.
     pub fn launch(&self, suite: &mut Suite<'_, '_>, launch: &Launch<'_>) -> anyhow::Result<Running> {
         let mut command = self.operator_command(suite, launch)?;
         let log = File::options().create(true).append(true).open(Self::operator_log(suite))?;
@@ -84,10 +84,10 @@ impl World {
         suite.context.workspace.logs().join(format!("{}.operator.log", suite.context.name))
     }
 
-    /// The command that a pod of the chart runs, with the addresses and files of this test, and the rights of its service account.
+    /// Builds the command of the chart's operator pod, with this test's addresses and files and the pod's service account.
     pub fn operator_command(&self, suite: &mut Suite<'_, '_>, launch: &Launch<'_>) -> anyhow::Result<Command> {
         let (port, tokens) = suite.service.administration().context("the service has no administration API")?;
-        let authority = suite.service.certificate_authority().context("it speaks TLS")?.display().to_string();
+        let authority = suite.service.certificate_authority().context("the service has no CA certificate")?.display().to_string();
         let ours = [
             ("--admin-endpoint", format!("https://127.0.0.1:{port}")),
             ("--token-file", tokens.display().to_string()),
@@ -103,7 +103,7 @@ impl World {
                 arguments.insert(name, value.to_owned());
             }
         }
-        // Only what the chart gives, so that what it forgets is missing here, too.
+        // Only replace arguments, so that one that the chart omits is missing here too.
         for (name, value) in ours {
             arguments.entry(name).and_modify(|given| *given = value);
         }
@@ -111,7 +111,7 @@ impl World {
         let port = if is_installed { self.metrics_port } else { ports::port() };
         arguments.entry("--listen").and_modify(|given| *given = format!("127.0.0.1:{port}"));
         arguments.extend(launch.but.iter().map(|(name, value)| (*name, (*value).to_owned())));
-        // Only a program for tests ends itself.
+        // Only a debug build has the failpoint.
         let tried = suite.context.workspace.target().join("debug").join("cairn");
         let mut command = suite.command(&if launch.changes_max.is_some() { tried } else { suite.context.cairn() });
         command.arg("operator").args(arguments.iter().map(|(name, value)| format!("{name}={value}")));
@@ -129,13 +129,13 @@ impl World {
         Ok(command)
     }
 
-    /// Lines of a shell with `cairn`, `kubectl`, `helm` and `aws`, as a user has them; gives what they print.
+    /// Runs a shell script with `cairn`, `kubectl`, `helm` and the S3 clients on its path, and returns its output.
     pub fn shell(&self, suite: &mut Suite<'_, '_>, lines: &str) -> anyhow::Result<String> {
         let mut command = self.command(suite, lines);
         suite.output(&mut command)
     }
 
-    /// The same, not yet started.
+    /// Builds the command that [`Self::shell`] runs.
     pub fn command(&self, suite: &Suite<'_, '_>, lines: &str) -> Command {
         let tools = suite.context.workspace.tools();
         let mut files = [AWS_CLI_1, S3CMD, HELM, MC, RCLONE, RESTIC, VELERO].map(|tool| tool.program(&tools)).to_vec();
@@ -148,20 +148,20 @@ impl World {
         command
     }
 
-    /// `kubectl apply` of a resource.
+    /// Runs `kubectl apply` on a resource.
     pub fn apply(&self, suite: &mut Suite<'_, '_>, namespace: &str, resource: &Value) -> anyhow::Result<()> {
         let path = suite.scratch.join("resource.json");
         std::fs::write(&path, resource.to_string())?;
         self.shell(suite, &format!("kubectl --namespace {namespace} apply -f resource.json")).map(drop)
     }
 
-    /// `kubectl get -o json`.
+    /// Runs `kubectl get -o json`.
     pub fn get(&self, suite: &Suite<'_, '_>, namespace: &str, what: &str) -> anyhow::Result<Value> {
         let mut command = self.cluster.kubectl(suite, &format!("--namespace {namespace} get {what} -o json"));
         Ok(serde_json::from_str(&capture(&mut command)?)?)
     }
 
-    /// Waits until something is so.
+    /// Polls until the condition holds. An error counts as not yet.
     pub fn until(what: &str, mut is_so: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
         let patience = clock::now() + Duration::from_secs(PATIENCE_SECONDS);
         loop {
@@ -171,13 +171,13 @@ impl World {
             }
             if clock::now() >= patience {
                 let why = outcome.err().map(|error| format!(" ({error:#})")).unwrap_or_default();
-                bail!("after {PATIENCE_SECONDS} s it is not so: {what}{why}");
+                bail!("timed out after {PATIENCE_SECONDS} s waiting until {what}{why}");
             }
             sleep(Duration::from_millis(200));
         }
     }
 
-    /// The key in a Secret.
+    /// Reads the access key from a Secret.
     pub fn key(&self, suite: &Suite<'_, '_>, namespace: &str, secret: &str) -> anyhow::Result<Key> {
         let secret = self.get(suite, namespace, &format!("secret {secret}"))?;
         let text = |name: &str| {
@@ -187,7 +187,7 @@ impl World {
         Ok(Key { id: text("accessKeyID")?, secret: text("accessSecretKey")?, info: serde_json::from_str(&text("bucketInfo")?)? })
     }
 
-    /// `aws s3` or `aws s3api` with a key, at the endpoint of its Secret.
+    /// Builds an `aws` command with this key and the endpoint from its Secret.
     pub fn aws(&self, suite: &Suite<'_, '_>, key: &Key, words: &str) -> Command {
         let endpoint = key.info["endpoint"].as_str().unwrap_or_default();
         let mut command = self.command(suite, &format!("aws --endpoint-url {endpoint} {words}"));
@@ -201,15 +201,15 @@ impl World {
         command
     }
 
-    /// The sum of what the operator tells under this name; `None` where it tells nothing.
+    /// Returns the sum of all samples of an operator metric, or `None` if it has none.
     pub fn metric(&self, name: &str) -> anyhow::Result<Option<u64>> {
-        let text = http::ask(self.metrics_port, "/metrics").context("the operator does not tell its metrics")?;
+        let text = http::ask(self.metrics_port, "/metrics").context("cannot read the operator's metrics")?;
         let of_name = text.lines().filter(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with([' ', '{'])));
         let values: Vec<u64> = of_name.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).collect();
         Ok((!values.is_empty()).then(|| values.iter().sum()))
     }
 
-    /// The ids of the keys in these Secrets, in order.
+    /// Returns the sorted access key IDs in these Secrets.
     pub fn held_keys(&self, suite: &Suite<'_, '_>, namespace: &str, secrets: &[impl AsRef<str>]) -> anyhow::Result<Vec<String>> {
         let ids = secrets.iter().map(|secret| Ok(self.key(suite, namespace, secret.as_ref())?.id));
         let mut ids: Vec<String> = ids.collect::<anyhow::Result<_>>()?;
@@ -217,7 +217,7 @@ impl World {
         Ok(ids)
     }
 
-    /// The keys of a tenant that live on until somebody revokes them.
+    /// Returns the sorted IDs of the tenant's keys that have no expiry.
     pub fn lasting_keys(&self, suite: &mut Suite<'_, '_>, tenant: &str) -> anyhow::Result<Vec<String>> {
         let text = self.shell(suite, "cairn admin --data data --output json key list")?;
         let found: Value = serde_json::from_str(&text)?;
@@ -229,52 +229,52 @@ impl World {
     }
 }
 
-/// The words of a condition.
+/// Returns the message of a condition.
 pub fn message(resource: &Value, kind: &str) -> String {
     let all = resource["status"]["conditions"].as_array().into_iter().flatten();
     let found = all.into_iter().find(|condition| condition["type"] == kind);
     found.and_then(|found| found["message"].as_str()).unwrap_or_default().to_owned()
 }
 
-/// The blocks of a page below `docs`.
+/// Returns the fenced blocks of a page under `docs`.
 pub fn page(suite: &Suite<'_, '_>, name: &str) -> anyhow::Result<Vec<Block>> {
     let text = std::fs::read_to_string(suite.context.workspace.root().join("docs").join(name))?;
     pages::blocks(&text).map_err(|(line, what)| anyhow!("docs/{name}:{line}: {what}"))
 }
 
-/// What a Secret holds.
+/// The contents of a credentials Secret.
 pub struct Key {
-    /// The access key id.
+    /// The access key ID.
     pub id: String,
     /// The secret access key.
     pub secret: String,
-    /// `bucketInfo`.
+    /// The parsed `bucketInfo`.
     pub info: Value,
 }
 
-/// A value of a Secret.
+/// Decodes a base64 value of a Secret.
 pub fn decode(text: &str) -> anyhow::Result<String> {
     use base64::Engine as _;
     Ok(String::from_utf8(base64::engine::general_purpose::STANDARD.decode(text)?)?)
 }
 
-/// The resource.
+/// Builds a Bucket resource.
 pub fn bucket(name: &str, spec: &Value) -> Value {
     let mut resource =
         serde_json::json!({ "apiVersion": "apps.cozystack.io/v1alpha1", "kind": "Bucket", "metadata": { "name": name } });
-    // None at all is as good as an empty one.
+    // A null spec is omitted, which tests the CRD's default.
     if !spec.is_null() {
         resource["spec"] = spec.clone();
     }
     resource
 }
 
-/// Several of them.
+/// Wraps resources in a `List`.
 pub fn buckets(all: impl Iterator<Item = Value>) -> Value {
     serde_json::json!({ "apiVersion": "v1", "kind": "List", "items": all.collect::<Vec<_>>() })
 }
 
-/// The condition of a resource, with its reason.
+/// Returns the status and the reason of a condition.
 pub fn condition(resource: &Value, kind: &str) -> (String, String) {
     let all = resource["status"]["conditions"].as_array().into_iter().flatten();
     let found = all.into_iter().find(|condition| condition["type"] == kind);
@@ -282,5 +282,5 @@ pub fn condition(resource: &Value, kind: &str) -> (String, String) {
     (text("status"), text("reason"))
 }
 
-/// What a user types to wait for a bucket; its name follows.
+/// The command that waits for a Bucket. The caller appends its name.
 pub const READY: &str = "kubectl wait --timeout=60s --for=condition=Ready buckets.apps.cozystack.io";
