@@ -1,4 +1,4 @@
-//! A gateway as the operator asks it: by the administration API, and by S3 as the users of its keys will.
+//! Implements the operator's [`Gateway`] with the admin API client and with signed S3 requests.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,14 +30,14 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-/// How long a request of a probe may take.
+/// The timeout of each request of a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest answer to a probe that is read, bytes.
+/// The most bytes that a probe reads from a response.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
-/// What is written nowhere: the condition of that request never holds.
+/// The object key of the write probe. Its precondition always fails, so the object is never written.
 const PROBED_KEY: &str = ".cairn-operator-probe";
 
-/// Gateways behind one address.
+/// A client of the gateways behind one address.
 pub struct AdministeredGateway {
     admin: Client,
     connector: TlsConnector,
@@ -56,7 +56,7 @@ fn error(failure: Failure) -> GatewayError {
     }
 }
 
-/// `None` where there is no such thing.
+/// Maps "not found" to `None`.
 fn found<T>(answer: Result<T, Failure>) -> Result<Option<T>, GatewayError> {
     match answer {
         Ok(found) => Ok(Some(found)),
@@ -69,7 +69,7 @@ fn bucket_path(tenant: &str, name: &BucketName, rest: &str) -> String {
     format!("/v1/buckets/{}{rest}?tenant={}", encode(name.as_str()), encode(tenant))
 }
 
-/// A key as it is at this moment, ISO 8601. One that has ended opens nothing, and is as good as left over.
+/// Converts a key from the admin API. `now` is in ISO 8601. An expired key has no grant, so it is revoked like an orphaned one.
 fn key(found: api::Key, now: &str) -> Key {
     let has_ended = found.expires.as_deref().is_some_and(|ends| ends <= now);
     let opens = match found.grants.as_slice() {
@@ -89,13 +89,13 @@ fn key(found: api::Key, now: &str) -> Key {
 }
 
 impl AdministeredGateway {
-    /// By this client of the administration API. S3 is trusted as this authority says.
+    /// Creates a client. `authority` is the CA certificate file that verifies the S3 endpoint.
     pub fn new(admin: Client, authority: Option<&Path>, fuse: Fuse) -> Result<Self, String> {
         let config = tls::client_config(authority, None).map_err(|error| error.to_string())?;
         Ok(Self { admin, connector: TlsConnector::from(Arc::new(config)), clock: Environment::real().clock, fuse })
     }
 
-    /// The administration API, for a request that changes something.
+    /// Returns the admin client for a write, after passing the failpoint.
     fn changing(&self) -> &Client {
         self.fuse.burn();
         &self.admin
@@ -112,7 +112,7 @@ impl AdministeredGateway {
         Ok(Box::new(self.connector.connect(server, stream).await.map_err(|error| error.to_string())?))
     }
 
-    /// A connection for some requests; it ends with what is returned.
+    /// Opens a connection, which closes when the sender is dropped.
     async fn open(&self, endpoint: &Endpoint) -> Result<SendRequest<Empty<Bytes>>, String> {
         let stream = self.connect(endpoint).await?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
@@ -120,7 +120,7 @@ impl AdministeredGateway {
         Ok(sender)
     }
 
-    /// Asks once, and gives the status and the error's code.
+    /// Sends one request, and returns the status and the S3 error code.
     async fn ask(
         &self,
         sender: &mut SendRequest<Empty<Bytes>>,
@@ -150,7 +150,8 @@ impl AdministeredGateway {
         Ok((status, code.to_owned()))
     }
 
-    /// Lists nothing, and, for a key that writes, writes under a condition that never holds: who may not write is refused before it is looked at.
+    /// Sends an empty listing and, for a read-write key, a PUT whose precondition always fails. The gateway checks permissions
+    /// before preconditions, so that failure proves write access.
     async fn try_key(&self, endpoint: &Endpoint, bucket: &BucketName, access: Access, credentials: &Credentials) -> Probed {
         let place = format!("/{bucket}");
         let object = format!("{place}/{PROBED_KEY}");
@@ -172,22 +173,22 @@ impl AdministeredGateway {
                 Ok(Ok((StatusCode::PRECONDITION_FAILED | StatusCode::NOT_FOUND, code)))
                     if request.never && matches!(code.as_str(), "PreconditionFailed" | "NoSuchKey") => {}
                 Ok(Ok((status, code))) => {
-                    return Probed::Not(format!("{url} answers {status} {code} to a request with the bucket's key"));
+                    return Probed::Not(format!("{url} returned {status} {code} for a request with the bucket's key"));
                 }
-                Ok(Err(error)) => return Probed::Not(format!("{url} cannot be reached: {error}")),
-                Err(_) => return Probed::Not(format!("{url} did not answer within {} s", PROBE_TIMEOUT.as_secs())),
+                Ok(Err(error)) => return Probed::Not(format!("cannot reach {url}: {error}")),
+                Err(_) => return Probed::Not(format!("{url} did not respond within {} s", PROBE_TIMEOUT.as_secs())),
             }
         }
         Probed::Opens
     }
 }
 
-/// A request of a probe.
+/// One request of a probe.
 struct Asked<'a> {
     method: &'a str,
     path: &'a str,
     query: &'a str,
-    /// Under a condition that never holds.
+    /// Whether it carries a precondition that always fails.
     never: bool,
 }
 
@@ -311,7 +312,7 @@ impl Gateway for AdministeredGateway {
             let new = NewKey {
                 grants: vec![grant],
                 tenant: Some(tenant.to_owned()),
-                // Whoever owns the bucket: where they are looked for, there they are.
+                // `keys` lists this account, so use it even if another account owns the bucket.
                 account: Some(DEFAULT_ACCOUNT.to_owned()),
                 description: Some(description.to_owned()),
                 credentials: None,
@@ -319,7 +320,7 @@ impl Gateway for AdministeredGateway {
             let made: CreatedKey = self.changing().post("/v1/keys", &new).await.map_err(error)?;
             let secret = made
                 .secret_access_key
-                .ok_or_else(|| GatewayError::Other("the gateway made a key without a secret".to_owned()))?;
+                .ok_or_else(|| GatewayError::Other("the gateway returned a new key without its secret".to_owned()))?;
             Ok(Credentials { access_key_id: made.key.access_key_id, secret_access_key: secret.0 })
         }
         .boxed()

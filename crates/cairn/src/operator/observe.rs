@@ -1,4 +1,4 @@
-//! `/healthz`, `/readyz` and `/metrics` of the operator, on the address of `--listen`. They name no bucket, and hold no secret.
+//! Serves the operator's `/healthz`, `/readyz` and `/metrics` on `--listen`. They contain no bucket names and no secrets.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::metrics::families::families;
 
-/// The most connections at a time.
+/// The limit on concurrent connections.
 const CONNECTIONS_MAX: usize = 16;
 
 families! {
@@ -23,7 +23,7 @@ families! {
     FAILING = "cairn_operator_buckets_failing" Gauge [] "Buckets whose last reconcile failed.";
 }
 
-/// Serves until `stop` holds true.
+/// Serves until `stop` becomes true.
 pub async fn run(tally: Arc<Tally>, listener: TcpListener, mut stop: watch::Receiver<bool>) {
     let slots = connections::slots(CONNECTIONS_MAX);
     while let Some((slot, (stream, _))) = connections::next(&slots, || listener.accept(), &mut stop).await {
@@ -41,17 +41,17 @@ pub async fn run(tally: Arc<Tally>, listener: TcpListener, mut stop: watch::Rece
 
 fn answer(tally: &Tally, method: &Method, path: &str) -> Answer {
     if !matches!(path, "/healthz" | "/readyz" | "/metrics") {
-        return connections::text(StatusCode::NOT_FOUND, "There is /healthz, /readyz and /metrics here, and nothing else.\n");
+        return connections::text(StatusCode::NOT_FOUND, "Not found. This port serves /healthz, /readyz and /metrics.\n");
     }
     if method != Method::GET && method != Method::HEAD {
-        return connections::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET and HEAD.\n");
+        return connections::text(StatusCode::METHOD_NOT_ALLOWED, "Use GET or HEAD.\n");
     }
     if path == "/metrics" {
         let mut answer = connections::text(StatusCode::OK, text(tally));
         answer.headers_mut().insert(CONTENT_TYPE_HEADER, HeaderValue::from_static(CONTENT_TYPE));
         return answer;
     }
-    // One that waits for its turn is well. One that has lost it ends.
+    // A standby is healthy, and a leader that loses its Lease exits. Scripts may match these two bodies.
     connections::text(StatusCode::OK, if tally.works.get() == 1 { "works\n" } else { "waits\n" })
 }
 
