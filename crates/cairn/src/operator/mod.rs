@@ -1,4 +1,4 @@
-//! `cairn operator` and `cairn crd`: buckets as Kubernetes resources ([`cairn_operator`]), kept in a gateway that is asked over the network.
+//! The commands `cairn operator` and `cairn crd`. They wire [`cairn_operator`] to a gateway's admin API.
 
 mod gateway;
 mod observe;
@@ -21,51 +21,55 @@ use crate::config::Sources;
 use crate::logging::LogFormat;
 use crate::serve::{ServeError, bind};
 
-/// Which gateway, and what users are told of it.
+/// The options of `cairn operator`.
 #[derive(Debug, Clone, Args)]
 pub struct OperatorOptions {
-    /// The administration API of the gateways: https://HOST:PORT, their --admin-api-listen.
+    /// URL of the gateways' admin API (their --admin-api-listen), as https://HOST:PORT
     #[arg(long, env = "CAIRN_ADMIN_ENDPOINT", value_name = "URL")]
     pub admin_endpoint: String,
-    /// The token for it; CAIRN_ADMIN_TOKEN gives it without a file.
+    /// File with the admin API token; CAIRN_ADMIN_TOKEN passes the token without a file
     #[arg(long, env = "CAIRN_ADMIN_TOKEN_FILE", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// Whom to trust that it is the one, PEM; those that this machine trusts when not given.
+    /// CA certificate (PEM) used to verify the admin API; defaults to the system's CAs
     #[arg(long, env = "CAIRN_ADMIN_CA_CERT", value_name = "FILE")]
     pub ca_cert: Option<PathBuf>,
-    /// The client certificate for it, PEM.
+    /// Client certificate (PEM) for the admin API
     #[arg(long, env = "CAIRN_ADMIN_CLIENT_CERT", value_name = "FILE")]
     pub client_cert: Option<PathBuf>,
-    /// The client certificate's private key, PEM.
+    /// Private key (PEM) of the client certificate
     #[arg(long, env = "CAIRN_ADMIN_CLIENT_KEY", value_name = "FILE")]
     pub client_key: Option<PathBuf>,
-    /// Where users reach S3, as it is to stand in their Secrets: https://s3.example
+    /// S3 URL that is written into bucket Secrets, such as https://s3.example
     #[arg(long, env = "CAIRN_S3_ENDPOINT", value_name = "URL")]
     pub s3_endpoint: String,
-    /// The region that their requests are signed for.
+    /// Region that clients sign requests for
     #[arg(long, env = "CAIRN_REGION", value_name = "REGION", default_value = "us-east-1")]
     pub region: String,
-    /// The authority of the certificate of S3, PEM, where it is none that machines trust: it goes into the Secrets, too.
+    /// CA certificate (PEM) of the S3 endpoint, if it uses a private CA; copied into bucket Secrets
     #[arg(long, env = "CAIRN_S3_CA_CERT", value_name = "FILE")]
     pub s3_ca_cert: Option<PathBuf>,
-    /// The name of this Kubernetes cluster among those that these gateways serve; the UID of its namespace kube-system when not given. It never changes.
+    /// Name of this Kubernetes cluster in tenant names; defaults to the UID of kube-system. Never change it
     #[arg(long, env = "CAIRN_CLUSTER_NAME", value_name = "NAME", value_parser = cluster_name)]
     pub cluster_name: Option<String>,
-    /// The name of this store, where buckets ask for one by spec.storagePool. One that asks for another is not made. It does not divide Buckets among several operators: each sees to namespaces of its own.
+    /// Name that Buckets may give in spec.storagePool
+    ///
+    /// A Bucket that names another pool is refused. To divide Buckets among several operators, use --watch-namespaces.
     #[arg(long, env = "CAIRN_STORAGE_POOL", value_name = "NAME")]
     pub storage_pool: Option<String>,
     /// How long an old access key stays valid after the apps.cozystack.io/rotate-credentials annotation replaces it; up to 365d
     #[arg(long, env = "CAIRN_CREDENTIALS_OVERLAP", value_name = "DURATION", default_value = "1d")]
     #[arg(value_parser = duration_in(Duration::ZERO..=days(365)))]
     pub credentials_overlap: Duration,
-    /// The Lease by which one of several operators works, in the operator's own namespace. When not given it is cairn-operator, with the API group where that is another one. Operators for other
-    /// namespaces need one of their own.
+    /// Name of the Lease for leader election, in the operator's namespace
+    ///
+    /// Defaults to cairn-operator, or to cairn-operator.GROUP with another API group. Operators that watch different namespaces
+    /// need different Leases.
     #[arg(long, env = "CAIRN_LEASE", value_name = "NAME")]
     pub lease: Option<String>,
-    /// The namespaces whose buckets it sees to; all when not given. Then it needs to reach the Secrets of these alone.
+    /// Namespaces to reconcile; defaults to all. The operator needs access to Secrets only in these
     #[arg(long, env = "CAIRN_WATCH_NAMESPACES", value_name = "NAME,…", value_delimiter = ',', value_parser = namespace)]
     pub watch_namespaces: Vec<String>,
-    /// Where /healthz, /readyz and /metrics are served; nowhere when not given.
+    /// Address for /healthz, /readyz and /metrics; off by default
     #[arg(long, env = "CAIRN_OPERATOR_LISTEN", value_name = "ADDR:PORT", value_parser = listen_address)]
     pub listen: Option<SocketAddr>,
     /// Log format: text, or json for one object per line
@@ -75,51 +79,51 @@ pub struct OperatorOptions {
     /// Where each option was set, for error messages.
     #[arg(skip)]
     pub sources: Sources,
-    /// The group in which the resource is served.
+    /// The API group of the resource.
     #[command(flatten)]
     pub group: GroupOptions,
 }
 
-/// In which API group `Bucket` is.
+/// The options of `cairn crd`.
 #[derive(Debug, Clone, Args)]
 pub struct GroupOptions {
-    /// The API group of the resource, for clusters where apps.cozystack.io is served by another program.
+    /// API group of the Bucket resource; change it if Cozystack already serves apps.cozystack.io
     #[arg(long, env = "CAIRN_API_GROUP", value_name = "GROUP", default_value = "apps.cozystack.io")]
     pub api_group: ApiGroup,
 }
 
-/// A cluster's name is the end of a tenant's, behind that of a namespace.
+/// Validates a cluster name, which becomes the suffix of tenant names.
 fn cluster_name(text: &str) -> Result<String, String> {
     let is_name = text.len() <= 100 && format!("a.{text}").parse::<cairn_types::records::TenantName>().is_ok();
-    if is_name { Ok(text.to_owned()) } else { Err("it has 1 to 100 characters of a-z, 0-9, '-' and '.'".to_owned()) }
+    if is_name { Ok(text.to_owned()) } else { Err("expected 1 to 100 characters of a-z, 0-9, '-' and '.'".to_owned()) }
 }
 
-/// A namespace is a DNS label (RFC 1123).
+/// Validates a namespace name, which is a DNS label (RFC 1123).
 fn namespace(text: &str) -> Result<String, String> {
     let text = text.trim();
-    // A group is such labels, and at least two of them.
+    // An API group consists of two or more such labels.
     let is_name = text.len() <= 63 && !text.contains('.') && format!("{text}.a").parse::<ApiGroup>().is_ok();
-    if is_name { Ok(text.to_owned()) } else { Err("it is the name of a namespace".to_owned()) }
+    if is_name { Ok(text.to_owned()) } else { Err("expected a namespace name".to_owned()) }
 }
 
-/// The definition of the resource, as it stands in the chart.
+/// Returns the CRD as YAML.
 fn definition_text(group: &ApiGroup) -> Result<String, ServeError> {
     serde_saphyr::to_string(&definition(group)).map_err(|error| ServeError(error.to_string()))
 }
 
-/// Prints the definition of the resource.
+/// Prints the CRD.
 pub fn print_definition(options: &GroupOptions) -> Result<(), ServeError> {
     print!("{}", definition_text(&options.api_group)?);
     Ok(())
 }
 
-/// Works until it is told to stop.
+/// Runs the operator until SIGTERM or SIGINT.
 pub fn run(options: OperatorOptions) -> Result<(), ServeError> {
-    let runtime = tokio::runtime::Runtime::new().map_err(|error| ServeError(format!("no threads can be started: {error}")))?;
+    let runtime = tokio::runtime::Runtime::new().map_err(|error| ServeError(format!("cannot start the async runtime: {error}")))?;
     runtime.block_on(operate(options))
 }
 
-/// A test says after how many changes the process is to end; what users have was built without it.
+/// Reads the failpoint that tests set. Release builds ignore it.
 fn fuse() -> Fuse {
     let changes = std::env::var("CAIRN_TEST_CHANGES_MAX").ok().filter(|_| cfg!(debug_assertions));
     changes.and_then(|changes| changes.parse().ok()).map_or_else(Fuse::default, Fuse::lit)
@@ -134,7 +138,7 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
     let endpoint = Endpoint::parse(&options.s3_endpoint, &options.region, authority).map_err(ServeError)?;
     if options.s3_ca_cert.is_some() && options.s3_endpoint.starts_with("http://") {
         tracing::warn!(
-            "--s3-ca-cert protects nothing: the Secrets tell users to reach S3 in the clear. Write --s3-endpoint with https://"
+            "--s3-ca-cert has no effect: the Secrets direct clients to plain HTTP. Use https:// in --s3-endpoint"
         );
     }
     let means = Means {
@@ -147,7 +151,7 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
     let gateway = AdministeredGateway::new(admin, options.s3_ca_cert.as_deref(), fuse.clone()).map_err(ServeError)?;
     let identity =
         std::env::var("POD_NAME").or_else(|_| std::env::var("HOSTNAME")).unwrap_or_else(|_| "cairn-operator".to_owned());
-    // Two on one machine are two.
+    // A random suffix distinguishes two operators on one host.
     let own = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), std::process::id());
     let group = options.group.api_group;
     let lease = options.lease.unwrap_or_else(|| match group.as_str() {
@@ -156,7 +160,7 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
     });
     let settings = Settings {
         group,
-        // Named twice, it is one.
+        // Removes duplicates.
         namespaces: std::collections::BTreeSet::from_iter(options.watch_namespaces).into_iter().collect(),
         endpoint,
         cluster: options.cluster_name,
@@ -185,7 +189,7 @@ mod tests {
     fn the_definition_is_the_one_that_is_published() {
         let published = include_str!("../../../../charts/cairn/files/bucket.crd.yaml");
         let text = definition_text(&ApiGroup::default()).unwrap();
-        assert!(text == published, "write it anew: cairn crd > charts/cairn/files/bucket.crd.yaml");
+        assert!(text == published, "regenerate it: cairn crd > charts/cairn/files/bucket.crd.yaml");
     }
 
     #[test]
