@@ -160,9 +160,9 @@ async fn cluster_name(client: &Client, given: Option<String>) -> Result<String, 
     let namespaces: Api<Namespace> = Api::all(client.clone());
     match namespaces.get("kube-system").await {
         Ok(found) => Ok(found.uid().unwrap_or_default()),
-        Err(error) => {
-            Err(OperatorError(format!("cannot read the namespace kube-system to identify the cluster: {error}. Set --cluster-name.")))
-        }
+        Err(error) => Err(OperatorError(format!(
+            "cannot read the namespace kube-system to identify the cluster: {error}. Set --cluster-name."
+        ))),
     }
 }
 

@@ -139,7 +139,9 @@ impl Operator {
                     }
                 }
                 Ok(Ended::Retained) => drop(later.insert(name, Instant::now() + RETAINED_EVERY)),
-                Err(failure) => tracing::warn!(note = name, %failure, "cannot clean up a bucket of a deleted namespace; retrying"),
+                Err(failure) => {
+                    tracing::warn!(note = name, %failure, "cannot clean up a bucket of a deleted namespace; retrying")
+                }
             }
         }
         Ok(())

@@ -357,10 +357,7 @@ impl Operator {
             None => "remove spec.storagePool".to_owned(),
             Some(pool) => format!("remove spec.storagePool, or set it to {pool}"),
         };
-        Err(Failure::Stalls {
-            reason: "UnknownStoragePool",
-            message: format!("unknown storage pool {asked:?}: {instead}"),
-        })
+        Err(Failure::Stalls { reason: "UnknownStoragePool", message: format!("unknown storage pool {asked:?}: {instead}") })
     }
 
     pub(crate) async fn namespace(&self, bucket: &Bucket) -> Result<Namespace, kube::Error> {

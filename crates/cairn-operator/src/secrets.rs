@@ -53,9 +53,7 @@ impl Endpoint {
     /// # Errors
     /// Returns a message for the administrator if the URL is invalid or the CA bundle contains a private key.
     pub fn parse(url: &str, region: &str, ca_bundle: Option<String>) -> Result<Self, String> {
-        let wrong = |words: &str| {
-            format!("invalid S3 endpoint {url:?}: {words}. Expected https://HOST or https://HOST:PORT.")
-        };
+        let wrong = |words: &str| format!("invalid S3 endpoint {url:?}: {words}. Expected https://HOST or https://HOST:PORT.");
         let (protocol, rest) = match url.split_once("://") {
             Some(("https", rest)) => ("https", rest),
             Some(("http", rest)) => ("http", rest),

@@ -260,10 +260,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         suite.output(&mut world.aws(suite, &key, "s3 cp note s3://ledger/note"))?;
         let version = suite.output(&mut world.aws(suite, &key, versions))?.trim().to_owned();
         let mode = "s3api head-object --bucket ledger --key note --query ObjectLockMode --output text";
-        ensure!(
-            suite.output(&mut world.aws(suite, &key, mode))?.trim() == "COMPLIANCE",
-            "the version is not in compliance mode"
-        );
+        ensure!(suite.output(&mut world.aws(suite, &key, mode))?.trim() == "COMPLIANCE", "the version is not in compliance mode");
         // This key may bypass governance mode.
         let made = world.shell(suite, "cairn admin --data data --output json key create --whole-tenant --tenant vault.test")?;
         let made: Value = serde_json::from_str(&made)?;
@@ -289,8 +286,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         ensure!(left.contains("ledger"), "the locked bucket was deleted: {left}");
         Ok(())
     })?;
-    suite
-        .check("a standby finishes the buckets of a killed leader", |suite| killed(&mut world, suite))?;
+    suite.check("a standby finishes the buckets of a killed leader", |suite| killed(&mut world, suite))?;
     suite.check("the steady state writes only usage updates", |suite| steady(&mut world, suite))?;
     suite.check("a Bucket becomes ready within seconds", |suite| quick(&world, suite))?;
     contract::scenarios(&world, suite)?;
@@ -305,7 +301,13 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
             Ok(())
         })?;
     }
-    suite.check("an operator whose API server never responds times out and exits", |suite| silent.check(suite))
+    suite.check("an operator whose API server never responds times out and exits", |suite| silent.check(suite))?;
+    suite.check("every line that the operators logged is JSON", |suite| {
+        let log = std::fs::read_to_string(World::operator_log(suite))?;
+        let other = log.lines().find(|line| !serde_json::from_str::<Value>(line).is_ok_and(|record| record.is_object()));
+        ensure!(!log.is_empty() && other.is_none(), "{other:?}");
+        Ok(())
+    })
 }
 
 /// Kills the leader while it creates many buckets, and checks that the standby finishes them.

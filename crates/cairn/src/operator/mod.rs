@@ -119,7 +119,8 @@ pub fn print_definition(options: &GroupOptions) -> Result<(), ServeError> {
 
 /// Runs the operator until SIGTERM or SIGINT.
 pub fn run(options: OperatorOptions) -> Result<(), ServeError> {
-    let runtime = tokio::runtime::Runtime::new().map_err(|error| ServeError(format!("cannot start the async runtime: {error}")))?;
+    let runtime =
+        tokio::runtime::Runtime::new().map_err(|error| ServeError(format!("cannot start the async runtime: {error}")))?;
     runtime.block_on(operate(options))
 }
 
@@ -137,9 +138,7 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
     let authority = authority.map(|pem| pem.to_string());
     let endpoint = Endpoint::parse(&options.s3_endpoint, &options.region, authority).map_err(ServeError)?;
     if options.s3_ca_cert.is_some() && options.s3_endpoint.starts_with("http://") {
-        tracing::warn!(
-            "--s3-ca-cert has no effect: the Secrets direct clients to plain HTTP. Use https:// in --s3-endpoint"
-        );
+        tracing::warn!("--s3-ca-cert has no effect: the Secrets direct clients to plain HTTP. Use https:// in --s3-endpoint");
     }
     let means = Means {
         token_file: options.token_file.clone(),

@@ -42,10 +42,9 @@ pub fn scenarios(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result
     manifests::scenarios(world, suite)?;
     suite.check("SeaweedFS pods are ready only while their zone can serve", |suite| probes::follow_the_zone(world, suite))?;
     upgrade::scenarios(world, suite)?;
-    suite.check(
-        "a gateway serves with the chart's configuration, and keeps no data in its emptyDir",
-        |suite| serves(world, suite),
-    )?;
+    suite.check("a gateway serves with the chart's configuration, and keeps no data in its emptyDir", |suite| {
+        serves(world, suite)
+    })?;
     suite.check("an operator limited to two namespaces reconciles only those", |suite| narrow(world, suite))?;
     suite.check("buckets survive an uninstall and a reinstall", |suite| {
         let before = world.key(suite, "default", "my-data-credentials")?;
@@ -145,7 +144,10 @@ fn serves(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     world.shell(suite, &format!("helm upgrade cairn chart --namespace {NAMESPACE} --values values.yaml"))?;
     let after = world.get(suite, NAMESPACE, secrets)?;
     let data = |found: &Value| [0, 1, 2].map(|at| found["items"][at]["data"].clone());
-    ensure!(data(&before) == data(&after) && data(&before).iter().all(Value::is_object), "the upgrade replaced a generated Secret");
+    ensure!(
+        data(&before) == data(&after) && data(&before).iter().all(Value::is_object),
+        "the upgrade replaced a generated Secret"
+    );
     let clusters = format!("helm upgrade cairn chart --namespace {NAMESPACE} --values chart/ci/clusters-values.yaml");
     suite.fails_with(&mut world.command(suite, &clusters), "a store in the other mode")
 }
@@ -173,10 +175,7 @@ fn narrow(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     // The namespace loses its Role before its Bucket is finalized.
     let key = world.key(suite, "two", "my-data-credentials")?;
     world.shell(suite, "kubectl delete namespace two --timeout=60s")?;
-    ensure!(
-        !world.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success(),
-        "a key of a deleted namespace still works"
-    );
+    ensure!(!world.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success(), "a key of a deleted namespace still works");
     let unseen = world.get(suite, "three", &format!("{group} my-data"))?;
     ensure!(unseen["status"].is_null() && unseen["metadata"]["finalizers"].is_null(), "{unseen}");
     running.stop()?;

@@ -22,36 +22,19 @@ const LIFE_SECONDS_MAX: u64 = 60;
 pub fn scenarios(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     // These scenarios start their own operators, and the main one watches all namespaces.
     world.stop_operator()?;
-    suite.check("an operator recovers from a crash before any write, and leaks no key", |suite| {
-        steps(world, suite)
-    })?;
+    suite.check("an operator recovers from a crash before any write, and leaks no key", |suite| steps(world, suite))?;
     suite.check("two concurrent operators converge", |suite| twins(world, suite))?;
-    suite.check("a group with an aggregated API server is refused, and another group works", |suite| {
-        groups(world, suite)
-    })?;
-    suite.check(
-        "clusters have separate buckets, and a replacement cluster can adopt them",
-        |suite| clusters(world, suite),
-    )?;
+    suite.check("a group with an aggregated API server is refused, and another group works", |suite| groups(world, suite))?;
+    suite.check("clusters have separate buckets, and a replacement cluster can adopt them", |suite| clusters(world, suite))?;
     suite.check("a Bucket whose endpoint does not respond is not ready", |suite| unserved(world, suite))?;
     world.start_operator(suite)?;
-    suite.check("a revoked key and a deleted bucket are recreated", |suite| {
-        vanished(world, suite)
-    })?;
+    suite.check("a revoked key and a deleted bucket are recreated", |suite| vanished(world, suite))?;
     suite.check("an immutable Secret is replaced with the same key", |suite| immutable(world, suite))?;
-    suite.check("restored Secrets get new keys, and the source's key stays valid", |suite| {
-        restored(world, suite)
-    })?;
-    suite.check("new Buckets wait for an offline gateway, but a terminating namespace does not", |suite| {
-        away(world, suite)
-    })?;
+    suite.check("restored Secrets get new keys, and the source's key stays valid", |suite| restored(world, suite))?;
+    suite.check("new Buckets wait for an offline gateway, but a terminating namespace does not", |suite| away(world, suite))?;
     suite.check("the operator continues after an API server restart", |suite| restarted(world, suite))?;
-    suite.check("concurrent edits converge on the last one, and keep the key", |suite| {
-        edits(world, suite)
-    })?;
-    suite.check("a ResourceQuota and the tenant's bucket limit are enforced", |suite| {
-        bounded(world, suite)
-    })
+    suite.check("concurrent edits converge on the last one, and keep the key", |suite| edits(world, suite))?;
+    suite.check("a ResourceQuota and the tenant's bucket limit are enforced", |suite| bounded(world, suite))
 }
 
 /// An operator whose API server accepts connections and never responds. It waits for its timeout while other scenarios run.
@@ -77,11 +60,12 @@ impl SilentApiServer {
         Ok(Self { operator, _listener: listener })
     }
 
-    /// Checks that the operator failed, and that it names the timeout.
+    /// Checks that the operator failed, and that its last line is a JSON record that names the timeout.
     pub fn check(mut self, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
         World::until("the operator has exited", || Ok(self.operator.ended()?.is_some_and(|status| !status.success())))?;
         let log = std::fs::read_to_string(suite.scratch.join("silent.log"))?;
-        ensure!(log.contains("GET /version timed out"), "{log}");
+        let last: Value = serde_json::from_str(log.lines().last().unwrap_or_default()).with_context(|| log.clone())?;
+        ensure!(last.to_string().contains("GET /version timed out"), "{log}");
         Ok(())
     }
 }

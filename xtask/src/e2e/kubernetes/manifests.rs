@@ -190,6 +190,8 @@ fn seaweedfs(world: &World, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
 }
 
 fn primary_wait(world: &World, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
+    let help = capture(&mut world.command(suite, "cairn serve --help"))?;
+    ensure!(help.contains(PRIMARY_WAIT), "the gateway does not read {PRIMARY_WAIT}");
     let ingress = "ingress.enabled=true,ingress.hosts={s3.example}";
     for (example, settings, wait, shutdown_ms, grace_period, proxy_timeout) in [
         ("trial", "", Some("120s"), Some("120000"), 150, "300"),
