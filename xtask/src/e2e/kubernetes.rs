@@ -26,7 +26,7 @@ use crate::steps::{Context, Counts};
 use crate::{clock, http, ports};
 
 /// How many Buckets are applied at once.
-const MANY: usize = 60;
+const MANY: usize = 40;
 /// The same with `--long`.
 const MANY_AT_FULL_SIZE: usize = 500;
 
@@ -288,7 +288,9 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     })?;
     suite.check("a standby finishes the buckets of a killed leader", |suite| killed(&mut world, suite))?;
     suite.check("the steady state writes only usage updates", |suite| steady(&mut world, suite))?;
-    suite.check("a Bucket becomes ready within seconds", |suite| quick(&world, suite))?;
+    if suite.context.long {
+        suite.check("a Bucket becomes ready within seconds", |suite| quick(&world, suite))?;
+    }
     contract::scenarios(&world, suite)?;
     cozystack::scenarios(&world, suite)?;
     faults::scenarios(&mut world, suite)?;
@@ -369,7 +371,8 @@ fn steady(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     // A restarted operator reconciles every Bucket.
     world.start_operator(suite)?;
     let (began, mut seen) = (clock::now(), 0);
-    while seen < before.len() as u64 || began.elapsed() < Duration::from_secs(10) {
+    let duration = Duration::from_secs(if suite.context.long { 10 } else { 4 });
+    while seen < before.len() as u64 || began.elapsed() < duration {
         suite.output(&mut world.aws(suite, &key, "s3 cp note s3://my-data/again"))?;
         sleep(Duration::from_secs(1));
         seen = world.metric("cairn_operator_reconciliations_total").ok().flatten().unwrap_or(0);

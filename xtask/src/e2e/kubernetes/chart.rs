@@ -16,7 +16,7 @@ use crate::process::{Running, Streams};
 /// The namespace of the main release.
 pub const NAMESPACE: &str = "storage";
 /// How long the old key stays valid after a rotation.
-const OVERLAP_SECONDS: u64 = 20;
+const OVERLAP_SECONDS: u64 = 15;
 
 /// Installs the chart, which provides the CRD and the operator's RBAC rules.
 pub fn install(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {

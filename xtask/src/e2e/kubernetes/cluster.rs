@@ -114,13 +114,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// Restarts the API server on the same etcd.
+    /// Kills the API server and starts it again on the same etcd.
     ///
     /// # Errors
-    /// Fails if it does not stop, or is not ready again in time.
+    /// Fails if it is not ready again in time.
     pub fn restart_api_server(&mut self, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let at = self.running.iter().position(|(name, _)| *name == "kube-apiserver").context("the API server is not running")?;
-        self.running.remove(at).1.stop()?;
+        // A graceful stop would wait for the open watches.
+        self.running.remove(at).1.kill();
         self.start_api_server(suite)?;
         let started = self.running.remove(0);
         self.running.insert(at, started);
@@ -178,8 +179,8 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for (_, running) in &mut self.running {
-            // Dropping a process kills it anyway, and its data is not needed.
-            let _ = running.stop();
+            // Its data is not needed any more.
+            running.kill();
         }
     }
 }

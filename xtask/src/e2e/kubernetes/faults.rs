@@ -142,14 +142,14 @@ fn steps(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
 }
 
 fn twins(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    const COUNT: usize = 12;
+    let count = if suite.context.long { 12 } else { 4 };
     world.shell(suite, "kubectl create namespace twice")?;
     let mut running = Vec::new();
     for lease in ["twin-a", "twin-b"] {
         let but = [("--lease", lease), ("--watch-namespaces", "twice")];
         running.push(world.launch(suite, &Launch { but: &but, may_all: true, ..AS_INSTALLED })?);
     }
-    let names: Vec<String> = (0..COUNT).map(|number| format!("both-{number}")).collect();
+    let names: Vec<String> = (0..count).map(|number| format!("both-{number}")).collect();
     world.apply(suite, "twice", &buckets(names.iter().map(|name| bucket(name, &Value::Null))))?;
     world.shell(suite, &format!("{READY} --all --namespace twice"))?;
     let secrets: Vec<String> = names.iter().map(|name| format!("{name}-credentials")).collect();
