@@ -12,37 +12,11 @@ pub struct NoQuantity(pub String);
 /// # Errors
 /// Fails if the text is not a quantity, is negative, or overflows.
 pub fn parse(text: &str) -> Result<u64, NoQuantity> {
-    let none = || NoQuantity(text.to_owned());
-    let end = text.find(|character: char| !character.is_ascii_digit() && character != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(end);
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    if number.is_empty() || number == "." || fraction.contains('.') || whole.len() > 20 || fraction.len() > 15 {
-        return Err(none());
-    }
-    let factor = match unit {
-        "" => 1,
-        "k" => 1000,
-        "M" => 1000_u128.pow(2),
-        "G" => 1000_u128.pow(3),
-        "T" => 1000_u128.pow(4),
-        "P" => 1000_u128.pow(5),
-        "E" => 1000_u128.pow(6),
-        "Ki" => 1 << 10,
-        "Mi" => 1 << 20,
-        "Gi" => 1 << 30,
-        "Ti" => 1 << 40,
-        "Pi" => 1 << 50,
-        "Ei" => 1 << 60,
-        exponent => {
-            let digits = exponent.strip_prefix(['e', 'E']).ok_or_else(none)?;
-            let exponent: u32 = digits.strip_prefix('+').unwrap_or(digits).parse().map_err(|_| none())?;
-            10_u128.checked_pow(exponent).filter(|_| exponent <= 19).ok_or_else(none)?
-        }
-    };
-    let digits: u128 = format!("{whole}{fraction}").parse().map_err(|_| none())?;
-    let scale = 10_u128.pow(u32::try_from(fraction.len()).map_err(|_| none())?);
-    let count = digits.checked_mul(factor).ok_or_else(none)? / scale;
-    u64::try_from(count).map_err(|_| none())
+    // The shared parser also accepts units such as `GiB`, and reads `m` as mega where Kubernetes means milli.
+    let unit = text.trim_start_matches(|character: char| character.is_ascii_digit() || character == '.');
+    let is_exponent = unit.starts_with(['e', 'E']) && unit.ends_with(|character: char| character.is_ascii_digit());
+    let is_unit = is_exponent || ["", "k", "M", "G", "T", "P", "E", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"].contains(&unit);
+    cairn_config::value::size(text).ok().filter(|_| is_unit).ok_or_else(|| NoQuantity(text.to_owned()))
 }
 
 #[cfg(test)]
