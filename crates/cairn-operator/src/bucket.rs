@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_a_dns_name() {
+    fn api_group_must_be_a_dns_name() {
         for name in [GROUP, "storage.example.com", "a.b", "a-1.b2"] {
             assert_eq!(name.parse::<ApiGroup>().unwrap().as_str(), name);
         }
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn the_resource_is_the_same_in_every_group() {
+    fn crd_schema_is_the_same_in_every_group() {
         let group: ApiGroup = "storage.example.com".parse().unwrap();
         let (own, other) = (definition(&ApiGroup::default()), definition(&group));
         assert_eq!(own.metadata.name.as_deref(), Some("buckets.apps.cozystack.io"));

@@ -16,16 +16,16 @@ use kube::{Api, Client, Resource, ResourceExt};
 
 use crate::bucket::{ApiGroup, Bucket};
 use crate::client::{watch_config, with_timeouts};
-use crate::ending;
-use crate::fuse::Fuse;
+use crate::failpoint::Failpoint;
+use crate::finalizer;
 use crate::gateway::Gateway;
 use crate::leader::Election;
+use crate::metrics::Metrics;
 use crate::reconcile::{self, Operator};
 use crate::secrets::{Endpoint, MANAGED_BY};
-use crate::tally::Tally;
 
 /// Concurrent reconciles per watch. Each named namespace has its own watch.
-const AT_ONCE: u16 = 16;
+const CONCURRENCY: u16 = 16;
 
 /// The operator's configuration.
 #[derive(Debug, Clone)]
@@ -47,9 +47,9 @@ pub struct Settings {
     /// This replica's holder identity in the Lease.
     pub identity: String,
     /// The counters behind `/metrics`.
-    pub tally: Arc<Tally>,
+    pub metrics: Arc<Metrics>,
     /// Lets tests crash the operator between two writes.
-    pub fuse: Fuse,
+    pub failpoint: Failpoint,
 }
 
 /// A fatal error of the operator.
@@ -75,7 +75,7 @@ pub async fn run(
     let client = with_timeouts(Client::try_default().await.map_err(|error| unreachable(&error))?);
     let version = client.apiserver_version().await.map_err(|error| unreachable(&error))?;
     tracing::info!(version = version.git_version, "connected to the Kubernetes API server");
-    is_defined(&client, &settings.group).await?;
+    check_crd(&client, &settings.group).await?;
     let mut cluster = cluster_name(&client, settings.cluster).await?;
     if settings.group != ApiGroup::default() {
         // Each API group gets its own tenants, so resources with the same name are different buckets.
@@ -84,12 +84,12 @@ pub async fn run(
     let mut election = Election::new(client.clone(), &settings.lease, settings.identity.clone());
     let mut stop = std::pin::pin!(stop);
     tokio::select! {
-        () = election.win() => {}
+        () = election.acquire() => {}
         () = &mut stop => return Ok(()),
     }
     // Cozystack may have been installed while this replica was on standby.
-    is_defined(&client, &settings.group).await?;
-    settings.tally.works.set(1);
+    check_crd(&client, &settings.group).await?;
+    settings.metrics.is_leader.set(1);
     tracing::info!(cluster, endpoint = settings.endpoint.url(), "acquired the Lease; reconciling Buckets");
     let reporter = Reporter { controller: "cairn-operator".to_owned(), instance: Some(settings.identity) };
     let operator = Operator {
@@ -103,30 +103,30 @@ pub async fn run(
         pool: settings.pool,
         lease: settings.lease,
         failures: parking_lot::Mutex::default(),
-        made: parking_lot::Mutex::default(),
+        issued_at: parking_lot::Mutex::default(),
         caches: parking_lot::Mutex::default(),
-        met: parking_lot::Mutex::default(),
-        tally: settings.tally,
-        fuse: settings.fuse,
+        seen: parking_lot::Mutex::default(),
+        metrics: settings.metrics,
+        failpoint: settings.failpoint,
     };
     let operator = Arc::new(operator);
     tokio::select! {
-        () = ending::see_to_all(Arc::clone(&operator)) => Ok(()),
+        () = finalizer::process_deferred_cleanups(Arc::clone(&operator)) => Ok(()),
         () = watch_all(operator, settings.namespaces) => Err(OperatorError("the watch of Buckets ended unexpectedly".to_owned())),
-        () = election.keep() => Err(OperatorError("lost the Lease: another replica took it, or it could not be renewed".to_owned())),
+        () = election.renew_until_lost() => Err(OperatorError("lost the Lease: another replica took it, or it could not be renewed".to_owned())),
         () = stop => {
-            election.resign().await;
+            election.release().await;
             Ok(())
         }
     }
 }
 
-fn refused(what: &str, error: &kube::Error) -> OperatorError {
+fn read_error(what: &str, error: &kube::Error) -> OperatorError {
     OperatorError(format!("cannot read {what}: {error}"))
 }
 
 /// Checks that the CRD exists and that no aggregated API server serves the group.
-async fn is_defined(client: &Client, group: &ApiGroup) -> Result<(), OperatorError> {
+async fn check_crd(client: &Client, group: &ApiGroup) -> Result<(), OperatorError> {
     let services: Api<APIService> = Api::all(client.clone());
     let (buckets, name) = (group.buckets(), format!("{}.{}", Bucket::version(group), group.as_str()));
     match services.get_opt(&name).await {
@@ -139,7 +139,7 @@ async fn is_defined(client: &Client, group: &ApiGroup) -> Result<(), OperatorErr
                 )));
             }
         }
-        Err(error) => return Err(refused(&format!("the APIService {name}"), &error)),
+        Err(error) => return Err(read_error(&format!("the APIService {name}"), &error)),
     }
     let definitions: Api<CustomResourceDefinition> = Api::all(client.clone());
     match definitions.get_opt(&buckets).await {
@@ -148,7 +148,7 @@ async fn is_defined(client: &Client, group: &ApiGroup) -> Result<(), OperatorErr
             "the CRD {buckets} is not installed. Install it with: cairn crd{} | kubectl apply --server-side -f -",
             if *group == ApiGroup::default() { String::new() } else { format!(" --api-group {}", group.as_str()) }
         ))),
-        Err(error) => Err(refused(&format!("the CRD {buckets}"), &error)),
+        Err(error) => Err(read_error(&format!("the CRD {buckets}"), &error)),
     }
 }
 
@@ -185,17 +185,17 @@ async fn watch(operator: Arc<Operator>, namespace: Option<&str>) {
     let reader = writer.as_reader();
     operator.caches.lock().push(reader.clone());
     // The operator's own status updates must not trigger a reconcile.
-    let is_news = predicates::generation.combine(predicates::annotations).combine(predicates::finalizers);
+    let is_changed = predicates::generation.combine(predicates::annotations).combine(predicates::finalizers);
     let changed = reflector(writer, watcher(buckets, watch_config()))
         .default_backoff()
         .applied_objects()
-        .predicate_filter(is_news, PredicateConfig::default());
-    let of_ours = watch_config().labels(&format!("{}={}", MANAGED_BY.0, MANAGED_BY.1));
+        .predicate_filter(is_changed, PredicateConfig::default());
+    let selector = watch_config().labels(&format!("{}={}", MANAGED_BY.0, MANAGED_BY.1));
     // A restarted watch lists every Secret again. The filter drops those that did not change.
     let secrets =
-        watcher(secrets, of_ours).touched_objects().predicate_filter(predicates::resource_version, PredicateConfig::default());
+        watcher(secrets, selector).touched_objects().predicate_filter(predicates::resource_version, PredicateConfig::default());
     Controller::for_stream_with(changed, reader, group)
-        .with_config(kube::runtime::controller::Config::default().concurrency(AT_ONCE))
+        .with_config(kube::runtime::controller::Config::default().concurrency(CONCURRENCY))
         .owns_stream(secrets)
         .run(reconcile::reconcile, |bucket, failure, operator| reconcile::after_failure(&bucket, failure, &operator), operator)
         .for_each(|seen| {

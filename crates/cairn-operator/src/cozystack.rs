@@ -27,7 +27,7 @@ fn names(bucket: &str, user: &str) -> [String; 2] {
 #[must_use]
 pub fn copies(bucket: &Bucket, group: &ApiGroup, user: &str, endpoint: &Endpoint, credentials: &Credentials) -> [Secret; 2] {
     let [info_name, plain_name] = names(&bucket.name_any(), user);
-    let mut info = secrets::container_object_storage(bucket, group, endpoint, credentials);
+    let mut info = secrets::cosi(bucket, group, endpoint, credentials);
     info.metadata.name = Some(info_name);
     let mut plain = secrets::secret(bucket, group, plain_name, secrets::cozystack_fields(bucket, endpoint, credentials));
     plain.labels_mut().insert(USER_SECRET_LABEL.to_owned(), "true".to_owned());

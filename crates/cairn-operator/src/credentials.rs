@@ -10,7 +10,7 @@ use crate::gateway::{Access, Credentials, Key};
 
 /// The Bucket resource that keys are issued for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Holder {
+pub struct Owner {
     /// The resource's namespace.
     pub namespace: String,
     /// The name of the resource and of its bucket.
@@ -19,14 +19,14 @@ pub struct Holder {
     pub uid: String,
 }
 
-impl Holder {
+impl Owner {
     /// Identifies this resource.
     #[must_use]
     pub fn of(bucket: &Bucket) -> Self {
         Self { namespace: bucket.namespace().unwrap_or_default(), name: bucket.name_any(), uid: bucket.uid().unwrap_or_default() }
     }
 
-    /// Returns the key description that the gateway stores. It is a stored format, which [`Holder::user_of`] parses.
+    /// Returns the key description that the gateway stores. It is a stored format, which [`Owner::user_of`] parses.
     #[must_use]
     pub fn description(&self, user: Option<&str>) -> String {
         let Self { namespace, name, uid } = self;
@@ -37,15 +37,15 @@ impl Holder {
     /// Returns the description prefix shared by this resource and earlier ones of the same name. Listing by prefix skips the
     /// namespace's other keys, which can number thousands.
     #[must_use]
-    pub fn begins(&self) -> String {
+    pub fn description_prefix(&self) -> String {
         let Self { namespace, name, .. } = self;
         format!("Kubernetes {namespace}/{name} (")
     }
 
     /// Whether the key belongs to a deleted resource with the same namespace and name.
     #[must_use]
-    pub fn is_after(&self, key: &Key) -> bool {
-        key.description.starts_with(&self.begins()) && self.user_of(key).is_none()
+    pub fn is_predecessor_key(&self, key: &Key) -> bool {
+        key.description.starts_with(&self.description_prefix()) && self.user_of(key).is_none()
     }
 
     /// Returns the user that the key was issued for: `Some(None)` for the default user, and `None` for another owner's key.
@@ -73,30 +73,33 @@ pub struct Plan {
 /// deleted.
 #[must_use]
 pub fn plan(bucket: &str, access: Access, held: Option<&Credentials>, keys: &[&Key]) -> Plan {
-    let stays = |key: &Key| {
+    let is_kept = |key: &Key| {
         let is_held = held.is_some_and(|held| held.access_key_id == key.access_key_id);
         // A key grants no access to a bucket that was deleted and recreated.
-        is_held && !key.ends && key.opens.as_ref().is_some_and(|(name, opens)| name == bucket && *opens == access)
+        is_held && !key.expires && key.grant.as_ref().is_some_and(|(name, grant)| name == bucket && *grant == access)
     };
-    let revoke =
-        keys.iter().filter(|key| !stays(key) && (!key.ends || held.is_none())).map(|key| key.access_key_id.clone()).collect();
-    Plan { revoke, keep: keys.iter().any(|key| stays(key)) }
+    let revoke = keys
+        .iter()
+        .filter(|key| !is_kept(key) && (!key.expires || held.is_none()))
+        .map(|key| key.access_key_id.clone())
+        .collect();
+    Plan { revoke, keep: keys.iter().any(|key| is_kept(key)) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn holder() -> Holder {
-        Holder { namespace: "shop".to_owned(), name: "photos".to_owned(), uid: "0-1-2".to_owned() }
+    fn owner() -> Owner {
+        Owner { namespace: "shop".to_owned(), name: "photos".to_owned(), uid: "0-1-2".to_owned() }
     }
 
-    fn key(id: &str, user: Option<&str>, opens: Option<(&str, Access)>) -> Key {
+    fn key(id: &str, user: Option<&str>, grant: Option<(&str, Access)>) -> Key {
         Key {
             access_key_id: id.to_owned(),
-            description: holder().description(user),
-            ends: false,
-            opens: opens.map(|(name, access)| (name.to_owned(), access)),
+            description: owner().description(user),
+            expires: false,
+            grant: grant.map(|(name, access)| (name.to_owned(), access)),
         }
     }
 
@@ -105,18 +108,21 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_known_by_whom_they_were_made_for() {
-        assert_eq!(holder().user_of(&key("a", None, None)), Some(None));
-        assert_eq!(holder().user_of(&key("a", Some("reader"), None)), Some(Some("reader")));
-        let again = Holder { uid: "0-1-3".to_owned(), ..holder() };
+    fn key_description_identifies_owner_and_user() {
+        assert_eq!(owner().user_of(&key("a", None, None)), Some(None));
+        assert_eq!(owner().user_of(&key("a", Some("reader"), None)), Some(Some("reader")));
+        let again = Owner { uid: "0-1-3".to_owned(), ..owner() };
         assert_eq!(again.user_of(&key("a", None, None)), None, "a resource that was made again has other keys");
-        assert!(again.is_after(&key("a", Some("reader"), None)) && !holder().is_after(&key("a", Some("reader"), None)));
+        assert!(
+            again.is_predecessor_key(&key("a", Some("reader"), None))
+                && !owner().is_predecessor_key(&key("a", Some("reader"), None))
+        );
         let by_hand = Key { description: "backup".to_owned(), ..key("a", None, None) };
-        assert!(holder().user_of(&by_hand).is_none() && !holder().is_after(&by_hand));
+        assert!(owner().user_of(&by_hand).is_none() && !owner().is_predecessor_key(&by_hand));
     }
 
     #[test]
-    fn one_key_is_left_and_it_is_that_of_the_secret() {
+    fn only_the_key_in_the_secret_is_kept() {
         let good = key("good", None, Some(("photos", Access::Write)));
         let lost = key("lost", None, Some(("photos", Access::Write)));
         let all = [&good, &lost];
@@ -126,7 +132,7 @@ mod tests {
         assert_eq!(plan(None, &all), Plan { revoke: revoke(&["good", "lost"]), keep: false }, "the Secret was deleted");
         assert_eq!(plan(Some(&held("good")), &[]), Plan { revoke: vec![], keep: false }, "the key was revoked");
         assert_eq!(plan(None, &[]), Plan { revoke: vec![], keep: false });
-        let replaced = Key { ends: true, ..good.clone() };
+        let replaced = Key { expires: true, ..good.clone() };
         assert_eq!(plan(Some(&held("good")), &[&replaced]), Plan { revoke: vec![], keep: false }, "another takes its place");
         assert_eq!(
             plan(None, &[&replaced]),
@@ -136,11 +142,11 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_opens_something_else_does_not_stay() {
-        for opens in [None, Some(("photos", Access::Read)), Some(("other", Access::Write))] {
-            let key = key("held", None, opens);
+    fn key_with_another_grant_is_revoked() {
+        for grant in [None, Some(("photos", Access::Read)), Some(("other", Access::Write))] {
+            let key = key("held", None, grant);
             let plan = plan("photos", Access::Write, Some(&held("held")), &[&key]);
-            assert_eq!(plan, Plan { revoke: vec!["held".to_owned()], keep: false }, "{opens:?}");
+            assert_eq!(plan, Plan { revoke: vec!["held".to_owned()], keep: false }, "{grant:?}");
         }
     }
 }

@@ -31,7 +31,7 @@ pub enum GatewayError {
 }
 
 /// The future that a gateway request returns.
-pub type Answer<'a, T> = BoxFuture<'a, Result<T, GatewayError>>;
+pub type GatewayFuture<'a, T> = BoxFuture<'a, Result<T, GatewayError>>;
 
 /// A tenant, which holds the buckets of one namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,11 +44,11 @@ pub struct Tenant {
 
 /// A bucket's state in the gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct BucketState {
     /// Whether versioning is enabled or suspended. `None` if it was never enabled.
     pub versioning: Option<bool>,
     /// The default retention in compliance mode, in days. 0 if there is none or if it is in governance mode.
-    pub retained_days: u32,
+    pub retention_days: u32,
     /// The bucket's quota.
     pub quota: Quota,
     /// The number of objects.
@@ -62,13 +62,13 @@ pub struct Found {
 /// A bucket's limits. `None` is unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Quota {
-    /// The limit on [`Found::objects`].
+    /// The limit on [`BucketState::objects`].
     pub objects: Option<u64>,
-    /// The limit on [`Found::bytes`].
+    /// The limit on [`BucketState::bytes`].
     pub bytes: Option<u64>,
 }
 
-impl Found {
+impl BucketState {
     /// Whether the bucket has reached its quota.
     #[must_use]
     pub fn is_full(&self) -> bool {
@@ -104,9 +104,9 @@ pub struct Key {
     /// The description that identifies its owner and user.
     pub description: String,
     /// Whether it has an expiry in the future.
-    pub ends: bool,
+    pub expires: bool,
     /// Its only grant: a bucket and the access to it. `None` for all other keys, and if the bucket was deleted.
-    pub opens: Option<(String, Access)>,
+    pub grant: Option<(String, Access)>,
 }
 
 /// An access key with its secret.
@@ -126,45 +126,45 @@ impl std::fmt::Debug for Credentials {
 
 /// The result of probing a bucket with a user's key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Probed {
+pub enum ProbeResult {
     /// The key works.
-    Opens,
+    Succeeded,
     /// The probe failed, with this message. The operator retries.
-    Not(String),
+    Failed(String),
 }
 
 /// One gateway, or several behind one address.
 pub trait Gateway: Send + Sync {
     /// Returns the tenant with this name.
-    fn tenant<'a>(&'a self, name: &'a str) -> Answer<'a, Option<Tenant>>;
+    fn tenant<'a>(&'a self, name: &'a str) -> GatewayFuture<'a, Option<Tenant>>;
 
     /// Creates a tenant. Errors: [`GatewayError::Exists`].
-    fn create_tenant<'a>(&'a self, name: &'a str, uid: &'a str) -> Answer<'a, ()>;
+    fn create_tenant<'a>(&'a self, name: &'a str, uid: &'a str) -> GatewayFuture<'a, ()>;
 
     /// Returns a bucket of a tenant.
-    fn bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName) -> Answer<'a, Option<Found>>;
+    fn bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName) -> GatewayFuture<'a, Option<BucketState>>;
 
     /// Creates a bucket. Errors: [`GatewayError::Exists`], [`GatewayError::TooMany`].
-    fn create_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName) -> Answer<'a, ()>;
+    fn create_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName) -> GatewayFuture<'a, ()>;
 
     /// Enables or suspends versioning.
-    fn set_versioning<'a>(&'a self, tenant: &'a str, name: &'a BucketName, enabled: bool) -> Answer<'a, ()>;
+    fn set_versioning<'a>(&'a self, tenant: &'a str, name: &'a BucketName, enabled: bool) -> GatewayFuture<'a, ()>;
 
     /// Enables Object Lock on a versioned bucket, with a default retention in compliance mode.
-    fn set_lock<'a>(&'a self, tenant: &'a str, name: &'a BucketName, days: u32) -> Answer<'a, ()>;
+    fn set_lock<'a>(&'a self, tenant: &'a str, name: &'a BucketName, days: u32) -> GatewayFuture<'a, ()>;
 
     /// Sets a bucket's quota.
-    fn set_quota<'a>(&'a self, tenant: &'a str, name: &'a BucketName, quota: Quota) -> Answer<'a, ()>;
+    fn set_quota<'a>(&'a self, tenant: &'a str, name: &'a BucketName, quota: Quota) -> GatewayFuture<'a, ()>;
 
     /// Deletes an empty bucket. `created` keeps a delayed request from deleting a recreated bucket. Errors:
     /// [`GatewayError::NotFound`], [`GatewayError::InUse`].
-    fn delete_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName, created: &'a str) -> Answer<'a, ()>;
+    fn delete_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName, created: &'a str) -> GatewayFuture<'a, ()>;
 
     /// Moves a bucket with its contents to the trash. Errors: [`GatewayError::NotFound`], [`GatewayError::Retained`].
-    fn trash_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName, created: &'a str) -> Answer<'a, ()>;
+    fn trash_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName, created: &'a str) -> GatewayFuture<'a, ()>;
 
     /// Lists the tenant's keys whose description starts with `description`.
-    fn keys<'a>(&'a self, tenant: &'a str, description: &'a str) -> Answer<'a, Vec<Key>>;
+    fn keys<'a>(&'a self, tenant: &'a str, description: &'a str) -> GatewayFuture<'a, Vec<Key>>;
 
     /// Creates a key for one bucket.
     fn create_key<'a>(
@@ -173,13 +173,13 @@ pub trait Gateway: Send + Sync {
         bucket: &'a BucketName,
         access: Access,
         description: &'a str,
-    ) -> Answer<'a, Credentials>;
+    ) -> GatewayFuture<'a, Credentials>;
 
     /// Sets a key to expire after a delay. Errors: [`GatewayError::NotFound`].
-    fn expire_key<'a>(&'a self, access_key_id: &'a str, after: Duration) -> Answer<'a, ()>;
+    fn expire_key<'a>(&'a self, access_key_id: &'a str, after: Duration) -> GatewayFuture<'a, ()>;
 
     /// Revokes a key. Succeeds if the key does not exist.
-    fn revoke_key<'a>(&'a self, access_key_id: &'a str) -> Answer<'a, ()>;
+    fn revoke_key<'a>(&'a self, access_key_id: &'a str) -> GatewayFuture<'a, ()>;
 
     /// Sends requests with a user's key to the published endpoint. They leave no object behind.
     fn probe<'a>(
@@ -188,5 +188,5 @@ pub trait Gateway: Send + Sync {
         bucket: &'a BucketName,
         access: Access,
         credentials: &'a Credentials,
-    ) -> BoxFuture<'a, Probed>;
+    ) -> BoxFuture<'a, ProbeResult>;
 }

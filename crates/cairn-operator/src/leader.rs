@@ -13,11 +13,11 @@ use kube::{Api, Client};
 use tokio::time::Instant;
 
 /// How long a Lease is valid without renewal.
-const HOLDS: Duration = Duration::from_secs(15);
+const LEASE_DURATION: Duration = Duration::from_secs(15);
 /// The interval between attempts to acquire or renew the Lease.
-const EVERY: Duration = Duration::from_secs(3);
+const INTERVAL: Duration = Duration::from_secs(3);
 /// The leader steps down after this long without a renewal, well before a standby can take over.
-const GIVES_UP: Duration = Duration::from_secs(10);
+const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 
 /// One replica's part in the election.
 pub struct Election {
@@ -36,26 +36,26 @@ impl Election {
     }
 
     /// Returns once this replica is the leader.
-    pub async fn win(&mut self) {
+    pub async fn acquire(&mut self) {
         loop {
             match self.attempt().await {
                 Ok(true) => return,
                 Ok(false) => {}
                 Err(error) => tracing::warn!(%error, "cannot acquire the Lease; retrying"),
             }
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(INTERVAL).await;
         }
     }
 
     /// Keeps renewing the Lease, and returns when it is lost.
-    pub async fn keep(&mut self) {
+    pub async fn renew_until_lost(&mut self) {
         let mut renewed = Instant::now();
-        while renewed.elapsed() < GIVES_UP {
-            tokio::time::sleep(EVERY).await;
+        while renewed.elapsed() < RENEW_DEADLINE {
+            tokio::time::sleep(INTERVAL).await;
             // Standbys count from when they observe the renewal, which is later than this.
-            let asked = Instant::now();
-            match tokio::time::timeout(EVERY, self.attempt()).await {
-                Ok(Ok(true)) => renewed = asked,
+            let requested = Instant::now();
+            match tokio::time::timeout(INTERVAL, self.attempt()).await {
+                Ok(Ok(true)) => renewed = requested,
                 Ok(Ok(false)) => return,
                 Ok(Err(error)) => tracing::warn!(%error, "cannot renew the Lease"),
                 Err(_) => tracing::warn!("renewing the Lease timed out"),
@@ -64,9 +64,9 @@ impl Election {
     }
 
     /// Releases the Lease, so that a standby can take over at once.
-    pub async fn resign(&self) {
+    pub async fn release(&self) {
         // Shutdown must fit into the pod's grace period. A Lease that is not released expires.
-        let _ = tokio::time::timeout(EVERY, self.clear_holder()).await;
+        let _ = tokio::time::timeout(INTERVAL, self.clear_holder()).await;
     }
 
     async fn clear_holder(&self) {
@@ -85,13 +85,13 @@ impl Election {
         if let Some(lease) = &found
             && before.holder_identity.is_some()
             && !is_ours
-            && !self.has_run_out(lease.metadata.resource_version.clone())
+            && !self.has_expired(lease.metadata.resource_version.clone())
         {
             return Ok(false);
         }
         let spec = LeaseSpec {
             holder_identity: Some(self.identity.clone()),
-            lease_duration_seconds: i32::try_from(HOLDS.as_secs()).ok(),
+            lease_duration_seconds: i32::try_from(LEASE_DURATION.as_secs()).ok(),
             acquire_time: if is_ours { before.acquire_time.clone() } else { Some(now.clone()) },
             lease_transitions: Some(before.lease_transitions.unwrap_or(0) + i32::from(!is_ours)),
             renew_time: Some(now),
@@ -113,9 +113,9 @@ impl Election {
     }
 
     /// Whether another replica's Lease has been unchanged for its whole duration.
-    fn has_run_out(&mut self, version: Option<String>) -> bool {
+    fn has_expired(&mut self, version: Option<String>) -> bool {
         match &self.seen {
-            Some((seen, since)) if *seen == version => since.elapsed() >= HOLDS,
+            Some((seen, since)) if *seen == version => since.elapsed() >= LEASE_DURATION,
             _ => {
                 self.seen = Some((version, Instant::now()));
                 false

@@ -5,18 +5,18 @@
 #[error(
     "{0:?} is not a quantity: expected a number with an optional suffix k, M, G, T, P, E (powers of 1000) or Ki, Mi, Gi, Ti, Pi, Ei (powers of 1024)"
 )]
-pub struct NoQuantity(pub String);
+pub struct InvalidQuantity(pub String);
 
 /// Parses a quantity and rounds it down to an integer.
 ///
 /// # Errors
 /// Fails if the text is not a quantity, is negative, or overflows.
-pub fn parse(text: &str) -> Result<u64, NoQuantity> {
+pub fn parse(text: &str) -> Result<u64, InvalidQuantity> {
     // The shared parser also accepts units such as `GiB`, and reads `m` as mega where Kubernetes means milli.
     let unit = text.trim_start_matches(|character: char| character.is_ascii_digit() || character == '.');
     let is_exponent = unit.starts_with(['e', 'E']) && unit.ends_with(|character: char| character.is_ascii_digit());
     let is_unit = is_exponent || ["", "k", "M", "G", "T", "P", "E", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"].contains(&unit);
-    cairn_config::value::size(text).ok().filter(|_| is_unit).ok_or_else(|| NoQuantity(text.to_owned()))
+    cairn_config::value::size(text).ok().filter(|_| is_unit).ok_or_else(|| InvalidQuantity(text.to_owned()))
 }
 
 #[cfg(test)]
@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantities_are_read_as_kubernetes_reads_them() {
+    fn quantities_parse_as_in_kubernetes() {
         for (text, count) in [
             ("0", 0),
             ("1024", 1024),
@@ -41,7 +41,7 @@ mod tests {
             assert_eq!(parse(text), Ok(count), "{text}");
         }
         for text in ["", ".", "Gi", "10GiB", "10gi", "-1", "1.2.3", "16Ei", "1e40", "1 Gi", "1m", "é", "1e", "1e-3"] {
-            assert_eq!(parse(text), Err(NoQuantity(text.to_owned())), "{text}");
+            assert_eq!(parse(text), Err(InvalidQuantity(text.to_owned())), "{text}");
         }
     }
 }

@@ -20,13 +20,13 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::bucket::{ApiGroup, Bucket, BucketStatus};
-use crate::credentials::{Holder, Plan, plan};
-use crate::ending::{Ended, Ending};
-use crate::fuse::Fuse;
-use crate::gateway::{Access, Credentials, Found, Gateway, GatewayError, Key, Probed, Quota, Tenant};
-use crate::secrets::{self, Belongs, Endpoint};
-use crate::status::{self, COZYSTACK_SECRETS_READY, CREDENTIALS_READY, READY, STALLED, Says};
-use crate::tally::{DONE, Tally};
+use crate::credentials::{Owner, Plan, plan};
+use crate::failpoint::Failpoint;
+use crate::finalizer::{Cleanup, CleanupResult};
+use crate::gateway::{Access, BucketState, Credentials, Gateway, GatewayError, Key, ProbeResult, Quota, Tenant};
+use crate::metrics::{DONE, Metrics};
+use crate::secrets::{self, Endpoint, Ownership};
+use crate::status::{self, COZYSTACK_SECRETS_READY, CREDENTIALS_READY, ConditionUpdate, READY, STALLED};
 use crate::{cozystack, quantity};
 
 /// Keeps a deleted resource until its bucket is cleaned up.
@@ -34,25 +34,25 @@ const FINALIZER: &str = "apps.cozystack.io/bucket";
 /// The field manager for server-side apply.
 const MANAGER: &str = "cairn-operator";
 /// How often an unchanged resource is reconciled.
-const LOOKED_AT_EVERY: Duration = Duration::from_secs(300);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
 /// The same for a bucket with a quota, so that its status soon explains a `QuotaExceeded` error, and after a conflict over a
 /// Cozystack Secret.
-const BOUNDED_LOOKED_AT_EVERY: Duration = Duration::from_secs(60);
+const SHORT_RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 /// The spacing between the first reconciles of Buckets that were already ready at startup.
-const FIRST_LOOK_EVERY: Duration = Duration::from_millis(30);
+const STARTUP_SPACING: Duration = Duration::from_millis(30);
 /// The delay after the API server failed to write a Cozystack Secret, which may still hold a replaced key.
 const COPY_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest backoff after failures.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The HTTP status of a JSON patch whose `test` operation fails.
 const UNPROCESSABLE: u16 = 422;
 /// Long enough for the watch to deliver the current version of a resource.
-const SOON: Duration = Duration::from_millis(500);
+const STALE_CACHE_DELAY: Duration = Duration::from_millis(500);
 /// A resource that has not failed for this long, which exceeds any backoff, was deleted.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
-/// At most this many keys are issued for one user within [`KEYS_COUNTED_FOR`].
+const FAILURE_EXPIRY: Duration = Duration::from_secs(600);
+/// At most this many keys are issued for one user within [`KEY_RATE_WINDOW`].
 const KEYS_MAX: usize = 6;
-const KEYS_COUNTED_FOR: Duration = Duration::from_secs(60);
+const KEY_RATE_WINDOW: Duration = Duration::from_secs(60);
 /// The maximum length of a DNS label.
 const USER_LENGTH_MAX: usize = 63;
 
@@ -67,7 +67,7 @@ pub enum Failure {
     Gateway(#[from] GatewayError),
     /// A condition that is expected to clear by itself.
     #[error("{message}")]
-    Waits {
+    Pending {
         /// The condition's reason.
         reason: &'static str,
         /// The condition's message.
@@ -75,7 +75,7 @@ pub enum Failure {
     },
     /// A condition that a user or an administrator must resolve.
     #[error("{message}")]
-    Stalls {
+    Stalled {
         /// The condition's reason.
         reason: &'static str,
         /// The cause and the next step.
@@ -91,7 +91,7 @@ impl Failure {
         match self {
             Self::Kubernetes(_) | Self::Finalizer(_) => "KubernetesError",
             Self::Gateway(_) => "GatewayError",
-            Self::Waits { reason, .. } | Self::Stalls { reason, .. } => reason,
+            Self::Pending { reason, .. } | Self::Stalled { reason, .. } => reason,
         }
     }
 }
@@ -111,23 +111,23 @@ pub struct Operator {
     /// The number of consecutive failures and the time of the last one, by resource UID.
     pub failures: Mutex<HashMap<String, (u32, Instant)>>,
     /// When keys were recently issued, by resource UID and user.
-    pub made: Mutex<HashMap<(String, String), Vec<Instant>>>,
+    pub issued_at: Mutex<HashMap<(String, String), Vec<Instant>>>,
     /// The UIDs of the resources seen since startup.
-    pub met: Mutex<HashSet<String>>,
+    pub seen: Mutex<HashSet<String>>,
     /// The cached Buckets of each watch.
     pub caches: Mutex<Vec<Store<Bucket>>>,
-    pub tally: Arc<Tally>,
-    pub fuse: Fuse,
+    pub metrics: Arc<Metrics>,
+    pub failpoint: Failpoint,
 }
 
 /// The Secrets that carry a Bucket's label, by name.
 type Listed = BTreeMap<String, Secret>;
 
 /// One reconcile of one resource.
-struct Work<'a> {
+struct Reconcile<'a> {
     operator: &'a Operator,
     bucket: &'a Bucket,
-    holder: Holder,
+    owner: Owner,
     name: BucketName,
     tenant: String,
 }
@@ -136,12 +136,12 @@ struct Work<'a> {
 pub async fn reconcile(bucket: Arc<Bucket>, operator: Arc<Operator>) -> Result<Action, Failure> {
     let buckets: Api<Bucket> =
         Api::namespaced_with(operator.client.clone(), &bucket.namespace().unwrap_or_default(), &operator.group);
-    let (uid, began) = (bucket.uid().unwrap_or_default(), Instant::now());
-    if let Some(pause) = operator.may_wait(&bucket, &uid) {
-        return Ok(Action::requeue(pause));
+    let (uid, started) = (bucket.uid().unwrap_or_default(), Instant::now());
+    if let Some(delay) = operator.startup_delay(&bucket, &uid) {
+        return Ok(Action::requeue(delay));
     }
     if bucket.finalizers().is_empty() {
-        operator.fuse.burn();
+        operator.failpoint.before_write();
     }
     let done = finalizer(&buckets, FINALIZER, bucket, |event| async {
         match event {
@@ -160,17 +160,17 @@ pub async fn reconcile(bucket: Arc<Bucket>, operator: Arc<Operator>) -> Result<A
         ) if status.is_not_found() => Ok(Action::await_change()),
         // The cached list of finalizers is stale.
         Err(finalizer::Error::AddFinalizer(kube::Error::Api(status))) if status.code == UNPROCESSABLE => {
-            Ok(Action::requeue(SOON))
+            Ok(Action::requeue(STALE_CACHE_DELAY))
         }
         Err(error) => Err(Failure::Finalizer(error.to_string())),
     };
-    operator.tally.saw(outcome.as_ref().map_or_else(Failure::reason, |_| DONE), began.elapsed());
+    operator.metrics.record(outcome.as_ref().map_or_else(Failure::reason, |_| DONE), started.elapsed());
     if outcome.is_ok() {
         let mut failures = operator.failures.lock();
         failures.remove(&uid);
         // A deleted resource is not retried, so its entry has to expire.
-        failures.retain(|_, (_, last)| last.elapsed() < FORGOTTEN_AFTER);
-        operator.tally.failing.set(failures.len() as u64);
+        failures.retain(|_, (_, last)| last.elapsed() < FAILURE_EXPIRY);
+        operator.metrics.failing.set(failures.len() as u64);
     }
     outcome
 }
@@ -181,15 +181,15 @@ pub fn after_failure(bucket: &Bucket, failure: &Failure, operator: &Operator) ->
     let mut failures = operator.failures.lock();
     let (count, last) = failures.entry(uid.clone()).or_insert_with(|| (0, Instant::now()));
     (*count, *last) = (count.saturating_add(1), Instant::now());
-    let pause = pause(*count, &uid);
-    operator.tally.failing.set(failures.len() as u64);
-    tracing::warn!(bucket = %bucket.name_any(), namespace = bucket.namespace(), %failure, ?pause, "reconcile failed; retrying");
-    Action::requeue(pause)
+    let backoff = backoff(*count, &uid);
+    operator.metrics.failing.set(failures.len() as u64);
+    tracing::warn!(bucket = %bucket.name_any(), namespace = bucket.namespace(), %failure, pause = ?backoff, "reconcile failed; retrying");
+    Action::requeue(backoff)
 }
 
 /// Exponential backoff from 250 ms, shortened by up to half with jitter derived from the UID.
-fn pause(failures: u32, uid: &str) -> Duration {
-    let whole = Duration::from_millis(250).saturating_mul(1 << failures.min(10).saturating_sub(1)).min(PAUSE_MAX);
+fn backoff(failures: u32, uid: &str) -> Duration {
+    let whole = Duration::from_millis(250).saturating_mul(1 << failures.min(10).saturating_sub(1)).min(BACKOFF_MAX);
     let share = uid.bytes().fold(failures, |sum, byte| sum.wrapping_mul(31).wrapping_add(u32::from(byte))) % 1000;
     whole.mul_f64(1.0 - f64::from(share) / 2000.0)
 }
@@ -197,40 +197,40 @@ fn pause(failures: u32, uid: &str) -> Duration {
 impl Operator {
     /// Returns a delay for the first reconcile of a Bucket that is already ready. Spreading these out after startup keeps a new
     /// Bucket from waiting behind thousands of others.
-    fn may_wait(&self, bucket: &Bucket, uid: &str) -> Option<Duration> {
-        let mut met = self.met.lock();
+    fn startup_delay(&self, bucket: &Bucket, uid: &str) -> Option<Duration> {
+        let mut seen = self.seen.lock();
         let is_settled = bucket.metadata.deletion_timestamp.is_none()
             && bucket.status.as_ref().is_some_and(|status| {
                 let is_ready = |condition: &Condition| condition.type_ == READY && condition.status == "True";
                 status.observed_generation == bucket.metadata.generation && status.conditions.iter().any(is_ready)
             });
-        let is_first = met.insert(uid.to_owned());
+        let is_first = seen.insert(uid.to_owned());
         if bucket.metadata.deletion_timestamp.is_some() {
-            met.remove(uid);
+            seen.remove(uid);
         }
-        let pause = FIRST_LOOK_EVERY.saturating_mul(u32::try_from(met.len()).unwrap_or(u32::MAX));
-        (is_first && is_settled).then_some(pause)
+        let delay = STARTUP_SPACING.saturating_mul(u32::try_from(seen.len()).unwrap_or(u32::MAX));
+        (is_first && is_settled).then_some(delay)
     }
 
     async fn apply(&self, buckets: &Api<Bucket>, bucket: &Bucket) -> Result<Action, Failure> {
         if bucket.status.as_ref().is_none_or(|status| status.conditions.is_empty()) {
             // Some tools treat a resource without conditions as healthy.
-            let says = [Says::new(READY, None, "Creating", "creating the bucket")];
-            self.say(buckets, bucket, &says, |status| status.conditions.len() == says.len()).await?;
+            let updates = [ConditionUpdate::new(READY, None, "Creating", "creating the bucket")];
+            self.update_status(buckets, bucket, &updates, |status| status.conditions.len() == updates.len()).await?;
         }
         let outcome = async {
             let namespace = self.namespace(bucket).await?;
             if namespace.metadata.deletion_timestamp.is_some() {
                 let message = "the namespace is terminating".to_owned();
-                return Err(Failure::Waits { reason: "NamespaceEnds", message });
+                return Err(Failure::Pending { reason: "NamespaceEnds", message });
             }
-            let name = bucket.name_any().parse().map_err(|error: InvalidBucketName| Failure::Stalls {
+            let name = bucket.name_any().parse().map_err(|error: InvalidBucketName| Failure::Stalled {
                 reason: "InvalidName",
                 message: format!("{error}; create a Bucket with another name"),
             })?;
             self.check_pool(bucket)?;
             let uid = namespace.uid().unwrap_or_default();
-            let tenant = self.tenant(&namespace.name_any(), &uid, true).await?.ok_or_else(|| Failure::Stalls {
+            let tenant = self.tenant(&namespace.name_any(), &uid, true).await?.ok_or_else(|| Failure::Stalled {
                 reason: "TenantTaken",
                 message: format!(
                     "both tenant names for the namespace {} of the cluster {} belong to other namespaces; see `cairn admin tenant list`",
@@ -238,24 +238,24 @@ impl Operator {
                     self.cluster
                 ),
             })?;
-            Work::new(self, bucket, name, tenant).settle().await
+            Reconcile::new(self, bucket, name, tenant).run().await
         }
         .await;
         match outcome {
             Ok((found, copy_failure)) => {
                 let copies = match &copy_failure {
-                    None => Says::new(COZYSTACK_SECRETS_READY, true, "Issued", ""),
-                    Some(failure) => Says::new(COZYSTACK_SECRETS_READY, false, failure.reason(), failure.to_string()),
+                    None => ConditionUpdate::new(COZYSTACK_SECRETS_READY, true, "Issued", ""),
+                    Some(failure) => ConditionUpdate::new(COZYSTACK_SECRETS_READY, false, failure.reason(), failure.to_string()),
                 };
-                let says = [
-                    Says::new(READY, true, "Available", "a request with the key in the Secret succeeded"),
-                    Says::new(CREDENTIALS_READY, true, "Issued", "every user has a Secret with a key"),
-                    Says::new(STALLED, false, "Available", ""),
-                    status::room(&found),
+                let updates = [
+                    ConditionUpdate::new(READY, true, "Available", "a request with the key in the Secret succeeded"),
+                    ConditionUpdate::new(CREDENTIALS_READY, true, "Issued", "every user has a Secret with a key"),
+                    ConditionUpdate::new(STALLED, false, "Available", ""),
+                    status::quota_condition(&found),
                     copies,
                 ];
                 let (now, name) = (Timestamp::now(), bucket.name_any());
-                self.say(buckets, bucket, &says, |status| {
+                self.update_status(buckets, bucket, &updates, |status| {
                     status.endpoint = Some(self.endpoint.url());
                     status.bucket_name = Some(name);
                     status.usage = Some(status::usage(status.usage.as_ref(), &found, now));
@@ -264,40 +264,40 @@ impl Operator {
                 .await?;
                 Ok(Action::requeue(match copy_failure {
                     Some(Failure::Kubernetes(_)) => COPY_RETRY_INTERVAL,
-                    None if found.quota == Quota::default() => LOOKED_AT_EVERY,
-                    _ => BOUNDED_LOOKED_AT_EVERY,
+                    None if found.quota == Quota::default() => RESYNC_INTERVAL,
+                    _ => SHORT_RESYNC_INTERVAL,
                 }))
             }
             Err(failure) => {
-                self.say_failure(buckets, bucket, &failure).await;
+                self.report_failure(buckets, bucket, &failure).await;
                 Err(failure)
             }
         }
     }
 
     /// Reports a failure in the status and, if the status changed, in an event.
-    async fn say_failure(&self, buckets: &Api<Bucket>, bucket: &Bucket, failure: &Failure) {
+    async fn report_failure(&self, buckets: &Api<Bucket>, bucket: &Bucket, failure: &Failure) {
         let (reason, message) = (failure.reason(), failure.to_string());
-        let stalls = matches!(failure, Failure::Stalls { .. });
-        let stalled = Says::new(STALLED, stalls, reason, if stalls { message.clone() } else { String::new() });
-        let mut says = vec![Says::new(READY, false, reason, message.clone()), stalled];
+        let is_stalled = matches!(failure, Failure::Stalled { .. });
+        let stalled = ConditionUpdate::new(STALLED, is_stalled, reason, if is_stalled { message.clone() } else { String::new() });
+        let mut updates = vec![ConditionUpdate::new(READY, false, reason, message.clone()), stalled];
         if reason == CONFLICT {
-            says.push(Says::new(CREDENTIALS_READY, false, reason, message.clone()));
+            updates.push(ConditionUpdate::new(CREDENTIALS_READY, false, reason, message.clone()));
         }
-        match self.say(buckets, bucket, &says, |_| true).await {
+        match self.update_status(buckets, bucket, &updates, |_| true).await {
             Ok(false) => {}
-            Ok(true) => self.tell(bucket, reason, message).await,
+            Ok(true) => self.publish_event(bucket, reason, message).await,
             Err(error) => tracing::warn!(bucket = %bucket.name_any(), %error, "cannot update the Bucket's status"),
         }
     }
 
     /// Writes the status if it differs from the stored one. `change` can modify it, or return false to skip the write. Returns
     /// whether it was written.
-    async fn say(
+    async fn update_status(
         &self,
         buckets: &Api<Bucket>,
         bucket: &Bucket,
-        says: &[Says],
+        updates: &[ConditionUpdate],
         change: impl FnOnce(&mut BucketStatus) -> bool,
     ) -> Result<bool, kube::Error> {
         let generation = bucket.metadata.generation;
@@ -305,7 +305,7 @@ impl Operator {
         let found = buckets.get_status(&bucket.name_any()).await?;
         let before = found.status;
         let mut now = before.clone().unwrap_or_default();
-        now.conditions = status::conditions(&now.conditions, says, generation, Timestamp::now());
+        now.conditions = status::conditions(&now.conditions, updates, generation, Timestamp::now());
         now.observed_generation = generation;
         if found.metadata.uid != bucket.uid() || !change(&mut now) || before.as_ref() == Some(&now) {
             return Ok(false);
@@ -318,11 +318,11 @@ impl Operator {
             "status": now,
         });
         let parameters = PatchParams::apply(MANAGER).force();
-        self.fuse.burn();
+        self.failpoint.before_write();
         buckets.patch_status(&bucket.name_any(), &parameters, &Patch::Apply(patch)).await.map(|_| true)
     }
 
-    async fn tell(&self, bucket: &Bucket, reason: &'static str, message: String) {
+    async fn publish_event(&self, bucket: &Bucket, reason: &'static str, message: String) {
         let note = Some(message.chars().take(1000).collect());
         let event =
             Event { type_: EventType::Warning, reason: reason.to_owned(), note, action: "Reconcile".to_owned(), secondary: None };
@@ -332,32 +332,32 @@ impl Operator {
     }
 
     /// Rate-limits new keys. Two programs that overwrite each other's Secret would otherwise create keys in a tight loop.
-    fn may_make_key(&self, uid: &str, user: Option<&str>) -> Result<(), Failure> {
-        let mut all = self.made.lock();
-        all.retain(|_, made| made.last().is_some_and(|last| last.elapsed() < KEYS_COUNTED_FOR));
-        let made = all.entry((uid.to_owned(), user.unwrap_or_default().to_owned())).or_default();
-        made.retain(|one| one.elapsed() < KEYS_COUNTED_FOR);
-        if made.len() < KEYS_MAX {
-            made.push(Instant::now());
+    fn check_key_rate(&self, uid: &str, user: Option<&str>) -> Result<(), Failure> {
+        let mut all = self.issued_at.lock();
+        all.retain(|_, issued_at| issued_at.last().is_some_and(|last| last.elapsed() < KEY_RATE_WINDOW));
+        let issued_at = all.entry((uid.to_owned(), user.unwrap_or_default().to_owned())).or_default();
+        issued_at.retain(|one| one.elapsed() < KEY_RATE_WINDOW);
+        if issued_at.len() < KEYS_MAX {
+            issued_at.push(Instant::now());
             return Ok(());
         }
         let message = format!(
             "issued {KEYS_MAX} keys for one Secret within {} s and paused. Check whether another program also writes this Secret",
-            KEYS_COUNTED_FOR.as_secs()
+            KEY_RATE_WINDOW.as_secs()
         );
-        Err(Failure::Waits { reason: "TooManyKeys", message })
+        Err(Failure::Pending { reason: "TooManyKeys", message })
     }
 
     /// Refuses a Bucket that names another store. Changing `spec.storagePool` never migrates data.
     fn check_pool(&self, bucket: &Bucket) -> Result<(), Failure> {
-        let Some(asked) = bucket.spec.storage_pool.as_ref().filter(|asked| self.pool.as_ref() != Some(asked)) else {
+        let Some(requested) = bucket.spec.storage_pool.as_ref().filter(|requested| self.pool.as_ref() != Some(requested)) else {
             return Ok(());
         };
         let instead = match &self.pool {
             None => "remove spec.storagePool".to_owned(),
             Some(pool) => format!("remove spec.storagePool, or set it to {pool}"),
         };
-        Err(Failure::Stalls { reason: "UnknownStoragePool", message: format!("unknown storage pool {asked:?}: {instead}") })
+        Err(Failure::Stalled { reason: "UnknownStoragePool", message: format!("unknown storage pool {requested:?}: {instead}") })
     }
 
     pub(crate) async fn namespace(&self, bucket: &Bucket) -> Result<Namespace, kube::Error> {
@@ -372,7 +372,7 @@ impl Operator {
 
     /// Returns the tenant that is bound to the namespace's UID, and optionally creates it. A recreated namespace gets a new
     /// tenant.
-    pub(crate) async fn tenant(&self, namespace: &str, uid: &str, is_made: bool) -> Result<Option<String>, Failure> {
+    pub(crate) async fn tenant(&self, namespace: &str, uid: &str, create: bool) -> Result<Option<String>, Failure> {
         let is_it = |found: &Tenant| found.uid.as_deref() == Some(uid);
         // Check both names before creating one: the first may have become free after the second was taken.
         let mut free = None;
@@ -383,7 +383,7 @@ impl Operator {
                 None => free = free.or(Some(candidate)),
             }
         }
-        let Some(free) = free.filter(|_| is_made) else { return Ok(None) };
+        let Some(free) = free.filter(|_| create) else { return Ok(None) };
         match self.gateway.create_tenant(&free, uid).await {
             // Concurrent reconciles in a new namespace race to create the tenant.
             Err(GatewayError::Exists(_)) if self.gateway.tenant(&free).await?.as_ref().is_some_and(is_it) => {}
@@ -395,29 +395,29 @@ impl Operator {
     async fn clean_up(&self, buckets: &Api<Bucket>, bucket: &Bucket) -> Result<Action, Failure> {
         let outcome = async {
             let namespace = self.namespace(bucket).await?;
-            let namespace_ends = namespace.metadata.deletion_timestamp.is_some();
+            let is_terminating = namespace.metadata.deletion_timestamp.is_some();
             // Another operator may have finalized the resource, and a user may have recreated it since.
             if buckets.get_opt(&bucket.name_any()).await?.is_none_or(|found| found.uid() != bucket.uid()) {
                 return Ok(());
             }
-            let ending = Ending::of(bucket, namespace.uid().unwrap_or_default());
-            match self.end(&ending, namespace_ends).await {
-                Ok(Ended::Wholly) => Ok(()),
-                Ok(Ended::Retained) => Ok(self.note(&ending).await?),
+            let cleanup = Cleanup::of(bucket, namespace.uid().unwrap_or_default());
+            match self.finalize(&cleanup, is_terminating).await {
+                Ok(CleanupResult::Complete) => Ok(()),
+                Ok(CleanupResult::Retained) => Ok(self.defer(&cleanup).await?),
                 // A terminating namespace must not wait for the gateway.
-                Err(Failure::Gateway(error)) if namespace_ends => {
+                Err(Failure::Gateway(error)) if is_terminating => {
                     tracing::warn!(bucket = %bucket.name_any(), namespace = bucket.namespace(), %error, "deferring the cleanup of a bucket in a terminating namespace");
-                    Ok(self.note(&ending).await?)
+                    Ok(self.defer(&cleanup).await?)
                 }
                 Err(failure) => Err(failure),
             }
         }
         .await;
         if let Err(failure) = &outcome {
-            self.say_failure(buckets, bucket, failure).await;
+            self.report_failure(buckets, bucket, failure).await;
         }
         // The next write removes the finalizer.
-        self.fuse.burn();
+        self.failpoint.before_write();
         outcome.map(|()| Action::await_change())
     }
 }
@@ -432,31 +432,31 @@ fn wanted_quota(quota: &crate::bucket::Quota) -> Result<Quota, Failure> {
         .as_deref()
         .map(quantity::parse)
         .transpose()
-        .map_err(|error| Failure::Stalls { reason: "InvalidQuota", message: format!("spec.quota.size: {error}") })?;
+        .map_err(|error| Failure::Stalled { reason: "InvalidQuota", message: format!("spec.quota.size: {error}") })?;
     Ok(Quota { objects: quota.objects.map(|objects| u64::try_from(objects).unwrap_or(0)), bytes })
 }
 
 /// The condition reason for a Secret name that is taken.
 const CONFLICT: &str = "SecretNameConflict";
 
-impl<'a> Work<'a> {
+impl<'a> Reconcile<'a> {
     fn new(operator: &'a Operator, bucket: &'a Bucket, name: BucketName, tenant: String) -> Self {
-        Self { operator, bucket, holder: Holder::of(bucket), name, tenant }
+        Self { operator, bucket, owner: Owner::of(bucket), name, tenant }
     }
 
     fn secrets(&self) -> Api<Secret> {
-        Api::namespaced(self.operator.client.clone(), &self.holder.namespace)
+        Api::namespaced(self.operator.client.clone(), &self.owner.namespace)
     }
 
     /// Reconciles the bucket, its keys and its Secrets. A failure to write a Cozystack Secret is returned beside the bucket,
     /// because it must not make the Bucket unready.
-    async fn settle(&self) -> Result<(Found, Option<Failure>), Failure> {
+    async fn run(&self) -> Result<(BucketState, Option<Failure>), Failure> {
         let gateway = &*self.operator.gateway;
         let mut found = gateway.bucket(&self.tenant, &self.name).await?;
         if found.is_none() {
             match gateway.create_bucket(&self.tenant, &self.name).await {
                 Ok(()) | Err(GatewayError::Exists(_)) => {}
-                Err(GatewayError::TooMany(message)) => return Err(Failure::Stalls { reason: "TooManyBuckets", message }),
+                Err(GatewayError::TooMany(message)) => return Err(Failure::Stalled { reason: "TooManyBuckets", message }),
                 Err(error) => return Err(error.into()),
             }
             found = gateway.bucket(&self.tenant, &self.name).await?;
@@ -464,18 +464,18 @@ impl<'a> Work<'a> {
         let found = found.ok_or_else(|| GatewayError::Other("the bucket disappeared right after it was created".to_owned()))?;
         let found = self.configure(found).await?;
         let (users, mut problem) = self.users();
-        let keys = gateway.keys(&self.tenant, &self.holder.begins()).await?;
-        let of_ours = ListParams::default().labels(&format!("{}={}", secrets::BUCKET_LABEL, self.holder.name));
-        let listed = self.secrets().list(&of_ours).await?.items;
+        let keys = gateway.keys(&self.tenant, &self.owner.description_prefix()).await?;
+        let selector = ListParams::default().labels(&format!("{}={}", secrets::BUCKET_LABEL, self.owner.name));
+        let listed = self.secrets().list(&selector).await?.items;
         let mut listed: Listed = listed.into_iter().map(|secret| (secret.name_any(), secret)).collect();
-        self.forget_others(&mut listed, &keys, &users).await?;
+        self.prune(&mut listed, &keys, &users).await?;
         // A failure for one user must not block the others.
         let mut issued = Vec::new();
         for (&user, &access) in &users {
             let outcome = async {
                 let credentials = self.credentials(user, access, &listed, &keys).await?;
                 issued.extend(user.map(|user| (user, credentials.clone())));
-                self.serve(user, access, &listed, &credentials).await
+                self.publish_and_probe(user, access, &listed, &credentials).await
             };
             problem = problem.or(outcome.await.err());
         }
@@ -499,7 +499,7 @@ impl<'a> Work<'a> {
             let neighbors =
                 cached.iter().map(AsRef::as_ref).filter(|other| other.metadata.namespace == self.bucket.metadata.namespace);
             if let Some(message) = cozystack::rival(&name, self.bucket, user, neighbors) {
-                return Err(Failure::Stalls { reason: CONFLICT, message });
+                return Err(Failure::Stalled { reason: CONFLICT, message });
             }
         }
         let found = self.lookup(listed, &name).await?;
@@ -507,11 +507,11 @@ impl<'a> Work<'a> {
     }
 
     fn is_ours(&self, secret: &Secret) -> bool {
-        secrets::belongs(secret, self.bucket, &self.operator.group) == Belongs::ToUs
+        secrets::ownership(secret, self.bucket, &self.operator.group) == Ownership::Ours
     }
 
     /// Applies the versioning, Object Lock and quota settings.
-    async fn configure(&self, mut found: Found) -> Result<Found, Failure> {
+    async fn configure(&self, mut found: BucketState) -> Result<BucketState, Failure> {
         let (gateway, spec) = (&*self.operator.gateway, &self.bucket.spec);
         let is_locked = spec.locking.unwrap_or(false);
         if let Some(wanted) = spec.versioning.or(is_locked.then_some(true))
@@ -519,7 +519,7 @@ impl<'a> Work<'a> {
         {
             gateway.set_versioning(&self.tenant, &self.name, wanted).await?;
         }
-        if is_locked && found.retained_days < RETENTION_DAYS {
+        if is_locked && found.retention_days < RETENTION_DAYS {
             gateway.set_lock(&self.tenant, &self.name, RETENTION_DAYS).await?;
         }
         let quota = spec.quota.as_ref().map(wanted_quota).transpose()?.unwrap_or_default();
@@ -543,7 +543,7 @@ impl<'a> Work<'a> {
                 let message = format!(
                     "spec.users: invalid user name {user:?}: use 1 to {USER_LENGTH_MAX} characters of a-z, 0-9 and '-', and no '-' at the start or end"
                 );
-                problem = Some(Failure::Stalls { reason: "InvalidUser", message });
+                problem = Some(Failure::Stalled { reason: "InvalidUser", message });
                 continue;
             }
             users.insert(Some(user), if settings.readonly { Access::Read } else { Access::Write });
@@ -552,25 +552,26 @@ impl<'a> Work<'a> {
     }
 
     /// Writes the COSI Secret for the default user, and probes the bucket with the user's key.
-    async fn serve(&self, user: Option<&str>, access: Access, listed: &Listed, credentials: &Credentials) -> Result<(), Failure> {
+    async fn publish_and_probe(
+        &self,
+        user: Option<&str>,
+        access: Access,
+        listed: &Listed,
+        credentials: &Credentials,
+    ) -> Result<(), Failure> {
         let Operator { gateway, endpoint, group, .. } = self.operator;
         if user.is_none() {
-            let wanted = secrets::container_object_storage(self.bucket, group, endpoint, credentials);
-            self.write(self.own(listed, &wanted.name_any()).await?, wanted).await?;
+            let wanted = secrets::cosi(self.bucket, group, endpoint, credentials);
+            self.write(self.primary_secret(listed, &wanted.name_any()).await?, wanted).await?;
         }
         match gateway.probe(endpoint, &self.name, access, credentials).await {
-            Probed::Opens => Ok(()),
-            Probed::Not(message) => Err(Failure::Waits { reason: "NotAnswering", message }),
+            ProbeResult::Succeeded => Ok(()),
+            ProbeResult::Failed(message) => Err(Failure::Pending { reason: "NotAnswering", message }),
         }
     }
 
     /// Deletes the Secrets and keys of removed users, and the keys of earlier resources with the same name.
-    async fn forget_others(
-        &self,
-        listed: &mut Listed,
-        keys: &[Key],
-        users: &BTreeMap<Option<&str>, Access>,
-    ) -> Result<(), Failure> {
+    async fn prune(&self, listed: &mut Listed, keys: &[Key], users: &BTreeMap<Option<&str>, Access>) -> Result<(), Failure> {
         let is_wanted = |name: &str, found: &Secret| {
             let is_primary = secrets::is_primary_name(self.bucket, name);
             cozystack::user_of_copy(found).map_or(is_primary, |user| !is_primary && users.contains_key(&Some(user)))
@@ -580,8 +581,8 @@ impl<'a> Work<'a> {
             self.delete(&found).await?;
         }
         for key in keys {
-            let is_left = self.holder.user_of(key).is_some_and(|user| !users.contains_key(&user));
-            if is_left || self.holder.is_after(key) {
+            let is_left = self.owner.user_of(key).is_some_and(|user| !users.contains_key(&user));
+            if is_left || self.owner.is_predecessor_key(key) {
                 self.operator.gateway.revoke_key(&key.access_key_id).await?;
             }
         }
@@ -592,7 +593,7 @@ impl<'a> Work<'a> {
     async fn delete(&self, secret: &Secret) -> Result<(), kube::Error> {
         let preconditions = Preconditions { uid: secret.uid(), resource_version: secret.resource_version() };
         let parameters = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
-        self.operator.fuse.burn();
+        self.operator.failpoint.before_write();
         match self.secrets().delete(&secret.name_any(), &parameters).await {
             Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
             outcome => outcome.map(drop),
@@ -607,7 +608,7 @@ impl<'a> Work<'a> {
     }
 
     /// Returns this Bucket's primary Secret of that name, if it exists. Another Bucket's Cozystack copy gives up the name.
-    async fn own(&self, listed: &Listed, name: &str) -> Result<Option<Secret>, Failure> {
+    async fn primary_secret(&self, listed: &Listed, name: &str) -> Result<Option<Secret>, Failure> {
         let mut found = self.lookup(listed, name).await?;
         if let Some(copy) = found.take_if(|found| cozystack::user_of_copy(found).is_some()) {
             self.delete(&copy).await?;
@@ -618,13 +619,13 @@ impl<'a> Work<'a> {
     /// Returns the Secret if this Bucket owns it, and deletes it if an earlier Bucket of the same name left it behind.
     async fn claim(&self, found: Option<Secret>) -> Result<Option<Secret>, Failure> {
         let Some(found) = found else { return Ok(None) };
-        match secrets::belongs(&found, self.bucket, &self.operator.group) {
-            Belongs::ToUs => Ok(Some(found)),
-            Belongs::ToOneBefore => {
+        match secrets::ownership(&found, self.bucket, &self.operator.group) {
+            Ownership::Ours => Ok(Some(found)),
+            Ownership::Predecessor => {
                 self.delete(&found).await?;
                 Ok(None)
             }
-            Belongs::ToOthers => Err(Failure::Stalls {
+            Ownership::Foreign => Err(Failure::Stalled {
                 reason: CONFLICT,
                 message: format!(
                     "the Secret {} already exists and does not belong to this Bucket. Delete that Secret, or choose another bucket or user name",
@@ -642,30 +643,30 @@ impl<'a> Work<'a> {
         listed: &Listed,
         keys: &[Key],
     ) -> Result<Credentials, Failure> {
-        let name = secrets::credentials_name(&self.holder.name, user);
-        let keys: Vec<&Key> = keys.iter().filter(|key| self.holder.user_of(key) == Some(user)).collect();
-        let found = self.own(listed, &name).await?;
+        let name = secrets::credentials_name(&self.owner.name, user);
+        let keys: Vec<&Key> = keys.iter().filter(|key| self.owner.user_of(key) == Some(user)).collect();
+        let found = self.primary_secret(listed, &name).await?;
         if found.as_ref().is_some_and(|found| found.metadata.deletion_timestamp.is_some()) {
             // Deleting a Secret revokes its key at once, even while a finalizer holds the Secret.
             for key in keys {
                 self.operator.gateway.revoke_key(&key.access_key_id).await?;
             }
             let message = format!("the Secret {name} was deleted, but a finalizer holds it. It is recreated once it is gone");
-            return Err(Failure::Waits { reason: "SecretEnds", message });
+            return Err(Failure::Pending { reason: "SecretEnds", message });
         }
         let held = found.as_ref().and_then(secrets::held);
         let Plan { revoke, mut keep } = plan(self.name.as_str(), access, held.as_ref(), &keys);
-        let is_to_rotate = found.as_ref().is_some_and(|found| secrets::is_to_rotate(self.bucket, found));
+        let needs_rotation = found.as_ref().is_some_and(|found| secrets::needs_rotation(self.bucket, found));
         let Operator { endpoint, group, .. } = self.operator;
-        if !keep || is_to_rotate {
-            self.operator.may_make_key(&self.holder.uid, user)?;
+        if !keep || needs_rotation {
+            self.operator.check_key_rate(&self.owner.uid, user)?;
             if found.is_none() {
                 // If a quota or a webhook rejects the Secret, every retry would create and revoke a key.
-                let nothing = Credentials { access_key_id: "none".to_owned(), secret_access_key: "none".to_owned() };
-                self.try_to_create(&secrets::credentials(self.bucket, group, user, endpoint, &nothing)).await?;
+                let placeholder = Credentials { access_key_id: "none".to_owned(), secret_access_key: "none".to_owned() };
+                self.dry_run_create(&secrets::credentials(self.bucket, group, user, endpoint, &placeholder)).await?;
             }
         }
-        if let Some(held) = held.as_ref().filter(|_| keep && is_to_rotate) {
+        if let Some(held) = held.as_ref().filter(|_| keep && needs_rotation) {
             // Set the expiry first. After a crash, the next reconcile replaces a key that has an expiry.
             self.operator.gateway.expire_key(&held.access_key_id, self.operator.overlap).await?;
             keep = false;
@@ -676,7 +677,7 @@ impl<'a> Work<'a> {
         let credentials = if let Some(held) = held.filter(|_| keep) {
             held
         } else {
-            let description = self.holder.description(user);
+            let description = self.owner.description(user);
             self.operator.gateway.create_key(&self.tenant, &self.name, access, &description).await?
         };
         self.write(found, secrets::credentials(self.bucket, group, user, endpoint, &credentials)).await?;
@@ -686,8 +687,8 @@ impl<'a> Work<'a> {
     /// Creates the Secret, or updates the existing one.
     async fn write(&self, found: Option<Secret>, mut wanted: Secret) -> Result<(), Failure> {
         match found {
-            Some(found) if secrets::says(&found, &wanted) => Ok(()),
-            Some(found) if secrets::is_to_replace(&found, &wanted) => {
+            Some(found) if secrets::is_current(&found, &wanted) => Ok(()),
+            Some(found) if secrets::needs_replacement(&found, &wanted) => {
                 wanted.immutable = found.immutable;
                 // The replacement has the same key. A crash between the two calls looks like a deletion by the user, and so
                 // results in a new key.
@@ -699,7 +700,7 @@ impl<'a> Work<'a> {
                 wanted.metadata.resource_version = found.resource_version();
                 wanted.metadata.uid = found.uid();
                 let parameters = PatchParams::apply(MANAGER).force();
-                self.operator.fuse.burn();
+                self.operator.failpoint.before_write();
                 Ok(self.secrets().patch(&wanted.name_any(), &parameters, &Patch::Apply(&wanted)).await.map(drop)?)
             }
             None => Ok(self.create(&wanted).await.map(drop)?),
@@ -707,7 +708,7 @@ impl<'a> Work<'a> {
     }
 
     /// Checks with a dry run that the API server would accept the Secret.
-    async fn try_to_create(&self, secret: &Secret) -> Result<(), kube::Error> {
+    async fn dry_run_create(&self, secret: &Secret) -> Result<(), kube::Error> {
         let parameters = PostParams { dry_run: true, field_manager: Some(MANAGER.to_owned()) };
         self.secrets().create(&parameters, secret).await.map(drop)
     }
@@ -715,7 +716,7 @@ impl<'a> Work<'a> {
     /// Uses create, because apply would overwrite a Secret that another client creates concurrently.
     async fn create(&self, secret: &Secret) -> Result<Secret, kube::Error> {
         let parameters = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
-        self.operator.fuse.burn();
+        self.operator.failpoint.before_write();
         self.secrets().create(&parameters, secret).await
     }
 }
@@ -725,9 +726,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_and_differ() {
-        assert!(pause(1, "a") <= Duration::from_millis(250) && pause(1, "a") >= Duration::from_millis(125));
-        assert!(pause(30, "a") <= PAUSE_MAX && pause(30, "a") >= PAUSE_MAX / 2);
-        assert_ne!(pause(5, "0f1e"), pause(5, "0f1f"));
+    fn backoff_grows_and_has_jitter() {
+        assert!(backoff(1, "a") <= Duration::from_millis(250) && backoff(1, "a") >= Duration::from_millis(125));
+        assert!(backoff(30, "a") <= BACKOFF_MAX && backoff(30, "a") >= BACKOFF_MAX / 2);
+        assert_ne!(backoff(5, "0f1e"), backoff(5, "0f1f"));
     }
 }

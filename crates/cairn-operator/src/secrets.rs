@@ -19,7 +19,7 @@ pub const BUCKET_LABEL: &str = "apps.cozystack.io/bucket";
 const DIGEST: &str = "apps.cozystack.io/credentials-digest";
 
 /// The conventional Secret key for a CA certificate.
-const AUTHORITY: &str = "ca.crt";
+const CA_KEY: &str = "ca.crt";
 
 /// The annotation on a [`Bucket`] that requests a key rotation whenever its value changes.
 pub const ROTATE: &str = "apps.cozystack.io/rotate-credentials";
@@ -28,8 +28,8 @@ const ROTATED: &str = "apps.cozystack.io/rotated-credentials";
 
 /// Whether a rotation was requested after the Secret's key was issued.
 #[must_use]
-pub fn is_to_rotate(bucket: &Bucket, found: &Secret) -> bool {
-    bucket.annotations().get(ROTATE).is_some_and(|asked| found.annotations().get(ROTATED) != Some(asked))
+pub fn needs_rotation(bucket: &Bucket, found: &Secret) -> bool {
+    bucket.annotations().get(ROTATE).is_some_and(|requested| found.annotations().get(ROTATED) != Some(requested))
 }
 
 /// The S3 endpoint that clients use.
@@ -53,7 +53,7 @@ impl Endpoint {
     /// # Errors
     /// Returns a message for the administrator if the URL is invalid or the CA bundle contains a private key.
     pub fn parse(url: &str, region: &str, ca_bundle: Option<String>) -> Result<Self, String> {
-        let wrong = |words: &str| format!("invalid S3 endpoint {url:?}: {words}. Expected https://HOST or https://HOST:PORT.");
+        let wrong = |cause: &str| format!("invalid S3 endpoint {url:?}: {cause}. Expected https://HOST or https://HOST:PORT.");
         let (protocol, rest) = match url.split_once("://") {
             Some(("https", rest)) => ("https", rest),
             Some(("http", rest)) => ("http", rest),
@@ -137,11 +137,11 @@ pub fn credentials(
     ]);
     let mut secret = secret(bucket, group, credentials_name(&name, user), data);
     if let Some(authority) = &endpoint.ca_bundle {
-        secret.data.get_or_insert_default().insert(AUTHORITY.to_owned(), ByteString(authority.clone().into_bytes()));
+        secret.data.get_or_insert_default().insert(CA_KEY.to_owned(), ByteString(authority.clone().into_bytes()));
     }
     secret.annotations_mut().insert(DIGEST.to_owned(), digest(credentials));
-    if let Some(asked) = bucket.annotations().get(ROTATE) {
-        secret.annotations_mut().insert(ROTATED.to_owned(), asked.clone());
+    if let Some(requested) = bucket.annotations().get(ROTATE) {
+        secret.annotations_mut().insert(ROTATED.to_owned(), requested.clone());
     }
     secret
 }
@@ -174,7 +174,7 @@ pub fn credentials_name(bucket: &str, user: Option<&str>) -> String {
 
 /// Builds the Secret with a `BucketInfo` in the format of the Container Object Storage Interface (COSI).
 #[must_use]
-pub fn container_object_storage(bucket: &Bucket, group: &ApiGroup, endpoint: &Endpoint, credentials: &Credentials) -> Secret {
+pub fn cosi(bucket: &Bucket, group: &ApiGroup, endpoint: &Endpoint, credentials: &Credentials) -> Secret {
     let name = bucket.name_any();
     let info = serde_json::json!({
         "metadata": { "name": name },
@@ -190,12 +190,12 @@ pub fn container_object_storage(bucket: &Bucket, group: &ApiGroup, endpoint: &En
             "protocols": ["s3"],
         },
     });
-    secret(bucket, group, container_object_storage_name(&name), vec![("BucketInfo", info.to_string())])
+    secret(bucket, group, cosi_name(&name), vec![("BucketInfo", info.to_string())])
 }
 
 /// Returns the name of the default user's COSI Secret.
 #[must_use]
-pub fn container_object_storage_name(bucket: &str) -> String {
+pub fn cosi_name(bucket: &str) -> String {
     format!("bucket-{bucket}")
 }
 
@@ -203,7 +203,7 @@ pub fn container_object_storage_name(bucket: &str) -> String {
 pub(crate) fn is_primary_name(bucket: &Bucket, name: &str) -> bool {
     let bucket_name = bucket.name_any();
     let mut users = bucket.spec.users.keys().map(|user| Some(user.as_str())).chain([None]);
-    name == container_object_storage_name(&bucket_name) || users.any(|user| name == credentials_name(&bucket_name, user))
+    name == cosi_name(&bucket_name) || users.any(|user| name == credentials_name(&bucket_name, user))
 }
 
 /// Builds a Secret that the Bucket owns.
@@ -225,18 +225,18 @@ pub(crate) fn secret(bucket: &Bucket, group: &ApiGroup, name: String, data: Vec<
 
 /// The owner of an existing Secret, relative to a Bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Belongs {
+pub enum Ownership {
     /// The Bucket owns it.
-    ToUs,
+    Ours,
     /// An earlier Bucket of the same name left it behind, or it was restored from a backup. Its key is not for this bucket.
-    ToOneBefore,
+    Predecessor,
     /// Something else owns it.
-    ToOthers,
+    Foreign,
 }
 
 /// Determines who owns a Secret.
 #[must_use]
-pub fn belongs(secret: &Secret, bucket: &Bucket, group: &ApiGroup) -> Belongs {
+pub fn ownership(secret: &Secret, bucket: &Bucket, group: &ApiGroup) -> Ownership {
     let owners = secret.owner_references();
     let (uid, name) = (bucket.uid(), bucket.name_any());
     let is_bucket = |owner: &&OwnerReference| {
@@ -247,12 +247,12 @@ pub fn belongs(secret: &Secret, bucket: &Bucket, group: &ApiGroup) -> Belongs {
     // Velero and similar tools strip owner references when they restore.
     let is_restored = owners.is_empty() && has(MANAGED_BY.0, MANAGED_BY.1) && has(BUCKET_LABEL, &name);
     if owners.iter().any(|owner| Some(&owner.uid) == uid.as_ref()) {
-        Belongs::ToUs
+        Ownership::Ours
     } else if is_restored || buckets.any(|owner| owner.name == name) {
         // Two resources with the same name never exist at the same time.
-        Belongs::ToOneBefore
+        Ownership::Predecessor
     } else {
-        Belongs::ToOthers
+        Ownership::Foreign
     }
 }
 
@@ -269,7 +269,7 @@ pub fn held(secret: &Secret) -> Option<Credentials> {
 
 /// Whether a Secret contains all the wanted data. Entries that others added are ignored.
 #[must_use]
-pub fn holds(found: &Secret, wanted: &Secret) -> bool {
+pub fn contains_data(found: &Secret, wanted: &Secret) -> bool {
     let mut all = wanted.data.iter().flatten();
     all.all(|(name, value)| found.data.as_ref().and_then(|data| data.get(name)) == Some(value))
 }
@@ -277,21 +277,21 @@ pub fn holds(found: &Secret, wanted: &Secret) -> bool {
 /// Whether the Secret must be deleted and recreated: it is immutable and wrong, or it has an obsolete CA certificate, which an
 /// apply would not remove.
 #[must_use]
-pub fn is_to_replace(found: &Secret, wanted: &Secret) -> bool {
-    found.immutable == Some(true) && !holds(found, wanted) || has_old_authority(found, wanted)
+pub fn needs_replacement(found: &Secret, wanted: &Secret) -> bool {
+    found.immutable == Some(true) && !contains_data(found, wanted) || has_obsolete_ca(found, wanted)
 }
 
-fn has_old_authority(found: &Secret, wanted: &Secret) -> bool {
-    let has = |secret: &Secret| secret.data.as_ref().is_some_and(|data| data.contains_key(AUTHORITY));
+fn has_obsolete_ca(found: &Secret, wanted: &Secret) -> bool {
+    let has = |secret: &Secret| secret.data.as_ref().is_some_and(|data| data.contains_key(CA_KEY));
     has(found) && !has(wanted)
 }
 
 /// Whether a Secret has the wanted data and labels, and no obsolete CA certificate.
 #[must_use]
-pub fn says(found: &Secret, wanted: &Secret) -> bool {
+pub fn is_current(found: &Secret, wanted: &Secret) -> bool {
     let mut labels = wanted.labels().iter();
-    !has_old_authority(found, wanted)
-        && holds(found, wanted)
+    !has_obsolete_ca(found, wanted)
+        && contains_data(found, wanted)
         && labels.all(|(name, value)| found.labels().get(name) == Some(value))
 }
 
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_are_read_and_written() {
+    fn endpoints_parse_and_format() {
         let read = |url: &str| Endpoint::parse(url, "us-east-1", None);
         for (url, authority, port) in [
             ("https://s3.example", "s3.example", 443),
@@ -353,13 +353,13 @@ mod tests {
     }
 
     #[test]
-    fn no_private_key_is_handed_out_with_the_authority() {
+    fn ca_bundle_with_a_private_key_is_refused() {
         let both = ["CERTIFICATE", "EC PRIVATE KEY"].map(|kind| format!("-----BEGIN {kind}-----\n")).concat();
         assert!(Endpoint::parse("https://s3.example", "north", Some(both)).unwrap_err().contains("private key"));
     }
 
     #[test]
-    fn a_secret_has_what_tools_look_for() {
+    fn secrets_have_the_documented_keys() {
         let all = |secret: &Secret| -> Vec<(String, String)> {
             let data = secret.data.clone().unwrap().into_iter();
             data.map(|(name, value)| (name, String::from_utf8(value.0).unwrap())).collect()
@@ -386,9 +386,9 @@ mod tests {
         assert_eq!(held(&secret), Some(key()));
         let reader = credentials(&bucket("my-data", "1"), &group(), Some("reader"), &endpoint, &key());
         assert_eq!((reader.name_any().as_str(), all(&reader)), ("my-data-reader-credentials", wanted));
-        let of_interface = container_object_storage(&bucket("my-data", "1"), &group(), &endpoint, &key());
-        assert_eq!((of_interface.name_any().as_str(), all(&of_interface).len()), ("bucket-my-data", 1));
-        let info: serde_json::Value = serde_json::from_str(&text(&of_interface, "BucketInfo")).unwrap();
+        let cosi_secret = cosi(&bucket("my-data", "1"), &group(), &endpoint, &key());
+        assert_eq!((cosi_secret.name_any().as_str(), all(&cosi_secret).len()), ("bucket-my-data", 1));
+        let info: serde_json::Value = serde_json::from_str(&text(&cosi_secret, "BucketInfo")).unwrap();
         let wanted = serde_json::json!({
             "metadata": { "name": "my-data" },
             "spec": {
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_of_its_own_is_told_and_is_a_file_for_pods() {
+    fn private_ca_is_in_bucket_info_and_ca_crt() {
         let endpoint = Endpoint::parse("https://s3.example:9000", "north", Some("PEM\n".to_owned())).unwrap();
         let secret = credentials(&bucket("my-data", "1"), &group(), None, &endpoint, &key());
         let info: serde_json::Value = serde_json::from_str(&text(&secret, "bucketInfo")).unwrap();
@@ -416,49 +416,49 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_that_is_no_longer_needed_goes() {
+    fn obsolete_ca_is_removed() {
         let of = |authority: Option<&str>| {
             let endpoint = Endpoint::parse("https://s3.example", "us-east-1", authority.map(str::to_owned)).unwrap();
             credentials(&bucket("my-data", "1"), &group(), None, &endpoint, &key())
         };
         let (before, now) = (of(Some("PEM")), of(None));
-        assert!(!says(&before, &now) && is_to_replace(&before, &now));
-        assert!(!is_to_replace(&now, &before) && !is_to_replace(&now, &now) && says(&now, &now));
+        assert!(!is_current(&before, &now) && needs_replacement(&before, &now));
+        assert!(!needs_replacement(&now, &before) && !needs_replacement(&now, &now) && is_current(&now, &now));
     }
 
     #[test]
-    fn a_secret_belongs_to_whom_it_names() {
+    fn ownership_follows_owner_references_and_labels() {
         let endpoint = Endpoint::parse("https://s3.example", "us-east-1", None).unwrap();
         let secret = credentials(&bucket("my-data", "1"), &group(), None, &endpoint, &key());
-        assert_eq!(belongs(&secret, &bucket("my-data", "1"), &group()), Belongs::ToUs);
-        assert_eq!(belongs(&secret, &bucket("my-data", "2"), &group()), Belongs::ToOneBefore);
+        assert_eq!(ownership(&secret, &bucket("my-data", "1"), &group()), Ownership::Ours);
+        assert_eq!(ownership(&secret, &bucket("my-data", "2"), &group()), Ownership::Predecessor);
         // The user `data` of the Bucket `my` has the same Secret name as the Bucket `my-data`.
         let of_user = credentials(&bucket("my", "3"), &group(), Some("data"), &endpoint, &key());
         assert_eq!(of_user.name_any(), secret.name_any());
-        assert_eq!(belongs(&of_user, &bucket("my-data", "1"), &group()), Belongs::ToOthers);
-        assert_eq!(belongs(&Secret::default(), &bucket("my-data", "1"), &group()), Belongs::ToOthers);
+        assert_eq!(ownership(&of_user, &bucket("my-data", "1"), &group()), Ownership::Foreign);
+        assert_eq!(ownership(&Secret::default(), &bucket("my-data", "1"), &group()), Ownership::Foreign);
         let restored = |mut secret: Secret| {
             secret.metadata.owner_references = None;
             secret
         };
-        assert_eq!(belongs(&restored(secret.clone()), &bucket("my-data", "2"), &group()), Belongs::ToOneBefore);
-        assert_eq!(belongs(&restored(of_user), &bucket("my-data", "2"), &group()), Belongs::ToOthers);
+        assert_eq!(ownership(&restored(secret.clone()), &bucket("my-data", "2"), &group()), Ownership::Predecessor);
+        assert_eq!(ownership(&restored(of_user), &bucket("my-data", "2"), &group()), Ownership::Foreign);
         // A resource of the same name in another API group.
         let other = "storage.example.com".parse().unwrap();
-        assert_eq!(belongs(&secret, &bucket("my-data", "2"), &other), Belongs::ToOthers);
+        assert_eq!(ownership(&secret, &bucket("my-data", "2"), &other), Ownership::Foreign);
     }
 
     #[test]
-    fn what_others_add_to_a_secret_is_theirs_and_what_they_change_is_seen() {
+    fn added_entries_are_ignored_and_edits_are_detected() {
         let endpoint = Endpoint::parse("https://s3.example", "us-east-1", None).unwrap();
         let wanted = credentials(&bucket("my-data", "1"), &group(), None, &endpoint, &key());
         let mut found = wanted.clone();
         found.data.as_mut().unwrap().insert("note".to_owned(), ByteString(b"mine".to_vec()));
-        assert!(says(&found, &wanted));
+        assert!(is_current(&found, &wanted));
         found.data.as_mut().unwrap().insert("endpoint".to_owned(), ByteString(b"elsewhere".to_vec()));
-        assert!(!says(&found, &wanted) && held(&found) == Some(key()));
+        assert!(!is_current(&found, &wanted) && held(&found) == Some(key()));
         found.data.as_mut().unwrap().insert("accessSecretKey".to_owned(), ByteString(b"another".to_vec()));
         assert_eq!(held(&found), None, "that is not the gateway's key");
-        assert!(!says(&Secret::default(), &wanted));
+        assert!(!is_current(&Secret::default(), &wanted));
     }
 }

@@ -4,7 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use crate::bucket::Usage;
-use crate::gateway::Found;
+use crate::gateway::BucketState;
 
 /// A request with each user's key succeeded.
 pub const READY: &str = "Ready";
@@ -18,48 +18,48 @@ pub const STALLED: &str = "Stalled";
 pub const QUOTA_EXCEEDED: &str = "QuotaExceeded";
 
 /// The minimum interval between updates of the usage.
-const USAGE_EVERY: SignedDuration = SignedDuration::from_mins(5);
+const USAGE_INTERVAL: SignedDuration = SignedDuration::from_mins(5);
 
 /// A new value for one condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Says {
+pub struct ConditionUpdate {
     /// The condition's type, such as `Ready`.
     pub kind: &'static str,
     /// The condition's status, or `None` for `Unknown`.
-    pub is_so: Option<bool>,
+    pub status: Option<bool>,
     /// A machine-readable reason.
     pub reason: &'static str,
     /// A human-readable message.
     pub message: String,
 }
 
-impl Says {
+impl ConditionUpdate {
     /// Creates an update.
-    pub fn new(kind: &'static str, is_so: impl Into<Option<bool>>, reason: &'static str, message: impl Into<String>) -> Self {
-        Self { kind, is_so: is_so.into(), reason, message: message.into() }
+    pub fn new(kind: &'static str, status: impl Into<Option<bool>>, reason: &'static str, message: impl Into<String>) -> Self {
+        Self { kind, status: status.into(), reason, message: message.into() }
     }
 }
 
 /// Returns the `QuotaExceeded` condition.
 #[must_use]
-pub fn room(found: &Found) -> Says {
+pub fn quota_condition(found: &BucketState) -> ConditionUpdate {
     if found.is_full() {
         let message = "the bucket has reached spec.quota; writes are refused";
-        Says::new(QUOTA_EXCEEDED, true, "Full", message)
+        ConditionUpdate::new(QUOTA_EXCEEDED, true, "Full", message)
     } else if found.is_nearly_full() {
         let message = "the bucket has reached 90 % of spec.quota; writes that do not fit are refused";
-        Says::new(QUOTA_EXCEEDED, false, "NearlyFull", message)
+        ConditionUpdate::new(QUOTA_EXCEEDED, false, "NearlyFull", message)
     } else {
-        Says::new(QUOTA_EXCEEDED, false, "HasRoom", "")
+        ConditionUpdate::new(QUOTA_EXCEEDED, false, "HasRoom", "")
     }
 }
 
 /// Applies the updates. Other conditions are kept, and a transition time changes only with the status.
 #[must_use]
-pub fn conditions(before: &[Condition], says: &[Says], generation: Option<i64>, now: Timestamp) -> Vec<Condition> {
+pub fn conditions(before: &[Condition], updates: &[ConditionUpdate], generation: Option<i64>, now: Timestamp) -> Vec<Condition> {
     let mut all: Vec<Condition> = before.to_vec();
-    for Says { kind, is_so, reason, message } in says {
-        let status = is_so.map_or("Unknown", |is_so| if is_so { "True" } else { "False" });
+    for ConditionUpdate { kind, status, reason, message } in updates {
+        let status = status.map_or("Unknown", |status| if status { "True" } else { "False" });
         let old = all.iter().position(|condition| condition.type_ == *kind);
         let since = old.and_then(|at| all.get(at)).filter(|old| old.status == status).map(|old| old.last_transition_time.clone());
         let condition = Condition {
@@ -80,12 +80,12 @@ pub fn conditions(before: &[Condition], says: &[Says], generation: Option<i64>, 
 
 /// Returns the usage to report. The old value is kept until it is five minutes old and differs by at least 1 %.
 #[must_use]
-pub fn usage(before: Option<&Usage>, found: &Found, now: Timestamp) -> Usage {
+pub fn usage(before: Option<&Usage>, found: &BucketState, now: Timestamp) -> Usage {
     let number = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
     let (objects, bytes) = (number(found.objects), number(found.bytes));
     let differs = |old: i64, new: i64| old.abs_diff(new).saturating_mul(100) >= old.unsigned_abs().max(1);
     match before {
-        Some(old) if now.duration_since(old.observed.0) < USAGE_EVERY => old.clone(),
+        Some(old) if now.duration_since(old.observed.0) < USAGE_INTERVAL => old.clone(),
         Some(old) if !differs(old.objects, objects) && !differs(old.bytes, bytes) => old.clone(),
         _ => Usage { objects, bytes, size: size(found.bytes), observed: Time(now) },
     }
@@ -121,24 +121,24 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_keeps_its_time_until_it_turns() {
-        let first = conditions(&[], &[Says::new(READY, None, "Creating", "")], Some(1), at(1));
+    fn transition_time_changes_only_with_the_status() {
+        let first = conditions(&[], &[ConditionUpdate::new(READY, None, "Creating", "")], Some(1), at(1));
         assert_eq!((first[0].status.as_str(), &first[0].last_transition_time), ("Unknown", &Time(at(1))));
-        let ready = conditions(&first, &[Says::new(READY, true, "Available", "a")], Some(1), at(2));
-        let again = conditions(&ready, &[Says::new(READY, true, "Available", "b")], Some(2), at(3));
+        let ready = conditions(&first, &[ConditionUpdate::new(READY, true, "Available", "a")], Some(1), at(2));
+        let again = conditions(&ready, &[ConditionUpdate::new(READY, true, "Available", "b")], Some(2), at(3));
         assert_eq!((again[0].message.as_str(), &again[0].last_transition_time), ("b", &Time(at(2))));
-        let other = conditions(&again, &[Says::new(STALLED, false, "No", "")], Some(2), at(4));
+        let other = conditions(&again, &[ConditionUpdate::new(STALLED, false, "No", "")], Some(2), at(4));
         assert_eq!((other.len(), &other[0]), (2, &again[0]));
         assert_eq!((other[0].observed_generation, other[1].observed_generation), (Some(2), Some(2)));
     }
 
     #[test]
-    fn a_bucket_says_whether_there_is_room() {
+    fn quota_condition_follows_usage() {
         let of = |quota, objects, bytes| {
-            room(&Found { versioning: None, retained_days: 0, quota, objects, bytes, created: String::new() })
+            quota_condition(&BucketState { versioning: None, retention_days: 0, quota, objects, bytes, created: String::new() })
         };
         let quota = Quota { objects: Some(20), bytes: Some(1000) };
-        for (objects, bytes, is_so, reason) in [
+        for (objects, bytes, status, reason) in [
             (0, 0, false, "HasRoom"),
             (17, 899, false, "HasRoom"),
             (18, 0, false, "NearlyFull"),
@@ -146,18 +146,18 @@ mod tests {
             (20, 0, true, "Full"),
             (0, 1001, true, "Full"),
         ] {
-            let says = of(quota, objects, bytes);
-            assert_eq!((says.is_so, says.reason), (Some(is_so), reason), "{objects} objects, {bytes} bytes");
+            let updates = of(quota, objects, bytes);
+            assert_eq!((updates.status, updates.reason), (Some(status), reason), "{objects} objects, {bytes} bytes");
         }
         assert_eq!(of(Quota::default(), u64::MAX, u64::MAX).reason, "HasRoom");
         assert_eq!(of(Quota { objects: Some(0), bytes: None }, 0, 0).reason, "Full");
     }
 
     #[test]
-    fn usage_is_written_seldom() {
-        let found = |objects, bytes| Found {
+    fn usage_updates_are_throttled() {
+        let found = |objects, bytes| BucketState {
             versioning: None,
-            retained_days: 0,
+            retention_days: 0,
             quota: Quota::default(),
             objects,
             bytes,

@@ -2,14 +2,14 @@
 
 mod chart;
 pub(super) mod cluster;
-mod contract;
 mod cozystack;
 mod faults;
+mod fixture;
 mod manifests;
 mod probes;
+mod status;
 mod upgrade;
 mod velero;
-mod world;
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use self::world::{AS_INSTALLED, Key, Launch, READY, World, bucket, buckets, condition};
+use self::fixture::{AS_INSTALLED, Fixture, Key, Launch, READY, bucket, buckets, condition};
 use super::service::Scheme;
 use super::{Suite, is_ready, with_schemes};
 use crate::pages::Kind;
@@ -46,257 +46,260 @@ pub fn velero(context: &mut Context<'_>) -> anyhow::Result<Counts> {
 }
 
 fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let mut world = World::start(suite)?;
-    let silent = faults::SilentApiServer::start(&world, suite)?;
+    let mut fixture = Fixture::start(suite)?;
+    let silent = faults::SilentApiServer::start(&fixture, suite)?;
     suite.check("a Bucket with only a name gets a Secret with access to that bucket alone", |suite| {
         std::fs::write(
             suite.scratch.join("bucket.yaml"),
             "apiVersion: apps.cozystack.io/v1alpha1\nkind: Bucket\nmetadata:\n  name: my-data\nspec: {}\n",
         )?;
-        let began = clock::now();
-        world.shell(suite, "kubectl apply -f bucket.yaml")?;
-        world.shell(suite, &format!("{READY}/my-data"))?;
-        let took = began.elapsed().as_secs_f64();
+        let started = clock::now();
+        fixture.shell(suite, "kubectl apply -f bucket.yaml")?;
+        fixture.shell(suite, &format!("{READY}/my-data"))?;
+        let took = started.elapsed().as_secs_f64();
         suite.context.say(&format!("ready after {took:.1} s"))?;
-        contract::told(&world, suite, "my-data")?;
+        status::check_ready_status(&fixture, suite, "my-data")?;
         let other = bucket("other", &Value::Null);
-        world.apply(suite, "default", &other)?;
-        world.shell(suite, &format!("{READY}/other"))?;
-        let key = world.key(suite, "default", "my-data-credentials")?;
-        let listed = suite.output(&mut world.aws(suite, &key, "s3 ls"))?;
+        fixture.apply(suite, "default", &other)?;
+        fixture.shell(suite, &format!("{READY}/other"))?;
+        let key = fixture.key(suite, "default", "my-data-credentials")?;
+        let listed = suite.output(&mut fixture.aws(suite, &key, "s3 ls"))?;
         ensure!(listed.lines().count() == 1 && listed.trim_end().ends_with(" my-data"), "{listed}");
         std::fs::write(suite.scratch.join("note"), "to be kept")?;
-        suite.output(&mut world.aws(suite, &key, "s3 cp note s3://my-data/note"))?;
-        suite.fails_with(&mut world.aws(suite, &key, "s3 cp note s3://other/note"), "AccessDenied")?;
-        let found = suite.output(&mut world.aws(suite, &key, "s3 ls s3://my-data"))?;
+        suite.output(&mut fixture.aws(suite, &key, "s3 cp note s3://my-data/note"))?;
+        suite.fails_with(&mut fixture.aws(suite, &key, "s3 cp note s3://other/note"), "AccessDenied")?;
+        let found = suite.output(&mut fixture.aws(suite, &key, "s3 ls s3://my-data"))?;
         ensure!(found.lines().count() == 1, "the probe left an object: {found}");
         Ok(())
     })?;
     suite.check("invalid Buckets are refused with the cause", |suite| {
-        for (spec, words) in [
+        for (spec, text) in [
             (serde_json::json!({ "locking": true, "versioning": false }), "locking requires versioning"),
             (serde_json::json!({ "quota": { "size": "much" } }), "a quantity such as 10Gi"),
             (serde_json::json!({ "quota": { "size": "100m" } }), "a quantity such as 10Gi"),
         ] {
             std::fs::write(suite.scratch.join("resource.json"), bucket("refused", &spec).to_string())?;
-            suite.fails_with(&mut world.command(suite, "kubectl apply -f resource.json"), words)?;
+            suite.fails_with(&mut fixture.command(suite, "kubectl apply -f resource.json"), text)?;
         }
         std::fs::write(suite.scratch.join("resource.json"), bucket("no", &Value::Null).to_string())?;
-        suite.fails_with(&mut world.command(suite, "kubectl apply -f resource.json"), "3 to 63 characters")?;
-        world.apply(suite, "default", &bucket("10.0.0.1", &Value::Null))?;
-        World::until("the Bucket reports InvalidName", || {
-            let found = world.get(suite, "default", "buckets.apps.cozystack.io 10.0.0.1")?;
+        suite.fails_with(&mut fixture.command(suite, "kubectl apply -f resource.json"), "3 to 63 characters")?;
+        fixture.apply(suite, "default", &bucket("10.0.0.1", &Value::Null))?;
+        Fixture::until("the Bucket reports InvalidName", || {
+            let found = fixture.get(suite, "default", "buckets.apps.cozystack.io 10.0.0.1")?;
             Ok(condition(&found, "Stalled") == ("True".to_owned(), "InvalidName".to_owned()))
         })?;
-        world.shell(suite, "kubectl delete buckets.apps.cozystack.io 10.0.0.1 --timeout=60s")?;
+        fixture.shell(suite, "kubectl delete buckets.apps.cozystack.io 10.0.0.1 --timeout=60s")?;
         std::fs::write(
             suite.scratch.join("resource.json"),
             bucket("my-data", &serde_json::json!({ "locking": true })).to_string(),
         )?;
-        suite.fails_with(&mut world.command(suite, "kubectl apply -f resource.json"), "locking cannot be changed")
+        suite.fails_with(&mut fixture.command(suite, "kubectl apply -f resource.json"), "locking cannot be changed")
     })?;
     suite.check("a read-only user cannot write, and a removed user loses access", |suite| {
         let users = serde_json::json!({ "users": { "reader": { "readonly": true } }, "versioning": true });
-        world.apply(suite, "default", &bucket("my-data", &users))?;
-        World::until("the reader has a Secret", || Ok(world.key(suite, "default", "my-data-reader-credentials").is_ok()))?;
-        let key = world.key(suite, "default", "my-data-reader-credentials")?;
-        World::until("its key can read the bucket", || {
-            let read = world.aws(suite, &key, "s3 cp s3://my-data/note -").output()?;
+        fixture.apply(suite, "default", &bucket("my-data", &users))?;
+        Fixture::until("the reader has a Secret", || Ok(fixture.key(suite, "default", "my-data-reader-credentials").is_ok()))?;
+        let key = fixture.key(suite, "default", "my-data-reader-credentials")?;
+        Fixture::until("its key can read the bucket", || {
+            let read = fixture.aws(suite, &key, "s3 cp s3://my-data/note -").output()?;
             Ok(read.stdout == b"to be kept")
         })?;
-        suite.fails_with(&mut world.aws(suite, &key, "s3 cp note s3://my-data/other"), "AccessDenied")?;
-        suite.fails_with(&mut world.aws(suite, &key, "s3api delete-object --bucket my-data --key note"), "AccessDenied")?;
-        suite.fails_with(&mut world.aws(suite, &key, "s3 mb s3://my-data"), "AccessDenied")?;
+        suite.fails_with(&mut fixture.aws(suite, &key, "s3 cp note s3://my-data/other"), "AccessDenied")?;
+        suite.fails_with(&mut fixture.aws(suite, &key, "s3api delete-object --bucket my-data --key note"), "AccessDenied")?;
+        suite.fails_with(&mut fixture.aws(suite, &key, "s3 mb s3://my-data"), "AccessDenied")?;
         // A read-write key learns that its own bucket exists, and cannot create others.
-        let owner = world.key(suite, "default", "my-data-credentials")?;
-        for (name, words) in [("my-data", "BucketAlreadyOwnedByYou"), ("other", "AccessDenied"), ("another", "AccessDenied")] {
-            suite.fails_with(&mut world.aws(suite, &owner, &format!("s3 mb s3://{name}")), words)?;
+        let owner = fixture.key(suite, "default", "my-data-credentials")?;
+        for (name, text) in [("my-data", "BucketAlreadyOwnedByYou"), ("other", "AccessDenied"), ("another", "AccessDenied")] {
+            suite.fails_with(&mut fixture.aws(suite, &owner, &format!("s3 mb s3://{name}")), text)?;
         }
-        world.apply(suite, "default", &bucket("my-data", &serde_json::json!({ "versioning": true })))?;
-        World::until("its Secret is gone", || Ok(world.key(suite, "default", "my-data-reader-credentials").is_err()))?;
-        World::until("its key is revoked", || Ok(!world.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success()))?;
-        let owner = world.key(suite, "default", "my-data-credentials")?;
-        let versioning = suite.output(&mut world.aws(suite, &owner, "s3api get-bucket-versioning --bucket my-data"))?;
+        fixture.apply(suite, "default", &bucket("my-data", &serde_json::json!({ "versioning": true })))?;
+        Fixture::until("its Secret is gone", || Ok(fixture.key(suite, "default", "my-data-reader-credentials").is_err()))?;
+        Fixture::until("its key is revoked", || Ok(!fixture.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success()))?;
+        let owner = fixture.key(suite, "default", "my-data-credentials")?;
+        let versioning = suite.output(&mut fixture.aws(suite, &owner, "s3api get-bucket-versioning --bucket my-data"))?;
         ensure!(versioning.contains("Enabled"), "{versioning}");
         Ok(())
     })?;
     suite.check("a deleted or edited Secret gets a new key, and the old key is revoked", |suite| {
-        let mut before = world.key(suite, "default", "my-data-credentials")?;
+        let mut before = fixture.key(suite, "default", "my-data-credentials")?;
         let wrong = r#"kubectl patch secret my-data-credentials --type=json -p '[{"op":"replace","path":"/data/accessSecretKey","value":"d3Jvbmc="}]'"#;
         for lines in ["kubectl delete secret my-data-credentials", wrong] {
-            world.shell(suite, lines)?;
-            World::until("a new key can access the bucket", || {
-                let now = world.key(suite, "default", "my-data-credentials")?;
-                Ok(now.id != before.id && world.aws(suite, &now, "s3 ls s3://my-data").output()?.status.success())
+            fixture.shell(suite, lines)?;
+            Fixture::until("a new key can access the bucket", || {
+                let now = fixture.key(suite, "default", "my-data-credentials")?;
+                Ok(now.id != before.id && fixture.aws(suite, &now, "s3 ls s3://my-data").output()?.status.success())
             })?;
-            World::until("the old key is revoked", || Ok(!world.aws(suite, &before, "s3 ls s3://my-data").output()?.status.success()))?;
-            before = world.key(suite, "default", "my-data-credentials")?;
+            Fixture::until("the old key is revoked", || Ok(!fixture.aws(suite, &before, "s3 ls s3://my-data").output()?.status.success()))?;
+            before = fixture.key(suite, "default", "my-data-credentials")?;
         }
-        world.shell(suite, &format!("{READY}/my-data")).map(drop)
+        fixture.shell(suite, &format!("{READY}/my-data")).map(drop)
     })?;
     suite.check("a rotation issues a new key, and the old one expires later", |suite| {
-        let before = world.key(suite, "default", "my-data-credentials")?;
-        world.shell(suite, "kubectl annotate buckets.apps.cozystack.io/my-data apps.cozystack.io/rotate-credentials=now")?;
-        World::until("a new key is issued", || Ok(world.key(suite, "default", "my-data-credentials")?.id != before.id))?;
-        let after = world.key(suite, "default", "my-data-credentials")?;
+        let before = fixture.key(suite, "default", "my-data-credentials")?;
+        fixture.shell(suite, "kubectl annotate buckets.apps.cozystack.io/my-data apps.cozystack.io/rotate-credentials=now")?;
+        Fixture::until("a new key is issued", || Ok(fixture.key(suite, "default", "my-data-credentials")?.id != before.id))?;
+        let after = fixture.key(suite, "default", "my-data-credentials")?;
         for key in [&before, &after] {
-            suite.output(&mut world.aws(suite, key, "s3 ls s3://my-data"))?;
+            suite.output(&mut fixture.aws(suite, key, "s3 ls s3://my-data"))?;
         }
-        World::until("the old key has expired", || {
-            Ok(!world.aws(suite, &before, "s3 ls s3://my-data").output()?.status.success())
+        Fixture::until("the old key has expired", || {
+            Ok(!fixture.aws(suite, &before, "s3 ls s3://my-data").output()?.status.success())
         })?;
-        suite.output(&mut world.aws(suite, &after, "s3 ls s3://my-data"))?;
-        ensure!(world.key(suite, "default", "my-data-credentials")?.id == after.id, "the key was rotated twice");
+        suite.output(&mut fixture.aws(suite, &after, "s3 ls s3://my-data"))?;
+        ensure!(fixture.key(suite, "default", "my-data-credentials")?.id == after.id, "the key was rotated twice");
         Ok(())
     })?;
     suite.check("a Secret that belongs to something else is not overwritten", |suite| {
-        world.shell(suite, "kubectl create secret generic taken-credentials --from-literal=mine=yes")?;
-        world.apply(suite, "default", &bucket("taken", &Value::Null))?;
-        World::until("the Bucket reports the cause", || {
-            let found = world.get(suite, "default", "buckets.apps.cozystack.io taken")?;
+        fixture.shell(suite, "kubectl create secret generic taken-credentials --from-literal=mine=yes")?;
+        fixture.apply(suite, "default", &bucket("taken", &Value::Null))?;
+        Fixture::until("the Bucket reports the cause", || {
+            let found = fixture.get(suite, "default", "buckets.apps.cozystack.io taken")?;
             Ok(condition(&found, "Stalled") == ("True".to_owned(), "SecretNameConflict".to_owned()))
         })?;
-        let secret = world.get(suite, "default", "secret taken-credentials")?;
+        let secret = fixture.get(suite, "default", "secret taken-credentials")?;
         ensure!(secret["data"] == serde_json::json!({ "mine": "eWVz" }), "{secret}");
-        world.shell(suite, "kubectl delete secret taken-credentials")?;
-        world.shell(suite, &format!("{READY}/taken")).map(drop)
+        fixture.shell(suite, "kubectl delete secret taken-credentials")?;
+        fixture.shell(suite, &format!("{READY}/taken")).map(drop)
     })?;
     suite.check("namespaces have separate buckets, and a recreated namespace starts empty", |suite| {
-        world.shell(suite, "kubectl create namespace shop")?;
-        world.apply(suite, "shop", &bucket("my-data", &Value::Null))?;
-        world.shell(suite, &format!("{READY}/my-data --namespace shop"))?;
-        let key = world.key(suite, "shop", "my-data-credentials")?;
-        let listed = suite.output(&mut world.aws(suite, &key, "s3 ls s3://my-data"))?;
+        fixture.shell(suite, "kubectl create namespace shop")?;
+        fixture.apply(suite, "shop", &bucket("my-data", &Value::Null))?;
+        fixture.shell(suite, &format!("{READY}/my-data --namespace shop"))?;
+        let key = fixture.key(suite, "shop", "my-data-credentials")?;
+        let listed = suite.output(&mut fixture.aws(suite, &key, "s3 ls s3://my-data"))?;
         ensure!(listed.is_empty(), "the key lists another namespace's objects: {listed}");
-        suite.output(&mut world.aws(suite, &key, "s3 cp note s3://my-data/of-shop"))?;
-        world.shell(suite, "kubectl delete namespace shop --timeout=60s")?;
+        suite.output(&mut fixture.aws(suite, &key, "s3 cp note s3://my-data/of-shop"))?;
+        fixture.shell(suite, "kubectl delete namespace shop --timeout=60s")?;
         ensure!(
-            !world.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success(),
+            !fixture.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success(),
             "a key of a deleted namespace still works"
         );
-        world.shell(suite, "kubectl create namespace shop")?;
-        world.apply(suite, "shop", &bucket("my-data", &Value::Null))?;
-        world.shell(suite, &format!("{READY}/my-data --namespace shop"))?;
-        let again = world.key(suite, "shop", "my-data-credentials")?;
-        let listed = suite.output(&mut world.aws(suite, &again, "s3 ls s3://my-data"))?;
+        fixture.shell(suite, "kubectl create namespace shop")?;
+        fixture.apply(suite, "shop", &bucket("my-data", &Value::Null))?;
+        fixture.shell(suite, &format!("{READY}/my-data --namespace shop"))?;
+        let again = fixture.key(suite, "shop", "my-data-credentials")?;
+        let listed = suite.output(&mut fixture.aws(suite, &again, "s3 ls s3://my-data"))?;
         ensure!(listed.is_empty(), "the recreated namespace has the old objects: {listed}");
         Ok(())
     })?;
     suite.check("a recreated namespace can adopt the old tenant", |suite| {
-        world.shell(suite, "kubectl create namespace farm")?;
-        world.apply(suite, "farm", &bucket("seeds", &serde_json::json!({ "deletionPolicy": "Retain" })))?;
-        world.shell(suite, &format!("{READY}/seeds --namespace farm"))?;
-        let key = world.key(suite, "farm", "seeds-credentials")?;
-        suite.output(&mut world.aws(suite, &key, "s3 cp note s3://seeds/note"))?;
-        world.shell(suite, "kubectl delete namespace farm --timeout=60s && kubectl create namespace farm")?;
-        world.shell(
+        fixture.shell(suite, "kubectl create namespace farm")?;
+        fixture.apply(suite, "farm", &bucket("seeds", &serde_json::json!({ "deletionPolicy": "Retain" })))?;
+        fixture.shell(suite, &format!("{READY}/seeds --namespace farm"))?;
+        let key = fixture.key(suite, "farm", "seeds-credentials")?;
+        suite.output(&mut fixture.aws(suite, &key, "s3 cp note s3://seeds/note"))?;
+        fixture.shell(suite, "kubectl delete namespace farm --timeout=60s && kubectl create namespace farm")?;
+        fixture.shell(
             suite,
             "cairn admin --data data tenant adopt farm.test --uid $(kubectl get namespace farm -o jsonpath={.metadata.uid})",
         )?;
-        world.apply(suite, "farm", &bucket("seeds", &Value::Null))?;
-        world.shell(suite, &format!("{READY}/seeds --namespace farm"))?;
-        let key = world.key(suite, "farm", "seeds-credentials")?;
-        let found = suite.output(&mut world.aws(suite, &key, "s3 cp s3://seeds/note -"))?;
+        fixture.apply(suite, "farm", &bucket("seeds", &Value::Null))?;
+        fixture.shell(suite, &format!("{READY}/seeds --namespace farm"))?;
+        let key = fixture.key(suite, "farm", "seeds-credentials")?;
+        let found = suite.output(&mut fixture.aws(suite, &key, "s3 cp s3://seeds/note -"))?;
         ensure!(found == "to be kept", "{found}");
         Ok(())
     })?;
     suite.check("a deleted bucket frees its name and can be restored from the trash", |suite| {
-        let key = world.key(suite, "default", "other-credentials")?;
-        suite.output(&mut world.aws(suite, &key, "s3 cp note s3://other/note"))?;
-        world.shell(suite, "kubectl delete buckets.apps.cozystack.io other --timeout=60s")?;
-        World::until("its Secrets are gone", || Ok(world.key(suite, "default", "other-credentials").is_err()))?;
-        world.apply(suite, "default", &bucket("other", &Value::Null))?;
-        world.shell(suite, &format!("{READY}/other"))?;
-        let key = world.key(suite, "default", "other-credentials")?;
-        let listed = suite.output(&mut world.aws(suite, &key, "s3 ls s3://other"))?;
+        let key = fixture.key(suite, "default", "other-credentials")?;
+        suite.output(&mut fixture.aws(suite, &key, "s3 cp note s3://other/note"))?;
+        fixture.shell(suite, "kubectl delete buckets.apps.cozystack.io other --timeout=60s")?;
+        Fixture::until("its Secrets are gone", || Ok(fixture.key(suite, "default", "other-credentials").is_err()))?;
+        fixture.apply(suite, "default", &bucket("other", &Value::Null))?;
+        fixture.shell(suite, &format!("{READY}/other"))?;
+        let key = fixture.key(suite, "default", "other-credentials")?;
+        let listed = suite.output(&mut fixture.aws(suite, &key, "s3 ls s3://other"))?;
         ensure!(listed.is_empty(), "the new bucket has the old objects: {listed}");
-        let trash = world.shell(suite, "cairn admin --data data bucket trash")?;
+        let trash = fixture.shell(suite, "cairn admin --data data bucket trash")?;
         ensure!(trash.contains("other") && trash.contains("default.test"), "{trash}");
-        world.shell(suite, "cairn admin --data data bucket restore other --as rescued")?;
-        world.apply(suite, "default", &bucket("rescued", &Value::Null))?;
-        world.shell(suite, &format!("{READY}/rescued"))?;
-        let usage = world.get(suite, "default", "buckets.apps.cozystack.io rescued")?["status"]["usage"].clone();
+        fixture.shell(suite, "cairn admin --data data bucket restore other --as rescued")?;
+        fixture.apply(suite, "default", &bucket("rescued", &Value::Null))?;
+        fixture.shell(suite, &format!("{READY}/rescued"))?;
+        let usage = fixture.get(suite, "default", "buckets.apps.cozystack.io rescued")?["status"]["usage"].clone();
         ensure!(usage["objects"] == 1 && usage["bytes"] == 10 && usage["size"] == "10 B", "{usage}");
-        let key = world.key(suite, "default", "rescued-credentials")?;
-        let found = suite.output(&mut world.aws(suite, &key, "s3 cp s3://rescued/note -"))?;
+        let key = fixture.key(suite, "default", "rescued-credentials")?;
+        let found = suite.output(&mut fixture.aws(suite, &key, "s3 cp s3://rescued/note -"))?;
         ensure!(found == "to be kept", "{found}");
         Ok(())
     })?;
     suite.check("a quota is enforced and reported in the status", |suite| {
         let quota = |objects: u32| serde_json::json!({ "quota": { "size": "1Ki", "objects": objects } });
-        world.apply(suite, "default", &bucket("small", &quota(1)))?;
-        world.shell(suite, &format!("{READY}/small"))?;
-        let key = world.key(suite, "default", "small-credentials")?;
-        suite.output(&mut world.aws(suite, &key, "s3 cp note s3://small/note"))?;
-        suite.fails_with(&mut world.aws(suite, &key, "s3 cp note s3://small/another"), "QuotaExceeded")?;
+        fixture.apply(suite, "default", &bucket("small", &quota(1)))?;
+        fixture.shell(suite, &format!("{READY}/small"))?;
+        let key = fixture.key(suite, "default", "small-credentials")?;
+        suite.output(&mut fixture.aws(suite, &key, "s3 cp note s3://small/note"))?;
+        suite.fails_with(&mut fixture.aws(suite, &key, "s3 cp note s3://small/another"), "QuotaExceeded")?;
         // A new annotation triggers a reconcile.
-        world.shell(suite, "kubectl annotate buckets.apps.cozystack.io small looked=at")?;
-        let exceeded = |world: &World, suite: &Suite<'_, '_>| {
-            let found = world.get(suite, "default", "buckets.apps.cozystack.io small")?;
+        fixture.shell(suite, "kubectl annotate buckets.apps.cozystack.io small looked=at")?;
+        let exceeded = |fixture: &Fixture, suite: &Suite<'_, '_>| {
+            let found = fixture.get(suite, "default", "buckets.apps.cozystack.io small")?;
             anyhow::Ok(condition(&found, "QuotaExceeded").0)
         };
-        World::until("QuotaExceeded is true", || Ok(exceeded(&world, suite)? == "True"))?;
-        world.apply(suite, "default", &bucket("small", &quota(2)))?;
-        World::until("QuotaExceeded is false", || Ok(exceeded(&world, suite)? == "False"))?;
-        suite.output(&mut world.aws(suite, &key, "s3 cp note s3://small/another"))?;
-        world.apply(suite, "default", &bucket("small", &quota(3)))?;
-        world.shell(suite, "head -c 2048 /dev/zero > large")?;
-        World::until("the quota has changed", || {
-            let found = world.shell(suite, "cairn admin --data data --output json bucket list --tenant default.test")?;
+        Fixture::until("QuotaExceeded is true", || Ok(exceeded(&fixture, suite)? == "True"))?;
+        fixture.apply(suite, "default", &bucket("small", &quota(2)))?;
+        Fixture::until("QuotaExceeded is false", || Ok(exceeded(&fixture, suite)? == "False"))?;
+        suite.output(&mut fixture.aws(suite, &key, "s3 cp note s3://small/another"))?;
+        fixture.apply(suite, "default", &bucket("small", &quota(3)))?;
+        fixture.shell(suite, "head -c 2048 /dev/zero > large")?;
+        Fixture::until("the quota has changed", || {
+            let found = fixture.shell(suite, "cairn admin --data data --output json bucket list --tenant default.test")?;
             Ok(found.contains("\"objects\": 3") || found.contains("\"objects\":3"))
         })?;
-        suite.fails_with(&mut world.aws(suite, &key, "s3 cp large s3://small/large"), "QuotaExceeded")?;
-        suite.output(&mut world.aws(suite, &key, "s3 cp note s3://small/third"))?;
-        suite.output(&mut world.aws(suite, &key, "s3 rm --recursive s3://small")).map(drop)
+        suite.fails_with(&mut fixture.aws(suite, &key, "s3 cp large s3://small/large"), "QuotaExceeded")?;
+        suite.output(&mut fixture.aws(suite, &key, "s3 cp note s3://small/third"))?;
+        suite.output(&mut fixture.aws(suite, &key, "s3 rm --recursive s3://small")).map(drop)
     })?;
     suite.check("no key can delete a version from a bucket with locking", |suite| {
-        world.shell(suite, "kubectl create namespace vault")?;
-        world.apply(suite, "vault", &bucket("ledger", &serde_json::json!({ "locking": true })))?;
-        world.shell(suite, &format!("{READY}/ledger --namespace vault"))?;
-        let key = world.key(suite, "vault", "ledger-credentials")?;
+        fixture.shell(suite, "kubectl create namespace vault")?;
+        fixture.apply(suite, "vault", &bucket("ledger", &serde_json::json!({ "locking": true })))?;
+        fixture.shell(suite, &format!("{READY}/ledger --namespace vault"))?;
+        let key = fixture.key(suite, "vault", "ledger-credentials")?;
         let versions = "s3api list-object-versions --bucket ledger --query Versions[0].VersionId --output text";
-        let none = suite.output(&mut world.aws(suite, &key, versions))?;
+        let none = suite.output(&mut fixture.aws(suite, &key, versions))?;
         ensure!(none.trim() == "None", "the probe left a version: {none}");
-        suite.output(&mut world.aws(suite, &key, "s3 cp note s3://ledger/note"))?;
-        let version = suite.output(&mut world.aws(suite, &key, versions))?.trim().to_owned();
+        suite.output(&mut fixture.aws(suite, &key, "s3 cp note s3://ledger/note"))?;
+        let version = suite.output(&mut fixture.aws(suite, &key, versions))?.trim().to_owned();
         let mode = "s3api head-object --bucket ledger --key note --query ObjectLockMode --output text";
-        ensure!(suite.output(&mut world.aws(suite, &key, mode))?.trim() == "COMPLIANCE", "the version is not in compliance mode");
+        ensure!(
+            suite.output(&mut fixture.aws(suite, &key, mode))?.trim() == "COMPLIANCE",
+            "the version is not in compliance mode"
+        );
         // This key may bypass governance mode.
-        let made = world.shell(suite, "cairn admin --data data --output json key create --whole-tenant --tenant vault.test")?;
+        let made = fixture.shell(suite, "cairn admin --data data --output json key create --whole-tenant --tenant vault.test")?;
         let made: Value = serde_json::from_str(&made)?;
         let text = |name: &str| made[name].as_str().map(str::to_owned).context("the key");
         let administrator = Key { id: text("accessKeyId")?, secret: text("secretAccessKey")?, info: key.info.clone() };
         for (key, bypass) in [(&key, ""), (&administrator, ""), (&administrator, "--bypass-governance-retention")] {
             let delete = format!("s3api delete-object --bucket ledger --key note --version-id {version} {bypass}");
-            suite.fails_with(&mut world.aws(suite, key, &delete), "AccessDenied")?;
+            suite.fails_with(&mut fixture.aws(suite, key, &delete), "AccessDenied")?;
         }
         std::fs::write(suite.scratch.join("resource.json"), bucket("ledger", &serde_json::json!({})).to_string())?;
         suite.fails_with(
-            &mut world.command(suite, "kubectl --namespace vault apply -f resource.json"),
+            &mut fixture.command(suite, "kubectl --namespace vault apply -f resource.json"),
             "locking cannot be changed",
         )?;
-        world.shell(suite, "kubectl --namespace vault delete buckets.apps.cozystack.io ledger --wait=false")?;
-        World::until("the Bucket reports the end of the retention", || {
-            let found = world.get(suite, "vault", "buckets.apps.cozystack.io ledger")?;
+        fixture.shell(suite, "kubectl --namespace vault delete buckets.apps.cozystack.io ledger --wait=false")?;
+        Fixture::until("the Bucket reports the end of the retention", || {
+            let found = fixture.get(suite, "vault", "buckets.apps.cozystack.io ledger")?;
             let is_retained = condition(&found, "Stalled") == ("True".to_owned(), "Retained".to_owned());
-            Ok(is_retained && contract::says_until_when(&found))
+            Ok(is_retained && status::reports_retention_end(&found))
         })?;
-        world.shell(suite, "kubectl delete namespace vault --timeout=60s")?;
-        let left = world.shell(suite, "cairn admin --data data bucket list --tenant vault.test")?;
+        fixture.shell(suite, "kubectl delete namespace vault --timeout=60s")?;
+        let left = fixture.shell(suite, "cairn admin --data data bucket list --tenant vault.test")?;
         ensure!(left.contains("ledger"), "the locked bucket was deleted: {left}");
         Ok(())
     })?;
-    suite.check("a standby finishes the buckets of a killed leader", |suite| killed(&mut world, suite))?;
-    suite.check("the steady state writes only usage updates", |suite| steady(&mut world, suite))?;
+    suite.check("a standby finishes the buckets of a killed leader", |suite| leader_failover(&mut fixture, suite))?;
+    suite.check("the steady state writes only usage updates", |suite| steady_state(&mut fixture, suite))?;
     if suite.context.long {
-        suite.check("a Bucket becomes ready within seconds", |suite| quick(&world, suite))?;
+        suite.check("a Bucket becomes ready within seconds", |suite| time_to_ready(&fixture, suite))?;
     }
-    contract::scenarios(&world, suite)?;
-    cozystack::scenarios(&world, suite)?;
-    faults::scenarios(&mut world, suite)?;
-    chart::scenarios(&mut world, suite)?;
-    suite.check("the commands in the Kubernetes pages work", |suite| page(&world, suite))?;
-    if let Some(mut operator) = world.operator.take() {
+    status::scenarios(&fixture, suite)?;
+    cozystack::scenarios(&fixture, suite)?;
+    faults::scenarios(&mut fixture, suite)?;
+    chart::scenarios(&mut fixture, suite)?;
+    suite.check("the commands in the Kubernetes pages work", |suite| page(&fixture, suite))?;
+    if let Some(mut operator) = fixture.operator.take() {
         let ended = operator.stop()?;
         suite.check("the operator exits successfully on SIGTERM", |_| {
             ensure!(ended.is_some_and(|status| status.success()), "{ended:?}");
@@ -305,7 +308,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     }
     suite.check("an operator whose API server never responds times out and exits", |suite| silent.check(suite))?;
     suite.check("every line that the operators logged is JSON", |suite| {
-        let log = std::fs::read_to_string(World::operator_log(suite))?;
+        let log = std::fs::read_to_string(Fixture::operator_log(suite))?;
         let other = log.lines().find(|line| !serde_json::from_str::<Value>(line).is_ok_and(|record| record.is_object()));
         ensure!(!log.is_empty() && other.is_none(), "{other:?}");
         Ok(())
@@ -313,87 +316,88 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
 }
 
 /// Kills the leader while it creates many buckets, and checks that the standby finishes them.
-fn killed(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn leader_failover(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let many = if suite.context.long { MANY_AT_FULL_SIZE } else { MANY };
     let list = buckets((0..many).map(|number| bucket(&format!("many-{number}"), &Value::Null)));
     std::fs::write(suite.scratch.join("many.json"), list.to_string())?;
-    let ready = |world: &World, suite: &Suite<'_, '_>| -> anyhow::Result<(usize, usize)> {
-        let found = world.get(suite, "default", "buckets.apps.cozystack.io")?;
+    let ready = |fixture: &Fixture, suite: &Suite<'_, '_>| -> anyhow::Result<(usize, usize)> {
+        let found = fixture.get(suite, "default", "buckets.apps.cozystack.io")?;
         let all = found["items"].as_array().context("a list")?;
         Ok((all.iter().filter(|one| condition(one, "Ready").0 == "True").count(), all.len()))
     };
-    let (before, _) = ready(world, suite)?;
-    let mut apply = world.command(suite, "kubectl apply -f many.json");
+    let (before, _) = ready(fixture, suite)?;
+    let mut apply = fixture.command(suite, "kubectl apply -f many.json");
     let mut apply = Running::start(&mut apply, Streams::to_log(&suite.context.log)?)?;
-    World::until("some are ready", || Ok(ready(world, suite)?.0 > before))?;
+    Fixture::until("some are ready", || Ok(ready(fixture, suite)?.0 > before))?;
     // The standby, like the chart's second replica.
     let (port, lease) = (ports::port(), format!("lease cairn-operator --namespace {}", chart::NAMESPACE));
-    let holder = |world: &World, suite: &Suite<'_, '_>| -> anyhow::Result<Value> {
-        Ok(world.get(suite, chart::NAMESPACE, &lease)?["spec"]["holderIdentity"].clone())
+    let holder = |fixture: &Fixture, suite: &Suite<'_, '_>| -> anyhow::Result<Value> {
+        Ok(fixture.get(suite, chart::NAMESPACE, &lease)?["spec"]["holderIdentity"].clone())
     };
     let listen = format!("127.0.0.1:{port}");
-    let standby = world.launch(suite, &Launch { but: &[("--listen", &listen)], ..AS_INSTALLED })?;
-    World::until("the standby is running", || Ok(is_ready(port) || http::ask(port, "/healthz").is_some()))?;
-    let first = holder(world, suite)?;
-    drop(world.operator.take());
-    let began = clock::now();
-    (world.operator, world.metrics_port) = (Some(standby), port);
+    let standby = fixture.launch(suite, &Launch { overrides: &[("--listen", &listen)], ..AS_INSTALLED })?;
+    Fixture::until("the standby is running", || Ok(is_ready(port) || http::ask(port, "/healthz").is_some()))?;
+    let first = holder(fixture, suite)?;
+    drop(fixture.operator.take());
+    let started = clock::now();
+    (fixture.operator, fixture.metrics_port) = (Some(standby), port);
     ensure!(apply.wait(suite.context.deadline)?.success(), "kubectl failed");
-    let (then, all) = ready(world, suite)?;
+    let (then, all) = ready(fixture, suite)?;
     ensure!(then < all, "all {all} were ready before the kill, so nothing was tested");
-    World::until("the standby has taken over", || Ok(holder(world, suite)? != first))?;
-    let waited = began.elapsed().as_secs_f64();
+    Fixture::until("the standby has taken over", || Ok(holder(fixture, suite)? != first))?;
+    let waited = started.elapsed().as_secs_f64();
     ensure!(waited < FAIL_OVER_SECONDS_MAX || suite.context.long, "the failover took {waited:.1} s");
-    World::until("all are ready", || {
-        let (ready, all) = ready(world, suite)?;
+    Fixture::until("all are ready", || {
+        let (ready, all) = ready(fixture, suite)?;
         Ok(ready == all && all >= many)
     })?;
-    let took = began.elapsed().as_secs_f64();
+    let took = started.elapsed().as_secs_f64();
     suite
         .context
         .say(&format!("{then} of {all} were ready at the kill; failover after {waited:.1} s; all ready after {took:.1} s"))?;
     // Keys that the killed operator created but did not write to a Secret must have been revoked.
-    let of_default = world.lasting_keys(suite, "default.test")?.len();
+    let of_default = fixture.permanent_keys(suite, "default.test")?.len();
     ensure!(of_default == all, "{of_default} keys for {all} buckets");
     Ok(())
 }
 
 /// Counts API writes while buckets are in use but no resource changes.
-fn steady(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let key = world.key(suite, "default", "my-data-credentials")?;
-    let all = |world: &World, suite: &Suite<'_, '_>| -> anyhow::Result<Vec<Value>> {
-        let found = world.get(suite, "default", "buckets.apps.cozystack.io")?;
+fn steady_state(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let key = fixture.key(suite, "default", "my-data-credentials")?;
+    let all = |fixture: &Fixture, suite: &Suite<'_, '_>| -> anyhow::Result<Vec<Value>> {
+        let found = fixture.get(suite, "default", "buckets.apps.cozystack.io")?;
         found["items"].as_array().cloned().context("a list")
     };
-    ensure!(is_ready(world.metrics_port), "the operator is not ready");
-    world.stop_operator()?;
-    let (before, written, leases) = (all(world, suite)?, writes(world, suite, &WRITTEN)?, writes(world, suite, &["leases"])?);
+    ensure!(is_ready(fixture.metrics_port), "the operator is not ready");
+    fixture.stop_operator()?;
+    let (before, written, leases) =
+        (all(fixture, suite)?, writes(fixture, suite, &WRITTEN)?, writes(fixture, suite, &["leases"])?);
     // A restarted operator reconciles every Bucket.
-    world.start_operator(suite)?;
-    let (began, mut seen) = (clock::now(), 0);
+    fixture.start_operator(suite)?;
+    let (started, mut seen) = (clock::now(), 0);
     let duration = Duration::from_secs(if suite.context.long { 10 } else { 4 });
-    while seen < before.len() as u64 || began.elapsed() < duration {
-        suite.output(&mut world.aws(suite, &key, "s3 cp note s3://my-data/again"))?;
+    while seen < before.len() as u64 || started.elapsed() < duration {
+        suite.output(&mut fixture.aws(suite, &key, "s3 cp note s3://my-data/again"))?;
         sleep(Duration::from_secs(1));
-        seen = world.metric("cairn_operator_reconciliations_total").ok().flatten().unwrap_or(0);
-        ensure!(began.elapsed() < Duration::from_secs(60), "reconciled only {seen} of {} Buckets", before.len());
+        seen = fixture.metric("cairn_operator_reconciliations_total").ok().flatten().unwrap_or(0);
+        ensure!(started.elapsed() < Duration::from_secs(60), "reconciled only {seen} of {} Buckets", before.len());
     }
-    let (after, written) = (all(world, suite)?, writes(world, suite, &WRITTEN)?.saturating_sub(written));
+    let (after, written) = (all(fixture, suite)?, writes(fixture, suite, &WRITTEN)?.saturating_sub(written));
     // The operator acquires its Lease once and renews it every 3 s. The API server renews its own every 10 s.
-    let seconds = began.elapsed().as_secs();
-    let (leases, most) = (writes(world, suite, &["leases"])?.saturating_sub(leases), seconds / 3 + seconds / 10 + 3);
+    let seconds = started.elapsed().as_secs();
+    let (leases, most) = (writes(fixture, suite, &["leases"])?.saturating_sub(leases), seconds / 3 + seconds / 10 + 3);
     ensure!(leases <= most, "Leases were written {leases} times, expected at most {most}");
-    let mut told = 0;
+    let mut usage_updates = 0;
     for (before, after) in before.iter().zip(&after) {
         if before["metadata"]["resourceVersion"] == after["metadata"]["resourceVersion"] {
             continue;
         }
-        told += 1;
-        let but_usage = |one: &Value| (one["spec"].clone(), one["status"]["conditions"].clone());
+        usage_updates += 1;
+        let without_usage = |one: &Value| (one["spec"].clone(), one["status"]["conditions"].clone());
         let observed = |one: &Value| one["status"]["usage"]["observed"].clone();
-        ensure!(but_usage(before) == but_usage(after) && observed(before) != observed(after), "{before} became {after}");
+        ensure!(without_usage(before) == without_usage(after) && observed(before) != observed(after), "{before} became {after}");
     }
-    ensure!(before.len() == after.len() && written <= told, "{written} writes, but only {told} usage updates");
+    ensure!(before.len() == after.len() && written <= usage_updates, "{written} writes, but only {usage_updates} usage updates");
     Ok(())
 }
 
@@ -401,8 +405,8 @@ fn steady(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
 const WRITTEN: [&str; 5] = ["buckets", "secrets", "events", "namespaces", "configmaps"];
 
 /// Returns the number of writes to these resources since the API server started.
-fn writes(world: &World, suite: &Suite<'_, '_>, resources: &[&str]) -> anyhow::Result<u64> {
-    let metrics = capture(&mut world.cluster.kubectl(suite, "get --raw /metrics"))?;
+fn writes(fixture: &Fixture, suite: &Suite<'_, '_>, resources: &[&str]) -> anyhow::Result<u64> {
+    let metrics = capture(&mut fixture.cluster.kubectl(suite, "get --raw /metrics"))?;
     let is_write = |line: &&str| {
         let has = |label: &str, values: &[&str]| values.iter().any(|value| line.contains(&format!("{label}=\"{value}\"")));
         line.starts_with("apiserver_request_total{")
@@ -414,13 +418,13 @@ fn writes(world: &World, suite: &Suite<'_, '_>, resources: &[&str]) -> anyhow::R
 }
 
 /// Measures the time from `kubectl apply` to `Ready`, for one Bucket at a time.
-fn quick(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn time_to_ready(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let mut seconds = Vec::new();
     for number in 0..7 {
-        let began = clock::now();
-        world.apply(suite, "default", &bucket(&format!("quick-{number}"), &Value::Null))?;
-        world.shell(suite, &format!("{READY}/quick-{number}"))?;
-        seconds.push(began.elapsed().as_secs_f64());
+        let started = clock::now();
+        fixture.apply(suite, "default", &bucket(&format!("quick-{number}"), &Value::Null))?;
+        fixture.shell(suite, &format!("{READY}/quick-{number}"))?;
+        seconds.push(started.elapsed().as_secs_f64());
     }
     seconds.sort_by(f64::total_cmp);
     suite.context.say(&format!("seconds from apply to ready: {seconds:.1?}"))?;
@@ -429,14 +433,15 @@ fn quick(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
 }
 
 /// Runs the shell blocks of the Kubernetes pages verbatim.
-fn page(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let blocks = [world::page(suite, "getting-started/kubernetes.md")?, world::page(suite, "operations/kubernetes.md")?].concat();
+fn page(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let blocks =
+        [fixture::page(suite, "getting-started/kubernetes.md")?, fixture::page(suite, "operations/kubernetes.md")?].concat();
     let authority = suite.service.certificate_authority().context("the service has no CA certificate")?.to_path_buf();
-    let key = world.key(suite, "default", "my-data-credentials")?;
-    world.apply(suite, "default", &bucket("old-data", &Value::Null))?;
-    world.shell(suite, &format!("{READY}/old-data"))?;
-    let old = world.key(suite, "default", "old-data-credentials")?;
-    suite.output(&mut world.aws(suite, &old, "s3 cp note s3://old-data/of/old"))?;
+    let key = fixture.key(suite, "default", "my-data-credentials")?;
+    fixture.apply(suite, "default", &bucket("old-data", &Value::Null))?;
+    fixture.shell(suite, &format!("{READY}/old-data"))?;
+    let old = fixture.key(suite, "default", "old-data-credentials")?;
+    suite.output(&mut fixture.aws(suite, &old, "s3 cp note s3://old-data/of/old"))?;
     for (remote, key) in [("OLD", &old), ("NEW", &key)] {
         let values = [
             ("ENDPOINT", suite.service.endpoint()),
@@ -451,9 +456,9 @@ fn page(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     for block in blocks {
         match block.kind {
             Kind::Run(name) if name.starts_with("settings") => settings.push_str(&block.text),
-            Kind::Run(name) if name != contract::HEALTH => {
+            Kind::Run(name) if name != status::HEALTH => {
                 suite.context.say(&format!("running the block {name:?}"))?;
-                let mut command = world.command(suite, &format!("{settings}{}", block.text));
+                let mut command = fixture.command(suite, &format!("{settings}{}", block.text));
                 suite.output(command.env("RCLONE_CA_CERT", &authority))?;
                 ran += 1;
             }
@@ -461,7 +466,7 @@ fn page(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         }
     }
     ensure!(ran == 2 && !settings.is_empty(), "{ran} blocks were run");
-    let found = suite.output(&mut world.aws(suite, &key, "s3 cp s3://my-data/of/old -"))?;
+    let found = suite.output(&mut fixture.aws(suite, &key, "s3 cp s3://my-data/of/old -"))?;
     ensure!(found == "to be kept", "{found}");
     Ok(())
 }

@@ -13,8 +13,10 @@ use cairn_admin_api::{
 use cairn_admin_client::{Client, encode};
 use cairn_config::tls;
 use cairn_disk::{Clock, Environment};
-use cairn_operator::Fuse;
-use cairn_operator::gateway::{Access, Answer, Credentials, Found, Gateway, GatewayError, Key, Probed, Quota, Tenant};
+use cairn_operator::Failpoint;
+use cairn_operator::gateway::{
+    Access, BucketState, Credentials, Gateway, GatewayError, GatewayFuture, Key, ProbeResult, Quota, Tenant,
+};
 use cairn_operator::secrets::Endpoint;
 use cairn_s3::Connection;
 use cairn_s3::auth::client::{Unsigned, sign};
@@ -33,16 +35,16 @@ use tokio_rustls::rustls::pki_types::ServerName;
 /// The timeout of each request of a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most bytes that a probe reads from a response.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// The object key of the write probe. Its precondition always fails, so the object is never written.
 const PROBED_KEY: &str = ".cairn-operator-probe";
 
 /// A client of the gateways behind one address.
-pub struct AdministeredGateway {
+pub struct GatewayClient {
     admin: Client,
     connector: TlsConnector,
     clock: Arc<dyn Clock>,
-    fuse: Fuse,
+    failpoint: Failpoint,
 }
 
 fn error(failure: Failure) -> GatewayError {
@@ -57,8 +59,8 @@ fn error(failure: Failure) -> GatewayError {
 }
 
 /// Maps "not found" to `None`.
-fn found<T>(answer: Result<T, Failure>) -> Result<Option<T>, GatewayError> {
-    match answer {
+fn found<T>(response: Result<T, Failure>) -> Result<Option<T>, GatewayError> {
+    match response {
         Ok(found) => Ok(Some(found)),
         Err(failure) if failure.code == FailureCode::NotFound => Ok(None),
         Err(failure) => Err(error(failure)),
@@ -71,8 +73,8 @@ fn bucket_path(tenant: &str, name: &BucketName, rest: &str) -> String {
 
 /// Converts a key from the admin API. `now` is in ISO 8601. An expired key has no grant, so it is revoked like an orphaned one.
 fn key(found: api::Key, now: &str) -> Key {
-    let has_ended = found.expires.as_deref().is_some_and(|ends| ends <= now);
-    let opens = match found.grants.as_slice() {
+    let has_expired = found.expires.as_deref().is_some_and(|ends| ends <= now);
+    let grant = match found.grants.as_slice() {
         [Grant { scope: Scope::Bucket, bucket: Some(bucket), access }] => match access {
             api::Access::Read => Some((bucket.clone(), Access::Read)),
             api::Access::Write => Some((bucket.clone(), Access::Write)),
@@ -83,21 +85,21 @@ fn key(found: api::Key, now: &str) -> Key {
     Key {
         access_key_id: found.access_key_id,
         description: found.description,
-        ends: found.expires.is_some() && !has_ended,
-        opens: opens.filter(|_| found.enabled && !has_ended),
+        expires: found.expires.is_some() && !has_expired,
+        grant: grant.filter(|_| found.enabled && !has_expired),
     }
 }
 
-impl AdministeredGateway {
+impl GatewayClient {
     /// Creates a client. `authority` is the CA certificate file that verifies the S3 endpoint.
-    pub fn new(admin: Client, authority: Option<&Path>, fuse: Fuse) -> Result<Self, String> {
+    pub fn new(admin: Client, authority: Option<&Path>, failpoint: Failpoint) -> Result<Self, String> {
         let config = tls::client_config(authority, None).map_err(|error| error.to_string())?;
-        Ok(Self { admin, connector: TlsConnector::from(Arc::new(config)), clock: Environment::real().clock, fuse })
+        Ok(Self { admin, connector: TlsConnector::from(Arc::new(config)), clock: Environment::real().clock, failpoint })
     }
 
     /// Returns the admin client for a write, after passing the failpoint.
-    fn changing(&self) -> &Client {
-        self.fuse.burn();
+    fn admin_for_write(&self) -> &Client {
+        self.failpoint.before_write();
         &self.admin
     }
 
@@ -121,16 +123,16 @@ impl AdministeredGateway {
     }
 
     /// Sends one request, and returns the status and the S3 error code.
-    async fn ask(
+    async fn send(
         &self,
         sender: &mut SendRequest<Empty<Bytes>>,
         endpoint: &Endpoint,
         credentials: &Credentials,
-        request: &Asked<'_>,
+        request: &ProbeRequest<'_>,
     ) -> Result<(StatusCode, String), String> {
         let host = endpoint.authority();
         let seconds = self.clock.wall().as_secs();
-        let Asked { method, path, query, never } = request;
+        let ProbeRequest { method, path, query, is_conditional } = request;
         let unsigned = Unsigned { method, host: &host, path, query };
         let (id, secret) = (&credentials.access_key_id, credentials.secret_access_key.as_bytes());
         let separator = if query.is_empty() { "" } else { "?" };
@@ -138,13 +140,13 @@ impl AdministeredGateway {
         for (name, value) in sign(&unsigned, id, secret, &endpoint.region, seconds) {
             built = built.header(name, value);
         }
-        if *never {
+        if *is_conditional {
             built = built.header("if-match", "\"00000000000000000000000000000000\"").header("content-length", "0");
         }
         let built = built.body(Empty::<Bytes>::new()).map_err(|error| error.to_string())?;
-        let answer = sender.send_request(built).await.map_err(|error| error.to_string())?;
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await.map_err(|error| error.to_string())?;
+        let response = sender.send_request(built).await.map_err(|error| error.to_string())?;
+        let status = response.status();
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(|error| error.to_string())?;
         let body = String::from_utf8_lossy(&body.to_bytes()).into_owned();
         let code = body.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")).map_or("", |(code, _)| code);
         Ok((status, code.to_owned()))
@@ -152,64 +154,64 @@ impl AdministeredGateway {
 
     /// Sends an empty listing and, for a read-write key, a PUT whose precondition always fails. The gateway checks permissions
     /// before preconditions, so that failure proves write access.
-    async fn try_key(&self, endpoint: &Endpoint, bucket: &BucketName, access: Access, credentials: &Credentials) -> Probed {
-        let place = format!("/{bucket}");
-        let object = format!("{place}/{PROBED_KEY}");
-        let lists = Asked { method: "GET", path: &place, query: "list-type=2&max-keys=0", never: false };
-        let writes = Asked { method: "PUT", path: &object, query: "", never: true };
-        let wanted: &[Asked<'_>] = if access == Access::Write { &[lists, writes] } else { &[lists] };
+    async fn try_key(&self, endpoint: &Endpoint, bucket: &BucketName, access: Access, credentials: &Credentials) -> ProbeResult {
+        let bucket_uri = format!("/{bucket}");
+        let object = format!("{bucket_uri}/{PROBED_KEY}");
+        let lists = ProbeRequest { method: "GET", path: &bucket_uri, query: "list-type=2&max-keys=0", is_conditional: false };
+        let writes = ProbeRequest { method: "PUT", path: &object, query: "", is_conditional: true };
+        let wanted: &[ProbeRequest<'_>] = if access == Access::Write { &[lists, writes] } else { &[lists] };
         let (url, mut connected) = (endpoint.url(), None);
         for request in wanted {
-            let ask = async {
+            let send = async {
                 let sender = match &mut connected {
                     Some(sender) => sender,
                     None => connected.insert(self.open(endpoint).await?),
                 };
-                self.ask(sender, endpoint, credentials, request).await
+                self.send(sender, endpoint, credentials, request).await
             };
-            let answer = tokio::time::timeout(PROBE_TIMEOUT, ask).await;
-            match answer {
-                Ok(Ok((status, _))) if status.is_success() && !request.never => {}
+            let response = tokio::time::timeout(PROBE_TIMEOUT, send).await;
+            match response {
+                Ok(Ok((status, _))) if status.is_success() && !request.is_conditional => {}
                 Ok(Ok((StatusCode::PRECONDITION_FAILED | StatusCode::NOT_FOUND, code)))
-                    if request.never && matches!(code.as_str(), "PreconditionFailed" | "NoSuchKey") => {}
+                    if request.is_conditional && matches!(code.as_str(), "PreconditionFailed" | "NoSuchKey") => {}
                 Ok(Ok((status, code))) => {
-                    return Probed::Not(format!("{url} returned {status} {code} for a request with the bucket's key"));
+                    return ProbeResult::Failed(format!("{url} returned {status} {code} for a request with the bucket's key"));
                 }
-                Ok(Err(error)) => return Probed::Not(format!("cannot reach {url}: {error}")),
-                Err(_) => return Probed::Not(format!("{url} did not respond within {} s", PROBE_TIMEOUT.as_secs())),
+                Ok(Err(error)) => return ProbeResult::Failed(format!("cannot reach {url}: {error}")),
+                Err(_) => return ProbeResult::Failed(format!("{url} did not respond within {} s", PROBE_TIMEOUT.as_secs())),
             }
         }
-        Probed::Opens
+        ProbeResult::Succeeded
     }
 }
 
 /// One request of a probe.
-struct Asked<'a> {
+struct ProbeRequest<'a> {
     method: &'a str,
     path: &'a str,
     query: &'a str,
     /// Whether it carries a precondition that always fails.
-    never: bool,
+    is_conditional: bool,
 }
 
-impl Gateway for AdministeredGateway {
-    fn tenant<'a>(&'a self, name: &'a str) -> Answer<'a, Option<Tenant>> {
+impl Gateway for GatewayClient {
+    fn tenant<'a>(&'a self, name: &'a str) -> GatewayFuture<'a, Option<Tenant>> {
         async move {
-            let answer: Result<api::Tenant, Failure> = self.admin.get(&format!("/v1/tenants/{}", encode(name))).await;
-            Ok(found(answer)?.map(|found| Tenant { name: found.name, uid: found.uid }))
+            let response: Result<api::Tenant, Failure> = self.admin.get(&format!("/v1/tenants/{}", encode(name))).await;
+            Ok(found(response)?.map(|found| Tenant { name: found.name, uid: found.uid }))
         }
         .boxed()
     }
 
-    fn create_tenant<'a>(&'a self, name: &'a str, uid: &'a str) -> Answer<'a, ()> {
+    fn create_tenant<'a>(&'a self, name: &'a str, uid: &'a str) -> GatewayFuture<'a, ()> {
         async move {
             let new = NewTenant { name: name.to_owned(), uid: Some(uid.to_owned()) };
-            self.changing().post::<api::Tenant>("/v1/tenants", &new).await.map(drop).map_err(error)
+            self.admin_for_write().post::<api::Tenant>("/v1/tenants", &new).await.map(drop).map_err(error)
         }
         .boxed()
     }
 
-    fn bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName) -> Answer<'a, Option<Found>> {
+    fn bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName) -> GatewayFuture<'a, Option<BucketState>> {
         async move {
             let found: Option<api::Bucket> = found(self.admin.get(&bucket_path(tenant, name, "")).await)?;
             let Some(found) = found else { return Ok(None) };
@@ -224,9 +226,9 @@ impl Gateway for AdministeredGateway {
             let default = found.object_lock.and_then(|lock| lock.default_retention);
             let retained = default.filter(|default| default.mode == api::RetentionMode::Compliance);
             let api::Quota { objects, bytes } = found.quota;
-            Ok(Some(Found {
+            Ok(Some(BucketState {
                 versioning,
-                retained_days: retained.map_or(0, |default| default.days),
+                retention_days: retained.map_or(0, |default| default.days),
                 quota: Quota { objects, bytes },
                 objects: found.usage.objects,
                 bytes: found.usage.total_bytes,
@@ -236,58 +238,58 @@ impl Gateway for AdministeredGateway {
         .boxed()
     }
 
-    fn create_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName) -> Answer<'a, ()> {
+    fn create_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName) -> GatewayFuture<'a, ()> {
         async move {
             let new = NewBucket { name: name.to_string(), tenant: Some(tenant.to_owned()), account: None };
-            self.changing().post::<api::Bucket>("/v1/buckets", &new).await.map(drop).map_err(error)
+            self.admin_for_write().post::<api::Bucket>("/v1/buckets", &new).await.map(drop).map_err(error)
         }
         .boxed()
     }
 
-    fn set_versioning<'a>(&'a self, tenant: &'a str, name: &'a BucketName, enabled: bool) -> Answer<'a, ()> {
+    fn set_versioning<'a>(&'a self, tenant: &'a str, name: &'a BucketName, enabled: bool) -> GatewayFuture<'a, ()> {
         async move {
             let path = bucket_path(tenant, name, "/versioning");
-            self.changing().post::<api::Bucket>(&path, &SetVersioning { enabled }).await.map(drop).map_err(error)
+            self.admin_for_write().post::<api::Bucket>(&path, &SetVersioning { enabled }).await.map(drop).map_err(error)
         }
         .boxed()
     }
 
-    fn set_lock<'a>(&'a self, tenant: &'a str, name: &'a BucketName, days: u32) -> Answer<'a, ()> {
+    fn set_lock<'a>(&'a self, tenant: &'a str, name: &'a BucketName, days: u32) -> GatewayFuture<'a, ()> {
         async move {
             let default = api::DefaultRetention { mode: api::RetentionMode::Compliance, days };
             let lock = api::ObjectLock { default_retention: Some(default) };
             let path = bucket_path(tenant, name, "/object-lock");
-            self.changing().post::<api::Bucket>(&path, &lock).await.map(drop).map_err(error)
+            self.admin_for_write().post::<api::Bucket>(&path, &lock).await.map(drop).map_err(error)
         }
         .boxed()
     }
 
-    fn set_quota<'a>(&'a self, tenant: &'a str, name: &'a BucketName, quota: Quota) -> Answer<'a, ()> {
+    fn set_quota<'a>(&'a self, tenant: &'a str, name: &'a BucketName, quota: Quota) -> GatewayFuture<'a, ()> {
         async move {
             let Quota { objects, bytes } = quota;
             let path = bucket_path(tenant, name, "/quota");
-            self.changing().post::<api::Bucket>(&path, &api::Quota { objects, bytes }).await.map(drop).map_err(error)
+            self.admin_for_write().post::<api::Bucket>(&path, &api::Quota { objects, bytes }).await.map(drop).map_err(error)
         }
         .boxed()
     }
 
-    fn delete_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName, created: &'a str) -> Answer<'a, ()> {
+    fn delete_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName, created: &'a str) -> GatewayFuture<'a, ()> {
         async move {
             let path = format!("{}&created={}", bucket_path(tenant, name, ""), encode(created));
-            self.changing().delete::<api::Empty>(&path).await.map(drop).map_err(error)
+            self.admin_for_write().delete::<api::Empty>(&path).await.map(drop).map_err(error)
         }
         .boxed()
     }
 
-    fn trash_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName, created: &'a str) -> Answer<'a, ()> {
+    fn trash_bucket<'a>(&'a self, tenant: &'a str, name: &'a BucketName, created: &'a str) -> GatewayFuture<'a, ()> {
         async move {
             let path = format!("{}&created={}", bucket_path(tenant, name, "/trash"), encode(created));
-            self.changing().post::<api::TrashedBucket>(&path, &api::Empty {}).await.map(drop).map_err(error)
+            self.admin_for_write().post::<api::TrashedBucket>(&path, &api::Empty {}).await.map(drop).map_err(error)
         }
         .boxed()
     }
 
-    fn keys<'a>(&'a self, tenant: &'a str, description: &'a str) -> Answer<'a, Vec<Key>> {
+    fn keys<'a>(&'a self, tenant: &'a str, description: &'a str) -> GatewayFuture<'a, Vec<Key>> {
         async move {
             let (tenant, description) = (encode(tenant), encode(description));
             let path = format!("/v1/keys?tenant={tenant}&account={DEFAULT_ACCOUNT}&description={description}");
@@ -305,7 +307,7 @@ impl Gateway for AdministeredGateway {
         bucket: &'a BucketName,
         access: Access,
         description: &'a str,
-    ) -> Answer<'a, Credentials> {
+    ) -> GatewayFuture<'a, Credentials> {
         async move {
             let access = if access == Access::Write { api::Access::Write } else { api::Access::Read };
             let grant = Grant { scope: Scope::Bucket, bucket: Some(bucket.to_string()), access };
@@ -317,7 +319,7 @@ impl Gateway for AdministeredGateway {
                 description: Some(description.to_owned()),
                 credentials: None,
             };
-            let made: CreatedKey = self.changing().post("/v1/keys", &new).await.map_err(error)?;
+            let made: CreatedKey = self.admin_for_write().post("/v1/keys", &new).await.map_err(error)?;
             let secret = made
                 .secret_access_key
                 .ok_or_else(|| GatewayError::Other("the gateway returned a new key without its secret".to_owned()))?;
@@ -326,19 +328,19 @@ impl Gateway for AdministeredGateway {
         .boxed()
     }
 
-    fn expire_key<'a>(&'a self, access_key_id: &'a str, after: Duration) -> Answer<'a, ()> {
+    fn expire_key<'a>(&'a self, access_key_id: &'a str, after: Duration) -> GatewayFuture<'a, ()> {
         async move {
             let path = format!("/v1/keys/{}/expiry", encode(access_key_id));
-            self.changing().post::<api::Key>(&path, &ExpireKey { seconds: after.as_secs() }).await.map(drop).map_err(error)
+            self.admin_for_write().post::<api::Key>(&path, &ExpireKey { seconds: after.as_secs() }).await.map(drop).map_err(error)
         }
         .boxed()
     }
 
-    fn revoke_key<'a>(&'a self, access_key_id: &'a str) -> Answer<'a, ()> {
+    fn revoke_key<'a>(&'a self, access_key_id: &'a str) -> GatewayFuture<'a, ()> {
         async move {
-            let answer: Result<api::Empty, Failure> =
-                self.changing().delete(&format!("/v1/keys/{}", encode(access_key_id))).await;
-            found(answer).map(drop)
+            let response: Result<api::Empty, Failure> =
+                self.admin_for_write().delete(&format!("/v1/keys/{}", encode(access_key_id))).await;
+            found(response).map(drop)
         }
         .boxed()
     }
@@ -349,7 +351,7 @@ impl Gateway for AdministeredGateway {
         bucket: &'a BucketName,
         access: Access,
         credentials: &'a Credentials,
-    ) -> BoxFuture<'a, Probed> {
+    ) -> BoxFuture<'a, ProbeResult> {
         self.try_key(endpoint, bucket, access, credentials).boxed()
     }
 }

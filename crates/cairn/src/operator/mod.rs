@@ -1,7 +1,7 @@
 //! The commands `cairn operator` and `cairn crd`. They wire [`cairn_operator`] to a gateway's admin API.
 
 mod gateway;
-mod observe;
+mod monitoring;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,11 +11,11 @@ use std::time::Duration;
 use cairn_admin_client::Client;
 use cairn_admin_client::endpoint::{Endpoint as AdminEndpoint, Means, TOKEN_VARIABLE};
 use cairn_config::value::{choice, duration_in, listen_address};
-use cairn_operator::{ApiGroup, Endpoint, Fuse, OperatorError, Settings, Tally, definition};
+use cairn_operator::{ApiGroup, Endpoint, Failpoint, Metrics, OperatorError, Settings, definition};
 use clap::Args;
 use tokio::sync::watch;
 
-use self::gateway::AdministeredGateway;
+use self::gateway::GatewayClient;
 use crate::cli::days;
 use crate::config::Sources;
 use crate::logging::LogFormat;
@@ -125,13 +125,13 @@ pub fn run(options: OperatorOptions) -> Result<(), ServeError> {
 }
 
 /// Reads the failpoint that tests set. Release builds ignore it.
-fn fuse() -> Fuse {
+fn failpoint() -> Failpoint {
     let changes = std::env::var("CAIRN_TEST_CHANGES_MAX").ok().filter(|_| cfg!(debug_assertions));
-    changes.and_then(|changes| changes.parse().ok()).map_or_else(Fuse::default, Fuse::lit)
+    changes.and_then(|changes| changes.parse().ok()).map_or_else(Failpoint::default, Failpoint::after_writes)
 }
 
 async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
-    let (fuse, tally) = (fuse(), Arc::new(Tally::default()));
+    let (failpoint, metrics) = (failpoint(), Arc::new(Metrics::default()));
     let listener = bind(options.listen, options.sources.name("listen")).await?;
     let authority = options.s3_ca_cert.as_deref().map(cairn_config::file::read_pem).transpose();
     let authority = authority.map_err(|error| ServeError(format!("{}: {error}", options.sources.name("s3_ca_cert"))))?;
@@ -147,7 +147,7 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
     };
     let admin = AdminEndpoint::new(&options.admin_endpoint, &means, cairn_config::variable(TOKEN_VARIABLE));
     let admin = Client::of_endpoint(admin.map_err(|failure| ServeError(failure.message))?);
-    let gateway = AdministeredGateway::new(admin, options.s3_ca_cert.as_deref(), fuse.clone()).map_err(ServeError)?;
+    let gateway = GatewayClient::new(admin, options.s3_ca_cert.as_deref(), failpoint.clone()).map_err(ServeError)?;
     let identity =
         std::env::var("POD_NAME").or_else(|_| std::env::var("HOSTNAME")).unwrap_or_else(|_| "cairn-operator".to_owned());
     // A random suffix distinguishes two operators on one host.
@@ -167,17 +167,17 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
         overlap: options.credentials_overlap,
         lease,
         identity: format!("{identity}-{own:016x}"),
-        tally: Arc::clone(&tally),
-        fuse,
+        metrics: Arc::clone(&metrics),
+        failpoint,
     };
     let (stop, stopped) = watch::channel(false);
-    let observed = listener.map(|listener| tokio::spawn(observe::run(tally, listener, stopped)));
+    let server = listener.map(|listener| tokio::spawn(monitoring::run(metrics, listener, stopped)));
     let outcome = cairn_operator::run(settings, Arc::new(gateway), crate::serve::wait_for_signal()).await;
     stop.send_replace(true);
-    if let Some(observed) = observed {
-        let _ = observed.await;
+    if let Some(server) = server {
+        let _ = server.await;
     }
-    outcome.map_err(|OperatorError(words)| ServeError(words))
+    outcome.map_err(|OperatorError(message)| ServeError(message))
 }
 
 #[cfg(test)]
@@ -185,14 +185,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_definition_is_the_one_that_is_published() {
+    fn chart_has_the_current_crd() {
         let published = include_str!("../../../../charts/cairn/files/bucket.crd.yaml");
         let text = definition_text(&ApiGroup::default()).unwrap();
         assert!(text == published, "regenerate it: cairn crd > charts/cairn/files/bucket.crd.yaml");
     }
 
     #[test]
-    fn a_clusters_name_is_the_end_of_a_tenants() {
+    fn cluster_and_namespace_names_are_validated() {
         assert!(cluster_name("prod").is_ok() && cluster_name("9b1c8a2e-0000-4000-8000-000000000000").is_ok());
         assert!(cluster_name("").is_err() && cluster_name("Prod").is_err() && cluster_name("a b").is_err());
         assert!(namespace("shop").is_ok() && namespace("").is_err() && namespace("a.b").is_err() && namespace("Shop").is_err());

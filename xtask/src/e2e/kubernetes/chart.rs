@@ -8,7 +8,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::super::{Suite, fresh_directory, is_ready};
-use super::world::{AS_INSTALLED, Launch, READY, World, bucket, decode};
+use super::fixture::{AS_INSTALLED, Fixture, Launch, READY, bucket, decode};
 use super::{manifests, probes, upgrade};
 use crate::ports;
 use crate::process::{Running, Streams};
@@ -19,7 +19,7 @@ pub const NAMESPACE: &str = "storage";
 const OVERLAP_SECONDS: u64 = 15;
 
 /// Installs the chart, which provides the CRD and the operator's RBAC rules.
-pub fn install(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+pub fn install(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let values = serde_json::json!({
         "image": { "repository": "registry.example/cairn" },
         "s3": { "endpoint": suite.service.endpoint(), "caSecret": "s3-ca" },
@@ -28,42 +28,42 @@ pub fn install(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     std::fs::write(suite.scratch.join("values.yaml"), values.to_string())?;
     let chart = suite.context.workspace.root().join("charts").join("cairn");
     std::os::unix::fs::symlink(chart, suite.scratch.join("chart"))?;
-    world.shell(suite, &format!("kubectl create namespace {NAMESPACE}"))?;
-    put(world, suite)?;
-    world.shell(suite, "kubectl wait --for=condition=Established crd/buckets.apps.cozystack.io").map(drop)
+    fixture.shell(suite, &format!("kubectl create namespace {NAMESPACE}"))?;
+    helm_install(fixture, suite)?;
+    fixture.shell(suite, "kubectl wait --for=condition=Established crd/buckets.apps.cozystack.io").map(drop)
 }
 
-fn put(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    world.shell(suite, &format!("helm install cairn chart --namespace {NAMESPACE} --values values.yaml")).map(drop)
+fn helm_install(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    fixture.shell(suite, &format!("helm install cairn chart --namespace {NAMESPACE} --values values.yaml")).map(drop)
 }
 
 /// Runs every scenario.
-pub fn scenarios(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    manifests::scenarios(world, suite)?;
-    suite.check("SeaweedFS pods are ready only while their zone can serve", |suite| probes::follow_the_zone(world, suite))?;
-    upgrade::scenarios(world, suite)?;
+pub fn scenarios(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    manifests::scenarios(fixture, suite)?;
+    suite.check("SeaweedFS pods are ready only while their zone can serve", |suite| probes::follow_the_zone(fixture, suite))?;
+    upgrade::scenarios(fixture, suite)?;
     suite.check("a gateway serves with the chart's configuration, and keeps no data in its emptyDir", |suite| {
-        serves(world, suite)
+        gateway_pod(fixture, suite)
     })?;
-    suite.check("an operator limited to two namespaces reconciles only those", |suite| narrow(world, suite))?;
+    suite.check("an operator limited to two namespaces reconciles only those", |suite| namespaced_operator(fixture, suite))?;
     suite.check("buckets survive an uninstall and a reinstall", |suite| {
-        let before = world.key(suite, "default", "my-data-credentials")?;
-        world.stop_operator()?;
-        world.shell(suite, &format!("helm uninstall cairn --namespace {NAMESPACE} --wait --timeout 60s"))?;
-        suite.output(&mut world.aws(suite, &before, "s3 ls s3://my-data"))?;
-        put(world, suite)?;
-        world.start_operator(suite)?;
-        world.apply(suite, "default", &bucket("after", &Value::Null))?;
-        world.shell(suite, &format!("{READY}/after"))?;
-        let after = world.key(suite, "default", "my-data-credentials")?;
+        let before = fixture.key(suite, "default", "my-data-credentials")?;
+        fixture.stop_operator()?;
+        fixture.shell(suite, &format!("helm uninstall cairn --namespace {NAMESPACE} --wait --timeout 60s"))?;
+        suite.output(&mut fixture.aws(suite, &before, "s3 ls s3://my-data"))?;
+        helm_install(fixture, suite)?;
+        fixture.start_operator(suite)?;
+        fixture.apply(suite, "default", &bucket("after", &Value::Null))?;
+        fixture.shell(suite, &format!("{READY}/after"))?;
+        let after = fixture.key(suite, "default", "my-data-credentials")?;
         ensure!(after.id == before.id, "the key was replaced");
-        suite.output(&mut world.aws(suite, &after, "s3 ls s3://my-data")).map(drop)
+        suite.output(&mut fixture.aws(suite, &after, "s3 ls s3://my-data")).map(drop)
     })
 }
 
 /// Writes a Secret's entries to files, like a Secret volume.
-fn mount(world: &World, suite: &Suite<'_, '_>, secret: &str, directory: &Path) -> anyhow::Result<()> {
-    let found = world.get(suite, NAMESPACE, &format!("secret {secret}"))?;
+fn mount(fixture: &Fixture, suite: &Suite<'_, '_>, secret: &str, directory: &Path) -> anyhow::Result<()> {
+    let found = fixture.get(suite, NAMESPACE, &format!("secret {secret}"))?;
     fresh_directory(directory)?;
     for (name, value) in found["data"].as_object().context("a Secret has data")? {
         let path = directory.join(name);
@@ -74,12 +74,12 @@ fn mount(world: &World, suite: &Suite<'_, '_>, secret: &str, directory: &Path) -
 }
 
 /// Runs `cairn serve` like the chart's pod, with directories for volumes and with loopback ports.
-fn serves(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn gateway_pod(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let pod = suite.directory("pod")?;
     let root = pod.display().to_string();
-    mount(world, suite, "cairn-admin-token", &pod.join("etc/cairn/admin-token"))?;
-    mount(world, suite, "cairn-admin-tls", &pod.join("etc/cairn/admin-tls"))?;
-    let found = world.get(suite, NAMESPACE, "configmap cairn")?;
+    mount(fixture, suite, "cairn-admin-token", &pod.join("etc/cairn/admin-token"))?;
+    mount(fixture, suite, "cairn-admin-tls", &pod.join("etc/cairn/admin-tls"))?;
+    let found = fixture.get(suite, NAMESPACE, "configmap cairn")?;
     let mut text = found["data"]["cairn.toml"].as_str().context("the configuration")?.to_owned();
     for mounted in ["/etc/cairn", "/var/lib/cairn", "/zones"] {
         ensure!(text.contains(&format!("\"{mounted}/")), "no path is under {mounted}: {text}");
@@ -95,7 +95,7 @@ fn serves(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         std::fs::create_dir_all(pod.join(volume))?;
     }
     let [(_, s3), (_, health), (_, admin), _] = ports;
-    let workload = world.get(suite, NAMESPACE, "statefulset cairn")?;
+    let workload = fixture.get(suite, NAMESPACE, "statefulset cairn")?;
     let in_pod = |value: &str| if value.starts_with('/') { format!("{root}{value}") } else { value.to_owned() };
     let variables: Vec<_> = manifests::variables(&workload).map(|(name, value)| (name, in_pod(value))).collect();
     let start = |suite: &Suite<'_, '_>| -> anyhow::Result<Running> {
@@ -103,9 +103,9 @@ fn serves(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let mut command = suite.command(&suite.context.cairn());
         command.args(["serve", "--config"]).arg(pod.join("etc/cairn/cairn.toml")).envs(variables.clone());
         let running = Running::start(&mut command, Streams::to_log(&log)?)?;
-        World::until("the gateway is ready", || Ok(is_ready(health))).with_context(|| {
-            let said = std::fs::read_to_string(pod.join("log")).unwrap_or_default();
-            format!("gateway log: {said}")
+        Fixture::until("the gateway is ready", || Ok(is_ready(health))).with_context(|| {
+            let output = std::fs::read_to_string(pod.join("log")).unwrap_or_default();
+            format!("gateway log: {output}")
         })?;
         Ok(running)
     };
@@ -114,71 +114,74 @@ fn serves(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         "cairn admin --admin-endpoint https://localhost:{admin} --token-file pod/etc/cairn/admin-token/tokens --ca-cert pod/etc/cairn/admin-tls/ca.crt"
     );
     let running = start(suite)?;
-    world.shell(suite, &format!("{administer} zone status"))?;
+    fixture.shell(suite, &format!("{administer} zone status"))?;
     // `kubectl exec` gives a command only the container's variables.
-    suite.output(world.command(suite, "cairn admin zone status").envs(variables.clone()))?;
-    let key = world.shell(suite, &format!("{administer} --output json key create --whole-tenant"))?;
+    suite.output(fixture.command(suite, "cairn admin zone status").envs(variables.clone()))?;
+    let key = fixture.shell(suite, &format!("{administer} --output json key create --whole-tenant"))?;
     let key: Value = serde_json::from_str(&key)?;
-    let text = |name: &str| key[name].as_str().unwrap_or_default().to_owned();
-    let aws = |world: &World, suite: &Suite<'_, '_>, words: &str| {
-        let mut command = world.command(suite, &format!("aws --endpoint-url http://127.0.0.1:{s3} s3 {words}"));
+    let field = |name: &str| key[name].as_str().unwrap_or_default().to_owned();
+    let aws = |fixture: &Fixture, suite: &Suite<'_, '_>, text: &str| {
+        let mut command = fixture.command(suite, &format!("aws --endpoint-url http://127.0.0.1:{s3} s3 {text}"));
         command
-            .env("AWS_ACCESS_KEY_ID", text("accessKeyId"))
-            .env("AWS_SECRET_ACCESS_KEY", text("secretAccessKey"))
+            .env("AWS_ACCESS_KEY_ID", field("accessKeyId"))
+            .env("AWS_SECRET_ACCESS_KEY", field("secretAccessKey"))
             .env("AWS_DEFAULT_REGION", "us-east-1");
         command
     };
-    suite.output(&mut aws(world, suite, "mb s3://kept"))?;
-    suite.output(&mut aws(world, suite, "cp note s3://kept/note"))?;
+    suite.output(&mut aws(fixture, suite, "mb s3://kept"))?;
+    suite.output(&mut aws(fixture, suite, "cp note s3://kept/note"))?;
     drop(running);
     // The emptyDir volume is lost with the pod.
     std::fs::remove_dir_all(pod.join("var/lib/cairn"))?;
     std::fs::create_dir(pod.join("var/lib/cairn"))?;
     let running = start(suite)?;
-    let found = suite.output(&mut aws(world, suite, "cp s3://kept/note -"))?;
+    let found = suite.output(&mut aws(fixture, suite, "cp s3://kept/note -"))?;
     ensure!(found == "to be kept", "{found}");
     drop(running);
     // An upgrade keeps the generated Secrets, and cannot change the mode.
     let secrets = "secret cairn-admin-token cairn-admin-tls cairn-root";
-    let before = world.get(suite, NAMESPACE, secrets)?;
-    world.shell(suite, &format!("helm upgrade cairn chart --namespace {NAMESPACE} --values values.yaml"))?;
-    let after = world.get(suite, NAMESPACE, secrets)?;
+    let before = fixture.get(suite, NAMESPACE, secrets)?;
+    fixture.shell(suite, &format!("helm upgrade cairn chart --namespace {NAMESPACE} --values values.yaml"))?;
+    let after = fixture.get(suite, NAMESPACE, secrets)?;
     let data = |found: &Value| [0, 1, 2].map(|at| found["items"][at]["data"].clone());
     ensure!(
         data(&before) == data(&after) && data(&before).iter().all(Value::is_object),
         "the upgrade replaced a generated Secret"
     );
     let clusters = format!("helm upgrade cairn chart --namespace {NAMESPACE} --values chart/ci/clusters-values.yaml");
-    suite.fails_with(&mut world.command(suite, &clusters), "a store in the other mode")
+    suite.fails_with(&mut fixture.command(suite, &clusters), "a store in the other mode")
 }
 
 /// Runs the operator of a second release that can access Secrets in only two namespaces.
-fn narrow(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    world.shell(
+fn namespaced_operator(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    fixture.shell(
         suite,
         "kubectl create namespace narrow; kubectl create namespace one; kubectl create namespace two; kubectl create namespace three
          helm install narrow chart --namespace narrow --values values.yaml --set 'operator.watchNamespaces={one,two}' --set crd.install=false",
     )?;
     let (group, account) = ("buckets.apps.cozystack.io", "system:serviceaccount:narrow:narrow-cairn-operator");
     let may = |namespace: &str| format!("kubectl auth can-i list secrets --as={account} --namespace {namespace}");
-    world.shell(suite, &format!("{} && ! {} && ! {}", may("one"), may("three"), may("default")))?;
+    fixture.shell(suite, &format!("{} && ! {} && ! {}", may("one"), may("three"), may("default")))?;
     // The main operator watches all namespaces.
-    world.stop_operator()?;
+    fixture.stop_operator()?;
     let launch = Launch { release: ("narrow", "narrow-cairn-operator"), ..AS_INSTALLED };
-    let mut running = world.launch(suite, &launch)?;
+    let mut running = fixture.launch(suite, &launch)?;
     for namespace in ["one", "two", "three"] {
-        world.apply(suite, namespace, &bucket("my-data", &Value::Null))?;
+        fixture.apply(suite, namespace, &bucket("my-data", &Value::Null))?;
     }
     for namespace in ["one", "two"] {
-        world.shell(suite, &format!("{READY}/my-data --namespace {namespace}"))?;
+        fixture.shell(suite, &format!("{READY}/my-data --namespace {namespace}"))?;
     }
     // The namespace loses its Role before its Bucket is finalized.
-    let key = world.key(suite, "two", "my-data-credentials")?;
-    world.shell(suite, "kubectl delete namespace two --timeout=60s")?;
-    ensure!(!world.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success(), "a key of a deleted namespace still works");
-    let unseen = world.get(suite, "three", &format!("{group} my-data"))?;
+    let key = fixture.key(suite, "two", "my-data-credentials")?;
+    fixture.shell(suite, "kubectl delete namespace two --timeout=60s")?;
+    ensure!(
+        !fixture.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success(),
+        "a key of a deleted namespace still works"
+    );
+    let unseen = fixture.get(suite, "three", &format!("{group} my-data"))?;
     ensure!(unseen["status"].is_null() && unseen["metadata"]["finalizers"].is_null(), "{unseen}");
     running.stop()?;
-    world.start_operator(suite)?;
-    world.shell(suite, &format!("{READY}/my-data --namespace three")).map(drop)
+    fixture.start_operator(suite)?;
+    fixture.shell(suite, &format!("{READY}/my-data --namespace three")).map(drop)
 }

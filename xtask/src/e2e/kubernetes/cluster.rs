@@ -102,11 +102,11 @@ impl Cluster {
             .args(["--service-cluster-ip-range=10.0.0.0/24", "--endpoint-reconciler-type=none"])
             .args(["--disable-admission-plugins=ServiceAccount"]);
         self.run(suite, "kube-apiserver", &mut command)?;
-        let patience = clock::now() + Duration::from_secs(READY_SECONDS_MAX);
+        let deadline = clock::now() + Duration::from_secs(READY_SECONDS_MAX);
         let mut ready = self.kubectl(suite, "get --raw /readyz");
         while process::capture(&mut ready).is_err() {
             let has_ended = self.running.first_mut().map(|(_, running)| running.ended()).transpose()?.flatten().is_some();
-            if has_ended || clock::now() >= patience {
+            if has_ended || clock::now() >= deadline {
                 bail!("the API server was not ready after {READY_SECONDS_MAX} s: see {}", self.directory.display());
             }
             sleep(Duration::from_millis(200));
@@ -169,9 +169,9 @@ impl Cluster {
     }
 
     /// Builds a `kubectl` command from space-separated arguments.
-    pub fn kubectl(&self, suite: &Suite<'_, '_>, words: &str) -> Command {
+    pub fn kubectl(&self, suite: &Suite<'_, '_>, text: &str) -> Command {
         let mut command = suite.command(&self.directory.join("kubectl"));
-        command.args(words.split(' '));
+        command.args(text.split(' '));
         command
     }
 }

@@ -4,28 +4,28 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use super::super::Suite;
+use super::fixture::{Fixture, READY, bucket, condition, decode};
 use super::manifests::expect;
-use super::world::{READY, World, bucket, condition, decode};
 
 const NAMESPACE: &str = "cozy";
 
 /// Runs every scenario.
-pub fn scenarios(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    suite.check("each user's Cozystack Secrets hold its key and are removed with it", |suite| lifetime(world, suite))?;
-    suite.check("a collision of Cozystack Secret names leaves every Bucket ready", |suite| collisions(world, suite))
+pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    suite.check("each user's Cozystack Secrets hold its key and are removed with it", |suite| lifetime(fixture, suite))?;
+    suite.check("a collision of Cozystack Secret names leaves every Bucket ready", |suite| collisions(fixture, suite))
 }
 
 /// Applies a Bucket with these users, and waits until it is ready.
-fn apply(world: &World, suite: &mut Suite<'_, '_>, name: &str, users: &[&str]) -> anyhow::Result<Value> {
+fn apply(fixture: &Fixture, suite: &mut Suite<'_, '_>, name: &str, users: &[&str]) -> anyhow::Result<Value> {
     let users: Value = users.iter().map(|user| (*user, json!({ "readonly": *user == "reader" }))).collect();
-    world.apply(suite, NAMESPACE, &bucket(name, &if users == json!({}) { Value::Null } else { json!({ "users": users }) }))?;
-    world.shell(suite, &format!("{READY}/{name} --namespace {NAMESPACE}"))?;
-    world.get(suite, NAMESPACE, &format!("buckets.apps.cozystack.io {name}"))
+    fixture.apply(suite, NAMESPACE, &bucket(name, &if users == json!({}) { Value::Null } else { json!({ "users": users }) }))?;
+    fixture.shell(suite, &format!("{READY}/{name} --namespace {NAMESPACE}"))?;
+    fixture.get(suite, NAMESPACE, &format!("buckets.apps.cozystack.io {name}"))
 }
 
 /// Fails unless the Secret `copy` holds the same access key as the Secret `primary`.
-fn holds_key_of(world: &World, suite: &Suite<'_, '_>, copy: &str, primary: &str) -> anyhow::Result<()> {
-    let secret = world.get(suite, NAMESPACE, &format!("secret {copy}"))?;
+fn holds_key_of(fixture: &Fixture, suite: &Suite<'_, '_>, copy: &str, primary: &str) -> anyhow::Result<()> {
+    let secret = fixture.get(suite, NAMESPACE, &format!("secret {copy}"))?;
     let field = |name: &str| decode(secret["data"][name].as_str().with_context(|| format!("{copy} has no {name}"))?);
     let found = if let Ok(info) = field("BucketInfo") {
         let s3 = &serde_json::from_str::<Value>(&info)?["spec"]["secretS3"];
@@ -34,75 +34,75 @@ fn holds_key_of(world: &World, suite: &Suite<'_, '_>, copy: &str, primary: &str)
         expect(&secret, "/metadata/labels/apps.cozystack.io~1user-secret", "true")?;
         json!([field("accessKey")?, field("secretKey")?])
     };
-    let key = world.key(suite, NAMESPACE, primary)?;
+    let key = fixture.key(suite, NAMESPACE, primary)?;
     ensure!(found == json!([key.id, key.secret]), "{copy} does not hold the key of {primary}");
     Ok(())
 }
 
-fn secret_names(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<String> {
-    world.shell(suite, &format!("kubectl --namespace {NAMESPACE} get secrets --output name"))
+fn secret_names(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<String> {
+    fixture.shell(suite, &format!("kubectl --namespace {NAMESPACE} get secrets --output name"))
 }
 
-fn lifetime(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    world.shell(suite, &format!("kubectl create namespace {NAMESPACE}"))?;
-    let found = apply(world, suite, "photos", &["reader", "writer"])?;
+fn lifetime(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    fixture.shell(suite, &format!("kubectl create namespace {NAMESPACE}"))?;
+    let found = apply(fixture, suite, "photos", &["reader", "writer"])?;
     ensure!(condition(&found, "CozystackSecretsReady").0 == "True", "{found}");
     let in_step = |suite: &Suite<'_, '_>, user: &str| {
         let primary = format!("photos-{user}-credentials");
-        holds_key_of(world, suite, &format!("bucket-photos-{user}"), &primary)?;
-        holds_key_of(world, suite, &format!("bucket-{primary}"), &primary).map(|()| true)
+        holds_key_of(fixture, suite, &format!("bucket-photos-{user}"), &primary)?;
+        holds_key_of(fixture, suite, &format!("bucket-{primary}"), &primary).map(|()| true)
     };
     in_step(suite, "reader")?;
     in_step(suite, "writer")?;
     // Deleting a copy keeps the key. Deleting the primary Secret replaces it in the copies too.
-    let before = world.key(suite, NAMESPACE, "photos-reader-credentials")?.id;
+    let before = fixture.key(suite, NAMESPACE, "photos-reader-credentials")?.id;
     for (deleted, keeps_key) in [("bucket-photos-reader-credentials", true), ("photos-reader-credentials", false)] {
-        world.shell(suite, &format!("kubectl --namespace {NAMESPACE} delete secret {deleted}"))?;
-        World::until("the copies hold the current key", || in_step(suite, "reader"))?;
+        fixture.shell(suite, &format!("kubectl --namespace {NAMESPACE} delete secret {deleted}"))?;
+        Fixture::until("the copies hold the current key", || in_step(suite, "reader"))?;
         ensure!(
-            (world.key(suite, NAMESPACE, "photos-reader-credentials")?.id == before) == keeps_key,
+            (fixture.key(suite, NAMESPACE, "photos-reader-credentials")?.id == before) == keeps_key,
             "after deleting {deleted}"
         );
     }
-    apply(world, suite, "photos", &["writer"])?;
-    let names = secret_names(world, suite)?;
+    apply(fixture, suite, "photos", &["writer"])?;
+    let names = secret_names(fixture, suite)?;
     ensure!(!names.contains("reader") && names.contains("bucket-photos-writer"), "{names}");
-    world.shell(suite, &format!("kubectl --namespace {NAMESPACE} delete buckets.apps.cozystack.io photos --timeout=60s"))?;
-    World::until("the Bucket's Secrets are gone", || Ok(secret_names(world, suite)?.is_empty()))
+    fixture.shell(suite, &format!("kubectl --namespace {NAMESPACE} delete buckets.apps.cozystack.io photos --timeout=60s"))?;
+    Fixture::until("the Bucket's Secrets are gone", || Ok(secret_names(fixture, suite)?.is_empty()))
 }
 
-fn collisions(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn collisions(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let has_conflict = |found: &Value| {
         let is_reported = condition(found, "CozystackSecretsReady") == ("False".to_owned(), "SecretNameConflict".to_owned());
         ensure!(is_reported && condition(found, "Ready").0 == "True" && condition(found, "Stalled").0 == "False", "{found}");
         Ok(())
     };
     // A Secret that belongs to something else stays as it is.
-    world.shell(
+    fixture.shell(
         suite,
         &format!("kubectl --namespace {NAMESPACE} create secret generic bucket-logs-web --from-literal=mine=yes"),
     )?;
-    has_conflict(&apply(world, suite, "logs", &["web"])?)?;
-    expect(&world.get(suite, NAMESPACE, "secret bucket-logs-web")?, "/data", json!({ "mine": "eWVz" }))?;
-    holds_key_of(world, suite, "bucket-logs-web-credentials", "logs-web-credentials")?;
+    has_conflict(&apply(fixture, suite, "logs", &["web"])?)?;
+    expect(&fixture.get(suite, NAMESPACE, "secret bucket-logs-web")?, "/data", json!({ "mine": "eWVz" }))?;
+    holds_key_of(fixture, suite, "bucket-logs-web-credentials", "logs-web-credentials")?;
 
     // Two users of one Bucket map to one name. The existing copy keeps it, and none of its fields reach the other user.
-    has_conflict(&apply(world, suite, "logs", &["web", "web-credentials"])?)?;
-    holds_key_of(world, suite, "bucket-logs-web-credentials", "logs-web-credentials")?;
-    apply(world, suite, "logs", &["web-credentials"])?;
-    holds_key_of(world, suite, "bucket-logs-web-credentials", "logs-web-credentials-credentials")?;
-    expect(&world.get(suite, NAMESPACE, "secret bucket-logs-web-credentials")?, "/data/secretKey", Value::Null)?;
+    has_conflict(&apply(fixture, suite, "logs", &["web", "web-credentials"])?)?;
+    holds_key_of(fixture, suite, "bucket-logs-web-credentials", "logs-web-credentials")?;
+    apply(fixture, suite, "logs", &["web-credentials"])?;
+    holds_key_of(fixture, suite, "bucket-logs-web-credentials", "logs-web-credentials-credentials")?;
+    expect(&fixture.get(suite, NAMESPACE, "secret bucket-logs-web-credentials")?, "/data/secretKey", Value::Null)?;
 
     // A later Bucket needs the name of a copy for a primary Secret, and keeps it even after that Secret is deleted.
-    apply(world, suite, "app", &["data"])?;
-    holds_key_of(world, suite, "bucket-app-data", "app-data-credentials")?;
-    apply(world, suite, "bucket-app-data", &[])?;
+    apply(fixture, suite, "app", &["data"])?;
+    holds_key_of(fixture, suite, "bucket-app-data", "app-data-credentials")?;
+    apply(fixture, suite, "bucket-app-data", &[])?;
     for _ in 0..2 {
-        World::until("the later Bucket has its Secret, and the earlier one reports the conflict", || {
-            has_conflict(&world.get(suite, NAMESPACE, "buckets.apps.cozystack.io app")?)?;
-            Ok(world.key(suite, NAMESPACE, "bucket-app-data-credentials")?.info["bucketName"] == "bucket-app-data")
+        Fixture::until("the later Bucket has its Secret, and the earlier one reports the conflict", || {
+            has_conflict(&fixture.get(suite, NAMESPACE, "buckets.apps.cozystack.io app")?)?;
+            Ok(fixture.key(suite, NAMESPACE, "bucket-app-data-credentials")?.info["bucketName"] == "bucket-app-data")
         })?;
-        world.shell(suite, &format!("kubectl --namespace {NAMESPACE} delete secret bucket-app-data-credentials"))?;
+        fixture.shell(suite, &format!("kubectl --namespace {NAMESPACE} delete secret bucket-app-data-credentials"))?;
     }
-    world.shell(suite, &format!("{READY} --all --namespace {NAMESPACE}")).map(drop)
+    fixture.shell(suite, &format!("{READY} --all --namespace {NAMESPACE}")).map(drop)
 }

@@ -9,32 +9,35 @@ use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 
 use super::super::Suite;
-use super::world::{AS_INSTALLED, Launch, READY, World, bucket, buckets, condition, decode};
+use super::fixture::{AS_INSTALLED, Fixture, Launch, READY, bucket, buckets, condition, decode};
 use crate::clock;
 use crate::process::{Running, Streams};
 
 /// More writes than any step needs.
-const CHANGES_MAX: u64 = 40;
+const WRITES_MAX: u64 = 40;
 /// The limit for one run of an operator with a failpoint, in seconds.
-const LIFE_SECONDS_MAX: u64 = 60;
+const RUN_SECONDS_MAX: u64 = 60;
 
 /// Runs every scenario.
-pub fn scenarios(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+pub fn scenarios(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     // These scenarios start their own operators, and the main one watches all namespaces.
-    world.stop_operator()?;
-    suite.check("an operator recovers from a crash before any write, and leaks no key", |suite| steps(world, suite))?;
-    suite.check("two concurrent operators converge", |suite| twins(world, suite))?;
-    suite.check("a group with an aggregated API server is refused, and another group works", |suite| groups(world, suite))?;
-    suite.check("clusters have separate buckets, and a replacement cluster can adopt them", |suite| clusters(world, suite))?;
-    suite.check("a Bucket whose endpoint does not respond is not ready", |suite| unserved(world, suite))?;
-    world.start_operator(suite)?;
-    suite.check("a revoked key and a deleted bucket are recreated", |suite| vanished(world, suite))?;
-    suite.check("an immutable Secret is replaced with the same key", |suite| immutable(world, suite))?;
-    suite.check("restored Secrets get new keys, and the source's key stays valid", |suite| restored(world, suite))?;
-    suite.check("new Buckets wait for an offline gateway, but a terminating namespace does not", |suite| away(world, suite))?;
-    suite.check("the operator continues after an API server restart", |suite| restarted(world, suite))?;
-    suite.check("concurrent edits converge on the last one, and keep the key", |suite| edits(world, suite))?;
-    suite.check("a ResourceQuota and the tenant's bucket limit are enforced", |suite| bounded(world, suite))
+    fixture.stop_operator()?;
+    suite
+        .check("an operator recovers from a crash before any write, and leaks no key", |suite| crash_recovery(fixture, suite))?;
+    suite.check("two concurrent operators converge", |suite| concurrent_operators(fixture, suite))?;
+    suite.check("a group with an aggregated API server is refused, and another group works", |suite| groups(fixture, suite))?;
+    suite.check("clusters have separate buckets, and a replacement cluster can adopt them", |suite| clusters(fixture, suite))?;
+    suite.check("a Bucket whose endpoint does not respond is not ready", |suite| unreachable_endpoint(fixture, suite))?;
+    fixture.start_operator(suite)?;
+    suite.check("a revoked key and a deleted bucket are recreated", |suite| deleted_in_gateway(fixture, suite))?;
+    suite.check("an immutable Secret is replaced with the same key", |suite| immutable(fixture, suite))?;
+    suite.check("restored Secrets get new keys, and the source's key stays valid", |suite| restored(fixture, suite))?;
+    suite.check("new Buckets wait for an offline gateway, but a terminating namespace does not", |suite| {
+        gateway_outage(fixture, suite)
+    })?;
+    suite.check("the operator continues after an API server restart", |suite| api_server_restart(fixture, suite))?;
+    suite.check("concurrent edits converge on the last one, and keep the key", |suite| edits(fixture, suite))?;
+    suite.check("a ResourceQuota and the tenant's bucket limit are enforced", |suite| bucket_limits(fixture, suite))
 }
 
 /// An operator whose API server accepts connections and never responds. It waits for its timeout while other scenarios run.
@@ -45,7 +48,7 @@ pub struct SilentApiServer {
 
 impl SilentApiServer {
     /// Starts the listener and the operator.
-    pub fn start(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<Self> {
+    pub fn start(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let kubeconfig = serde_json::json!({
             "clusters": [{ "name": "silent", "cluster": { "server": format!("http://{}", listener.local_addr()?) } }],
@@ -54,7 +57,7 @@ impl SilentApiServer {
         });
         std::fs::write(suite.scratch.join("silent.kubeconfig"), kubeconfig.to_string())?;
         let mut command =
-            world.operator_command(suite, &Launch { but: &[("--lease", "silent")], may_all: true, ..AS_INSTALLED })?;
+            fixture.operator_command(suite, &Launch { overrides: &[("--lease", "silent")], as_admin: true, ..AS_INSTALLED })?;
         let log = File::create(suite.scratch.join("silent.log"))?;
         let operator = Running::start(command.env("KUBECONFIG", "silent.kubeconfig"), Streams::to_log(&log)?)?;
         Ok(Self { operator, _listener: listener })
@@ -62,7 +65,7 @@ impl SilentApiServer {
 
     /// Checks that the operator failed, and that its last line is a JSON record that names the timeout.
     pub fn check(mut self, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
-        World::until("the operator has exited", || Ok(self.operator.ended()?.is_some_and(|status| !status.success())))?;
+        Fixture::until("the operator has exited", || Ok(self.operator.ended()?.is_some_and(|status| !status.success())))?;
         let log = std::fs::read_to_string(suite.scratch.join("silent.log"))?;
         let last: Value = serde_json::from_str(log.lines().last().unwrap_or_default()).with_context(|| log.clone())?;
         ensure!(last.to_string().contains("GET /version timed out"), "{log}");
@@ -71,90 +74,92 @@ impl SilentApiServer {
 }
 
 /// Runs operators that crash after 0, 1, 2 and more writes, until `is_done`. Returns the number of crashes.
-fn lives(
-    world: &World,
+fn crash_until_done(
+    fixture: &Fixture,
     suite: &mut Suite<'_, '_>,
     step: &str,
     is_done: impl Fn(&Suite<'_, '_>) -> anyhow::Result<bool>,
 ) -> anyhow::Result<u64> {
-    for changes in 0..CHANGES_MAX {
+    for changes in 0..WRITES_MAX {
         let lease = format!("{step}-{changes}");
-        let but = [("--lease", lease.as_str()), ("--watch-namespaces", "steps")];
-        let mut operator =
-            world.launch(suite, &Launch { but: &but, may_all: true, changes_max: Some(changes), ..AS_INSTALLED })?;
-        let patience = clock::now() + Duration::from_secs(LIFE_SECONDS_MAX);
+        let overrides = [("--lease", lease.as_str()), ("--watch-namespaces", "steps")];
+        let mut operator = fixture
+            .launch(suite, &Launch { overrides: &overrides, as_admin: true, writes_max: Some(changes), ..AS_INSTALLED })?;
+        let deadline = clock::now() + Duration::from_secs(RUN_SECONDS_MAX);
         while operator.ended()?.is_none() {
             if is_done(suite)? {
                 return Ok(changes);
             }
-            ensure!(clock::now() < patience, "{step}: with {changes} writes allowed, the operator neither crashed nor finished");
+            ensure!(clock::now() < deadline, "{step}: with {changes} writes allowed, the operator neither crashed nor finished");
             sleep(Duration::from_millis(100));
         }
     }
-    bail!("{step}: needs more than {CHANGES_MAX} writes")
+    bail!("{step}: needs more than {WRITES_MAX} writes")
 }
 
-fn steps(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn crash_recovery(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     const TENANT: &str = "steps.test";
     let names = ["walk-credentials", "walk-reader-credentials"];
-    world.shell(suite, "kubectl create namespace steps")?;
+    fixture.shell(suite, "kubectl create namespace steps")?;
     let spec = serde_json::json!({ "users": { "reader": { "readonly": true } }, "versioning": true, "quota": { "objects": 5 } });
-    world.apply(suite, "steps", &bucket("walk", &spec))?;
+    fixture.apply(suite, "steps", &bucket("walk", &spec))?;
     let was_unknown = std::cell::Cell::new(false);
-    let made = lives(world, suite, "making", |suite| {
-        let found = world.get(suite, "steps", "buckets.apps.cozystack.io walk")?;
+    let made = crash_until_done(fixture, suite, "making", |suite| {
+        let found = fixture.get(suite, "steps", "buckets.apps.cozystack.io walk")?;
         was_unknown.set(was_unknown.get() || condition(&found, "Ready") == ("Unknown".to_owned(), "Creating".to_owned()));
         Ok(condition(&found, "Ready").0 == "True")
     })?;
     ensure!(was_unknown.get(), "the Bucket never reported Creating");
-    let held = |suite: &Suite<'_, '_>| world.held_keys(suite, "steps", &names);
+    let held = |suite: &Suite<'_, '_>| fixture.held_keys(suite, "steps", &names);
     let before = held(suite)?;
-    ensure!(world.lasting_keys(suite, TENANT)? == before, "after creation, the valid keys differ from those in the Secrets");
-    world.shell(
+    ensure!(fixture.permanent_keys(suite, TENANT)? == before, "after creation, the valid keys differ from those in the Secrets");
+    fixture.shell(
         suite,
         "kubectl --namespace steps annotate buckets.apps.cozystack.io/walk apps.cozystack.io/rotate-credentials=now",
     )?;
-    let rotated = lives(world, suite, "rotating", |suite| {
+    let rotated = crash_until_done(fixture, suite, "rotating", |suite| {
         // The default user's COSI Secret is written after its primary Secret.
-        let found = world.get(suite, "steps", "secret bucket-walk")?;
+        let found = fixture.get(suite, "steps", "secret bucket-walk")?;
         let info: Value = serde_json::from_str(&decode(found["data"]["BucketInfo"].as_str().context("BucketInfo")?)?)?;
         let now = held(suite)?;
         let is_there = now.iter().any(|id| info["spec"]["secretS3"]["accessKeyID"] == id.as_str());
         Ok(is_there && now.iter().all(|id| !before.contains(id)))
     })?;
     let after = held(suite)?;
-    ensure!(world.lasting_keys(suite, TENANT)? == after, "after rotation, the valid keys differ from those in the Secrets");
+    ensure!(fixture.permanent_keys(suite, TENANT)? == after, "after rotation, the valid keys differ from those in the Secrets");
     for name in names {
-        let key = world.key(suite, "steps", name)?;
-        suite.output(&mut world.aws(suite, &key, "s3 ls s3://walk"))?;
+        let key = fixture.key(suite, "steps", name)?;
+        suite.output(&mut fixture.aws(suite, &key, "s3 ls s3://walk"))?;
     }
-    world.shell(suite, "kubectl --namespace steps delete buckets.apps.cozystack.io/walk --wait=false")?;
-    let deleted = lives(world, suite, "deleting", |suite| {
-        let found = world.get(suite, "steps", "buckets.apps.cozystack.io")?;
+    fixture.shell(suite, "kubectl --namespace steps delete buckets.apps.cozystack.io/walk --wait=false")?;
+    let deleted = crash_until_done(fixture, suite, "deleting", |suite| {
+        let found = fixture.get(suite, "steps", "buckets.apps.cozystack.io")?;
         Ok(found["items"].as_array().is_some_and(Vec::is_empty))
     })?;
-    ensure!(world.lasting_keys(suite, TENANT)?.is_empty(), "a deleted Bucket still has a key");
-    let left = world.shell(suite, &format!("cairn admin --data data bucket list --tenant {TENANT}"))?;
+    ensure!(fixture.permanent_keys(suite, TENANT)?.is_empty(), "a deleted Bucket still has a key");
+    let left = fixture.shell(suite, &format!("cairn admin --data data bucket list --tenant {TENANT}"))?;
     ensure!(!left.contains("walk"), "{left}");
     suite.context.say(&format!("crashes: {made} while creating, {rotated} while rotating, {deleted} while deleting"))?;
     ensure!(made >= 4 && rotated >= 2 && deleted >= 2, "too few crashes to have interrupted each step");
     Ok(())
 }
 
-fn twins(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn concurrent_operators(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let count = if suite.context.long { 12 } else { 4 };
-    world.shell(suite, "kubectl create namespace twice")?;
+    fixture.shell(suite, "kubectl create namespace twice")?;
     let mut running = Vec::new();
     for lease in ["twin-a", "twin-b"] {
-        let but = [("--lease", lease), ("--watch-namespaces", "twice")];
-        running.push(world.launch(suite, &Launch { but: &but, may_all: true, ..AS_INSTALLED })?);
+        let overrides = [("--lease", lease), ("--watch-namespaces", "twice")];
+        running.push(fixture.launch(suite, &Launch { overrides: &overrides, as_admin: true, ..AS_INSTALLED })?);
     }
     let names: Vec<String> = (0..count).map(|number| format!("both-{number}")).collect();
-    world.apply(suite, "twice", &buckets(names.iter().map(|name| bucket(name, &Value::Null))))?;
-    world.shell(suite, &format!("{READY} --all --namespace twice"))?;
+    fixture.apply(suite, "twice", &buckets(names.iter().map(|name| bucket(name, &Value::Null))))?;
+    fixture.shell(suite, &format!("{READY} --all --namespace twice"))?;
     let secrets: Vec<String> = names.iter().map(|name| format!("{name}-credentials")).collect();
-    let held = |suite: &Suite<'_, '_>| world.held_keys(suite, "twice", &secrets);
-    World::until("the valid keys are those in the Secrets", || Ok(world.lasting_keys(suite, "twice.test")? == held(suite)?))?;
+    let held = |suite: &Suite<'_, '_>| fixture.held_keys(suite, "twice", &secrets);
+    Fixture::until("the valid keys are those in the Secrets", || {
+        Ok(fixture.permanent_keys(suite, "twice.test")? == held(suite)?)
+    })?;
     let settled = held(suite)?;
     sleep(Duration::from_secs(3));
     ensure!(held(suite)? == settled, "the operators keep replacing each other's keys");
@@ -164,10 +169,10 @@ fn twins(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn groups(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn groups(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     // A resource that was stored under the first CRD stays valid under the current one.
     let first = suite.context.workspace.root().join("crates/cairn-operator/fixtures/first.crd.yaml");
-    world.shell(
+    fixture.shell(
         suite,
         &format!(
             "sed s/apps.cozystack.io/objects.example.com/ {} | kubectl apply --server-side -f -
@@ -178,20 +183,20 @@ fn groups(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let spec = serde_json::json!({ "versioning": true, "deletionPolicy": "Retain", "users": { "reader": { "readonly": true } } });
     let mut resource = bucket("elsewhere", &spec);
     resource["apiVersion"] = "objects.example.com/v1alpha1".into();
-    world.apply(suite, "grouped", &resource)?;
-    world.shell(suite, "cairn crd --api-group objects.example.com | kubectl apply --server-side -f -")?;
+    fixture.apply(suite, "grouped", &resource)?;
+    fixture.shell(suite, "cairn crd --api-group objects.example.com | kubectl apply --server-side -f -")?;
     let of_group = |group| [("--lease", "of-group"), ("--watch-namespaces", "grouped"), ("--api-group", group)];
-    let launch = |but| Launch { but, may_all: true, ..AS_INSTALLED };
-    let but = of_group("objects.example.com");
-    let running = world.launch(suite, &launch(&but))?;
-    world.shell(
+    let launch = |overrides| Launch { overrides, as_admin: true, ..AS_INSTALLED };
+    let overrides = of_group("objects.example.com");
+    let running = fixture.launch(suite, &launch(&overrides))?;
+    fixture.shell(
         suite,
         "kubectl --namespace grouped wait --timeout=60s --for=condition=Ready buckets.objects.example.com/elsewhere",
     )?;
-    let said = world.shell(suite, "kubectl --namespace grouped apply -f resource.json")?;
-    ensure!(said.contains("unchanged"), "{said}");
-    let key = world.key(suite, "grouped", "elsewhere-credentials")?;
-    suite.output(&mut world.aws(suite, &key, "s3 ls s3://elsewhere"))?;
+    let output = fixture.shell(suite, "kubectl --namespace grouped apply -f resource.json")?;
+    ensure!(output.contains("unchanged"), "{output}");
+    let key = fixture.key(suite, "grouped", "elsewhere-credentials")?;
+    suite.output(&mut fixture.aws(suite, &key, "s3 ls s3://elsewhere"))?;
     drop(running);
     let service = serde_json::json!({
         "apiVersion": "apiregistration.k8s.io/v1",
@@ -206,145 +211,145 @@ fn groups(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
             "versionPriority": 100,
         },
     });
-    world.apply(suite, "default", &service)?;
-    let but = of_group("taken.example.com");
-    let mut command = world.operator_command(suite, &launch(&but))?;
+    fixture.apply(suite, "default", &service)?;
+    let overrides = of_group("taken.example.com");
+    let mut command = fixture.operator_command(suite, &launch(&overrides))?;
     let refused = suite.fails_with(&mut command, "already served by the Service default/another");
     // An unavailable APIService would block the deletion of every namespace.
-    world.shell(suite, "kubectl delete apiservice v1alpha1.taken.example.com")?;
+    fixture.shell(suite, "kubectl delete apiservice v1alpha1.taken.example.com")?;
     refused
 }
 
 /// Simulates several clusters with different cluster names and a recreated namespace.
-fn clusters(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn clusters(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let mut keys = Vec::new();
     for (cluster, adopts, sees) in [("north", None, ""), ("south", None, ""), ("north", Some("alike.north"), "north")] {
-        world.shell(suite, "kubectl create namespace alike")?;
+        fixture.shell(suite, "kubectl create namespace alike")?;
         if let Some(tenant) = adopts {
             let uid = "$(kubectl get namespace alike -o jsonpath={.metadata.uid})";
-            world.shell(suite, &format!("cairn admin --data data tenant adopt {tenant} --uid {uid}"))?;
+            fixture.shell(suite, &format!("cairn admin --data data tenant adopt {tenant} --uid {uid}"))?;
         }
-        world.apply(suite, "alike", &bucket("my-data", &Value::Null))?;
-        let but = [("--lease", cluster), ("--cluster-name", cluster), ("--watch-namespaces", "alike")];
-        let mut operator = world.launch(suite, &Launch { but: &but, may_all: true, ..AS_INSTALLED })?;
-        world.shell(suite, &format!("{READY}/my-data --namespace alike"))?;
-        let key = world.key(suite, "alike", "my-data-credentials")?;
-        let listed = suite.output(&mut world.aws(suite, &key, "s3 ls s3://my-data"))?;
+        fixture.apply(suite, "alike", &bucket("my-data", &Value::Null))?;
+        let overrides = [("--lease", cluster), ("--cluster-name", cluster), ("--watch-namespaces", "alike")];
+        let mut operator = fixture.launch(suite, &Launch { overrides: &overrides, as_admin: true, ..AS_INSTALLED })?;
+        fixture.shell(suite, &format!("{READY}/my-data --namespace alike"))?;
+        let key = fixture.key(suite, "alike", "my-data-credentials")?;
+        let listed = suite.output(&mut fixture.aws(suite, &key, "s3 ls s3://my-data"))?;
         ensure!(listed.split_whitespace().last().unwrap_or_default() == sees, "{cluster} sees: {listed}");
-        suite.output(&mut world.aws(suite, &key, &format!("s3 cp note s3://my-data/{cluster}")))?;
+        suite.output(&mut fixture.aws(suite, &key, &format!("s3 cp note s3://my-data/{cluster}")))?;
         keys.push(key);
         operator.stop()?;
         // The cluster is lost without any cleanup in the gateway.
-        world.shell(
+        fixture.shell(
             suite,
             r#"kubectl --namespace alike patch buckets.apps.cozystack.io my-data --type=merge -p '{"metadata":{"finalizers":null}}'
                kubectl delete namespace alike --timeout=60s"#,
         )?;
     }
-    let listed = suite.output(&mut world.aws(suite, &keys[1], "s3 ls s3://my-data"))?;
+    let listed = suite.output(&mut fixture.aws(suite, &keys[1], "s3 ls s3://my-data"))?;
     ensure!(listed.lines().count() == 1 && listed.contains("south"), "{listed}");
     ensure!(
-        !world.aws(suite, &keys[0], "s3 ls s3://my-data").output()?.status.success(),
+        !fixture.aws(suite, &keys[0], "s3 ls s3://my-data").output()?.status.success(),
         "the lost cluster's key still works after the adoption"
     );
     Ok(())
 }
 
 /// A Bucket is ready only when its endpoint responds, not when the bucket exists.
-fn unserved(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    world.shell(suite, "kubectl create namespace unserved")?;
-    world.apply(suite, "unserved", &bucket("my-data", &Value::Null))?;
-    let but = [("--lease", "unserved"), ("--watch-namespaces", "unserved"), ("--s3-endpoint", "http://127.0.0.1:1")];
-    let mut operator = world.launch(suite, &Launch { but: &but, may_all: true, ..AS_INSTALLED })?;
-    World::until("the Bucket reports NotAnswering", || {
-        let found = world.get(suite, "unserved", "buckets.apps.cozystack.io my-data")?;
+fn unreachable_endpoint(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    fixture.shell(suite, "kubectl create namespace unserved")?;
+    fixture.apply(suite, "unserved", &bucket("my-data", &Value::Null))?;
+    let overrides = [("--lease", "unserved"), ("--watch-namespaces", "unserved"), ("--s3-endpoint", "http://127.0.0.1:1")];
+    let mut operator = fixture.launch(suite, &Launch { overrides: &overrides, as_admin: true, ..AS_INSTALLED })?;
+    Fixture::until("the Bucket reports NotAnswering", || {
+        let found = fixture.get(suite, "unserved", "buckets.apps.cozystack.io my-data")?;
         Ok(condition(&found, "Ready") == ("False".to_owned(), "NotAnswering".to_owned()))
     })?;
     operator.stop()?;
-    let mut operator = world.launch(suite, &Launch { but: &but[..2], may_all: true, ..AS_INSTALLED })?;
-    world.shell(suite, &format!("{READY}/my-data --namespace unserved"))?;
+    let mut operator = fixture.launch(suite, &Launch { overrides: &overrides[..2], as_admin: true, ..AS_INSTALLED })?;
+    fixture.shell(suite, &format!("{READY}/my-data --namespace unserved"))?;
     operator.stop().map(drop)
 }
 
 /// A missing key or bucket is noticed at the next reconcile, which an annotation triggers here.
-fn vanished(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    world.apply(suite, "default", &bucket("fleeting", &Value::Null))?;
-    world.shell(suite, &format!("{READY}/fleeting"))?;
+fn deleted_in_gateway(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    fixture.apply(suite, "default", &bucket("fleeting", &Value::Null))?;
+    fixture.shell(suite, &format!("{READY}/fleeting"))?;
     for vanishes in ["key revoke KEY", "bucket delete fleeting --tenant default.test"] {
-        let before = world.key(suite, "default", "fleeting-credentials")?;
-        world.shell(suite, &format!("cairn admin --data data {}", vanishes.replace("KEY", &before.id)))?;
-        ensure!(!world.aws(suite, &before, "s3 ls s3://fleeting").output()?.status.success(), "the old key still works");
-        world.shell(suite, &format!("kubectl annotate --overwrite buckets.apps.cozystack.io fleeting looked={}", before.id))?;
-        World::until("a new key can access the bucket", || {
-            let now = world.key(suite, "default", "fleeting-credentials")?;
-            Ok(now.id != before.id && world.aws(suite, &now, "s3 ls s3://fleeting").output()?.status.success())
+        let before = fixture.key(suite, "default", "fleeting-credentials")?;
+        fixture.shell(suite, &format!("cairn admin --data data {}", vanishes.replace("KEY", &before.id)))?;
+        ensure!(!fixture.aws(suite, &before, "s3 ls s3://fleeting").output()?.status.success(), "the old key still works");
+        fixture.shell(suite, &format!("kubectl annotate --overwrite buckets.apps.cozystack.io fleeting looked={}", before.id))?;
+        Fixture::until("a new key can access the bucket", || {
+            let now = fixture.key(suite, "default", "fleeting-credentials")?;
+            Ok(now.id != before.id && fixture.aws(suite, &now, "s3 ls s3://fleeting").output()?.status.success())
         })?;
     }
     Ok(())
 }
 
-fn immutable(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let before = world.key(suite, "default", "my-data-credentials")?;
+fn immutable(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let before = fixture.key(suite, "default", "my-data-credentials")?;
     let uid = |suite: &Suite<'_, '_>| -> anyhow::Result<Value> {
-        Ok(world.get(suite, "default", "secret my-data-credentials")?["metadata"]["uid"].clone())
+        Ok(fixture.get(suite, "default", "secret my-data-credentials")?["metadata"]["uid"].clone())
     };
     let first = uid(suite)?;
     // The Secret is now wrong and cannot be updated.
-    world
+    fixture
         .shell(suite, r#"kubectl patch secret my-data-credentials -p '{"data":{"endpoint":"ZWxzZXdoZXJl"},"immutable":true}'"#)?;
-    World::until("the Secret is replaced", || Ok(uid(suite)? != first))?;
-    let found = world.get(suite, "default", "secret my-data-credentials")?;
+    Fixture::until("the Secret is replaced", || Ok(uid(suite)? != first))?;
+    let found = fixture.get(suite, "default", "secret my-data-credentials")?;
     ensure!(found["immutable"] == true && found["data"]["endpoint"] != "ZWxzZXdoZXJl", "{found}");
-    ensure!(world.key(suite, "default", "my-data-credentials")?.id == before.id, "the key was replaced");
-    suite.output(&mut world.aws(suite, &before, "s3 ls s3://my-data")).map(drop)
+    ensure!(fixture.key(suite, "default", "my-data-credentials")?.id == before.id, "the key was replaced");
+    suite.output(&mut fixture.aws(suite, &before, "s3 ls s3://my-data")).map(drop)
 }
 
 /// Some backup tools strip owner references, and others restore stale ones.
-fn restored(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let source = world.key(suite, "default", "my-data-credentials")?;
+fn restored(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let source = fixture.key(suite, "default", "my-data-credentials")?;
     for (namespace, keeps_owner) in [("restored", false), ("stale", true)] {
-        world.shell(suite, &format!("kubectl create namespace {namespace}"))?;
+        fixture.shell(suite, &format!("kubectl create namespace {namespace}"))?;
         for name in ["my-data-credentials", "bucket-my-data"] {
-            let mut secret = world.get(suite, "default", &format!("secret {name}"))?;
+            let mut secret = fixture.get(suite, "default", &format!("secret {name}"))?;
             let metadata = secret["metadata"].as_object_mut().context("its metadata")?;
             metadata.retain(|field, _| {
                 matches!(field.as_str(), "name" | "labels" | "annotations") || keeps_owner && field == "ownerReferences"
             });
-            world.apply(suite, namespace, &secret)?;
+            fixture.apply(suite, namespace, &secret)?;
         }
-        world.apply(suite, namespace, &bucket("my-data", &Value::Null))?;
-        world.shell(suite, &format!("{READY}/my-data --namespace {namespace}"))?;
-        let key = world.key(suite, namespace, "my-data-credentials")?;
+        fixture.apply(suite, namespace, &bucket("my-data", &Value::Null))?;
+        fixture.shell(suite, &format!("{READY}/my-data --namespace {namespace}"))?;
+        let key = fixture.key(suite, namespace, "my-data-credentials")?;
         ensure!(key.id != source.id, "{namespace}: the Secret still holds the source's key");
-        let listed = suite.output(&mut world.aws(suite, &key, "s3 ls s3://my-data"))?;
+        let listed = suite.output(&mut fixture.aws(suite, &key, "s3 ls s3://my-data"))?;
         ensure!(listed.is_empty(), "{namespace}: the key lists the source's objects: {listed}");
     }
-    suite.output(&mut world.aws(suite, &source, "s3 ls s3://my-data/note")).map(drop)
+    suite.output(&mut fixture.aws(suite, &source, "s3 ls s3://my-data/note")).map(drop)
 }
 
-fn away(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    world.shell(suite, "kubectl create namespace leaving")?;
-    world.apply(suite, "leaving", &bucket("my-data", &Value::Null))?;
-    world.shell(suite, &format!("{READY}/my-data --namespace leaving"))?;
-    let key = world.key(suite, "leaving", "my-data-credentials")?;
+fn gateway_outage(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    fixture.shell(suite, "kubectl create namespace leaving")?;
+    fixture.apply(suite, "leaving", &bucket("my-data", &Value::Null))?;
+    fixture.shell(suite, &format!("{READY}/my-data --namespace leaving"))?;
+    let key = fixture.key(suite, "leaving", "my-data-credentials")?;
     std::fs::write(suite.scratch.join("resource.json"), bucket("patient", &Value::Null).to_string())?;
-    suite.output(&mut world.aws(suite, &key, "s3 cp note s3://my-data/note"))?;
-    let mut apply = world.command(suite, "kubectl apply -f resource.json; kubectl delete namespace leaving --timeout=60s");
-    let mut get = world.cluster.kubectl(suite, "get buckets.apps.cozystack.io patient -o json");
+    suite.output(&mut fixture.aws(suite, &key, "s3 cp note s3://my-data/note"))?;
+    let mut apply = fixture.command(suite, "kubectl apply -f resource.json; kubectl delete namespace leaving --timeout=60s");
+    let mut get = fixture.cluster.kubectl(suite, "get buckets.apps.cozystack.io patient -o json");
     suite.service.away(|| {
         crate::process::capture(&mut apply)?;
-        World::until("the Bucket reports GatewayError", || {
+        Fixture::until("the Bucket reports GatewayError", || {
             let found: Value = serde_json::from_str(&crate::process::capture(&mut get)?)?;
             Ok(condition(&found, "Ready") == ("False".to_owned(), "GatewayError".to_owned()))
         })
     })?;
-    world.shell(suite, &format!("{READY}/patient"))?;
-    World::until("the deleted namespace's key is revoked", || {
-        Ok(!world.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success())
+    fixture.shell(suite, &format!("{READY}/patient"))?;
+    Fixture::until("the deleted namespace's key is revoked", || {
+        Ok(!fixture.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success())
     })?;
-    World::until("its bucket is in the trash and its cleanup record is gone", || {
-        let trash = world.shell(suite, "cairn admin --data data bucket trash")?;
-        let notes = world.get(suite, super::chart::NAMESPACE, "configmaps --selector apps.cozystack.io/ended-bucket")?;
+    Fixture::until("its bucket is in the trash and its cleanup record is gone", || {
+        let trash = fixture.shell(suite, "cairn admin --data data bucket trash")?;
+        let notes = fixture.get(suite, super::chart::NAMESPACE, "configmaps --selector apps.cozystack.io/ended-bucket")?;
         Ok(trash.contains("leaving.test") && notes["items"].as_array().is_some_and(|notes| notes.iter().all(is_of_vault)))
     })
 }
@@ -354,25 +359,25 @@ fn is_of_vault(note: &Value) -> bool {
     note["data"]["namespace"] == "vault"
 }
 
-fn restarted(world: &mut World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let before = world.key(suite, "default", "my-data-credentials")?;
-    world.cluster.restart_api_server(suite)?;
-    if let Some(operator) = &mut world.operator
+fn api_server_restart(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let before = fixture.key(suite, "default", "my-data-credentials")?;
+    fixture.cluster.restart_api_server(suite)?;
+    if let Some(operator) = &mut fixture.operator
         && let Some(status) = operator.ended()?
     {
         // The operator exits after 10 s without renewing its Lease, and Kubernetes would restart its pod.
         suite.context.say(&format!("the operator exited with {status}"))?;
-        world.start_operator(suite)?;
+        fixture.start_operator(suite)?;
     }
-    world.apply(suite, "default", &bucket("later", &Value::Null))?;
-    world.shell(suite, &format!("{READY}/later"))?;
-    ensure!(world.key(suite, "default", "my-data-credentials")?.id == before.id, "the key was replaced");
+    fixture.apply(suite, "default", &bucket("later", &Value::Null))?;
+    fixture.shell(suite, &format!("{READY}/later"))?;
+    ensure!(fixture.key(suite, "default", "my-data-credentials")?.id == before.id, "the key was replaced");
     Ok(())
 }
 
-fn edits(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let before = world.key(suite, "default", "later-credentials")?;
-    world.shell(
+fn edits(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let before = fixture.key(suite, "default", "later-credentials")?;
+    fixture.shell(
         suite,
         r#"for number in 1 2 3 4 5 6 7 8 9 10; do
              kubectl patch secret later-credentials -p '{"data":{"endpoint":"ZWxzZXdoZXJl"}}' &
@@ -380,30 +385,30 @@ fn edits(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
              kubectl label --overwrite buckets.apps.cozystack.io later "edited=$number" &
            done; wait"#,
     )?;
-    World::until("the gateway has the last quota", || {
-        let found = world.shell(suite, "cairn admin --data data --output json bucket list --tenant default.test")?;
+    Fixture::until("the gateway has the last quota", || {
+        let found = fixture.shell(suite, "cairn admin --data data --output json bucket list --tenant default.test")?;
         let found: Value = serde_json::from_str(&found)?;
         let mut all = found["items"].as_array().into_iter().flatten();
         Ok(all.any(|one| one["name"] == "later" && one["quota"]["objects"] == 10))
     })?;
-    World::until("the Secret is repaired", || {
-        let found = world.get(suite, "default", "secret later-credentials")?;
+    Fixture::until("the Secret is repaired", || {
+        let found = fixture.get(suite, "default", "secret later-credentials")?;
         Ok(found["data"]["endpoint"] != "ZWxzZXdoZXJl")
     })?;
-    world.shell(suite, &format!("{READY}/later"))?;
-    ensure!(world.key(suite, "default", "later-credentials")?.id == before.id, "the key was replaced");
+    fixture.shell(suite, &format!("{READY}/later"))?;
+    ensure!(fixture.key(suite, "default", "later-credentials")?.id == before.id, "the key was replaced");
     Ok(())
 }
 
-fn bounded(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn bucket_limits(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     const ALLOWED: usize = 10;
-    world.shell(suite, "kubectl create namespace bounded")?;
-    world.shell(
+    fixture.shell(suite, "kubectl create namespace bounded")?;
+    fixture.shell(
         suite,
         &format!("kubectl --namespace bounded create quota buckets --hard=count/buckets.apps.cozystack.io={ALLOWED}"),
     )?;
-    World::until("the ResourceQuota is active", || {
-        let found = world.get(suite, "bounded", "resourcequota buckets")?;
+    Fixture::until("the ResourceQuota is active", || {
+        let found = fixture.get(suite, "bounded", "resourcequota buckets")?;
         Ok(found["status"]["used"]["count/buckets.apps.cozystack.io"] == "0")
     })?;
     for part in 0..10 {
@@ -412,27 +417,27 @@ fn bounded(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     }
     // The API server counts the objects that it admits. The quota controller sometimes overwrites that count from a stale cache,
     // which would admit too many here.
-    let said = world.cluster.without_controllers(|| {
-        world.shell(
+    let output = fixture.cluster.without_controllers(|| {
+        fixture.shell(
             suite,
             "for part in 0 1 2 3 4 5 6 7 8 9; do kubectl --namespace bounded create -f part-$part.json 2>&1 & done; wait",
         )
     })?;
-    ensure!(said.contains("exceeded quota"), "{said}");
-    let found = world.get(suite, "bounded", "buckets.apps.cozystack.io")?;
+    ensure!(output.contains("exceeded quota"), "{output}");
+    let found = fixture.get(suite, "bounded", "buckets.apps.cozystack.io")?;
     let count = found["items"].as_array().map_or(0, Vec::len);
     ensure!(count == ALLOWED, "there are {count}");
-    world.shell(suite, &format!("{READY} --all --namespace bounded"))?;
+    fixture.shell(suite, &format!("{READY} --all --namespace bounded"))?;
     // The gateway's own limit applies without a ResourceQuota.
-    world.shell(suite, &format!("cairn admin --data data tenant set-quota bounded.test --buckets {ALLOWED}"))?;
-    world.shell(suite, "kubectl --namespace bounded delete resourcequota buckets")?;
-    World::until("the API server admits another Bucket", || {
-        world.apply(suite, "bounded", &bucket("one-more", &Value::Null)).map(|()| true)
+    fixture.shell(suite, &format!("cairn admin --data data tenant set-quota bounded.test --buckets {ALLOWED}"))?;
+    fixture.shell(suite, "kubectl --namespace bounded delete resourcequota buckets")?;
+    Fixture::until("the API server admits another Bucket", || {
+        fixture.apply(suite, "bounded", &bucket("one-more", &Value::Null)).map(|()| true)
     })?;
-    World::until("the Bucket reports TooManyBuckets", || {
-        let found = world.get(suite, "bounded", "buckets.apps.cozystack.io one-more")?;
+    Fixture::until("the Bucket reports TooManyBuckets", || {
+        let found = fixture.get(suite, "bounded", "buckets.apps.cozystack.io one-more")?;
         Ok(condition(&found, "Stalled") == ("True".to_owned(), "TooManyBuckets".to_owned()))
     })?;
-    world.shell(suite, "cairn admin --data data tenant set-quota bounded.test")?;
-    world.shell(suite, &format!("{READY}/one-more --namespace bounded")).map(drop)
+    fixture.shell(suite, "cairn admin --data data tenant set-quota bounded.test")?;
+    fixture.shell(suite, &format!("{READY}/one-more --namespace bounded")).map(drop)
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::super::Suite;
 use super::chart::NAMESPACE;
-use super::world::World;
+use super::fixture::Fixture;
 use crate::process::capture;
 use crate::provision::{CLOUDNATIVEPG, PROMETHEUS_OPERATOR};
 
@@ -67,18 +67,18 @@ const REFUSED: &[(&str, &str)] = &[
 ];
 
 /// Runs every scenario. The first one installs the CRDs that the chart's other scenarios need.
-pub fn scenarios(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    suite.check("the API server accepts the manifests of every example values file", |suite| examples(world, suite))?;
-    suite.check("no upgrade or eviction restarts two zones, and vacuum has a reserve", |suite| seaweedfs(world, suite))?;
-    suite.check("timeouts follow the wait for a primary", |suite| primary_wait(world, suite))?;
-    suite.check("the Cluster spec keeps the administrator's settings", |suite| cluster_overrides(world, suite))?;
+pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    suite.check("the API server accepts the manifests of every example values file", |suite| examples(fixture, suite))?;
+    suite.check("no upgrade or eviction restarts two zones, and vacuum has a reserve", |suite| seaweedfs(fixture, suite))?;
+    suite.check("timeouts follow the wait for a primary", |suite| primary_wait(fixture, suite))?;
+    suite.check("the Cluster spec keeps the administrator's settings", |suite| cluster_overrides(fixture, suite))?;
     suite.check("values that cannot work are refused with the cause", |suite| {
         for (settings, cause) in REFUSED {
             let script = format!("helm template check chart --values chart/ci/clusters-values.yaml --set '{settings}'");
-            suite.fails_with(&mut world.command(suite, &script), cause).context(*settings)?;
+            suite.fails_with(&mut fixture.command(suite, &script), cause).context(*settings)?;
         }
         let large = "clusters.seaweedfs.volumeSizeLimitMB=100000,clusters.seaweedfs.image=chrislusf/seaweedfs:4.48_large_disk";
-        Manifests::of_example(world, suite, "trial", large).map(drop)
+        Manifests::of_example(fixture, suite, "trial", large).map(drop)
     })?;
     suite.check("every chart value has a description and is in the reference", |suite| {
         let schema = std::fs::read_to_string(suite.scratch.join("chart/values.schema.json"))?;
@@ -92,18 +92,18 @@ pub struct Manifests(Vec<Value>);
 
 impl Manifests {
     /// Renders the chart with these arguments of `helm template`.
-    pub fn render(world: &World, suite: &Suite<'_, '_>, arguments: &str) -> anyhow::Result<Self> {
+    pub fn render(fixture: &Fixture, suite: &Suite<'_, '_>, arguments: &str) -> anyhow::Result<Self> {
         let script = format!(
             "helm template check chart --namespace {NAMESPACE} {arguments} > rendered.yaml
              kubectl apply --server-side --force-conflicts --dry-run=server --validate=strict --warnings-as-errors --output json --filename rendered.yaml"
         );
-        let list: Value = serde_json::from_str(&capture(&mut world.command(suite, &script))?)?;
+        let list: Value = serde_json::from_str(&capture(&mut fixture.command(suite, &script))?)?;
         Ok(Self(list["items"].as_array().context("the list of accepted resources")?.clone()))
     }
 
     /// Renders `ci/NAME-values.yaml` with `--set` arguments. It generates no certificate, which is slow.
-    pub fn of_example(world: &World, suite: &Suite<'_, '_>, name: &str, settings: &str) -> anyhow::Result<Self> {
-        Self::render(world, suite, &format!("--values chart/ci/{name}-values.yaml --set 'admin.tlsSecret=admin,{settings}'"))
+    pub fn of_example(fixture: &Fixture, suite: &Suite<'_, '_>, name: &str, settings: &str) -> anyhow::Result<Self> {
+        Self::render(fixture, suite, &format!("--values chart/ci/{name}-values.yaml --set 'admin.tlsSecret=admin,{settings}'"))
     }
 
     fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Value> {
@@ -135,21 +135,21 @@ pub fn expect(resource: &Value, pointer: &str, expected: impl Into<Value>) -> an
     Ok(())
 }
 
-fn examples(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn examples(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let tools = suite.context.workspace.tools();
     for crds in [&CLOUDNATIVEPG, &PROMETHEUS_OPERATOR] {
-        world.shell(suite, &format!("kubectl apply --server-side -f {}", crds.program(&tools).display()))?;
+        fixture.shell(suite, &format!("kubectl apply --server-side -f {}", crds.program(&tools).display()))?;
     }
-    world.shell(suite, "kubectl wait --for=condition=Established crd --all")?;
+    fixture.shell(suite, "kubectl wait --for=condition=Established crd --all")?;
     for name in ["shop", "billing"] {
-        world.apply(suite, "default", &json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name } }))?;
+        fixture.apply(suite, "default", &json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name } }))?;
     }
     let files: Vec<_> = std::fs::read_dir(suite.scratch.join("chart").join("ci"))?.collect::<Result<_, _>>()?;
     ensure!(files.len() >= 4, "only {} example values files", files.len());
     for file in files {
         let file = file.file_name().display().to_string();
-        world.shell(suite, &format!("helm lint --strict chart --values chart/ci/{file}"))?;
-        let manifests = Manifests::render(world, suite, &format!("--values chart/ci/{file}"))?;
+        fixture.shell(suite, &format!("helm lint --strict chart --values chart/ci/{file}"))?;
+        let manifests = Manifests::render(fixture, suite, &format!("--values chart/ci/{file}"))?;
         for (_, kind, pointer, value) in EXPECTED.iter().filter(|(example, ..)| file.starts_with(example)) {
             let is_found = manifests.of_kind(kind).any(|resource| expect(resource, pointer, *value).is_ok());
             ensure!(is_found, "{file}: no {kind} has {value} at {pointer}");
@@ -158,11 +158,11 @@ fn examples(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn seaweedfs(world: &World, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
+fn seaweedfs(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
     let script = std::fs::read_to_string(suite.scratch.join("chart/files/volume-slots.sh"))?;
     ensure!(!script.contains("$$"), "Kubernetes would reduce $$ in a container's command to $");
-    let manifests = Manifests::of_example(world, suite, "clusters", "clusters.seaweedfs.volumeSizeLimitMB=30720")?;
-    let trial = Manifests::of_example(world, suite, "trial", "")?;
+    let manifests = Manifests::of_example(fixture, suite, "clusters", "clusters.seaweedfs.volumeSizeLimitMB=30720")?;
+    let trial = Manifests::of_example(fixture, suite, "trial", "")?;
     let budget = manifests.get("PodDisruptionBudget", "-seaweedfs")?;
     expect(budget, "/spec/maxUnavailable", 1)?;
     let selector = budget["spec"]["selector"]["matchLabels"].as_object().context("the budget's selector")?;
@@ -189,8 +189,8 @@ fn seaweedfs(world: &World, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn primary_wait(world: &World, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
-    let help = capture(&mut world.command(suite, "cairn serve --help"))?;
+fn primary_wait(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
+    let help = capture(&mut fixture.command(suite, "cairn serve --help"))?;
     ensure!(help.contains(PRIMARY_WAIT), "the gateway does not read {PRIMARY_WAIT}");
     let ingress = "ingress.enabled=true,ingress.hosts={s3.example}";
     for (example, settings, wait, shutdown_ms, grace_period, proxy_timeout) in [
@@ -200,7 +200,7 @@ fn primary_wait(world: &World, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
         ("trial", "gateway.environment.CAIRN_SHUTDOWN_TIMEOUT_MS=3000000", Some("120s"), Some("3000000"), 3030, "300"),
         ("existing", "", None, None, 60, "300"),
     ] {
-        let manifests = Manifests::of_example(world, suite, example, &format!("{ingress},{settings}"))?;
+        let manifests = Manifests::of_example(fixture, suite, example, &format!("{ingress},{settings}"))?;
         let gateway = manifests.get("Deployment", "-geneva")?;
         let variable = |name: &str| variables(gateway).find(|variable| variable.0 == name).map(|variable| variable.1);
         let found = (variable(PRIMARY_WAIT), variable("CAIRN_SHUTDOWN_TIMEOUT_MS"));
@@ -213,7 +213,7 @@ fn primary_wait(world: &World, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn cluster_overrides(world: &World, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
+fn cluster_overrides(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
     for (setting, pointer, expected) in [
         ("size=1.5Ti", WAL_LIMIT, json!("393216MB")),
         ("spec.storage.size=100G", WAL_LIMIT, json!("23841MB")),
@@ -230,14 +230,14 @@ fn cluster_overrides(world: &World, suite: &Suite<'_, '_>) -> anyhow::Result<()>
             json!({ "pg_basebackup": { "source": "old", "database": "cairn", "owner": "cairn" } }),
         ),
     ] {
-        let manifests = Manifests::of_example(world, suite, "trial", &format!("clusters.cloudNativePG.{setting}"))?;
+        let manifests = Manifests::of_example(fixture, suite, "trial", &format!("clusters.cloudNativePG.{setting}"))?;
         expect(manifests.get("Cluster", "-catalog")?, pointer, expected)?;
     }
     let settings = "clusters.cloudNativePG.spec.bootstrap.initdb.secret.name=own-password,clusters.cloudNativePG.spec.certificates.serverCASecret=own-ca";
-    let manifests = Manifests::of_example(world, suite, "trial", settings)?;
+    let manifests = Manifests::of_example(fixture, suite, "trial", settings)?;
     let volumes = manifests.get("Deployment", "-geneva")?["spec"]["template"]["spec"]["volumes"].to_string();
     ensure!(volumes.contains("own-password") && volumes.contains("own-ca"), "{volumes}");
-    let stopped = Manifests::of_example(world, suite, "directories", "gateway.replicas=0")?;
+    let stopped = Manifests::of_example(fixture, suite, "directories", "gateway.replicas=0")?;
     expect(stopped.get("StatefulSet", "")?, "/spec/replicas", 0)
 }
 

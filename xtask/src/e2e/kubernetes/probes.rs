@@ -7,15 +7,15 @@ use serde_json::Value;
 
 use super::super::Suite;
 use super::chart::NAMESPACE;
+use super::fixture::Fixture;
 use super::manifests::{Manifests, container};
-use super::world::World;
 use crate::process::{Running, Streams, capture};
 use crate::provision::SEAWEEDFS;
 use crate::{http, ports};
 
 /// Checks that both pods of a zone are ready only while the zone can serve, including across a restart of its master.
-pub fn follow_the_zone(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let manifests = Manifests::of_example(world, suite, "trial", "")?;
+pub fn follow_the_zone(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let manifests = Manifests::of_example(fixture, suite, "trial", "")?;
     let [master_port, master_grpc, volume_port, volume_grpc] = [(); 4].map(|()| ports::port());
     let master_host = format!("check-cairn-geneva-master-0.check-cairn-geneva-master.{NAMESPACE}.svc");
     // The pods' names, addresses and ports become loopback ones. The rest runs as rendered.
@@ -53,17 +53,17 @@ pub fn follow_the_zone(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Resu
     suite.directory("volume")?;
 
     let master = start("master")?;
-    World::until("the master leads", || Ok(has(master_port, "/cluster/healthz", "200 OK")))?;
+    Fixture::until("the master leads", || Ok(has(master_port, "/cluster/healthz", "200 OK")))?;
     ensure!(!is_ready("master")?, "the master is ready without a volume server");
     let mut volume = start("volume")?;
-    World::until("both pods are ready", || Ok(is_ready("master")? && is_ready("volume")?))?;
+    Fixture::until("both pods are ready", || Ok(is_ready("master")? && is_ready("volume")?))?;
 
     drop(master);
     ensure!(volume.ended()?.is_none(), "the volume server exited with its master");
     ensure!(!is_ready("volume")?, "the volume server is ready without a master");
     let _master = start("master")?;
-    World::until("one pod is ready again", || Ok(is_ready("master")? || is_ready("volume")?))?;
+    Fixture::until("one pod is ready again", || Ok(is_ready("master")? || is_ready("volume")?))?;
     ensure!(has(master_port, "/cluster/status", "\"IsLeader\":true"), "a pod is ready before the master leads");
     ensure!(has(master_port, "/dir/assign", "\"fid\""), "a pod is ready before the zone accepts writes");
-    World::until("both pods are ready again", || Ok(is_ready("master")? && is_ready("volume")?))
+    Fixture::until("both pods are ready again", || Ok(is_ready("master")? && is_ready("volume")?))
 }

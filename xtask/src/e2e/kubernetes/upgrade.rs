@@ -4,8 +4,8 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use super::super::Suite;
+use super::fixture::{Fixture, page};
 use super::manifests::{Manifests, expect};
-use super::world::{World, page};
 use crate::pages::Kind;
 
 const NAMESPACE: &str = "upgraded";
@@ -13,42 +13,43 @@ const NAMESPACE: &str = "upgraded";
 const VARIABLES: &str = "RELEASE=clusters NAMESPACE=upgraded CHART=chart";
 
 /// Runs every scenario.
-pub fn scenarios(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    suite.check("releases of chart 0.1.0 upgrade with their old values", |suite| from_released(world, suite))?;
-    suite.check("the documented restore switches to a recovered catalog", |suite| restore(world, suite))?;
+pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    suite.check("releases of chart 0.1.0 upgrade with their old values", |suite| from_released(fixture, suite))?;
+    suite.check("the documented restore switches to a recovered catalog", |suite| restore(fixture, suite))?;
     suite.check("a CloudNativePG without failoverQuorum is refused", |suite| {
         // This makes the CRD look like that of 1.27. No later scenario uses it.
         let path = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/postgresql/properties/synchronous";
         let patch = json!([{ "op": "remove", "path": format!("{path}/properties/failoverQuorum") }]);
-        world.shell(suite, &format!("kubectl patch crd clusters.postgresql.cnpg.io --type=json --patch '{patch}'"))?;
+        fixture.shell(suite, &format!("kubectl patch crd clusters.postgresql.cnpg.io --type=json --patch '{patch}'"))?;
         let upgrade = format!("helm upgrade clusters chart --namespace {NAMESPACE} --reuse-values");
-        suite.fails_with(&mut world.command(suite, &upgrade), "CloudNativePG 1.28 or later")
+        suite.fails_with(&mut fixture.command(suite, &upgrade), "CloudNativePG 1.28 or later")
     })
 }
 
-fn from_released(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn from_released(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let archive = suite.context.workspace.root().join("crates/cairn-operator/fixtures/chart-0.1.0.tgz");
     let released = suite.directory("released")?;
     suite.output(suite.command("tar".as_ref()).arg("-xzf").arg(archive).current_dir(released))?;
-    world.shell(suite, &format!("kubectl create namespace {NAMESPACE}"))?;
+    fixture.shell(suite, &format!("kubectl create namespace {NAMESPACE}"))?;
     // The API server refuses changes to immutable fields. --reuse-values also hides the defaults of all newer values.
     for (example, values) in [("clusters", "--reuse-values"), ("directories", "--reset-then-reuse-values")] {
         let script = format!(
             "helm install {example} released/cairn --namespace {NAMESPACE} --values released/cairn/ci/{example}-values.yaml --set definition.install=false
              helm upgrade {example} chart --namespace {NAMESPACE} {values}"
         );
-        world.shell(suite, &script)?;
+        fixture.shell(suite, &script)?;
     }
-    let master = world.get(suite, NAMESPACE, "statefulset clusters-cairn-geneva-master")?;
+    let master = fixture.get(suite, NAMESPACE, "statefulset clusters-cairn-geneva-master")?;
     expect(&master, "/spec/template/spec/containers/0/readinessProbe/tcpSocket", Value::Null)?;
     // The former value names render the same workloads as the current ones.
     let current = Manifests::of_example(
-        world,
+        fixture,
         suite,
         "existing",
         "s3.caSecret=s3-authority,clusters.postgresql.caSecret=catalog-authority",
     )?;
-    let former = Manifests::render(world, suite, "--values released/cairn/ci/existing-values.yaml --set admin.tlsSecret=admin")?;
+    let former =
+        Manifests::render(fixture, suite, "--values released/cairn/ci/existing-values.yaml --set admin.tlsSecret=admin")?;
     for (name, secret) in [("-geneva", "catalog-authority"), ("-operator", "s3-authority")] {
         let spec = &former.get("Deployment", name)?["spec"];
         ensure!(spec.to_string().contains(secret), "{name} does not mount {secret}");
@@ -57,7 +58,7 @@ fn from_released(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()>
     Ok(())
 }
 
-fn restore(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn restore(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let blocks = page(suite, "how-to/restore-on-kubernetes.md")?;
     let step = |name: &str| {
         let block = blocks.iter().find(|block| block.kind == Kind::Run(name.to_owned()));
@@ -71,18 +72,18 @@ fn restore(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         (format!("{name},{recovery}"), "set gateway.replicas=0"),
     ] {
         let upgrade = format!("helm upgrade clusters chart --namespace {NAMESPACE} --reuse-values --set {settings}");
-        suite.fails_with(&mut world.command(suite, &upgrade), cause)?;
+        suite.fails_with(&mut fixture.command(suite, &upgrade), cause)?;
     }
-    let get = |suite: &Suite<'_, '_>, what: &str| world.get(suite, NAMESPACE, what);
+    let get = |suite: &Suite<'_, '_>, what: &str| fixture.get(suite, NAMESPACE, what);
     let old = get(suite, "clusters.postgresql.cnpg.io clusters-cairn-catalog")?;
-    world.shell(suite, &step("stop the gateways")?)?;
+    fixture.shell(suite, &step("stop the gateways")?)?;
     expect(&get(suite, "deployment clusters-cairn-geneva")?, "/spec/replicas", 0)?;
-    world.shell(suite, &step("restore")?)?;
+    fixture.shell(suite, &step("restore")?)?;
     let restored = get(suite, "clusters.postgresql.cnpg.io catalog-2")?;
     let bootstrap = json!({ "recovery": { "backup": { "name": "nightly" }, "database": "cairn", "owner": "cairn" } });
     expect(&restored, "/spec/bootstrap", bootstrap)?;
     expect(&restored, "/spec/postgresql", old["spec"]["postgresql"].clone())?;
-    world.shell(suite, &step("start the gateways")?)?;
+    fixture.shell(suite, &step("start the gateways")?)?;
     let gateway = get(suite, "deployment clusters-cairn-geneva")?;
     expect(&gateway, "/spec/replicas", 2)?;
     let wiring = format!("{}{}", gateway["spec"], get(suite, "configmap clusters-cairn")?["data"]);

@@ -7,13 +7,13 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::super::Suite;
-use super::world::{READY, World, bucket, page};
+use super::fixture::{Fixture, READY, bucket, page};
 use crate::pages::Kind;
 use crate::process::{Running, Streams};
 
 /// Runs every scenario.
 pub fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let mut world = World::start(suite)?;
+    let mut fixture = Fixture::start(suite)?;
     let blocks = page(suite, "tools/velero.md")?;
     let lines = |name: &str| {
         let mut found = blocks.iter().filter(|block| block.kind == Kind::Run(name.to_owned()));
@@ -22,67 +22,67 @@ pub fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let mut server = None;
     suite.check("Velero installs with the key from a Bucket's Secret", |suite| {
         std::fs::write(suite.scratch.join("note"), "to be kept")?;
-        world.shell(
+        fixture.shell(
             suite,
             "kubectl create namespace shop && kubectl --namespace shop create configmap prices --from-literal=tea=3",
         )?;
-        world.apply(suite, "shop", &bucket("orders", &Value::Null))?;
-        world.shell(suite, &format!("{READY}/orders --namespace shop"))?;
+        fixture.apply(suite, "shop", &bucket("orders", &Value::Null))?;
+        fixture.shell(suite, &format!("{READY}/orders --namespace shop"))?;
         for block in ["bucket", "install"] {
-            world.shell(suite, &lines(block)?)?;
+            fixture.shell(suite, &lines(block)?)?;
         }
-        server = Some(serve(&world, suite)?);
-        World::until("the location of the backups is available", || {
-            let found = world.get(suite, "velero", "backupstoragelocations.velero.io default")?;
+        server = Some(serve(&fixture, suite)?);
+        Fixture::until("the location of the backups is available", || {
+            let found = fixture.get(suite, "velero", "backupstoragelocations.velero.io default")?;
             Ok(found["status"]["phase"] == "Available")
         })
     })?;
     let phase = |suite: &Suite<'_, '_>, what: &str| -> anyhow::Result<String> {
-        Ok(world.get(suite, "velero", what)?["status"]["phase"].as_str().unwrap_or_default().to_owned())
+        Ok(fixture.get(suite, "velero", what)?["status"]["phase"].as_str().unwrap_or_default().to_owned())
     };
     suite.check("Velero backs up a namespace and shows the backup's details and logs", |suite| {
-        let said = world.shell(suite, &lines("backup")?)?;
-        ensure!(phase(suite, "backups.velero.io first")? == "Completed" && said.contains("prices"), "{said}");
+        let output = fixture.shell(suite, &lines("backup")?)?;
+        ensure!(phase(suite, "backups.velero.io first")? == "Completed" && output.contains("prices"), "{output}");
         Ok(())
     })?;
     suite.check("a namespace restored under another name gets a new bucket", |suite| {
-        let source = world.key(suite, "shop", "orders-credentials")?;
-        suite.output(&mut world.aws(suite, &source, "s3 cp note s3://orders/note"))?;
-        world.shell(suite, &lines("restore")?)?;
+        let source = fixture.key(suite, "shop", "orders-credentials")?;
+        suite.output(&mut fixture.aws(suite, &source, "s3 cp note s3://orders/note"))?;
+        fixture.shell(suite, &lines("restore")?)?;
         ensure!(phase(suite, "restores.velero.io again")? == "Completed", "the phase is not Completed");
-        let found = world.get(suite, "shop-again", "configmap prices")?;
+        let found = fixture.get(suite, "shop-again", "configmap prices")?;
         ensure!(found["data"]["tea"] == "3", "{found}");
-        world.shell(suite, &format!("{READY}/orders --namespace shop-again"))?;
-        let again = world.key(suite, "shop-again", "orders-credentials")?;
+        fixture.shell(suite, &format!("{READY}/orders --namespace shop-again"))?;
+        let again = fixture.key(suite, "shop-again", "orders-credentials")?;
         ensure!(again.id != source.id, "the restored Secret still holds the source's key");
-        let listed = suite.output(&mut world.aws(suite, &again, "s3 ls s3://orders"))?;
+        let listed = suite.output(&mut fixture.aws(suite, &again, "s3 ls s3://orders"))?;
         ensure!(listed.is_empty(), "{listed}");
-        suite.output(&mut world.aws(suite, &source, "s3 ls s3://orders/note")).map(drop)
+        suite.output(&mut fixture.aws(suite, &source, "s3 ls s3://orders/note")).map(drop)
     })?;
     suite.check("Velero backs up on a schedule", |suite| {
-        world.shell(suite, &lines("schedule")?)?;
+        fixture.shell(suite, &lines("schedule")?)?;
         ensure!(phase(suite, "backups.velero.io second")? == "Completed", "the phase is not Completed");
         Ok(())
     })?;
     suite.check("a deleted backup leaves nothing in the bucket", |suite| {
-        world.shell(suite, &lines("delete")?)?;
-        World::until("the backup is gone", || Ok(phase(suite, "backups.velero.io first").is_err()))?;
-        let key = world.key(suite, "velero", "backups-credentials")?;
-        let left = suite.output(&mut world.aws(suite, &key, "s3 ls --recursive s3://backups"))?;
+        fixture.shell(suite, &lines("delete")?)?;
+        Fixture::until("the backup is gone", || Ok(phase(suite, "backups.velero.io first").is_err()))?;
+        let key = fixture.key(suite, "velero", "backups-credentials")?;
+        let left = suite.output(&mut fixture.aws(suite, &key, "s3 ls --recursive s3://backups"))?;
         ensure!(!left.contains("backups/first/") && left.contains("backups/second/"), "{left}");
         Ok(())
     })?;
     drop(server);
-    world.stop_operator()
+    fixture.stop_operator()
 }
 
 /// Starts the Velero server as its pod would.
-fn serve(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<Running> {
+fn serve(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<Running> {
     let tools = suite.context.workspace.tools();
     let plugins = suite.directory("plugins")?;
     let plugin = "velero-plugin-for-aws";
     std::os::unix::fs::symlink(tools.join("bin").join(plugin), plugins.join(plugin))?;
-    let mut command: Command = world.command(suite, "exec velero server --plugin-dir plugins --metrics-address 127.0.0.1:0");
+    let mut command: Command = fixture.command(suite, "exec velero server --plugin-dir plugins --metrics-address 127.0.0.1:0");
     command.env("AWS_SHARED_CREDENTIALS_FILE", suite.scratch.join("velero.credentials")).env("VELERO_NAMESPACE", "velero");
     let log = File::create(suite.context.workspace.logs().join(format!("{}.server.log", suite.context.name)))?;
     Running::start(&mut command, Streams::to_log(&log)?)

@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::super::Suite;
-use super::world::{READY, World, bucket, buckets, condition, message, page};
+use super::fixture::{Fixture, READY, bucket, buckets, condition, message, page};
 use crate::pages::Kind;
 use crate::{clock, process};
 
@@ -19,69 +19,69 @@ const FLOOD_SECONDS_MAX: f64 = 60.0;
 pub const HEALTH: &str = "the health of a Bucket";
 
 /// Runs every scenario.
-pub fn scenarios(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    suite.check("an unknown storage pool is reported, and no bucket is created", |suite| pool(world, suite))?;
-    suite.check("of two Buckets that need one Secret name, the first keeps it", |suite| alike(world, suite))?;
-    suite.check("no key is issued in a terminating namespace", |suite| closing(world, suite))?;
+pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    suite.check("an unknown storage pool is reported, and no bucket is created", |suite| pool(fixture, suite))?;
+    suite.check("of two Buckets that need one Secret name, the first keeps it", |suite| secret_name_conflict(fixture, suite))?;
+    suite.check("no key is issued in a terminating namespace", |suite| terminating_namespace(fixture, suite))?;
     suite.check("the operator leaves a GitOps tool's fields alone, and the Argo CD health script works", |suite| {
-        repository(world, suite)?;
-        health(world, suite)
+        field_ownership(fixture, suite)?;
+        health(fixture, suite)
     })?;
     if suite.context.long {
-        suite.check("500 Buckets become ready within a minute without errors", |suite| flood(world, suite))?;
-        suite.check("the periodic reconcile replaces a revoked key", |suite| unasked(world, suite))?;
+        suite.check("500 Buckets become ready within a minute without errors", |suite| flood(fixture, suite))?;
+        suite.check("the periodic reconcile replaces a revoked key", |suite| periodic_resync(fixture, suite))?;
     }
     Ok(())
 }
 
 /// Checks the `kubectl get` columns and the status of a ready Bucket.
-pub fn told(world: &World, suite: &mut Suite<'_, '_>, name: &str) -> anyhow::Result<()> {
-    let table = world.shell(suite, &format!("kubectl get buckets.apps.cozystack.io {name}"))?;
+pub fn check_ready_status(fixture: &Fixture, suite: &mut Suite<'_, '_>, name: &str) -> anyhow::Result<()> {
+    let table = fixture.shell(suite, &format!("kubectl get buckets.apps.cozystack.io {name}"))?;
     let endpoint = suite.service.endpoint().to_owned();
     let mut lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     ensure!(lines.next().as_deref() == Some(&["NAME", "READY", "ENDPOINT", "OBJECTS", "SIZE", "AGE"]), "{table}");
     let row = lines.next().unwrap_or_default();
     ensure!(row.starts_with(&[name, "True", &endpoint, "0", "0", "B"]) && row.len() == 7, "{table}");
-    let found = world.get(suite, "default", &format!("buckets.apps.cozystack.io {name}"))?;
+    let found = fixture.get(suite, "default", &format!("buckets.apps.cozystack.io {name}"))?;
     let status = &found["status"];
     ensure!(status["bucketName"] == name && status["endpoint"] == endpoint, "{status}");
     ensure!(status["observedGeneration"] == found["metadata"]["generation"], "{found}");
-    for (kind, is_so) in [("Ready", "True"), ("CredentialsReady", "True"), ("QuotaExceeded", "False"), ("Stalled", "False")] {
-        ensure!(condition(&found, kind).0 == is_so, "{kind}: {status}");
+    for (kind, holds) in [("Ready", "True"), ("CredentialsReady", "True"), ("QuotaExceeded", "False"), ("Stalled", "False")] {
+        ensure!(condition(&found, kind).0 == holds, "{kind}: {status}");
     }
     Ok(())
 }
 
-fn pool(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    world.apply(suite, "default", &bucket("pooled", &serde_json::json!({ "storagePool": "fast" })))?;
-    World::until("the Bucket reports the cause", || {
-        let found = world.get(suite, "default", "buckets.apps.cozystack.io pooled")?;
+fn pool(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    fixture.apply(suite, "default", &bucket("pooled", &serde_json::json!({ "storagePool": "fast" })))?;
+    Fixture::until("the Bucket reports the cause", || {
+        let found = fixture.get(suite, "default", "buckets.apps.cozystack.io pooled")?;
         Ok(condition(&found, "Stalled") == ("True".to_owned(), "UnknownStoragePool".to_owned()))
     })?;
-    let listed = world.shell(suite, "cairn admin --data data bucket list --tenant default.test")?;
+    let listed = fixture.shell(suite, "cairn admin --data data bucket list --tenant default.test")?;
     ensure!(!listed.contains("pooled"), "{listed}");
-    world.apply(suite, "default", &bucket("pooled", &Value::Null))?;
-    world.shell(suite, &format!("{READY}/pooled")).map(drop)
+    fixture.apply(suite, "default", &bucket("pooled", &Value::Null))?;
+    fixture.shell(suite, &format!("{READY}/pooled")).map(drop)
 }
 
 /// The user `data` of the Bucket `the` needs the same Secret name as the Bucket `the-data`.
-fn alike(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn secret_name_conflict(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let with_user = bucket("the", &serde_json::json!({ "users": { "data": {} } }));
     let plain = bucket("the-data", &Value::Null);
-    world.shell(suite, "kubectl create namespace names")?;
+    fixture.shell(suite, "kubectl create namespace names")?;
     for (namespace, first, second) in [("default", &plain, &with_user), ("names", &with_user, &plain)] {
         let name = |resource: &Value| resource["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-        world.apply(suite, namespace, first)?;
-        world.shell(suite, &format!("{READY}/{} --namespace {namespace}", name(first)))?;
-        let before = world.key(suite, namespace, "the-data-credentials")?;
-        world.apply(suite, namespace, second)?;
-        World::until("the second Bucket reports the conflict", || {
-            let found = world.get(suite, namespace, &format!("buckets.apps.cozystack.io {}", name(second)))?;
-            let is_conflict = |kind, is_so: &str| condition(&found, kind) == (is_so.to_owned(), "SecretNameConflict".to_owned());
+        fixture.apply(suite, namespace, first)?;
+        fixture.shell(suite, &format!("{READY}/{} --namespace {namespace}", name(first)))?;
+        let before = fixture.key(suite, namespace, "the-data-credentials")?;
+        fixture.apply(suite, namespace, second)?;
+        Fixture::until("the second Bucket reports the conflict", || {
+            let found = fixture.get(suite, namespace, &format!("buckets.apps.cozystack.io {}", name(second)))?;
+            let is_conflict = |kind, holds: &str| condition(&found, kind) == (holds.to_owned(), "SecretNameConflict".to_owned());
             Ok(is_conflict("Stalled", "True") && is_conflict("Ready", "False") && is_conflict("CredentialsReady", "False"))
         })?;
-        World::until("an event reports the conflict", || {
-            let events = world.get(suite, namespace, "events.events.k8s.io")?;
+        Fixture::until("an event reports the conflict", || {
+            let events = fixture.get(suite, namespace, "events.events.k8s.io")?;
             let all = events["items"].as_array().into_iter().flatten();
             let mut of_second = all.filter(|event| event["regarding"]["name"] == name(second).as_str());
             Ok(of_second.any(|event| {
@@ -89,55 +89,56 @@ fn alike(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
                     && event["note"].as_str().is_some_and(|note| note.contains("the-data-credentials"))
             }))
         })?;
-        ensure!(world.key(suite, namespace, "the-data-credentials")?.id == before.id, "the first Bucket's key was replaced");
-        suite.output(&mut world.aws(suite, &before, &format!("s3 ls s3://{}", name(first))))?;
+        ensure!(fixture.key(suite, namespace, "the-data-credentials")?.id == before.id, "the first Bucket's key was replaced");
+        suite.output(&mut fixture.aws(suite, &before, &format!("s3 ls s3://{}", name(first))))?;
         // The remaining Bucket gets the name once it is free.
-        world.shell(suite, &format!("kubectl --namespace {namespace} delete buckets.apps.cozystack.io {}", name(&with_user)))?;
-        world.shell(suite, &format!("{READY}/the-data --namespace {namespace}"))?;
+        fixture
+            .shell(suite, &format!("kubectl --namespace {namespace} delete buckets.apps.cozystack.io {}", name(&with_user)))?;
+        fixture.shell(suite, &format!("{READY}/the-data --namespace {namespace}"))?;
     }
     Ok(())
 }
 
 /// Pausing the controllers leaves a namespace terminating while its Buckets still exist.
-fn closing(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn terminating_namespace(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     const TENANT: &str = "closing.test";
-    world.shell(suite, "kubectl create namespace closing")?;
-    world.apply(suite, "closing", &bucket("my-data", &Value::Null))?;
-    world.shell(suite, &format!("{READY}/my-data --namespace closing"))?;
-    let before = world.lasting_keys(suite, TENANT)?;
-    world.cluster.without_controllers(|| {
-        world.shell(suite, "kubectl delete namespace closing --wait=false")?;
-        world.shell(suite, "kubectl --namespace closing delete secret my-data-credentials")?;
-        World::until("the Bucket reports NamespaceEnds", || {
-            let found = world.get(suite, "closing", "buckets.apps.cozystack.io my-data")?;
+    fixture.shell(suite, "kubectl create namespace closing")?;
+    fixture.apply(suite, "closing", &bucket("my-data", &Value::Null))?;
+    fixture.shell(suite, &format!("{READY}/my-data --namespace closing"))?;
+    let before = fixture.permanent_keys(suite, TENANT)?;
+    fixture.cluster.without_controllers(|| {
+        fixture.shell(suite, "kubectl delete namespace closing --wait=false")?;
+        fixture.shell(suite, "kubectl --namespace closing delete secret my-data-credentials")?;
+        Fixture::until("the Bucket reports NamespaceEnds", || {
+            let found = fixture.get(suite, "closing", "buckets.apps.cozystack.io my-data")?;
             Ok(condition(&found, "Ready") == ("False".to_owned(), "NamespaceEnds".to_owned()))
         })?;
-        let now = world.lasting_keys(suite, TENANT)?;
+        let now = fixture.permanent_keys(suite, TENANT)?;
         ensure!(now == before, "keys were issued: {before:?} became {now:?}");
         Ok(())
     })?;
-    world.shell(suite, "kubectl wait --for=delete namespace/closing --timeout=60s")?;
-    let left = world.lasting_keys(suite, TENANT)?;
+    fixture.shell(suite, "kubectl wait --for=delete namespace/closing --timeout=60s")?;
+    let left = fixture.permanent_keys(suite, TENANT)?;
     ensure!(left.is_empty(), "keys are left: {left:?}");
     Ok(())
 }
 
 /// Returns the fields that each manager owns in a Bucket.
-fn managed(world: &World, suite: &Suite<'_, '_>, name: &str) -> anyhow::Result<Vec<(String, Value)>> {
-    let found = world.get(suite, "default", &format!("buckets.apps.cozystack.io {name} --show-managed-fields"))?;
+fn managed(fixture: &Fixture, suite: &Suite<'_, '_>, name: &str) -> anyhow::Result<Vec<(String, Value)>> {
+    let found = fixture.get(suite, "default", &format!("buckets.apps.cozystack.io {name} --show-managed-fields"))?;
     let all = found["metadata"]["managedFields"].as_array().context("the Bucket has no managedFields")?;
     Ok(all.iter().map(|one| (one["manager"].as_str().unwrap_or_default().to_owned(), one["fieldsV1"].clone())).collect())
 }
 
-fn repository(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn field_ownership(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     for objects in [10, 20, 20] {
         let spec = serde_json::json!({ "versioning": true, "quota": { "objects": objects } });
         std::fs::write(suite.scratch.join("resource.json"), bucket("gitops", &spec).to_string())?;
         // Without --force-conflicts, this fails if another manager owns one of the fields.
-        world.shell(suite, "kubectl apply --server-side --field-manager=argocd -f resource.json")?;
-        world.shell(suite, &format!("{READY}/gitops"))?;
+        fixture.shell(suite, "kubectl apply --server-side --field-manager=argocd -f resource.json")?;
+        fixture.shell(suite, &format!("{READY}/gitops"))?;
     }
-    let managed = managed(world, suite, "gitops")?;
+    let managed = managed(fixture, suite, "gitops")?;
     ensure!(managed.iter().any(|(manager, fields)| manager == "argocd" && !fields["f:spec"].is_null()), "{managed:?}");
     for (manager, fields) in managed.iter().filter(|(manager, _)| manager != "argocd") {
         let metadata = fields["f:metadata"].as_object().into_iter().flatten();
@@ -161,13 +162,13 @@ fn lua(value: &Value) -> String {
 }
 
 /// Runs the documented Argo CD health script on resources in every state.
-fn health(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn health(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let script = page(suite, "operations/kubernetes.md")?
         .into_iter()
         .find(|block| block.kind == Kind::Run(HEALTH.to_owned()))
         .context("the script")?
         .text;
-    let ready = world.get(suite, "default", "buckets.apps.cozystack.io gitops")?;
+    let ready = fixture.get(suite, "default", "buckets.apps.cozystack.io gitops")?;
     let condition = |kind: &str, status: &str| serde_json::json!({ "type": kind, "status": status, "message": "why" });
     let with = |conditions: Vec<Value>, observed: i64| serde_json::json!({ "metadata": { "generation": 2 }, "status": { "observedGeneration": observed, "conditions": conditions } });
     for (resource, health) in [
@@ -180,49 +181,49 @@ fn health(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     ] {
         let program = format!("obj = {}\nlocal function check()\n{script}\nend\nio.write(check().status)", lua(&resource));
         std::fs::write(suite.scratch.join("health.lua"), program)?;
-        let said = suite.output(&mut world.command(suite, "lua5.4 health.lua"))?;
-        ensure!(said == health, "got {said}, expected {health}: {resource}");
+        let output = suite.output(&mut fixture.command(suite, "lua5.4 health.lua"))?;
+        ensure!(output == health, "got {output}, expected {health}: {resource}");
     }
     Ok(())
 }
 
-fn flood(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    world.shell(suite, "kubectl create namespace flood")?;
+fn flood(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    fixture.shell(suite, "kubectl create namespace flood")?;
     let list = buckets((0..FLOOD).map(|number| bucket(&format!("one-{number}"), &Value::Null)));
     std::fs::write(suite.scratch.join("flood.json"), list.to_string())?;
-    let began = clock::now();
-    world.shell(suite, "kubectl --namespace flood apply -f flood.json > applied")?;
-    let applied = began.elapsed().as_secs_f64();
-    World::until("all are ready", || {
-        let found = world.get(suite, "flood", "buckets.apps.cozystack.io")?;
+    let started = clock::now();
+    fixture.shell(suite, "kubectl --namespace flood apply -f flood.json > applied")?;
+    let applied = started.elapsed().as_secs_f64();
+    Fixture::until("all are ready", || {
+        let found = fixture.get(suite, "flood", "buckets.apps.cozystack.io")?;
         let all = found["items"].as_array().context("a list")?;
         Ok(all.len() == FLOOD && all.iter().all(|one| condition(one, "Ready").0 == "True"))
     })?;
-    let took = began.elapsed().as_secs_f64();
+    let took = started.elapsed().as_secs_f64();
     suite.context.say(&format!("applied {FLOOD} Buckets in {applied:.1} s; all were ready after {took:.1} s"))?;
     ensure!(took < FLOOD_SECONDS_MAX, "that is more than {FLOOD_SECONDS_MAX} s");
-    ensure!(world.metric("cairn_operator_buckets_failing")? == Some(0), "some Buckets are failing");
-    let events = world.get(suite, "flood", "events.events.k8s.io")?;
+    ensure!(fixture.metric("cairn_operator_buckets_failing")? == Some(0), "some Buckets are failing");
+    let events = fixture.get(suite, "flood", "events.events.k8s.io")?;
     ensure!(events["items"].as_array().is_some_and(Vec::is_empty), "there are warnings: {events}");
     Ok(())
 }
 
-fn unasked(world: &World, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    world.apply(suite, "default", &bucket("watched", &serde_json::json!({ "quota": { "objects": 5 } })))?;
-    world.shell(suite, &format!("{READY}/watched"))?;
-    let before = world.key(suite, "default", "watched-credentials")?;
-    world.shell(suite, &format!("cairn admin --data data key revoke {}", before.id))?;
+fn periodic_resync(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    fixture.apply(suite, "default", &bucket("watched", &serde_json::json!({ "quota": { "objects": 5 } })))?;
+    fixture.shell(suite, &format!("{READY}/watched"))?;
+    let before = fixture.key(suite, "default", "watched-credentials")?;
+    fixture.shell(suite, &format!("cairn admin --data data key revoke {}", before.id))?;
     // A Bucket with a quota is reconciled once a minute.
     sleep(Duration::from_secs(30));
-    World::until("a new key can access the bucket", || {
-        let now = world.key(suite, "default", "watched-credentials")?;
-        Ok(now.id != before.id && process::capture(&mut world.aws(suite, &now, "s3 ls s3://watched")).is_ok())
+    Fixture::until("a new key can access the bucket", || {
+        let now = fixture.key(suite, "default", "watched-credentials")?;
+        Ok(now.id != before.id && process::capture(&mut fixture.aws(suite, &now, "s3 ls s3://watched")).is_ok())
     })
 }
 
 /// Whether the `Stalled` message gives the end of the retention.
-pub fn says_until_when(resource: &Value) -> bool {
-    let words = message(resource, "Stalled");
-    let date = words.split_once(" until ").map_or("", |(_, date)| date);
+pub fn reports_retention_end(resource: &Value) -> bool {
+    let text = message(resource, "Stalled");
+    let date = text.split_once(" until ").map_or("", |(_, date)| date);
     date.starts_with("20") && date.get(..20).is_some_and(|date| date.ends_with('Z') || date.contains('T'))
 }

@@ -11,27 +11,32 @@ pub const DONE: &str = "Done";
 
 /// Metrics since the start of the process.
 #[derive(Debug)]
-pub struct Tally {
+pub struct Metrics {
     /// 1 for the leader, and 0 for a standby.
-    pub works: Gauge,
+    pub is_leader: Gauge,
     /// Reconcile durations.
-    times: Histogram,
+    durations: Histogram,
     /// Reconciles by outcome: [`DONE`] or a failure reason.
     outcomes: Mutex<BTreeMap<&'static str, u64>>,
     /// The number of resources whose last reconcile failed.
     pub failing: Gauge,
 }
 
-impl Default for Tally {
+impl Default for Metrics {
     fn default() -> Self {
-        Self { works: Gauge::default(), times: Histogram::of_times(), outcomes: Mutex::default(), failing: Gauge::default() }
+        Self {
+            is_leader: Gauge::default(),
+            durations: Histogram::of_times(),
+            outcomes: Mutex::default(),
+            failing: Gauge::default(),
+        }
     }
 }
 
-impl Tally {
+impl Metrics {
     /// Records a reconcile.
-    pub fn saw(&self, outcome: &'static str, took: Duration) {
-        self.times.observe_time(took);
+    pub fn record(&self, outcome: &'static str, took: Duration) {
+        self.durations.observe_time(took);
         *self.outcomes.lock().entry(outcome).or_default() += 1;
     }
 
@@ -41,7 +46,7 @@ impl Tally {
     }
 
     /// Returns the reconcile durations in microseconds.
-    pub fn times(&self) -> HistogramSnapshot {
-        self.times.snapshot()
+    pub fn durations(&self) -> HistogramSnapshot {
+        self.durations.snapshot()
     }
 }

@@ -19,10 +19,10 @@ use crate::provision::{AWS_CLI_1, HELM, MC, RCLONE, RESTIC, S3CMD, VELERO};
 use crate::{clock, http, ports};
 
 /// The limit for a polled condition, in seconds.
-const PATIENCE_SECONDS: u64 = 60;
+const TIMEOUT_SECONDS: u64 = 60;
 
 /// A cluster with a running operator.
-pub struct World {
+pub struct Fixture {
     /// The Kubernetes control plane.
     pub cluster: Cluster,
     /// The main release's operator, while it runs.
@@ -37,25 +37,25 @@ pub struct Launch<'a> {
     /// The release's namespace and the name of its operator Deployment.
     pub release: (&'a str, &'a str),
     /// Arguments to override or add.
-    pub but: &'a [(&'a str, &'a str)],
+    pub overrides: &'a [(&'a str, &'a str)],
     /// Whether it runs as cluster administrator instead of the chart's service account.
-    pub may_all: bool,
+    pub as_admin: bool,
     /// After how many writes it aborts.
-    pub changes_max: Option<u64>,
+    pub writes_max: Option<u64>,
 }
 
 /// The main release's operator, unchanged.
 pub const AS_INSTALLED: Launch<'_> =
-    Launch { release: (chart::NAMESPACE, "cairn-operator"), but: &[], may_all: false, changes_max: None };
+    Launch { release: (chart::NAMESPACE, "cairn-operator"), overrides: &[], as_admin: false, writes_max: None };
 
-impl World {
+impl Fixture {
     /// Starts the cluster, installs the chart and starts the operator.
     pub fn start(suite: &mut Suite<'_, '_>) -> anyhow::Result<Self> {
-        let mut world = Self { cluster: Cluster::start(suite)?, operator: None, metrics_port: ports::port() };
+        let mut fixture = Self { cluster: Cluster::start(suite)?, operator: None, metrics_port: ports::port() };
         File::create(Self::operator_log(suite))?;
-        chart::install(&world, suite)?;
-        world.start_operator(suite)?;
-        Ok(world)
+        chart::install(&fixture, suite)?;
+        fixture.start_operator(suite)?;
+        Ok(fixture)
     }
 
     /// Starts the main release's operator.
@@ -96,10 +96,10 @@ impl World {
         ];
         let (namespace, name) = launch.release;
         let deployment = self.get(suite, namespace, &format!("deployment {name}"))?;
-        let words = deployment["spec"]["template"]["spec"]["containers"][0]["args"].as_array().context("its arguments")?;
+        let rendered = deployment["spec"]["template"]["spec"]["containers"][0]["args"].as_array().context("its arguments")?;
         let mut arguments = BTreeMap::new();
-        for word in words.iter().filter_map(Value::as_str) {
-            if let Some((name, value)) = word.split_once('=') {
+        for argument in rendered.iter().filter_map(Value::as_str) {
+            if let Some((name, value)) = argument.split_once('=') {
                 arguments.insert(name, value.to_owned());
             }
         }
@@ -107,23 +107,23 @@ impl World {
         for (name, value) in ours {
             arguments.entry(name).and_modify(|given| *given = value);
         }
-        let is_installed = launch.but.is_empty() && launch.changes_max.is_none() && namespace == chart::NAMESPACE;
+        let is_installed = launch.overrides.is_empty() && launch.writes_max.is_none() && namespace == chart::NAMESPACE;
         let port = if is_installed { self.metrics_port } else { ports::port() };
         arguments.entry("--listen").and_modify(|given| *given = format!("127.0.0.1:{port}"));
-        arguments.extend(launch.but.iter().map(|(name, value)| (*name, (*value).to_owned())));
+        arguments.extend(launch.overrides.iter().map(|(name, value)| (*name, (*value).to_owned())));
         // Only a debug build has the failpoint.
         let tried = suite.context.workspace.target().join("debug").join("cairn");
-        let mut command = suite.command(&if launch.changes_max.is_some() { tried } else { suite.context.cairn() });
+        let mut command = suite.command(&if launch.writes_max.is_some() { tried } else { suite.context.cairn() });
         command.arg("operator").args(arguments.iter().map(|(name, value)| format!("{name}={value}")));
         command.envs(super::manifests::variables(&deployment));
-        if !launch.may_all {
-            let words = format!("--namespace {namespace} create token {name} --duration=3h");
-            let token = capture(&mut self.cluster.kubectl(suite, &words))?;
+        if !launch.as_admin {
+            let text = format!("--namespace {namespace} create token {name} --duration=3h");
+            let token = capture(&mut self.cluster.kubectl(suite, &text))?;
             let configuration = suite.scratch.join("home").join(format!("{namespace}.{name}"));
             self.cluster.configure(&configuration, token.trim(), namespace)?;
             command.env("KUBECONFIG", configuration);
         }
-        if let Some(changes) = launch.changes_max {
+        if let Some(changes) = launch.writes_max {
             command.env("CAIRN_TEST_CHANGES_MAX", changes.to_string());
         }
         Ok(command)
@@ -162,16 +162,16 @@ impl World {
     }
 
     /// Polls until the condition holds. An error counts as not yet.
-    pub fn until(what: &str, mut is_so: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-        let patience = clock::now() + Duration::from_secs(PATIENCE_SECONDS);
+    pub fn until(what: &str, mut holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
+        let deadline = clock::now() + Duration::from_secs(TIMEOUT_SECONDS);
         loop {
-            let outcome = is_so();
+            let outcome = holds();
             if matches!(outcome, Ok(true)) {
                 return Ok(());
             }
-            if clock::now() >= patience {
+            if clock::now() >= deadline {
                 let why = outcome.err().map(|error| format!(" ({error:#})")).unwrap_or_default();
-                bail!("timed out after {PATIENCE_SECONDS} s waiting until {what}{why}");
+                bail!("timed out after {TIMEOUT_SECONDS} s waiting until {what}{why}");
             }
             sleep(Duration::from_millis(200));
         }
@@ -188,9 +188,9 @@ impl World {
     }
 
     /// Builds an `aws` command with this key and the endpoint from its Secret.
-    pub fn aws(&self, suite: &Suite<'_, '_>, key: &Key, words: &str) -> Command {
+    pub fn aws(&self, suite: &Suite<'_, '_>, key: &Key, text: &str) -> Command {
         let endpoint = key.info["endpoint"].as_str().unwrap_or_default();
-        let mut command = self.command(suite, &format!("aws --endpoint-url {endpoint} {words}"));
+        let mut command = self.command(suite, &format!("aws --endpoint-url {endpoint} {text}"));
         command
             .env("AWS_ACCESS_KEY_ID", &key.id)
             .env("AWS_SECRET_ACCESS_KEY", &key.secret)
@@ -218,7 +218,7 @@ impl World {
     }
 
     /// Returns the sorted IDs of the tenant's keys that have no expiry.
-    pub fn lasting_keys(&self, suite: &mut Suite<'_, '_>, tenant: &str) -> anyhow::Result<Vec<String>> {
+    pub fn permanent_keys(&self, suite: &mut Suite<'_, '_>, tenant: &str) -> anyhow::Result<Vec<String>> {
         let text = self.shell(suite, "cairn admin --data data --output json key list")?;
         let found: Value = serde_json::from_str(&text)?;
         let all = found["items"].as_array().into_iter().flatten();

@@ -5,17 +5,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Counts writes, and aborts before the first one beyond the limit. The default never aborts.
 #[derive(Debug, Clone, Default)]
-pub struct Fuse(Option<Arc<AtomicU64>>);
+pub struct Failpoint(Option<Arc<AtomicU64>>);
 
-impl Fuse {
+impl Failpoint {
     /// Allows this many writes.
     #[must_use]
-    pub fn lit(changes: u64) -> Self {
+    pub fn after_writes(changes: u64) -> Self {
         Self(Some(Arc::new(AtomicU64::new(changes))))
     }
 
     /// Call before each write to the gateway or the API server.
-    pub fn burn(&self) {
+    pub fn before_write(&self) {
         let Some(left) = &self.0 else { return };
         if left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_err() {
             // Like `kill -9`: no cleanup and no log line.
