@@ -19,6 +19,7 @@ mod restic;
 mod s3cmd;
 mod sdk;
 mod service;
+mod tour;
 pub mod tree;
 
 use std::fs::File;

@@ -14,7 +14,12 @@ use crate::steps::{Context, Counts};
 
 /// Version 1.
 pub fn first(context: &mut Context<'_>) -> anyhow::Result<Counts> {
-    with_one_scheme(context, Scheme::Http, |suite| scenarios(suite, &AWS_CLI_1))
+    with_one_scheme(context, Scheme::Http, |suite| {
+        if suite.service.scheme() == Scheme::Http {
+            super::tour::scenarios(suite, &AWS_CLI_1.program(&suite.context.workspace.tools()))?;
+        }
+        scenarios(suite, &AWS_CLI_1)
+    })
 }
 
 /// Version 2.
