@@ -41,7 +41,11 @@ pub fn load(data: &Path) -> Result<Option<RootKey>, ServeError> {
     match read_text(&file, FILE_BYTES_MAX) {
         Ok(text) => {
             let credentials = parse(&text).ok_or_else(|| {
-                ServeError(format!("{} is not a root key. Restore it, or remove it and Cairn creates a new one.", file.display()))
+                ServeError(format!(
+                    "{} is not a root key: it needs valid aws_access_key_id and aws_secret_access_key lines. \
+                     Restore it, or remove it and Cairn creates a new one.",
+                    file.display()
+                ))
             })?;
             Ok(Some(RootKey { credentials, file: Some(file), is_new: false }))
         }
@@ -61,7 +65,7 @@ pub fn make(data: &Path, random: &dyn Random) -> Result<RootKey, ServeError> {
 pub(crate) fn parse(text: &str) -> Option<Credentials> {
     let value = |name: &str| {
         let mut lines = text.lines().filter_map(|line| line.split_once('='));
-        lines.find_map(|(own, value)| (own.trim() == name).then(|| value.trim()))
+        lines.find_map(|(own, value)| own.trim().eq_ignore_ascii_case(name).then(|| value.trim()))
     };
     Credentials::existing(value("aws_access_key_id")?, value("aws_secret_access_key")?).ok()
 }
@@ -113,6 +117,10 @@ mod tests {
         assert_eq!(made.credentials.secret.expose(), again.credentials.secret.expose());
         let mode = std::fs::metadata(data.join("root-credentials")).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
+        let edited = text(&made.credentials).replace("aws_access_key_id", "AWS_ACCESS_KEY_ID").replace('\n', "\r\n");
+        let utf16: Vec<u8> = format!("\u{feff}{edited}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(data.join("root-credentials"), utf16).unwrap();
+        assert_eq!(load(&data).unwrap().unwrap().credentials.secret.expose(), made.credentials.secret.expose());
         std::fs::write(data.join("root-credentials"), "nothing").unwrap();
         assert!(load(&data).is_err());
         std::fs::remove_dir_all(&data).unwrap();

@@ -264,7 +264,8 @@ impl Contents {
         let unusable = |file: &Path, error: &dyn std::fmt::Display| format!("{} cannot be used: {error}", file.display());
         let chain = certificates(certificate).map_err(|message| unusable(&files.certificate, &message))?;
         let validity = chain.first().and_then(|first| certificate::validity(first));
-        let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| unusable(&files.key, &error))?;
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+            .map_err(|error| unusable(&files.key, &format!("it contains no unencrypted PEM private key ({error})")))?;
         let builder = match purpose {
             Purpose::S3 { .. } => ServerConfig::builder(),
             Purpose::Administration => ServerConfig::builder_with_protocol_versions(&[&version::TLS13]),

@@ -133,3 +133,15 @@ fn restoring_the_previous_files_clears_the_failure() {
     certificates.current();
     assert!(!certificates.status().is_stale);
 }
+
+#[test]
+fn pem_files_may_have_a_byte_order_mark_and_a_missing_key_is_explained() {
+    let fixture = Fixture::new();
+    let (certificate, key) = Fixture::issue(2040);
+    let saved_on_windows = |pem: &str| format!("\u{feff}{}", pem.replace('\n', "\r\n"));
+    fixture.write(&saved_on_windows(&certificate), &saved_on_windows(&key));
+    assert_eq!(fixture.load().status().not_after_seconds, Some(2_208_988_800));
+    fixture.write(&certificate, &certificate);
+    let error = Certificates::load(Purpose::Administration, fixture.files.clone()).err().unwrap();
+    assert!(error.contains("key.pem cannot be used: it contains no unencrypted PEM private key"), "{error}");
+}
