@@ -1,5 +1,5 @@
-//! The store goes on: with a zone whose disk or engine hangs, with commands that no log can hold, with an engine that refuses what is
-//! committed. Each test states what the design promises.
+//! The store stays available when a zone's disk or engine hangs, a command is too large for the log, or an engine rejects
+//! committed batches.
 #![allow(dead_code, reason = "the world is shared with the simulation")]
 
 use std::io::ErrorKind;
@@ -26,8 +26,8 @@ use cairn_testkit::sim_disk::Operation;
 use cairn_testkit::sim_environment::{SimExecutor, environment_with, simulate};
 use cairn_types::{Incarnation, ZoneIndex};
 
-/// The zone that reads and evaluation use stops answering, in a read or in an apply: within a moment both go on elsewhere, nothing is lost or done
-/// twice, the zone keeps its vote, and once it answers again it holds what the others hold.
+/// The zone that serves reads hangs in a read or an apply. Reads and writes fail over quickly, nothing is lost or duplicated, and
+/// the zone keeps its vote and catches up afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn writes_and_reads_leave_a_zone_that_hangs() {
     for in_apply in [false, true] {
@@ -44,7 +44,7 @@ async fn writes_and_reads_leave_a_zone_that_hangs() {
         let trouble = &troubles[primary].1;
         let switch = if in_apply { &trouble.applies_hang } else { &trouble.reads_hang };
         switch.store(true, Ordering::Release);
-        #[allow(clippy::disallowed_methods, reason = "the delay that people feel")]
+        #[allow(clippy::disallowed_methods, reason = "measures real latency")]
         let began = Instant::now();
         let submits = (2..20_u32).map(|number| store.submit(Append { list: 0, number }));
         let answers = tokio::time::timeout(Duration::from_secs(10), futures::future::join_all(submits)).await;
@@ -83,25 +83,25 @@ async fn writes_and_reads_leave_a_zone_that_hangs() {
 
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The zone that reads come from hangs while nothing is written, and as many requests as ever read: none of them waits for the disk, although the
-/// runtime has two threads only.
+/// The zone that serves reads hangs while nothing is written. None of many concurrent reads waits for its disk, although the
+/// runtime has only two threads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_leave_a_zone_that_hangs_while_nothing_is_written() {
     let directory = tempfile::tempdir().unwrap();
     let (catalog, troubles) = troubled_catalog(directory.path()).await;
     let (log, own_idle) = (catalog.log(), Settings::default().sequencer.idle_mark_after);
     let primary = zone_read_from(log);
-    // The log's own last word about what was written.
+    // Wait for the empty batch that marks the log as durable.
     tokio::time::sleep(own_idle * 2).await;
     let written = log.reader().unwrap().applied();
     troubles[primary].1.reads_hang.store(true, Ordering::Release);
-    // The disk comes back by itself, so that a runtime without a free thread ends this test, too.
+    // The disk recovers by itself, so that the test ends even if the runtime has no free thread.
     let switch = troubles[primary].1.clone();
     std::thread::spawn(move || {
         std::thread::sleep(Duration::from_secs(20));
         switch.reads_hang.store(false, Ordering::Release);
     });
-    #[allow(clippy::disallowed_methods, reason = "the delay that people feel")]
+    #[allow(clippy::disallowed_methods, reason = "measures real latency")]
     let began = Instant::now();
     let reads: Vec<_> = (0..200)
         .map(|_| {
@@ -123,7 +123,7 @@ async fn reads_leave_a_zone_that_hangs_while_nothing_is_written() {
     log.stop().await;
 }
 
-/// A catalog that is as patient as the service's, and the switches of its zones.
+/// A catalog with the production timeouts, and the fault switches of its zones.
 async fn troubled_catalog(directory: &Path) -> (Arc<LogMachine>, Vec<(PathBuf, Arc<Trouble>)>) {
     let places = ZONES.map(|zone| ZonePlace { name: zone.parse().unwrap(), path: directory.join(zone) });
     let troubles: Vec<_> = places.iter().map(|place| (place.path.clone(), Arc::<Trouble>::default())).collect();
@@ -139,7 +139,7 @@ async fn troubled_catalog(directory: &Path) -> (Arc<LogMachine>, Vec<(PathBuf, A
     (catalog, troubles)
 }
 
-/// A walk over very many dead rows takes as long in every zone: a listing and a command are waited for where they are.
+/// A scan over many tombstones is equally slow in every zone, so neither a listing nor a command fails over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_that_is_at_work_does_not_hang() {
     for is_command in [false, true] {
@@ -158,13 +158,13 @@ async fn a_store_that_is_at_work_does_not_hang() {
         });
         let early = tokio::time::timeout(Duration::from_millis(2_500), &mut asking).await;
         toil.store(false, Ordering::Release);
-        assert!(early.is_err(), "it was begun again in another zone; a command: {is_command}");
+        assert!(early.is_err(), "it was restarted in another zone; command: {is_command}");
         assert_eq!((asking.await, zone_read()), (Ok(()), before));
         catalog.log().stop().await;
     }
 }
 
-/// All tenants, page by page.
+/// Lists all tenants page by page.
 async fn tenants(catalog: &LogCatalog) -> CatalogResult<Vec<String>> {
     let (mut after, mut names) = (None, Vec::new());
     loop {
@@ -177,8 +177,8 @@ async fn tenants(catalog: &LogCatalog) -> CatalogResult<Vec<String>> {
     }
 }
 
-/// The zones' disks hang one after the other, in the middle of pages: walks over rows go on in another zone from where they were, none is shorter
-/// than it should be, and however many ask, and ask again, the threads that are held are bounded. Then all answer again.
+/// The zones' disks hang one after another in the middle of a page. Scans resume in another zone without losing rows, and the
+/// number of blocked threads stays bounded however often clients retry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn walks_leave_zones_that_hang_and_hold_few_threads() {
     let directory = tempfile::tempdir().unwrap();
@@ -189,7 +189,7 @@ async fn walks_leave_zones_that_hang_and_hold_few_threads() {
     let executor = environment.executor.clone();
     let machine = CatalogMachine::new(Limits::default());
     let log = Arc::new(Replicated::open(environment, places, settings(), engine, machine).await.unwrap());
-    // Not the defaults: what is asked for is what is done.
+    // Not the defaults, to show that the settings take effect.
     let reads = ReadSettings { hangs_after: Duration::from_millis(300), scans_max: 5, ..ReadSettings::default() };
     let machine = LogMachine::new(log.clone(), Limits::default(), Duration::from_secs(4), reads, executor).await.unwrap();
     let catalog = Arc::new(LogCatalog::new(machine));
@@ -211,9 +211,9 @@ async fn walks_leave_zones_that_hang_and_hold_few_threads() {
         let primary = zone_read_from(&log);
         troubles[primary].1.walks_hang.store(true, Ordering::SeqCst);
         for asked in ask(40) {
-            let mut listed = asked.await.unwrap().expect("another zone answers");
+            let mut listed = asked.await.unwrap().expect("another zone responds");
             listed.sort();
-            assert_eq!(listed, names, "a walk went on, and not from where it was");
+            assert_eq!(listed, names, "a scan resumed at the wrong position");
         }
         assert_ne!(zone_read_from(&log), primary);
         let held = held();
@@ -228,7 +228,7 @@ async fn walks_leave_zones_that_hang_and_hold_few_threads() {
     for _ in 0..3 {
         let asked = ask(40);
         tokio::time::sleep(Duration::from_millis(500)).await;
-        // Some are given up by whoever asked.
+        // Some callers cancel their requests.
         asked.iter().step_by(2).for_each(tokio::task::JoinHandle::abort);
         for asked in asked.into_iter().skip(1).step_by(2) {
             let failed = asked.await.unwrap();
@@ -239,12 +239,12 @@ async fn walks_leave_zones_that_hang_and_hold_few_threads() {
     assert!(held.iter().all(|held| (1..=5).contains(held)), "{held:?}");
     all_hang(false);
     for asked in ask(40) {
-        assert_eq!(asked.await.unwrap().expect("all answer").len(), names.len());
+        assert_eq!(asked.await.unwrap().expect("all zones respond").len(), names.len());
     }
     log.stop().await;
 }
 
-/// Puts as many bytes as it is asked to, and does not say how many they are.
+/// A state machine that writes a value of the requested length and reports its size as zero.
 struct Large;
 
 impl Machine for Large {
@@ -271,7 +271,7 @@ impl Machine for Large {
     }
 }
 
-/// A command that no batch can hold is refused, and those beside it are not.
+/// An oversized command is rejected without affecting the commands around it.
 #[test]
 fn a_command_larger_than_a_batch_is_refused_alone() {
     simulate(async {
@@ -285,7 +285,7 @@ fn a_command_larger_than_a_batch_is_refused_alone() {
         let answers = futures::future::join_all(lengths.map(|length| store.submit(length))).await;
         for (number, answer) in answers.iter().enumerate() {
             if number == 2 {
-                assert!(matches!(answer, Err(Unavailable::Refused(reason)) if reason.contains("a batch holds")), "{answer:?}");
+                assert!(matches!(answer, Err(Unavailable::Refused(reason)) if reason.contains("the limit is")), "{answer:?}");
             } else {
                 assert_eq!(*answer, Ok(()), "command {number}");
             }
@@ -293,7 +293,7 @@ fn a_command_larger_than_a_batch_is_refused_alone() {
     });
 }
 
-/// A zone whose engine refuses what is committed gets another copy of the state; it does not go on without.
+/// A zone whose engine rejects a committed batch gets a new copy of the state. It must not continue without the batch.
 #[test]
 fn a_zone_that_cannot_apply_what_is_committed_is_rebuilt() {
     for zone in 0..3 {
@@ -313,12 +313,12 @@ fn a_zone_that_cannot_apply_what_is_committed_is_rebuilt() {
             assert_eq!(world.acknowledged(), 10);
             world.converge(&life).await.unwrap();
             assert!(identity_of(&world, zone).catalog > 0, "the store that refused is still in use");
-            assert_eq!(identity_of(&world, zone).incarnation, Incarnation(1), "its chunks are as good as before");
+            assert_eq!(identity_of(&world, zone).incarnation, Incarnation(1), "its chunks are unaffected");
         });
     }
 }
 
-/// A life that its segments' keeper ends is followed by the next, not by the one after it.
+/// Retiring an incarnation on behalf of the chunk engine increments it by one, not two.
 #[test]
 fn an_ended_life_is_followed_by_one() {
     simulate(async {
@@ -334,7 +334,7 @@ fn an_ended_life_is_followed_by_one() {
     });
 }
 
-/// A store that holds another history than the log is not read from, whichever zone has it.
+/// A store that diverges from the log never serves reads, in whichever zone it is.
 #[test]
 fn a_state_of_another_history_is_replaced() {
     for zone in 0..3 {
@@ -360,7 +360,7 @@ fn a_state_of_another_history_is_replaced() {
     }
 }
 
-/// L10: other processes are kept out of a zone for as long as this one serves, also while the zone is away and opened again and again.
+/// L10: a zone stays locked for as long as this process serves, even while it is offline and repeatedly reopened.
 #[test]
 fn a_zone_stays_locked_while_it_is_opened_again() {
     simulate(async {
@@ -386,7 +386,7 @@ fn a_zone_stays_locked_while_it_is_opened_again() {
     });
 }
 
-/// A store whose three zones vote, and that gives an empty directory as much time as a real one does.
+/// Starts a store with the default grace period for an empty directory, and waits until all zones vote.
 async fn start_with_default_grace(world: &mut World) -> Life {
     let executor = SimExecutor::default();
     let environment = environment_with(&world.disk, world.clock.clone(), 1, executor.clone());
@@ -398,7 +398,7 @@ async fn start_with_default_grace(world: &mut World) -> Life {
     Life { store, executor }
 }
 
-/// A directory that is empty for a moment, as one that is being mounted or moved, is not rebuilt; one that stays empty is.
+/// A directory that is briefly empty, as during a mount or move, is not rebuilt. One that stays empty is.
 #[test]
 fn a_directory_that_is_empty_for_a_moment_keeps_its_life() {
     for (moment, incarnation) in [(Duration::from_secs(1), 1), (Duration::from_secs(8), 2)] {
@@ -419,9 +419,9 @@ fn a_directory_that_is_empty_for_a_moment_keeps_its_life() {
     }
 }
 
-/// Two of three directories are moved away for longer than any grace, and come back: while the process runs on, or after it was killed. Nothing was
-/// given up meanwhile, so nothing is lost and all three are what they were. (Both zones' lives were once ended, in a batch that the third zone
-/// had alone: no later start would have found two that may vote.)
+/// Two directories are moved away for longer than any grace period and then return, with or without a kill in between. No
+/// incarnation is retired and nothing is lost. Retiring both in a batch that only the third zone holds would leave no later
+/// startup with two voters.
 #[test]
 fn two_zones_that_are_gone_for_long_are_not_given_up() {
     for killed in [false, true] {
@@ -462,8 +462,8 @@ fn two_zones_that_are_gone_for_long_are_not_given_up() {
     }
 }
 
-/// Of two directories that were gone for long, one is put back a moment after the other, as by two commands. Its grace begins when it could
-/// be given up, and has not run out while it could not.
+/// Two long-missing directories are restored one shortly after the other. The second one's grace period starts only when the
+/// other two zones vote.
 #[test]
 fn the_second_of_two_zones_that_come_back_has_its_grace() {
     for gone_ms in [3000, 3500, 4000, 4500] {
@@ -478,7 +478,7 @@ fn the_second_of_two_zones_that_come_back_has_its_grace() {
             tokio::time::sleep(Duration::from_millis(gone_ms)).await;
             for (zone, content) in &gone {
                 tokio::time::sleep(Duration::from_millis(1500)).await;
-                assert_eq!(world.disk.files(&path(*zone)), [], "zone {zone} was made anew");
+                assert_eq!(world.disk.files(&path(*zone)), [], "zone {zone} was rebuilt");
                 world.disk.restore(&path(*zone), content);
             }
             world.converge(&life).await.unwrap();
@@ -487,7 +487,7 @@ fn the_second_of_two_zones_that_come_back_has_its_grace() {
     }
 }
 
-/// L9: another zone's directory is put in the place of a lost one while the end of that one's life waits for its second sync.
+/// L9: another zone's directory appears at a lost zone's path while its retirement waits for the second sync.
 #[test]
 fn what_is_put_in_the_place_of_a_zone_that_is_being_given_up_is_left_alone() {
     simulate(async move {
@@ -504,7 +504,7 @@ fn what_is_put_in_the_place_of_a_zone_that_is_being_given_up_is_left_alone() {
         let before = world.disk.backup(&path(2));
         world.disk.lift(hang);
         tokio::time::sleep(Duration::from_secs(5)).await;
-        assert!(world.disk.backup(&path(2)) == before, "what is not this zone's was changed");
+        assert!(world.disk.backup(&path(2)) == before, "another zone's directory was modified");
         assert!(matches!(status.borrow().phase, ZonePhase::Refused(_)));
         world.wipe(2);
         world.converge(&life).await.unwrap();

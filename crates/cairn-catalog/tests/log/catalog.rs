@@ -1,4 +1,5 @@
-//! The embedded catalog as it serves, on its replicated log: the whole conformance suite, on the simulated disk and on real files.
+//! The embedded catalog on its replicated log: the conformance suite and corruption handling, on the simulated disk and on real
+//! files.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -31,7 +32,7 @@ use parking_lot::Mutex;
 
 use crate::quota::{OBJECTS_MAX, takes_no_more_than_the_quota_from_many_at_once};
 
-/// A clock that is ahead of another one, by as much as tests have let pass.
+/// A clock that tests can advance beyond another clock.
 struct Ahead {
     clock: Arc<dyn Clock>,
     by: Mutex<Duration>,
@@ -47,7 +48,7 @@ impl Clock for Ahead {
     }
 }
 
-/// What a catalog on the log stands on, kept for as long as it is tested.
+/// Keeps a catalog's executor or directory alive during a test.
 #[allow(dead_code, reason = "held, not read")]
 enum Ground {
     Simulated(SimExecutor),
@@ -103,10 +104,10 @@ impl OnLog {
         Self::open(Environment::real(), &root, engine, Ground::Real(directory)).await
     }
 
-    /// Ends a zone's life by the log, which empties its directory and brings it back with a later one.
+    /// Retires a zone's incarnation through the log, and waits until the zone is rebuilt.
     async fn retire_by_the_log(&self, zone: ZoneIndex) -> CatalogResult<ZoneView> {
         for other in self.log.zones() {
-            // A zone is given up only while the other two vote.
+            // An incarnation is retired only while the other two zones vote.
             let voting = tokio::time::timeout(Duration::from_secs(60), async {
                 other.clone().wait_for(|status| status.phase == ZonePhase::Voting).await.is_ok()
             });
@@ -163,14 +164,14 @@ impl Subject for OnLog {
     }
 }
 
-/// The model of the key-value store, tied to a directory of the simulated disk by a file in it: where that is gone, so is the store.
+/// The in-memory key-value engine, tied to the simulated disk by a marker file. Deleting the directory deletes the store.
 struct SimEngine {
     model: ModelEngine,
     disk: SimDisk,
     rotten: Rotten,
 }
 
-/// The zones whose stores cannot be read, by name; those of [`FAILING`] because their disks fail.
+/// The names of the zones whose stores are corrupt. The names in [`FAILING`] cause I/O errors instead.
 type Rotten = Arc<Mutex<Vec<&'static str>>>;
 const FAILING: [&str; 3] = ["geneva fails", "gland fails", "lucerne fails"];
 
@@ -185,7 +186,7 @@ impl KeyValueEngine for SimEngine {
     }
 }
 
-/// A store, or a view of one, whose rows of versions can go bad.
+/// A store or snapshot whose table of current versions can be made unreadable.
 struct Rotting<Store> {
     store: Store,
     directory: PathBuf,
@@ -251,7 +252,7 @@ impl Snapshot for Rotting<Box<dyn Snapshot>> {
     }
 }
 
-/// A zone whose checkpoint rots is no reason to fail while another zone holds the same rows: not a read, not a listing, not a write.
+/// A corrupt checkpoint fails no read, listing or write while another zone holds the same rows.
 #[tokio::test(start_paused = true)]
 async fn a_state_that_cannot_be_read_is_read_from_another_zone() {
     for (zone, what) in ["geneva", "gland", "lucerne"].into_iter().flat_map(|zone| [(zone, "get"), (zone, "list"), (zone, "put")])
@@ -265,7 +266,7 @@ async fn a_state_that_cannot_be_read_is_read_from_another_zone() {
             "get" => assert!(world.get("a", None).await.is_ok(), "{zone}"),
             "list" => assert_eq!(world.object_names("", None).await, ["a"], "{zone}"),
             _ => {
-                // Refused once at most, with nothing changed.
+                // It may be rejected once, without effect.
                 let request = world.put_request("b", 2, NewContent::Inline("text".into()));
                 let written = match world.catalog.put_version(request.clone()).await {
                     Err(CatalogError::Unavailable(_)) => world.catalog.put_version(request).await,
@@ -278,7 +279,7 @@ async fn a_state_that_cannot_be_read_is_read_from_another_zone() {
         rotten.lock().clear();
         subject.close().await;
     }
-    // In all three there is nothing else to read: an error, and no answer that lacks something.
+    // With all three corrupt, the result is an error and never an incomplete listing.
     let rotten = Rotten::default();
     let subject = OnLog::simulated_with(2, rotten.clone()).await;
     let world = World::new(&subject).await;
@@ -289,8 +290,7 @@ async fn a_state_that_cannot_be_read_is_read_from_another_zone() {
     assert!(matches!(listed, Err(CatalogError::Damaged(_) | CatalogError::Unavailable(_))), "{listed:?}");
 }
 
-/// A store that is known to be damaged is replaced by a copy of another, not opened again with the same damage; a disk that fails for a moment costs
-/// no copy.
+/// A corrupt store is replaced by a copy instead of being reopened. A transient disk failure causes no copy.
 #[tokio::test(start_paused = true)]
 async fn a_damaged_state_is_copied_anew() {
     for (what, is_damaged) in [("get", true), ("put", true), ("get", false), ("put", false)] {
@@ -324,12 +324,12 @@ async fn a_damaged_state_is_copied_anew() {
             rotten.lock().clear();
             subject.close().await;
         }
-        // The one that reads come from, whichever that is.
+        // Only the zone that serves reads is copied.
         assert_eq!(copied, u64::from(is_damaged), "{what}, damaged: {is_damaged}");
     }
 }
 
-/// L11: a zone is lost, and of the other two the one that reads come from has a damaged row that nobody has asked for.
+/// L11: one zone is lost, and the zone that serves reads has an undetected corrupt row.
 #[tokio::test(start_paused = true)]
 async fn a_lost_zone_is_copied_from_the_one_that_can_be_read() {
     for (index, zone) in ["geneva", "gland", "lucerne"].into_iter().enumerate() {
@@ -346,7 +346,7 @@ async fn a_lost_zone_is_copied_from_the_one_that_can_be_read() {
     }
 }
 
-/// L11 on real files: a small body rots in each zone in turn, and nobody reads it. In the end no byte of the first three copies is left.
+/// L11 on real files: an inline body that is never read is corrupted in each zone in turn. All three copies are replaced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rot_that_nobody_reads_is_healed_in_every_zone() {
     let often = Duration::from_millis(20);
@@ -414,8 +414,8 @@ async fn many_writers_at_once_get_exactly_the_quota_on_real_files() {
     subject.close().await;
 }
 
-/// A start tells the state the zones' lives while keepers may just end one: a zone that was emptied while nothing ran. It must not take the
-/// later life, which the state has heard of first, for a reason not to serve.
+/// Startup writes the zones' incarnations to the state while a supervisor may be retiring one, for a zone that was emptied during
+/// downtime. Finding a newer incarnation already in the state must not fail the startup.
 #[tokio::test(start_paused = true)]
 async fn a_catalog_opens_while_a_zone_begins_another_life() {
     let subject = OnLog::simulated(2).await;

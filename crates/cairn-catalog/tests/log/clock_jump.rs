@@ -1,4 +1,4 @@
-//! T1 and K3 together: a clock that jumps opens nothing that Object Lock retains, and neither does a start under that clock.
+//! T1 and K3: a jump of the system clock releases no Object Lock retention, even across a restart.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::world::{World as Simulated, places};
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
 
-/// The embedded catalog in one life of a simulated process.
+/// The embedded catalog in one run of a simulated process.
 struct Life {
     catalog: Arc<LogCatalog>,
     executor: SimExecutor,
@@ -51,7 +51,7 @@ async fn start(simulated: &Simulated, seed: u64) -> Life {
     Life { catalog: Arc::new(LogCatalog::new(machine)), executor }
 }
 
-/// The process ends as by a crash, and leaves what it has written.
+/// Kills the process.
 async fn end(simulated: &mut Simulated, life: Life) {
     life.executor.abort_all();
     drop(life);
@@ -60,7 +60,7 @@ async fn end(simulated: &mut Simulated, life: Life) {
     simulated.engine.crash(|pending| pending / 2);
 }
 
-/// Puts a version that nobody may remove for a day.
+/// Writes a version with one day of compliance retention.
 async fn put_for_a_day(world: &World<'_>) -> (BucketId, Written) {
     let world = world.in_bucket(world.make_bucket("locked", Versioning::Enabled).await);
     let default = DefaultRetention { mode: RetentionMode::Compliance, period: RetentionPeriod::Days(1) };
@@ -69,7 +69,7 @@ async fn put_for_a_day(world: &World<'_>) -> (BucketId, Written) {
     (world.bucket, world.put("a", 1, "kept").await)
 }
 
-/// That the version cannot be removed, and that hardly any catalog time has passed since then.
+/// Asserts that the version cannot be deleted and that little catalog time has passed.
 async fn stays_locked(catalog: &LogCatalog, bucket: BucketId, written: &Written, since: CatalogTime) {
     let version_id = Some(written.version_id);
     let target = DeleteTarget { key: key("a"), version_id, condition: WriteCondition::None, bypasses_governance: true };
@@ -91,11 +91,11 @@ async fn a_clock_that_jumps_ten_years_unlocks_nothing_before_or_after_a_restart(
     stays_locked(&life.catalog, bucket, &written, since).await;
 
     simulated.clock.jump_wall(i64::try_from(10 * YEAR.as_secs()).expect("ten years"));
-    // So that the log has looked at its clock again.
+    // Let the log read its clock again.
     tokio::time::sleep(Duration::from_secs(60)).await;
     let later = world.put("b", 2, "later").await;
     let jumped = Duration::from_millis(later.last_modified.0 - written.last_modified.0);
-    assert!(jumped >= 10 * YEAR, "the clock on the wall has jumped by {jumped:?} only");
+    assert!(jumped >= 10 * YEAR, "the wall clock jumped by only {jumped:?}");
     stays_locked(&life.catalog, bucket, &written, since).await;
 
     drop(world);

@@ -1,4 +1,5 @@
-//! Schedules that random ones rarely meet, each the reason of a rule; and each rule taken out to see the loss it prevents.
+//! Scenarios that random schedules rarely reach. Each one motivates a rule, and most also run without the rule to show the loss
+//! that it prevents.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use cairn_testkit::sim_environment::simulate;
 use crate::trouble::{ALL, all_vote, away, some_appends, start};
 use crate::world::{World, append, path};
 
-/// Runs the schedule with the rule and expects it to hold, then without and expects the loss.
+/// Runs the scenario with the rule and expects success, then without it and expects a loss.
 fn with_and_without<F: Future<Output = Result<(), String>>>(rule: Rule, schedule: impl Fn() -> F) {
     assert_eq!(simulate(schedule()), Ok(()));
     take_out(Some(rule));
@@ -23,7 +24,7 @@ fn with_and_without<F: Future<Output = Result<(), String>>>(rule: Rule, schedule
     assert!(without.is_err(), "nothing was lost without {rule:?}");
 }
 
-/// L7: a zone put back to an older state must not vote when the only zone that knows more is away.
+/// L7: a zone restored to an older state must not vote while the most up-to-date zone is offline.
 #[test]
 fn a_zone_restored_from_an_old_backup_does_not_vote() {
     with_and_without(Rule::L7, || async {
@@ -35,7 +36,7 @@ fn a_zone_restored_from_an_old_backup_does_not_vote() {
         world.end(life, true).await;
         let backup = world.disk.backup(&path(2));
 
-        // Lucerne takes part in much more; Geneva hears of it, then falls asleep before the last acknowledgements.
+        // Lucerne acknowledges more batches. Geneva records that, and goes offline before the last ones.
         let life = start(&mut world).await;
         all_vote(&life.store).await;
         some_appends(&world, &life, 10).await;
@@ -45,7 +46,7 @@ fn a_zone_restored_from_an_old_backup_does_not_vote() {
         world.end(life, true).await;
         world.disk.restore(&path(2), &backup);
 
-        // Gland, which knows everything, is away now.
+        // Now Gland, which has every batch, is offline.
         world.disk.lift(geneva);
         let gland = away(&world, 1);
         match world.start().await {
@@ -55,7 +56,7 @@ fn a_zone_restored_from_an_old_backup_does_not_vote() {
             }
             Err(StartError::Refused(refusal)) => {
                 let words = refusal.to_string();
-                assert!(words.contains("lucerne: has lost its memory: its log ends with batch"), "{words}");
+                assert!(words.contains("lucerne: has lost its data: its log ends with batch"), "{words}");
             }
             Err(error) => return Err(error.to_string()),
         }
@@ -67,7 +68,7 @@ fn a_zone_restored_from_an_old_backup_does_not_vote() {
     });
 }
 
-/// L5: rot in what a zone answered for is damage and costs its vote; taken for a torn tail it would cost what was acknowledged.
+/// L5: corruption in an acknowledged batch costs the zone its vote. Treating it as a torn tail would lose the batch.
 #[test]
 fn rot_near_the_end_of_a_log_is_not_a_torn_tail() {
     with_and_without(Rule::L5, || async {
@@ -76,7 +77,7 @@ fn rot_near_the_end_of_a_log_is_not_a_torn_tail() {
         all_vote(&life.store).await;
         some_appends(&world, &life, 5).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
-        // Geneva and Gland acknowledge what Lucerne does not hear of, and an empty batch says that it is durable.
+        // Geneva and Gland acknowledge a batch without Lucerne, and an empty batch records that it is durable.
         let lucerne = away(&world, 2);
         append(&life.store, &world.told, 0).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -92,7 +93,7 @@ fn rot_near_the_end_of_a_log_is_not_a_torn_tail() {
             }
             Err(StartError::Refused(refusal)) => {
                 let words = refusal.to_string();
-                assert!(words.contains("geneva: has no vote: the log in"), "{words}");
+                assert!(words.contains("geneva: cannot vote: the log file"), "{words}");
             }
             Err(error) => return Err(error.to_string()),
         }
@@ -135,7 +136,8 @@ fn a_removed_zone_does_not_count_for_the_quorum() {
     });
 }
 
-/// L2: two starts must not use one epoch. The first writes its epoch's batch in one zone only; the second does not see that zone.
+/// L2: two startups must not use the same epoch. The first writes its epoch's batch to one zone only, and the second does not see
+/// that zone.
 #[test]
 fn an_epoch_is_never_used_twice() {
     with_and_without(Rule::L2, || async {
@@ -147,7 +149,7 @@ fn an_epoch_is_never_used_twice() {
             some_appends(&world, &life, 5).await;
             world.end(life, true).await;
 
-            // A start without Lucerne that ends somewhere on its way: Geneva may be ahead of Gland.
+            // A startup without Lucerne crashes at some point, which may leave Geneva ahead of Gland.
             let lucerne = away(&world, 2);
             world.disk.crash_after(operations);
             let started = tokio::time::timeout(Duration::from_secs(2), world.start()).await;
@@ -159,7 +161,7 @@ fn an_epoch_is_never_used_twice() {
             world.disk = if was_alive { world.disk.kill() } else { world.disk.boot() };
             world.disk.lift(lucerne);
 
-            // A start without Geneva acknowledges, under an epoch of which Geneva holds nothing.
+            // A startup without Geneva must acknowledge under an epoch that Geneva has not seen.
             let used = world.batches(0).iter().map(|position| position.epoch).max();
             let geneva = away(&world, 0);
             let life = start(&mut world).await;
@@ -180,7 +182,7 @@ fn an_epoch_is_never_used_twice() {
     });
 }
 
-/// A batch durable in one zone only before a crash, that zone away, new writes, then back: the new history wins.
+/// A batch is durable in only one zone at a crash. That zone stays offline during new writes, which win when it returns.
 #[test]
 fn a_batch_of_one_zone_only_gives_way_to_what_was_acknowledged_without_it() {
     simulate(async {
@@ -206,7 +208,7 @@ fn a_batch_of_one_zone_only_gives_way_to_what_was_acknowledged_without_it() {
     });
 }
 
-/// L8: both zones that say formed are lost, the third must not start afresh.
+/// L8: if two initialized zones are lost, the third must not initialize a new store.
 #[test]
 fn a_store_whose_other_zones_are_lost_is_not_formed_anew() {
     simulate(async {
@@ -225,7 +227,7 @@ fn a_store_whose_other_zones_are_lost_is_not_formed_anew() {
     });
 }
 
-/// L8: forming may end at any moment and is finished by the next start; what was acknowledged then survives the loss of any one zone.
+/// L8: the next startup finishes an interrupted initialization, and acknowledged writes then survive the loss of any one zone.
 #[test]
 fn forming_ends_at_any_moment_and_is_finished() {
     simulate(async {
@@ -277,7 +279,7 @@ fn a_zone_off_its_mount_is_refused() {
     });
 }
 
-/// L9: another store's zone, and a zone in another's place, are left alone while the store serves from the other two or not at all.
+/// L9: foreign and swapped zones are never modified. The store serves from the other two zones or refuses to start.
 #[test]
 fn zones_of_another_store_and_swapped_ones_are_left_alone() {
     simulate(async {

@@ -1,4 +1,4 @@
-//! A zone whose key-value store is damaged, or lost, gets a copy of the others' (L11), whatever else happens meanwhile.
+//! A zone whose key-value store is corrupt or lost gets a copy from the other zones (L11), despite concurrent faults.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -20,7 +20,7 @@ use crate::machine::{Append, Lists, read};
 use crate::trouble::{Trouble, TroubleIn, all_vote, identity_of, zone_read_from};
 use crate::world::{World, ZONES, path, places, settings};
 
-/// Three zones on real files and threads, all voting, with the switches of each.
+/// Three voting zones on real files and threads, with their fault switches.
 async fn troubled_lists(directory: &Path) -> (Replicated<Lists>, [Arc<Trouble>; 3]) {
     let places = ZONES.map(|zone| ZonePlace { name: zone.parse().unwrap(), path: directory.join(zone) });
     let troubles = places.each_ref().map(|place| (place.path.clone(), Arc::<Trouble>::default()));
@@ -32,7 +32,7 @@ async fn troubled_lists(directory: &Path) -> (Replicated<Lists>, [Arc<Trouble>; 
     (store, troubles.map(|(_, trouble)| trouble))
 }
 
-/// The number of the catalog that is in force in a zone's directory.
+/// The number of the catalog that a zone uses.
 fn catalog_in(directory: &Path, zone: usize) -> u64 {
     Identity::decode(&std::fs::read(directory.join(ZONES[zone]).join("identity")).unwrap()).unwrap().catalog
 }
@@ -43,7 +43,7 @@ async fn until_copied(store: &Replicated<Lists>, zone: usize) {
     assert!(matches!(tokio::time::timeout(Duration::from_secs(60), copied).await, Ok(Ok(_))), "the zone gets no new catalog");
 }
 
-/// L11: writes need the damaged zone while another is away.
+/// L11: writes need the corrupt zone while another zone is offline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_zone_votes_until_it_can_be_spared() {
     let directory = tempfile::tempdir().unwrap();
@@ -64,7 +64,7 @@ async fn a_damaged_zone_votes_until_it_can_be_spared() {
 
 const LIST_COUNT: u8 = 6;
 
-/// Three zones on the simulated disk, all voting, with the switches of each and a row for each list. Copies take a moment for each row.
+/// Three voting zones on the simulated disk, with their fault switches and one row per list. Copies proceed one row at a time.
 async fn troubled_zones(world: &World, sequencer: SequencerSettings) -> (Replicated<Lists>, [Arc<Trouble>; 3]) {
     let troubles = [0, 1, 2].map(|zone| (path(zone), Arc::<Trouble>::default()));
     let environment = environment_with(&world.disk, world.clock.clone(), 7, SimExecutor::default());
@@ -80,21 +80,21 @@ async fn troubled_zones(world: &World, sequencer: SequencerSettings) -> (Replica
     (store, troubles.map(|(_, trouble)| trouble))
 }
 
-/// The same, with the switches of the first.
+/// Like [`troubled_zones`], returning only the first zone's switches.
 async fn troubled_geneva(world: &World) -> (Replicated<Lists>, Arc<Trouble>) {
     let (store, [trouble, ..]) = troubled_zones(world, SequencerSettings::default()).await;
     (store, trouble)
 }
 
-/// All lists, as the catalog that is in force in a zone has them.
+/// All lists in a zone's current catalog.
 fn lists_in(world: &World, zone: usize) -> Vec<Vec<u32>> {
     let checkpoint = path(zone).join(format!("checkpoint-{}", identity_of(world, zone).catalog));
     let state = world.engine.store(&checkpoint).expect("a store");
     (0..LIST_COUNT).map(|list| read(&*state, list).unwrap()).collect()
 }
 
-/// L11: a zone is lost, and each of the other two has rows that it cannot read. Every row is changed after the first was copied, so that those of the
-/// second source are newer. What came in between is still in memory, or only in the logs.
+/// L11: one zone is lost, and each of the other two has unreadable rows. Every row changes after the first is copied, so the
+/// second source is newer. The batches in between are either in memory or only in the logs.
 #[test]
 fn a_lost_zone_is_copied_from_two_that_are_damaged_in_different_rows() {
     for recent_bytes_max in [1 << 20, 1] {
@@ -119,7 +119,7 @@ fn a_lost_zone_is_copied_from_two_that_are_damaged_in_different_rows() {
     }
 }
 
-/// L11: the source cannot be let go while the lost zone has no vote, but clients need not read from it.
+/// L11: the source cannot be unlinked while the lost zone has no vote, but client reads can move away from it.
 #[test]
 fn reads_leave_a_source_that_a_copy_could_not_read() {
     simulate(async {
@@ -134,7 +134,8 @@ fn reads_leave_a_source_that_a_copy_could_not_read() {
     });
 }
 
-/// L11: a view keeps a store's files locked, so a source that was away for a moment would have no vote until the copy's end, nor the store two.
+/// L11: a snapshot keeps a store's files locked. If the copy held on to it, a source that was briefly offline could not vote
+/// until the copy ended, and the store would have no quorum.
 #[test]
 fn a_copy_lets_go_of_a_source_that_was_closed() {
     simulate(async {
@@ -155,12 +156,13 @@ fn a_copy_lets_go_of_a_source_that_was_closed() {
         world.disk.lift(slow);
         world.disk.lift(away);
         all_vote(&store).await;
-        assert_eq!(troubles[source].rows_walked.load(Ordering::SeqCst), walked, "it has read on");
+        assert_eq!(troubles[source].rows_walked.load(Ordering::SeqCst), walked, "the copy kept reading the closed source");
         assert_eq!(lists_in(&world, lost), vec![vec![0]; LIST_COUNT.into()]);
     });
 }
 
-/// L11: a row that neither source can read ends the copy. The zone votes again, and is not let go time and again for a copy that cannot be made.
+/// L11: a row that neither source can read ends the copy. The zone votes again, and is not repeatedly unlinked for a copy that
+/// cannot succeed.
 #[test]
 fn after_a_copy_that_found_no_source_a_damaged_zone_votes_for_a_while() {
     simulate(async {
@@ -177,7 +179,7 @@ fn after_a_copy_that_found_no_source_a_damaged_zone_votes_for_a_while() {
         assert_eq!(identity_of(&world, 0).catalog, 0);
 
         own.found_damage.store(true, Ordering::Release);
-        assert!(tokio::time::timeout(Duration::from_mins(4), status.changed()).await.is_err(), "it is let go again");
+        assert!(tokio::time::timeout(Duration::from_mins(4), status.changed()).await.is_err(), "it was unlinked again");
         sources[0].rotten_keys.lock().clear();
         tokio::time::sleep(Duration::from_secs(30)).await;
         until_copied(&store, 0).await;
@@ -185,7 +187,7 @@ fn after_a_copy_that_found_no_source_a_damaged_zone_votes_for_a_while() {
     });
 }
 
-/// L11 and L7: the zone alone has a batch that is not committed yet, and is interrupted just when its new catalog is in force.
+/// L11 and L7: only this zone has an uncommitted batch, and it is interrupted just after switching to its new catalog.
 #[test]
 fn a_zone_with_a_new_catalog_does_not_pass_for_an_old_copy() {
     simulate(async {
@@ -203,11 +205,11 @@ fn a_zone_with_a_new_catalog_does_not_pass_for_an_old_copy() {
         tokio::join!(store.submit(Append { list: 0, number: 1 }), interrupting).0.unwrap();
         tokio::time::sleep(Duration::from_secs(30)).await;
         all_vote(&store).await;
-        assert_eq!(store.incarnation(ZoneIndex(0)), Incarnation(1), "all its chunks were given up");
+        assert_eq!(store.incarnation(ZoneIndex(0)), Incarnation(1), "its incarnation was retired");
     });
 }
 
-/// L11: a zone goes away while the damaged one is copied.
+/// L11: another zone goes offline while the corrupt one is being copied.
 #[test]
 fn a_copy_that_can_wait_gives_way_to_writes() {
     simulate(async {
@@ -221,13 +223,13 @@ fn a_copy_that_can_wait_gives_way_to_writes() {
         tokio::time::sleep(Duration::from_secs(2)).await;
         world.disk.lift(slow);
         status.wait_for(|status| status.phase == ZonePhase::Voting).await.unwrap();
-        assert_eq!(identity_of(&world, 0).catalog, 0, "it has copied on");
+        assert_eq!(identity_of(&world, 0).catalog, 0, "the copy was not abandoned");
         assert_eq!(world.disk.files(&path(0).join("checkpoint-1")), []);
         store.submit(Append { list: 0, number: 1 }).await.unwrap();
     });
 }
 
-/// L11 and L9: damage is found, and another directory lies at the zone's path when the copy is to begin.
+/// L11 and L9: corruption is found, and the zone's directory is replaced before the copy begins.
 #[test]
 fn no_catalog_is_copied_into_a_directory_that_was_swapped_in() {
     simulate(async {

@@ -1,4 +1,4 @@
-//! What a page of a listing costs, counted in rows and seeks: its own length, however much the bucket holds besides.
+//! The cost of a listing page, counted in rows and seeks, depends on its length and not on the size of the bucket.
 
 use std::cell::Cell;
 use std::ops::Bound;
@@ -26,14 +26,14 @@ use cairn_types::records::{MarkerRecord, VersionRecord, VersionRow, Versioning};
 use cairn_types::{BucketId, CatalogTime, Now, SessionId, VersionId, WallTime};
 use futures::future::BoxFuture;
 
-/// A state that counts what is read from it.
+/// A state that counts its reads.
 struct Counted {
     snapshot: Box<dyn Snapshot>,
     rows: Cell<usize>,
     seeks: Cell<usize>,
-    /// Those of the seeks that walk over what is dead until they find a row.
+    /// Range seeks, which step over tombstones until they find a row.
     walks: Cell<usize>,
-    /// Those of the walks for which the store may remember what is dead.
+    /// Range seeks for which the store may cache the gap.
     skips: Cell<usize>,
 }
 
@@ -73,7 +73,7 @@ impl Subject for InMemory {
     }
 }
 
-/// A store of one bucket, filled row by row.
+/// A store with one bucket, filled by writing rows directly.
 struct Filled {
     store: Arc<dyn KeyValue>,
     bucket: BucketId,
@@ -83,7 +83,7 @@ struct Filled {
 }
 
 impl Filled {
-    /// With the rows that a bucket of one small object has, and without that object.
+    /// Has the rows of a bucket with one small object, except the object's current version.
     async fn new() -> Self {
         Self::in_store(Arc::new(Model::default())).await
     }
@@ -116,7 +116,7 @@ impl Filled {
         self.store.apply(writes, Applied { index: self.written, epoch: 1, checksum: 0 }).expect("applied");
     }
 
-    /// Current versions of these keys.
+    /// Writes current versions of these keys.
     fn put(&mut self, keys: impl Iterator<Item = String>) {
         let value = VersionRow::Version(self.version.clone()).encode();
         let row =
@@ -125,7 +125,7 @@ impl Filled {
         self.apply(&writes);
     }
 
-    /// Rows of [`NONCURRENT`]: for each key a delete marker on top of so many old versions.
+    /// Writes rows to [`NONCURRENT`]: for each key, a delete marker on top of `old_versions` versions.
     fn bury(&mut self, keys: impl Iterator<Item = String>, old_versions: u64) {
         let mut writes = Vec::new();
         for name in keys {
@@ -151,7 +151,7 @@ impl Filled {
         (answer, counted.rows.get(), counted.seeks.get())
     }
 
-    /// What a command costs: rows read, seeks, rows and bytes to be written. Nothing is written.
+    /// The cost of a command: rows read, seeks, rows to write and bytes to write. Nothing is applied.
     fn sequence(&self, command: Command) -> (Outcome, [usize; 4]) {
         let counted = Counted::new(self.store.snapshot());
         let now = Now { catalog: CatalogTime(1), wall: WallTime(1) };
@@ -161,7 +161,7 @@ impl Filled {
         (sequenced.result.expect("an outcome"), cost)
     }
 
-    /// What a command writes.
+    /// The writes of a command.
     fn writes(&self, command: Command) -> Vec<Write> {
         let now = Now { catalog: CatalogTime(1), wall: WallTime(1) };
         let sequenced = sequence(&self.store.snapshot(), &Overlay::default(), &Limits::default(), now, command);
@@ -169,7 +169,7 @@ impl Filled {
         sequenced.writes
     }
 
-    /// Makes everything durable, and waits until there are at most so many rows in files.
+    /// Persists the store and waits until its files hold at most `rows_max` rows.
     fn compacted_to(&self, rows_max: u64) -> bool {
         self.store.persist().expect("persisted");
         let is_there = || self.store.statistics().rows <= rows_max;
@@ -189,18 +189,18 @@ impl Filled {
     fn objects(&self, scope: ListScope, after: Option<ListPosition>) -> (ObjectPage, usize, usize) {
         match self.ask(Query::ListObjects(ListObjects { scope, after })) {
             (Answer::ListObjects(page), rows, seeks) => (page, rows, seeks),
-            _ => panic!("another answer"),
+            _ => panic!("unexpected response"),
         }
     }
 
     fn versions(&self, scope: ListScope, after: Option<VersionPosition>) -> (VersionPage, usize, usize) {
         match self.ask(Query::ListVersions(ListVersions { scope, after })) {
             (Answer::ListVersions(page), rows, seeks) => (page, rows, seeks),
-            _ => panic!("another answer"),
+            _ => panic!("unexpected response"),
         }
     }
 
-    /// Everything, page by page, and the most that a page has cost.
+    /// Lists all pages. Returns the names and the most rows that any page read.
     fn all_pages(&self, prefix: &str, delimiter: Option<&str>, limit: u32) -> (Vec<String>, usize) {
         let (mut names, mut after, mut rows_max) = (Vec::new(), None, 0);
         loop {
@@ -229,7 +229,7 @@ fn in_folders(folders: usize, keys: usize) -> impl Iterator<Item = String> {
     (0..folders).flat_map(move |folder| (0..keys).map(move |number| format!("f{folder:03}/{number:06}")))
 }
 
-/// AWS, "Organizing objects using prefixes": ten folders of ten thousand keys are ten lines, and cost ten seeks.
+/// Ten common prefixes of ten thousand keys each are ten entries and cost ten seeks.
 #[tokio::test(start_paused = true)]
 async fn a_folder_costs_one_seek_however_much_is_in_it() {
     let mut filled = Filled::new().await;
@@ -237,23 +237,23 @@ async fn a_folder_costs_one_seek_however_much_is_in_it() {
     let (page, rows, seeks) = filled.objects(filled.scope("", Some("/"), 1000), None);
     assert_eq!(page.entries.iter().map(name).collect::<Vec<_>>()[8..], ["f008/...", "f009/...", "top"]);
     assert_eq!((page.entries.len(), page.is_truncated), (11, false));
-    // One row each, one seek behind each folder, one to begin with and one for the bucket.
+    // One row per entry. One seek after each prefix, one at the start and one for the bucket.
     assert_eq!((rows, seeks), (11, 12));
-    // With old versions and markers in them it is twice as much, as there are two tables, and no more.
+    // Old versions and delete markers are in a second table, so they at most double the cost.
     filled.bury(in_folders(10, 5_000), 1);
     let (page, rows, seeks) = filled.versions(filled.scope("", Some("/"), 1000), None);
     assert_eq!((page.entries.len(), page.is_truncated), (11, false));
     assert!(rows <= 2 * 11 && seeks <= 2 * 12, "{rows} rows, {seeks} seeks");
-    // Uploads: fifteen hundred below one prefix, and as many of one key.
+    // 1,500 uploads under one prefix, and as many for one key.
     let scope = filled.scope("", Some("/"), 1000);
     let (Answer::ListUploads(page), rows, seeks) = filled.ask(Query::ListUploads(ListUploads { scope, after: None })) else {
-        panic!("another answer")
+        panic!("unexpected response")
     };
     assert_eq!((page.entries.len(), page.is_truncated), (1000, true));
     assert!(rows <= 1002 && seeks <= 4, "{rows} rows, {seeks} seeks");
 }
 
-/// Folders in folders, as deep as a key can be long. At each depth there are a key, a folder of 200 keys, and the folder in which it goes on.
+/// Prefixes nested as deep as the key length allows. Each level has one key, a prefix with 200 keys, and the next level.
 #[tokio::test(start_paused = true)]
 async fn a_deep_prefix_costs_what_the_root_does() {
     let mut filled = Filled::new().await;
@@ -270,11 +270,11 @@ async fn a_deep_prefix_costs_what_the_root_does() {
     }
 }
 
-/// A page costs what it shows: whether it is the first of a hundred or the last, whatever lies around it, and however much was deleted.
+/// A page's cost does not depend on its position, the surrounding rows, or how much was deleted.
 #[tokio::test(start_paused = true)]
 async fn a_page_costs_what_it_shows() {
     let mut filled = Filled::new().await;
-    // In front of everything that is alive: 100,000 rows of keys that were deleted.
+    // 100,000 rows of deleted keys precede all live keys.
     filled.bury((0..20_000).map(|number| format!("dead/{number:06}")), 4);
     filled.put((0..30_000).map(|number| format!("live/{number:06}")));
     let (page, rows, seeks) = filled.objects(filled.scope("", None, 1000), None);
@@ -283,22 +283,22 @@ async fn a_page_costs_what_it_shows() {
     let (names, rows_max) = filled.all_pages("", None, 1000);
     assert_eq!((names.len(), rows_max), (30_000, 1001));
     assert_eq!(names[29_999], "live/029999");
-    // Nothing of what is dead is shown or walked over.
+    // Deleted keys are neither listed nor scanned.
     let (page, rows, _) = filled.objects(filled.scope("dead/", None, 1000), None);
     assert_eq!((page.entries.len(), page.is_truncated), (0, false));
-    assert_eq!(rows, 0, "it looked behind the prefix, where any number of rows may be dead");
-    // All versions: 1,000 of one hundred thousand.
+    assert_eq!(rows, 0, "it read past the prefix, where any number of rows may be deleted");
+    // List 1,000 of the 100,000 versions.
     let (page, rows, seeks) = filled.versions(filled.scope("", None, 1000), None);
     assert_eq!((page.entries.len(), page.is_truncated), (1000, true));
     assert!(rows <= 1003 && seeks <= 4, "{rows} rows, {seeks} seeks");
-    // From the middle of a key's versions on.
+    // Resume in the middle of a key's versions.
     let after = Some(VersionPosition::Version(key("dead/010000"), VersionId::Id([0; 16])));
     let (page, rows, seeks) = filled.versions(filled.scope("", None, 1000), after);
     assert_eq!((page.entries.len(), page.is_truncated), (1000, true));
     assert!(rows <= 1010 && seeks <= 8, "{rows} rows, {seeks} seeks");
 }
 
-/// Nothing asked for costs nothing, and prefixes and positions of any length or bytes give what they should.
+/// An empty request reads nothing, and prefixes and positions of any length or content give correct results.
 #[tokio::test(start_paused = true)]
 async fn odd_questions_are_answered_cheaply() {
     let mut filled = Filled::new().await;
@@ -319,7 +319,7 @@ async fn odd_questions_are_answered_cheaply() {
     filled.put(odd.iter().map(|name| (*name).to_owned()).chain(in_folders(3, 10)));
     let (page, rows, _) = filled.objects(filled.scope("", None, 0), None);
     assert_eq!((page.entries.len(), page.is_truncated, rows), (0, false, 0));
-    // Page by page it is the same as at once, in the order of bytes, for every length of a page.
+    // Every page size gives the same result, in byte order.
     for delimiter in [None, Some("/"), Some("//"), Some("\u{0}"), Some("\u{10ffff}")] {
         let (expected, _) = filled.all_pages("", delimiter, 1000);
         let mut sorted = expected.clone();
@@ -332,20 +332,20 @@ async fn odd_questions_are_answered_cheaply() {
             assert!(rows_max <= limit as usize + 1);
         }
     }
-    // A prefix behind everything, and one longer than any key.
+    // A prefix after all keys, and one longer than any key.
     for prefix in ["\u{10ffff}\u{10ffff}\u{10ffff}".to_owned(), "f".repeat(5000)] {
         let (page, rows, _) = filled.objects(filled.scope(&prefix, Some("/"), 1000), None);
         assert_eq!((page.entries.len(), page.is_truncated), (0, false));
         assert!(rows <= 1);
     }
-    // Going on inside a folder that is rolled up does not show it, nor walk through it.
+    // Resuming inside a common prefix neither lists nor scans it.
     let after = Some(ListPosition::Key("f001/000004".to_owned()));
     let (page, rows, _) = filled.objects(filled.scope("f", Some("/"), 1000), after);
     assert_eq!(page.entries.iter().map(name).collect::<Vec<_>>(), ["f002/..."]);
     assert!(rows <= 2, "{rows} rows");
 }
 
-/// What a request for one object costs does not depend on how many there are; deleting a thousand costs a thousand times one.
+/// A request for one object costs the same in any bucket size, and deleting a thousand costs at most a thousand times that.
 #[tokio::test(start_paused = true)]
 async fn one_object_costs_the_same_however_many_there_are() {
     let mut costs = Vec::new();
@@ -386,8 +386,7 @@ async fn one_object_costs_the_same_however_many_there_are() {
     assert!(costs[0][..4].iter().all(|[rows, seeks, ..]| rows + seeks < 20), "{costs:?}");
 }
 
-/// A delete marker over a hundred thousand versions, and a version over as many: neither is in the way of a listing of objects, and what is done to
-/// such a key costs what it costs with two.
+/// A hundred thousand versions under a delete marker or a current version do not slow down listings or operations on the key.
 #[tokio::test(start_paused = true)]
 async fn a_key_costs_the_same_however_many_versions_it_has() {
     let mut costs = Vec::new();
@@ -401,7 +400,7 @@ async fn a_key_costs_the_same_however_many_versions_it_has() {
         let (page, rows, seeks) = filled.versions(filled.scope("", None, 2), None);
         assert!(page.is_truncated);
         let listed_versions = [rows, seeks, 0, 0];
-        // Behind the key, and from among its versions.
+        // Resume after the key, and among its versions.
         let behind = Some(VersionPosition::Name(ListPosition::Key("k".to_owned())));
         let (page, rows, seeks) = filled.versions(filled.scope("", None, 2), behind);
         assert_eq!((page.entries.len(), page.is_truncated), (1, false));
@@ -437,7 +436,7 @@ async fn a_key_costs_the_same_however_many_versions_it_has() {
     assert!(costs[0].iter().all(|[rows, seeks, ..]| rows + seeks < 20), "{costs:?}");
 }
 
-/// Newest first, as listings name them: what becomes current is looked for once, past all that was deleted before.
+/// Versions are deleted newest first, in listing order. The new current version is searched for only once.
 #[tokio::test]
 async fn the_versions_of_a_key_are_deleted_with_one_look_for_what_is_left() {
     let subject = InMemory(Arc::new(InMemoryCatalog::in_memory(Limits::default(), Arc::new(SimClock::new()))));
@@ -471,7 +470,7 @@ async fn the_versions_of_a_key_are_deleted_with_one_look_for_what_is_left() {
     }
 }
 
-/// The reaper takes from the front of its two queues, and all writes wait while it looks for that.
+/// The reaper consumes the front of two queues, and all writes wait while it seeks there.
 #[tokio::test(start_paused = true)]
 async fn the_reaper_lets_the_store_remember_what_it_has_reaped() {
     let counted = Counted::new(Filled::new().await.store.snapshot());
@@ -480,8 +479,8 @@ async fn the_reaper_lets_the_store_remember_what_it_has_reaped() {
     assert_eq!((counted.walks.get(), counted.skips.get()), (2, 2));
 }
 
-/// On disk a deletion leaves a row, which hides another, and a listing visits both. After a hundred thousand deletions there are few left, so that no
-/// page can visit many.
+/// On disk a deletion leaves a tombstone and the row that it hides, and a listing visits both. Few of them remain after a hundred
+/// thousand deletions.
 #[tokio::test(start_paused = true)]
 async fn what_was_deleted_is_not_walked_over() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -504,7 +503,7 @@ async fn what_was_deleted_is_not_walked_over() {
         let deletions = filled.writes(Command::DeleteVersions(DeleteVersions { bucket: filled.bucket, targets }));
         filled.apply(&deletions);
     }
-    // At most two thousand tombstones, each over a row.
+    // At most two thousand tombstones, each hiding one row.
     assert!(filled.compacted_to(others + 1_000 + 2 * 2_000 + 100), "{:?}", filled.store.statistics());
     let (page, ..) = filled.objects(filled.scope("", None, 1000), None);
     assert_eq!((page.entries.len(), page.is_truncated), (1000, false));
@@ -512,8 +511,8 @@ async fn what_was_deleted_is_not_walked_over() {
     assert_eq!((page.entries.len(), page.is_truncated), (0, false));
 }
 
-/// On disk a seek looks into every run of files, so it costs more the more runs there are. A listing by delimiter that was asked before does not seek,
-/// however many folders it steps over, and whatever is written into these or compacted; and it misses nothing that comes or goes between them.
+/// On disk a seek visits every sorted run. A repeated listing with a delimiter needs no seek, even after writes under its
+/// prefixes or compactions, and it still sees prefixes that are added or removed.
 #[tokio::test(start_paused = true)]
 async fn a_folder_that_was_stepped_over_is_not_looked_for_again() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -529,7 +528,7 @@ async fn a_folder_that_was_stepped_over_is_not_looked_for_again() {
         let before = filled.store.statistics().seeks;
         let request = ListObjects { scope: filled.scope("", Some("/"), 1000), after: None };
         let answer = answer(&filled.store.snapshot(), &Limits::default(), CatalogTime(1), Query::ListObjects(request));
-        let Ok(Answer::ListObjects(page)) = answer else { panic!("another answer") };
+        let Ok(Answer::ListObjects(page)) = answer else { panic!("unexpected response") };
         let names = page.entries.iter().map(name).collect::<Vec<_>>();
         (names, filled.store.statistics().seeks - before)
     };
@@ -546,7 +545,7 @@ async fn a_folder_that_was_stepped_over_is_not_looked_for_again() {
         filled.store.persist().expect("persisted");
         assert_eq!(list(&filled), (folders.clone(), 0));
     }
-    // A folder between two others, and one that loses its first row, then all.
+    // Add a prefix between two others. Then delete another prefix's first row, and then all its rows.
     filled.put(std::iter::once("f010-new/1".to_owned()));
     let (with_new, seeks) = list(&filled);
     assert_eq!((with_new.len(), with_new[10].as_str(), seeks), (51, "f010-new/...", 2));

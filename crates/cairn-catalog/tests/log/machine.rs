@@ -1,4 +1,4 @@
-//! Lists of numbers, replicated: the smallest machine on which every lost, doubled or reordered command shows.
+//! Replicated lists of numbers: the smallest state machine that reveals every lost, duplicated or reordered command.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use cairn_types::{Incarnation, ZoneIndex};
 pub const LISTS: Table = Table::new(1);
 pub const LIVES: Table = Table::new(2);
 
-/// Appends a number to a list; the outcome is the list before.
+/// Appends a number to a list. The outcome is the previous list.
 pub struct Append {
     pub list: u8,
     pub number: u32,

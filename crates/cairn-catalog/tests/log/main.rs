@@ -1,10 +1,10 @@
-//! The replicated log under seeded crashes and faults, judged by a checker that knows nothing of how it works.
+//! Tests the replicated log under seeded crashes and faults, with a black-box checker.
 //!
-//! Clients append unique numbers to lists. What was acknowledged must be there for ever, at the place that the acknowledgement named;
-//! what was not may be there once or not at all; nobody ever sees a list that is not a prefix of what it becomes. Each rule of
-//! docs/protocol.md that the log follows is taken out once, to see that a seed notices.
+//! Clients append unique numbers to lists. An acknowledged number must stay at the acknowledged position forever. An
+//! unacknowledged one appears at most once. Every list that a client sees must be a prefix of the final list. Each of the log's
+//! rules in docs/protocol.md is disabled once, to show that some seed detects it.
 //!
-//! The embedded catalog on that log is tested here too, in one program, because each takes its time to build and link.
+//! The embedded catalog's tests are in this binary too, because each test binary takes time to build and link.
 
 mod availability;
 mod catalog;
@@ -24,7 +24,7 @@ mod world;
 
 use world::World;
 
-/// How many seeds a test runs: few in the gate, the full count in the long run.
+/// The seeds that a test runs: a few by default, and more with `CAIRN_LONG`.
 fn seeds(gate: u64, long: u64) -> std::ops::Range<u64> {
     let from = std::env::var("CAIRN_SEED").ok().and_then(|seed| seed.parse().ok());
     match from {

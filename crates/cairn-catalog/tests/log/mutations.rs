@@ -1,11 +1,11 @@
-//! Each rule is taken out once: if no seed noticed, the simulation would prove nothing about it. (L2, L5, L6, L7 and L9 have schedules of
-//! their own among the drills.)
+//! Disables each rule once. If no seed failed, the simulation would prove nothing about that rule. L2, L5, L6, L7 and L9 have
+//! their own scenarios in `drills`.
 
 use cairn_catalog::embedded::log::rules::{Rule, take_out};
 
 use crate::world::World;
 
-/// How many of the seeds lose something, or stop working, without the rule.
+/// The first seed that fails without the rule, and how.
 fn failing(rule: Rule, seeds: std::ops::Range<u64>) -> Option<String> {
     for seed in seeds {
         take_out(Some(rule));

@@ -1,4 +1,4 @@
-//! A quota against many writers at once, for every engine: the tests of PostgreSQL take this file in, too.
+//! A quota under concurrent writers, for every engine. The PostgreSQL tests include this file too.
 
 use bytes::Bytes;
 use cairn_catalog::{BucketSetting, CatalogError, ConfigureBucket, NewContent};
@@ -6,13 +6,13 @@ use cairn_testkit::catalog_conformance::{World, expect_error};
 use cairn_types::records::Quota;
 use futures::future::join_all;
 
-/// Writers at once.
+/// The number of concurrent writers.
 pub const WRITERS: usize = 16;
-/// Objects that the bucket may hold.
+/// The bucket's object quota.
 pub const OBJECTS_MAX: usize = 5;
 
-/// Of those who write at once at least as many get in as the quota allows, and at most `taken_max`, which is the engine's bound.
-/// From then on the bucket is full for everybody, and deleting makes room again.
+/// At least the quota and at most `taken_max`, the engine's limit, of the concurrent writes succeed. After that the bucket is
+/// full until an object is deleted.
 pub async fn takes_no_more_than_the_quota_from_many_at_once(world: &World<'_>, taken_max: usize) {
     let quota = Quota { objects: Some(OBJECTS_MAX as u64), bytes: None };
     let setting = BucketSetting::Quota(quota);
@@ -35,7 +35,7 @@ pub async fn takes_no_more_than_the_quota_from_many_at_once(world: &World<'_>, t
     assert_eq!(world.object_names("", None).await, taken);
     assert_eq!(world.catalog.usage(world.bucket).await.expect("usage").objects, taken.len() as u64);
 
-    // All that got in is committed now, and seen by whoever comes next.
+    // All successful writes are committed now, so later writers see them.
     let late: Vec<String> = (0..WRITERS).map(|writer| format!("late {writer:02}")).collect();
     for answer in join_all(late.iter().map(|name| put(name))).await {
         expect_error(answer, &CatalogError::QuotaExceeded);

@@ -1,4 +1,4 @@
-//! L9: a start that refuses says why and changes nothing, byte for byte, whatever it found.
+//! L9: a refused startup explains why and changes no byte on the disk.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,8 +13,8 @@ use cairn_testkit::sim_environment::simulate;
 use crate::trouble::{ALL, away};
 use crate::world::{World, append, path};
 
-/// A store that has served and whose power went: with a torn tail, a half made file and a half made spare in every zone, all of which the
-/// next start would clear up.
+/// Leaves a store as after a power loss. Every zone has a torn tail and incomplete files, which a successful startup would clean
+/// up.
 async fn untidy(world: &mut World) {
     let life = world.start().await.unwrap_or_else(|error| panic!("{error}"));
     for zone in life.store.zones() {
@@ -37,7 +37,7 @@ async fn untidy(world: &mut World) {
     }
 }
 
-/// Turns a bit of the last frame's batch: nothing vouches for that one.
+/// Flips a bit in the last frame's batch, which no later frame records as synced.
 fn tear(content: &mut [u8]) {
     let bytes = Bytes::copy_from_slice(content);
     let file = FileHeader::decode(&bytes).unwrap();
@@ -55,7 +55,7 @@ fn newer(files: &mut BTreeMap<PathBuf, Vec<u8>>) {
     files.insert("identity".into(), text.into_bytes());
 }
 
-/// Prepares, starts, and compares all that is on the disk before and after.
+/// Prepares the zones, expects a refused startup, and compares the disk before and after.
 fn refused(words: &'static [&'static str], prepare: impl Fn(&mut World, &[BTreeMap<PathBuf, Vec<u8>>; 3])) {
     simulate(async move {
         let mut world = World::new(77);
@@ -92,12 +92,12 @@ fn a_refused_start_changes_nothing() {
             away(world, zone);
         }
     });
-    refused(&["1 can", "geneva: cannot be read: it has not answered for"], |world, _| {
+    refused(&["1 can", "geneva: cannot be read: it has not responded for"], |world, _| {
         for zone in [0, 1] {
             world.disk.hang(&path(zone), &ALL);
         }
     });
-    refused(&["1 can", "geneva: empty", "gland: has no vote: the log in"], |world, zones| {
+    refused(&["1 can", "geneva: empty", "gland: cannot vote: the log file"], |world, zones| {
         world.wipe(0);
         let log = zones[1].keys().find(|name| name.extension().is_some_and(|extension| extension == "log")).unwrap();
         world.disk.flip_bit(&path(1).join(log), (4096 + 100) * 8);
@@ -110,7 +110,7 @@ fn a_refused_start_changes_nothing() {
         world.wipe(0);
         world.disk.restore(&path(1), &[("photos".into(), b"of the lake".to_vec())].into());
     });
-    refused(&["1 can", "gland: has lost its memory: the file identity is missing"], |world, zones| {
+    refused(&["1 can", "gland: has lost its data: the file identity is missing"], |world, zones| {
         world.wipe(0);
         let mut files = zones[1].clone();
         files.remove(Path::new("identity"));
@@ -122,7 +122,7 @@ fn a_refused_start_changes_nothing() {
         newer(&mut files);
         world.disk.restore(&path(1), &files);
     });
-    refused(&["was found", "refused: the file identity cannot be read: its format is 2"], |world, zones| {
+    refused(&["none holds a readable zone", "refused: the file identity cannot be read: its format is 2"], |world, zones| {
         for (zone, files) in zones.iter().enumerate() {
             let mut files = files.clone();
             newer(&mut files);
@@ -131,7 +131,7 @@ fn a_refused_start_changes_nothing() {
     });
 }
 
-/// Off their mounts, and of another store.
+/// Unmounted zones, and zones of other stores.
 #[test]
 fn a_start_that_finds_other_file_systems_or_stores_changes_nothing() {
     simulate(async {
@@ -144,7 +144,7 @@ fn a_start_that_finds_other_file_systems_or_stores_changes_nothing() {
         for zone in [0, 1] {
             world.disk.unmount(&path(zone));
         }
-        // An old copy lies under one of them.
+        // One mount had hidden an old copy.
         world.disk.restore(&path(1), &zones[1]);
         let (before, operations) = (world.disk.backup(Path::new("/")), world.disk.operations());
         let words = world.start().await.err().unwrap().to_string();

@@ -1,4 +1,4 @@
-//! Schedules found by a hostile reading of the log. Each test states what the rules promise.
+//! Regression tests for edge cases of the log: forged frames, hung zones, slow startups and shutdown.
 #![allow(dead_code, clippy::pedantic, clippy::doc_lazy_continuation)]
 
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ use cairn_testkit::sim_environment::{SimExecutor, environment_with, simulate};
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
 use parking_lot::Mutex;
 
-/// A machine that stores bodies, as the catalog stores small objects.
+/// A state machine that stores bodies, as the catalog does for small objects.
 struct Bodies;
 
 struct Body {
@@ -72,7 +72,7 @@ async fn open_bodies(world: &World, settings: Settings, seed: u64) -> Result<(Re
     }
 }
 
-/// A frame header that anybody can compute: nothing in it is secret.
+/// A frame header as a client could forge it, without the file's nonce.
 fn forged_header(generation: u64) -> Vec<u8> {
     let mut out = Vec::new();
     out.extend_from_slice(b"CrnF");
@@ -86,10 +86,10 @@ fn forged_header(generation: u64) -> Vec<u8> {
     out
 }
 
-/// 1. Power loss while a client's 16 KiB bodies are being written: they must not make the zones call their logs damaged (L5).
+/// L5: a power loss while a client's 16 KiB body is being written must not make the logs look corrupt.
 #[test]
 fn a_clients_bytes_in_a_torn_tail_are_never_taken_for_frames() {
-    // The control: the same body with another magic is harmless.
+    // Control: the same body with another magic number is harmless.
     torn(|header| header[0] = b'X');
     torn(|_| ());
 }
@@ -123,13 +123,13 @@ fn torn(change: fn(&mut Vec<u8>)) {
             world.disk = world.disk.crash();
             world.disk.lift_all();
             if let Err(error) = open_bodies(&world, own, 2).await {
-                panic!("seed {seed}: a power loss, healthy disks, and the store does not start any more: {error}");
+                panic!("seed {seed}: the store does not start after a power loss with healthy disks: {error}");
             }
         });
     }
 }
 
-/// 2. A start with one hung zone serves from the two others.
+/// A startup with one hung zone serves from the other two.
 #[test]
 fn a_start_does_not_wait_for_a_hung_zone() {
     simulate(async {
@@ -144,7 +144,7 @@ fn a_start_does_not_wait_for_a_hung_zone() {
     });
 }
 
-/// Refuses to open the stores of one zone, as an engine does whose file fails its checksum.
+/// An engine that reports one zone's store as corrupt when it is opened.
 struct BrokenIn(SimEngine, PathBuf);
 
 impl KeyValueEngine for BrokenIn {
@@ -156,7 +156,7 @@ impl KeyValueEngine for BrokenIn {
     }
 }
 
-/// Geneva alone has one more batch, which nobody acknowledged.
+/// Leaves Geneva with one extra, unacknowledged batch.
 async fn geneva_is_ahead(world: &mut World) {
     let life = start(world).await;
     all_vote(&life.store).await;
@@ -169,7 +169,7 @@ async fn geneva_is_ahead(world: &mut World) {
     world.end(life, true).await;
 }
 
-/// 3a. The zone with the longest log has a damaged key-value store; the two others hold everything.
+/// The zone with the longest log has a corrupt key-value store, and the other two hold everything.
 #[test]
 fn a_start_survives_a_source_whose_checkpoint_is_damaged() {
     simulate(async {
@@ -192,7 +192,7 @@ fn a_start_survives_a_source_whose_checkpoint_is_damaged() {
     });
 }
 
-/// 3b. The same with a full disk in that zone.
+/// The zone with the longest log has a full disk.
 #[test]
 fn a_start_survives_a_source_whose_disk_is_full() {
     simulate(async {
@@ -210,7 +210,7 @@ fn a_start_survives_a_source_whose_disk_is_full() {
     });
 }
 
-/// An engine that keeps its contract about `InUse`: a directory is open as long as anything uses the store.
+/// An engine that returns `InUse` for as long as anything holds a directory's store.
 struct Locking {
     inner: SimEngine,
     open: Mutex<BTreeMap<PathBuf, Weak<()>>>,
@@ -264,7 +264,7 @@ impl Snapshot for LockedSnapshot {
     }
 }
 
-/// 5. One zone lost, a hiccup of another while somebody reads, a restart: two zones hold everything.
+/// One zone is lost, another fails briefly during a read, and the process restarts. Two zones must still hold everything.
 #[test]
 fn a_zone_in_use_does_not_give_its_vote_away() {
     simulate(async {
@@ -278,11 +278,11 @@ fn a_zone_in_use_does_not_give_its_vote_away() {
         all_vote(&life.store).await;
         some_appends(&world, &life, 10).await;
 
-        // Lucerne's disk is replaced by an empty one and does not answer yet.
+        // Lucerne's disk is replaced by an empty one that does not respond yet.
         world.wipe(2);
         let _lucerne = away(&world, 2);
         some_appends(&world, &life, 3).await;
-        // Somebody lists slowly (or Lucerne is being copied) from Geneva, which has one bad sync.
+        // A slow listing, or a copy to Lucerne, holds Geneva's store while one of its syncs fails.
         let listing = life.store.reader().unwrap();
         let bad = world.disk.fail(&path(0).join("log-0"), &[Operation::Sync], ErrorKind::TimedOut, 1);
         let store = life.store.clone();
@@ -294,7 +294,7 @@ fn a_zone_in_use_does_not_give_its_vote_away() {
         for _ in 0..1000 {
             tokio::time::sleep(Duration::from_micros(500)).await;
             if identity_of(&world, 0).state == ZoneState::Rebuilding {
-                // The process ends while Geneva is copied.
+                // Kill the process while Geneva is being copied.
                 break;
             }
         }
@@ -310,7 +310,7 @@ fn a_zone_in_use_does_not_give_its_vote_away() {
     });
 }
 
-/// 7. A zone with one divergent batch cuts it; it does not copy the whole catalog.
+/// A zone with one divergent batch truncates it instead of copying the whole catalog.
 #[test]
 fn a_divergent_batch_is_cut_and_nothing_copied() {
     one_divergent_batch(10);
@@ -337,7 +337,7 @@ fn one_divergent_batch(before: u32) {
     });
 }
 
-/// 8. One bad old frame in one zone does not keep another from catching up with the third.
+/// A corrupt old frame in one zone does not stop another from catching up with the third.
 #[test]
 fn catching_up_goes_round_a_damaged_log() {
     simulate(async {
@@ -350,7 +350,7 @@ fn catching_up_goes_round_a_damaged_log() {
         some_appends(&world, &life, 1).await;
         let last = world.batches(2).iter().map(|position| position.index).max().unwrap();
         some_appends(&world, &life, 33).await;
-        // Rot in Geneva's copy of what Lucerne lacks.
+        // Corrupt Geneva's copy of a batch that Lucerne lacks.
         let mut flipped = false;
         for (name, content) in world.disk.backup(&path(0)) {
             let content = Bytes::from(content);
@@ -376,7 +376,7 @@ fn catching_up_goes_round_a_damaged_log() {
     });
 }
 
-/// 8b. A zone that catches up is not stuck on a hung one while the third is healthy.
+/// A zone that is catching up is not blocked by a hung zone while the third is healthy.
 #[test]
 fn catching_up_goes_round_a_hung_zone() {
     simulate(async {
@@ -385,7 +385,7 @@ fn catching_up_goes_round_a_hung_zone() {
         all_vote(&life.store).await;
         let lucerne = away(&world, 2);
         some_appends(&world, &life, 34).await;
-        // Geneva hangs; before that is noticed, Lucerne is back.
+        // Geneva hangs, and Lucerne returns before that is detected.
         world.disk.hang(&path(0), &ALL);
         let (store, told) = (life.store.clone(), world.told.clone());
         let _writer = tokio::spawn(async move { append(&store, &told, 1).await });
@@ -401,7 +401,7 @@ fn catching_up_goes_round_a_hung_zone() {
     });
 }
 
-/// 9. A zone that hung for a moment comes back although a third zone hangs while it catches up.
+/// A zone that hung briefly rejoins although a third zone hangs while catching up.
 #[test]
 fn a_zone_comes_back_while_another_hangs_catching_up() {
     simulate(async {
@@ -410,7 +410,7 @@ fn a_zone_comes_back_while_another_hangs_catching_up() {
         all_vote(&life.store).await;
         let lucerne = away(&world, 2);
         some_appends(&world, &life, 34).await;
-        // Lucerne comes back and hangs in its first write.
+        // Lucerne returns and hangs in its first write.
         world.disk.hang(&path(2), &[Operation::Write]);
         world.disk.lift(lucerne);
         tokio::time::sleep(Duration::from_secs(2)).await;
@@ -433,7 +433,7 @@ fn a_zone_comes_back_while_another_hangs_catching_up() {
     });
 }
 
-/// 9b. A zone that hung for a moment comes back, also where another was away before.
+/// A zone that hung briefly rejoins, even if another zone was offline earlier.
 #[test]
 fn a_zone_comes_back_after_a_moments_hang() {
     simulate(async {
@@ -456,7 +456,6 @@ fn a_zone_comes_back_after_a_moments_hang() {
     });
 }
 
-/// 10a. A stop ends under load.
 #[test]
 fn a_stop_ends_under_load() {
     simulate(async {
@@ -484,7 +483,6 @@ fn a_stop_ends_under_load() {
     });
 }
 
-/// 10b. A stop ends without a quorum.
 #[test]
 fn a_stop_ends_without_a_quorum() {
     simulate(async {
@@ -500,7 +498,7 @@ fn a_stop_ends_without_a_quorum() {
     });
 }
 
-/// 11. Log is kept for a zone that is away, up to `away_bytes_max`.
+/// The log is retained for an offline zone, up to `away_bytes_max`.
 #[test]
 fn log_is_kept_for_a_zone_that_goes_away() {
     simulate(async {
@@ -519,7 +517,7 @@ fn log_is_kept_for_a_zone_that_goes_away() {
     });
 }
 
-/// 12. L9 with an older zone under the mount point: refused, not rebuilt.
+/// L9: an older copy of the zone under the mount point is refused, not rebuilt.
 #[test]
 fn an_old_zone_under_an_unmounted_file_system_is_refused() {
     simulate(async {
@@ -529,7 +527,7 @@ fn an_old_zone_under_an_unmounted_file_system_is_refused() {
         some_appends(&world, &life, 5).await;
         life.store.stop().await;
         world.end(life, true).await;
-        // The administrator copies the zone to a new disk, mounts that in its place, and leaves the old files below.
+        // The administrator copies the zone to a new disk and mounts it over the old files.
         let below = world.disk.backup(&path(2));
         world.disk.mount(&path(2));
         for _ in 0..2 {
@@ -550,7 +548,7 @@ fn an_old_zone_under_an_unmounted_file_system_is_refused() {
     });
 }
 
-/// The same, where the disk was replaced while the service ran: the other zones know of its mount before they are started again.
+/// L9: if the disk is replaced while the service runs, the other zones record the new mount before the next restart.
 #[test]
 fn a_disk_that_was_replaced_in_service_is_missed_at_the_next_start() {
     simulate(async {
@@ -579,7 +577,7 @@ fn a_disk_that_was_replaced_in_service_is_missed_at_the_next_start() {
     });
 }
 
-/// 13. A zone that was made survives power loss also where the data directory itself is new.
+/// A new zone survives power loss even if the data directory is new too.
 #[test]
 fn the_data_directory_itself_is_durable() {
     for seed in 0..20 {
@@ -605,7 +603,7 @@ fn the_data_directory_itself_is_durable() {
     }
 }
 
-/// 14. The newest zone and one that was away for long can start, however long the copy takes.
+/// The newest zone and one that was offline for a long time can start, however long the copy takes.
 #[test]
 fn a_start_has_time_to_copy_a_catalog() {
     simulate(async {
@@ -624,7 +622,7 @@ fn a_start_has_time_to_copy_a_catalog() {
         tokio::task::yield_now().await;
         world.disk = world.disk.crash();
         world.disk.lift(lucerne);
-        // Geneva is lost; Gland has everything; Lucerne is healthy and behind. A copy takes a little over a minute.
+        // Geneva is lost, Gland has everything, and Lucerne is healthy but behind. The copy takes a little over a minute.
         away(&world, 0);
         world.disk.set_delay_max(Duration::from_millis(150));
         for attempt in 0..4 {
@@ -638,7 +636,7 @@ fn a_start_has_time_to_copy_a_catalog() {
     });
 }
 
-/// 15. L5: after a cut, rot below the cut is damage, not a torn tail.
+/// L5: after a truncation, corruption before the truncation point is not treated as a torn tail.
 #[test]
 fn rot_in_a_rewritten_file_is_damage() {
     simulate(async {
@@ -669,7 +667,7 @@ fn rot_in_a_rewritten_file_is_damage() {
         }
         log.cut_after(18, 2).await.unwrap();
         drop((log, directory));
-        // Frame 5 of the one file.
+        // Frame 5 of the only file.
         let name = disk.files(&path(0).join("log-0")).into_iter().find(|(name, _)| name.extension().is_some_and(|e| e == "log"));
         let name = name.unwrap().0;
         disk.flip_bit(&name, (4096 + 4 * 512 + 100) * 8);

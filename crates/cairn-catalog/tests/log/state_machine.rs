@@ -1,4 +1,4 @@
-//! The state machine in memory against the conformance suite, and against the rules between its rows.
+//! Checks the in-memory state machine against the conformance suite and the invariants between its rows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use proptest::prelude::*;
 
 use crate::quota::{OBJECTS_MAX, takes_no_more_than_the_quota_from_many_at_once};
 
-/// A catalog in memory whose clock is turned by hand. Judges its rows when the test is over.
+/// An in-memory catalog with a manual clock. It checks its row invariants when it is dropped.
 struct InMemory {
     clock: Arc<SimClock>,
     catalog: Arc<InMemoryCatalog>,
@@ -52,7 +52,7 @@ async fn conforms() {
     catalog_conformance::run_all(&|| async { Box::new(InMemory::new(0, Limits::default())) as Box<dyn Subject> }.boxed()).await;
 }
 
-/// As behind a log: what was sequenced last is not yet in the store.
+/// The latest sequenced rows are not yet in the store, as with a real log.
 #[tokio::test(start_paused = true)]
 async fn conforms_while_rows_are_on_their_way() {
     for lag in [1, 7] {
@@ -67,7 +67,7 @@ async fn many_writers_at_once_get_exactly_the_quota() {
     takes_no_more_than_the_quota_from_many_at_once(&World::new(&subject).await, OBJECTS_MAX).await;
 }
 
-/// A body of as many chunks as one may have, named by the longest locators that zones give, fits in the commits that write, copy and delete it.
+/// A body with the maximum number of chunks and the longest locators fits in the commits that write, copy and delete it.
 #[tokio::test(start_paused = true)]
 async fn the_largest_body_fits_in_one_commit() {
     let subject = InMemory::new(0, Limits::default());
@@ -100,7 +100,7 @@ async fn the_largest_body_fits_in_one_commit() {
     catalog_conformance::expect_refused(more);
 }
 
-/// The copies of a completed upload name its parts together, however they came to name a blob.
+/// Copies of a completed upload share one reference to its parts, however those came to reference a blob.
 #[test]
 fn copies_of_a_completed_upload_refer_to_its_blobs_once() {
     let operations = [

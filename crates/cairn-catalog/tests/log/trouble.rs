@@ -1,4 +1,4 @@
-//! Key-value stores with switches for what can go wrong with them, and how tests start zones, take them away and look at them.
+//! Key-value stores with fault switches, and helpers that start, fail and inspect zones.
 
 use std::io::ErrorKind;
 use std::ops::Bound;
@@ -20,10 +20,10 @@ use parking_lot::Mutex;
 
 use crate::world::{Life, World, append, path};
 
-/// Everything that a disk does.
+/// All disk operations.
 pub const ALL: [Operation; 5] = [Operation::Lookup, Operation::Name, Operation::Read, Operation::Write, Operation::Sync];
 
-/// The zone answers nothing but errors, until the fault is ended.
+/// Fails every operation of the zone until the fault is lifted.
 pub fn away(world: &World, zone: usize) -> FaultId {
     world.disk.fail(&path(zone), &ALL, ErrorKind::TimedOut, 1)
 }
@@ -50,30 +50,30 @@ pub fn identity_of(world: &World, zone: usize) -> Identity {
     Identity::decode(&world.disk.backup(&path(zone))[Path::new("identity")]).unwrap()
 }
 
-/// The zone that reads come from, where its store has switches.
+/// The zone that serves reads. Its store must have fault switches.
 pub fn zone_read_from<M: Machine>(store: &Replicated<M>) -> usize {
     usize::try_from(store.reader().unwrap().statistics().table_files).unwrap()
 }
 
-/// What goes wrong with a store while the switches are on.
+/// The fault switches of a store.
 #[derive(Default)]
 pub struct Trouble {
     pub reads_hang: AtomicBool,
-    /// In the middle of a walk over rows.
+    /// Scans hang after reading a row.
     pub walks_hang: AtomicBool,
-    /// Walks that hang now: each holds a thread.
+    /// The number of hung scans. Each blocks a thread.
     pub walks_held: AtomicUsize,
-    /// Rows that walks have given.
+    /// Rows returned by scans.
     pub rows_walked: AtomicUsize,
-    /// Walks compute, and come to no row.
+    /// Scans use CPU without returning a row.
     pub walks_toil: AtomicBool,
     pub applies_hang: AtomicBool,
     pub applies_fail: AtomicBool,
-    /// It says that it holds another batch than it does.
+    /// The store reports a wrong checksum for its last batch.
     pub lies: AtomicBool,
-    /// It has found a file damaged, until it is opened again.
+    /// The store reports corruption until it is reopened.
     pub found_damage: AtomicBool,
-    /// Walks fail at the rows of these keys.
+    /// Scans fail at the rows with these keys.
     pub rotten_keys: Mutex<Vec<u8>>,
 }
 
@@ -85,7 +85,7 @@ fn damaged() -> KeyValueError {
 
 fn wait_while(switch: &AtomicBool) {
     while switch.load(Ordering::Acquire) {
-        // Seldom: a thread that waits for a disk does not wake at all.
+        // Poll rarely, because a thread that waits for a disk uses no CPU.
         std::thread::sleep(Duration::from_millis(100));
     }
 }
@@ -115,7 +115,7 @@ impl KeyValue for Troubled {
     fn trouble(&self) -> Option<KeyValueError> {
         self.1.found_damage.load(Ordering::Acquire).then(damaged)
     }
-    /// Tells which zone's store this is.
+    /// Reports the zone's number as `table_files`.
     fn statistics(&self) -> Statistics {
         Statistics { table_files: self.2, ..Statistics::default() }
     }
@@ -149,7 +149,7 @@ impl Snapshot for TroubledView {
     }
 }
 
-/// In the stores of each of these directories, apart.
+/// An engine with separate fault switches for the stores under each directory.
 pub struct TroubleIn<E>(pub E, pub Vec<(PathBuf, Arc<Trouble>)>);
 
 impl<E: KeyValueEngine> KeyValueEngine for TroubleIn<E> {

@@ -1,4 +1,4 @@
-//! A machine, three zones, clients, and a fate for all of them.
+//! The simulation: one machine with three zones, clients, and seeded faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -62,12 +62,12 @@ pub fn settings() -> Settings {
     }
 }
 
-/// What clients were told.
+/// The responses that clients received.
 #[derive(Default)]
 pub struct Told {
-    /// Number → list, and the list before it.
+    /// For each acknowledged number: its list, and the list's previous contents.
     acknowledged: BTreeMap<u32, (u8, Vec<u32>)>,
-    /// Numbers whose fate is unknown, with their list.
+    /// Numbers with an unknown outcome, and their lists.
     unknown: BTreeMap<u32, u8>,
     number_next: u32,
     trace: Vec<String>,
@@ -81,9 +81,10 @@ pub struct World {
     pub told: Arc<Mutex<Told>>,
     seed: u64,
     life: u64,
-    /// A zone that was emptied or damaged, until it votes again; and the life it lost, where it was emptied while it served.
+    /// A zone that was wiped or corrupted, until it votes again. If it was wiped while serving, also the incarnation that it
+    /// lost.
     memoryless: Option<(usize, Option<Incarnation>)>,
-    /// The very last batch of a log has rotted, which looks like a torn tail (L5), and no start has secured it since.
+    /// The last batch of a log was corrupted, which looks like a torn tail (L5), and no startup has replicated it since.
     tail_rotted: bool,
 }
 
@@ -113,7 +114,7 @@ impl World {
         self.told.lock().acknowledged.len()
     }
 
-    /// Runs one seed; the error says what was lost.
+    /// Runs one seed. The error describes what was lost.
     pub fn run(seed: u64, lives: u64) -> Result<(), String> {
         simulate(async move { World::new(seed).live(lives).await })
     }
@@ -144,7 +145,7 @@ impl World {
         }
     }
 
-    /// The process ends, with or without the power; the key-value stores keep any prefix since their last checkpoint.
+    /// Kills the process or cuts the power. Each key-value store keeps a random prefix of the batches since its last checkpoint.
     pub async fn end(&mut self, life: Life, power_loss: bool) {
         life.executor.abort_all();
         drop(life.store);
@@ -154,7 +155,7 @@ impl World {
         self.disk.lift_all();
     }
 
-    /// The zone's directory is emptied, durably, by somebody else's hand.
+    /// Durably deletes the zone's directory.
     pub fn wipe(&mut self, zone: usize) {
         self.disk.remove_tree(&path(zone));
     }
@@ -162,14 +163,14 @@ impl World {
     async fn live(&mut self, lives: u64) -> Result<(), String> {
         for life in 0..lives {
             self.disk.set_delay_max(Duration::from_micros(self.random.random_range(0..3000)));
-            // Sometimes the power goes at any operation, also while starting.
+            // Sometimes the power fails at a random operation, even during startup.
             if self.random.random_bool(0.5) {
                 let operations = if self.random.random_bool(0.3) { 40 } else { 2000 };
                 self.disk.crash_after(self.random.random_range(1..operations));
             }
-            // Any one zone may be away at a start: no other zone has lost its memory then, or the start must refuse.
+            // Any one zone may be offline at startup. If another zone has lost its data, the startup must be refused.
             let away = self.random.random_bool(0.4).then(|| self.random.random_range(0..3));
-            // A loss that no start can notice, and the zone with the other copy away, are two zones lost.
+            // An undetectable loss while the zone with the other copy is offline would be a loss of two zones.
             let away = away.filter(|_| !self.tail_rotted);
             let fault = away.map(|zone| {
                 let all = [Operation::Lookup, Operation::Name, Operation::Read, Operation::Write, Operation::Sync];
@@ -220,7 +221,7 @@ impl World {
         self.converge(&last).await
     }
 
-    /// The positions of all batches that can be read in the zone's log files.
+    /// The positions of all readable batches in the zone's log files.
     pub fn batches(&self, zone: usize) -> Vec<Position> {
         let mut found = Vec::new();
         for (name, content) in self.disk.backup(&path(zone)) {
@@ -251,7 +252,7 @@ impl World {
 
     fn note_votes(&mut self, life: &Life) {
         if self.memoryless.is_none() {
-            // One that was away for longer than the others kept their logs has no vote either until it is rebuilt.
+            // A zone whose missing batches were trimmed cannot vote either until it is rebuilt.
             let rebuilding = |zone: &usize| matches!(life.store.zones()[*zone].borrow().phase, ZonePhase::Rebuilding { .. });
             self.memoryless = (0..3).find(rebuilding).map(|zone| (zone, None));
         }
@@ -291,7 +292,7 @@ impl World {
             3 if away.is_none() => {
                 *away = Some(self.disk.fail(&path(zone), &[Operation::Write, Operation::Sync], ErrorKind::Other, 5));
             }
-            // A failed sync drops the pages that it could not write: they can be read, and are not on the disk.
+            // A failed sync marks its pages clean: they can be read but are not on the disk.
             5 if away.is_none() => *away = Some(self.disk.fail_sync_and_forget(&path(zone), 3)),
             4 if self.memoryless.is_none() => {
                 let directory = life.store.zones()[zone].borrow().directory.clone();
@@ -301,7 +302,7 @@ impl World {
             _ => {
                 let before = self.told.lock().acknowledged.clone();
                 if let Ok(state) = life.store.reader() {
-                    // R1: what was acknowledged before the read began is seen by it.
+                    // R1: a read sees everything that was acknowledged before it began.
                     for list in 0..LISTS_COUNT {
                         let seen = read(&*state, list).map_err(|error| error.to_string())?;
                         for (number, (_, prefix)) in before.iter().filter(|(_, (of, _))| *of == list) {
@@ -334,7 +335,7 @@ impl World {
             .collect()
     }
 
-    /// Every list is what its clients were told.
+    /// Checks every list against the responses that clients received.
     pub async fn check(&mut self, life: &Life) -> Result<(), String> {
         life.store.wait_until_serving().await;
         let state = life.store.reader().map_err(|error| error.to_string())?;
@@ -352,14 +353,14 @@ impl World {
             }
             for number in &found {
                 if !told.acknowledged.contains_key(number) && told.unknown.get(number) != Some(&list) {
-                    return Err(format!("{number} is in list {list} and nobody appended it there"));
+                    return Err(format!("{number} is in list {list} but no client appended it"));
                 }
             }
         }
         Ok(())
     }
 
-    /// In time all three zones vote again and hold the same.
+    /// Waits until all three zones vote, and checks that they hold the same rows.
     pub async fn converge(&mut self, life: &Life) -> Result<(), String> {
         append(&life.store, &self.told, 0).await;
         for zone in life.store.zones() {
@@ -390,7 +391,7 @@ impl World {
     }
 }
 
-/// Appends a new number and writes down what came of it.
+/// Appends a new number and records the outcome.
 pub async fn append(store: &Replicated<Lists>, told: &Mutex<Told>, list: u8) {
     let number = {
         let mut told = told.lock();
@@ -409,7 +410,7 @@ pub async fn append(store: &Replicated<Lists>, told: &Mutex<Told>, list: u8) {
             words
         }
         Ok(Err(Unavailable::Refused(reason))) => {
-            // Nothing was changed, so the number must not turn up.
+            // A rejected number must never appear.
             told.unknown.remove(&number);
             format!("{number} refused: {reason}")
         }

@@ -1,4 +1,4 @@
-//! What every engine must do, as one function for the tests of all of them.
+//! The conformance suite that every key-value engine must pass.
 
 use std::{
     collections::BTreeMap,
@@ -17,10 +17,11 @@ const FIRST: Table = Table::new(Table::MINIMUM);
 const SECOND: Table = Table::new(2);
 const LAST: Table = Table::new(Table::MAXIMUM);
 
-/// Checks a store against the guarantees of [`super`], those about crashes apart.
+/// Checks an engine against the guarantees of [`super`], except those about crashes. `open` must return a new, empty store each
+/// time.
 ///
 /// # Panics
-/// When the store breaks one. `open` has to give a new and empty store each time.
+/// If the engine violates a guarantee.
 pub fn conformance(open: impl Fn() -> Arc<dyn KeyValue>) {
     empty_store(&*open());
     single_rows(&*open());
@@ -140,7 +141,7 @@ fn tables_and_bounds(store: &dyn KeyValue) {
         assert_eq!(keys(snapshot, LAST, Unbounded, Unbounded), [b"\xFF"]);
         assert!(keys(snapshot, Table::new(4), Unbounded, Unbounded).is_empty());
 
-        // From both ends in turn, each row comes once.
+        // Reading alternately from both ends returns each row once.
         let mut range = snapshot.range(SECOND, Unbounded, Unbounded);
         let mut seen = Vec::new();
         while let Some(row) = range.next() {
@@ -158,7 +159,7 @@ fn snapshots_stand_still(store: &dyn KeyValue) {
     let name = |number: u64| number.to_be_bytes();
     let mut snapshots = Vec::new();
     for index in 1..=40 {
-        // Each batch removes the row of the batch four before it and rewrites one row for all.
+        // Each batch deletes the row written four batches earlier and overwrites a shared row.
         let mut writes = vec![put(FIRST, name(index), name(index)), put(SECOND, b"shared", vec![index as u8; 2000])];
         if index > 4 {
             writes.push(delete(FIRST, name(index - 4)));
@@ -208,7 +209,7 @@ fn limits(store: &dyn KeyValue) {
     assert_eq!(store.applied(), Some(at(1)));
 }
 
-/// A small generator of numbers, so that the checks need no crate and always do the same.
+/// A deterministic xorshift generator, so that the suite needs no dependency.
 struct Numbers(u64);
 
 impl Numbers {
@@ -278,12 +279,12 @@ fn assert_same_rows(snapshot: &dyn Snapshot, table: Table, from: &[u8], to: Boun
     }
 }
 
-/// Whoever skips to a key sees what a range from there gives, whatever was asked before, by whom, and written since.
+/// `skip_to` returns the same rows as `range`, regardless of earlier reads and writes.
 fn skips_are_ranges(store: &dyn KeyValue) {
     let mut numbers = Numbers(0x2545_F491_4F6C_DD1D);
     let mut held: Vec<Box<dyn Snapshot>> = Vec::new();
     for index in 1..=2000 {
-        // Few keys, so that the same is asked many times, and written to in between.
+        // Few keys, so that the same lookups repeat with writes in between.
         let any = |numbers: &mut Numbers| {
             let table = [FIRST, SECOND, LAST][numbers.below(3) as usize];
             (table, format!("{:02}", numbers.below(40)).into_bytes())
@@ -316,7 +317,7 @@ fn skips_are_ranges(store: &dyn KeyValue) {
     }
 }
 
-/// The same while rows come and go, seen by readers who began before, between and after.
+/// The same property with concurrent readers while rows are inserted and deleted.
 fn skips_see_what_is_written(store: &Arc<dyn KeyValue>) {
     let done = AtomicBool::new(false);
     let ended = EndOnDrop(&done);
@@ -344,7 +345,7 @@ fn skips_see_what_is_written(store: &Arc<dyn KeyValue>) {
     });
 }
 
-/// Each batch writes its index into every row, so a reader who sees two indexes saw a part of a batch.
+/// Each batch writes its index into every row, so a reader that sees two indexes has seen a partial batch.
 fn batches_are_atomic(store: &Arc<dyn KeyValue>) {
     const ROWS: u64 = 64;
     const BATCHES: u64 = 400;
@@ -383,7 +384,7 @@ fn batches_are_atomic(store: &Arc<dyn KeyValue>) {
     });
 }
 
-/// Ends the readers also when the writer panics, so that a failure does not become a hang.
+/// Stops the readers even if the writer panics, so that a failure does not become a hang.
 struct EndOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for EndOnDrop<'_> {

@@ -1,23 +1,30 @@
-//! The engine on disk: the log-structured merge tree of the `lsm-tree` crate, used without any journal.
+//! The on-disk engine: the LSM tree of the `lsm-tree` crate, without a write-ahead log.
 //!
-//! Batches go into a sorted map in memory. When that is full, or at a persist, it is sealed, always between
-//! two batches, and written to new files, which one atomic replacement of the list of files adds to the store.
-//! So a crash finds a prefix of the batches. Before sealing, the position of the last batch is written as
-//! a row of its own, so `apply` costs nothing for it. Compaction runs in a background thread, and rids the store of what deletions leave
-//! behind ([`tombstones`]). Once a store is quiet, it brings together what lies in many places ([`settling`]) and gives back the space of dead
-//! values ([`reclaiming`]). Where reads have found no rows is remembered ([`gaps`]). What work that broke off has written is removed ([`leftovers`]). All files are read now and then, to find
-//! damage early ([`scrub`]). On a disk that was found full, merges rewrite fewer large values ([`room`]).
+//! Batches go into a memtable. When it is full, or on `persist`, it is sealed between two batches and flushed to new files, which
+//! one atomic manifest update adds to the store. A crash therefore leaves a prefix of the batches. The position of the last batch
+//! is written as a separate row just before sealing, so it adds no cost to `apply`.
 //!
-//! Values of [`LsmTreeOptions::separation_bytes`] or more are kept apart in blob files, so compactions and
-//! scans of other tables do not touch them.
+//! | module | job |
+//! |---|---|
+//! | [`background`] | flushes and compacts in a background thread |
+//! | [`tombstones`] | compacts tombstones away |
+//! | [`idle_compaction`] | merges sorted runs while the store is idle |
+//! | [`reclaiming`] | reclaims the space of deleted values while the store is idle |
+//! | [`gaps`] | caches key ranges that are known to be empty |
+//! | [`leftovers`] | deletes the files of failed flushes and compactions |
+//! | [`scrub`] | verifies all files periodically, to find corruption early |
+//! | [`free_space`] | limits how many large values a compaction rewrites on a full disk |
 //!
-//! Two things about the library decide how this file is written:
+//! Values of at least [`LsmTreeOptions::separation_bytes`] are stored in blob files, so compactions and scans of other tables do
+//! not touch them.
 //!
-//! * Sequence numbers are ours to hand out, but the library takes numbers from the same counter whenever it
-//!   changes its list of files, and offers a "visible" counter which it then raises, even past a batch which is
-//!   only half inserted. That counter is not used; [`Views::visible`] is, and it moves only between batches.
-//! * A read looks up the list of files by its sequence number and panics if that was released. So every read
-//!   registers in [`Views::open`] first, and the lowest number there bounds what is released.
+//! Two properties of the library shape this file:
+//!
+//! * This module assigns sequence numbers, but the library draws from the same counter whenever it changes its manifest. It then
+//!   raises its own "visible" counter, even past a half-inserted batch. That counter is not used; [`Views::visible`] is, and it
+//!   advances only between batches.
+//! * A read finds its manifest version by sequence number, and panics if that version was released. Every read therefore
+//!   registers in [`Views::open`] first, and the lowest number there limits what is released.
 
 use std::{
     any::Any,
@@ -58,21 +65,21 @@ mod scrub;
 mod settling;
 mod tombstones;
 
-/// The key of the row which holds the position. No table can have this first byte.
+/// The key of the row that holds the applied position. No table has this first byte.
 const POSITION_KEY: [u8; 1] = [u8::MAX];
 
-/// The key of a row that is nothing but the first, as that of the position is the last: so whatever comes later lies between two rows of the
-/// last level, where alone the library merges it down. No table can have this first byte.
+/// The key of a sentinel row that sorts first, as the position row sorts last. All later writes then overlap the last level,
+/// which the library requires before it merges them down. No table has this first byte.
 const FIRST_KEY: [u8; 1] = [u8::MIN];
 
-/// How long a waiting thread sleeps at most before it looks again.
+/// How long a waiting thread sleeps before it checks again.
 const WAIT: Duration = Duration::from_millis(50);
 
-/// What is left for deletions on the disk of each zone, bytes: what three zones hold in memory until it is in files, and some merging. Neither what
-/// clients send nor merges that only make reads cheaper may take it.
+/// Bytes reserved for deletions on each zone's disk: enough to flush the memtables of three zones and do some compaction. Neither
+/// client writes nor optional compactions may use them.
 pub const LEFT_FOR_DELETIONS_BYTES: u64 = 256 << 20;
 
-/// Values below this length are copied out of the cache, so that a small value does not hold a whole block.
+/// Shorter values are copied out of the cache, so that a small value does not pin a whole block.
 const COPY_BELOW: usize = 1024;
 
 /// The limits of an engine.
@@ -80,34 +87,32 @@ const COPY_BELOW: usize = 1024;
 pub struct LsmTreeOptions {
     /// Bytes of the cache for blocks and large values, shared by all stores of the engine.
     pub cache_bytes: u64,
-    /// Bytes of batches a store collects in memory before it writes them to files. A store holds up to
-    /// `1 + sealed_memtables` times this, plus one batch.
+    /// Bytes that a memtable holds before it is flushed. A store holds up to `1 + sealed_memtables` times this, plus one batch.
     pub memtable_bytes: u64,
-    /// How many deletions a store collects in memory before it writes them to files, whatever their size: listings walk over them there.
+    /// Deletions that a memtable holds before it is flushed, regardless of their size. Listings have to step over them.
     pub deletions_max: usize,
-    /// So many tombstones may be in files above the last level, however small the store is. Beyond, and beyond one for each sixteen rows, they are
-    /// compacted away.
+    /// Tombstones above the last level are compacted away once they exceed both this number and one per sixteen rows.
     pub tombstones_min: u64,
-    /// How many full memtables may wait for the background thread before `apply` waits too.
+    /// How many sealed memtables may wait for a flush before `apply` blocks.
     pub sealed_memtables: usize,
-    /// How many unmerged runs of files there may be before `apply` and `persist` wait for compaction.
+    /// How many level-0 runs may exist before `apply` and `persist` wait for compaction.
     pub overlapping_runs: usize,
     /// Files that a store keeps open.
     pub open_files: usize,
-    /// The length, in bytes, from which values are kept apart from the sorted files.
+    /// Values of at least this many bytes are stored in blob files.
     pub separation_bytes: u32,
-    /// The size of one sorted file, in bytes. Readers wait while the last file of a compaction is synced,
-    /// so smaller files mean shorter waits.
+    /// The size of a table file in bytes. Readers wait while the last file of a compaction is synced, so smaller files mean
+    /// shorter waits.
     pub table_file_bytes: u64,
-    /// How long no memtable is written to files before a store counts as quiet, and what lies in many runs of files is merged into one.
+    /// A store is idle after this long without a flush. Its sorted runs are then merged.
     pub quiet_after: Duration,
-    /// How long after a store was opened all its files are read for the first time.
+    /// The delay between opening a store and its first scrub.
     pub scrub_after: Duration,
-    /// The pause between one reading of all files and the next.
+    /// The interval between the end of one scrub and the start of the next.
     pub scrub_rest: Duration,
-    /// Bytes a second that are read then, of each store.
+    /// The scrub rate of each store.
     pub scrub_bytes_per_second: u32,
-    /// Says how many bytes are free on the disk of a directory.
+    /// Returns the free bytes on the disk of a directory.
     pub free_bytes: fn(&Path) -> io::Result<u64>,
 }
 
@@ -132,11 +137,11 @@ impl Default for LsmTreeOptions {
     }
 }
 
-/// Opens stores which share one cache.
+/// Opens stores that share one cache.
 pub struct LsmTreeEngine {
     options: LsmTreeOptions,
     cache: Arc<Cache>,
-    /// Whether the work of any of its stores has met a full disk.
+    /// Whether any of its stores has run out of disk space.
     met_full_disk: Arc<AtomicBool>,
 }
 
@@ -153,7 +158,7 @@ impl KeyValueEngine for LsmTreeEngine {
     }
 }
 
-/// What readers may see and what they hold.
+/// What readers can see, and which versions they hold.
 struct Views {
     /// Reads see the rows whose sequence number is below this.
     visible: u64,
@@ -163,20 +168,20 @@ struct Views {
     open: BTreeMap<u64, usize>,
 }
 
-/// What only the holder of the apply lock changes.
+/// State that only the holder of the apply lock changes.
 struct Writer {
-    /// The tree's active memtable. Inserting through the tree would take its lock on the list of files for each
-    /// row, which is held during the syncs of a flush or compaction. Only [`Inner::seal`] replaces the memtable.
+    /// The tree's active memtable. Inserting through the tree would take its manifest lock for each row, and that lock is held
+    /// during the syncs of a flush or compaction. Only [`Inner::seal`] replaces the memtable.
     memtable: Arc<Memtable>,
     /// The position of the last batch in the tree.
     applied: Option<Applied>,
-    /// Whether a batch was applied since the memtable was sealed last.
+    /// Whether a batch was applied since the memtable was last sealed.
     dirty: bool,
     /// Deletions in the active memtable.
     deletions: usize,
 }
 
-/// Orders to the background thread, and what it has to say.
+/// Requests to the background thread, and its status.
 #[derive(Default)]
 struct Background {
     wanted: bool,
@@ -186,31 +191,31 @@ struct Background {
 }
 
 struct Inner {
-    /// Where the tree is, below the store's directory.
+    /// The tree's directory, inside the store's directory.
     directory: PathBuf,
     options: LsmTreeOptions,
     tree: AnyTree,
     sequence: SequenceNumberCounter,
     writer: Mutex<Writer>,
-    /// Held by whoever compacts.
+    /// Held during compaction.
     merging: Mutex<()>,
     views: Mutex<Views>,
     /// No other lock is taken while this one is held.
     gaps: Mutex<Gaps>,
-    /// How often rows were looked for in all runs.
+    /// The number of seeks across all runs.
     seeks: AtomicU64,
-    /// Whether a flush or a compaction broke off since files that nothing names were looked for.
+    /// Whether a flush or compaction has failed since unreferenced files were last deleted.
     has_leftovers: AtomicBool,
-    /// What was last found damaged. No other lock is taken while this one is held.
+    /// The last corruption found. No other lock is taken while this one is held.
     damage: Mutex<Option<scrub::Damage>>,
     room: Room,
     background: Mutex<Background>,
     changed: Condvar,
-    /// Held locked as long as anything uses the files.
+    /// Locked for as long as the files are in use.
     _lock: File,
 }
 
-/// A store of this engine. Dropping it ends the background work but persists nothing.
+/// A store of this engine. Dropping it stops the background threads but persists nothing.
 pub struct LsmTreeStore {
     inner: Arc<Inner>,
     threads: Vec<JoinHandle<()>>,
@@ -222,7 +227,7 @@ impl LsmTreeStore {
             let file = file.to_owned();
             |source| KeyValueError::Io { file, source }
         };
-        // Never its parents: a zone that was moved away must find its place free when it is put back.
+        // Never create the parents: a zone that was moved away must find its path free when it is moved back.
         match std::fs::create_dir(directory) {
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
             made => made.map_err(io_error(directory))?,
@@ -234,14 +239,14 @@ impl LsmTreeStore {
         let sequence = SequenceNumberCounter::new(0);
         let unused_visible = SequenceNumberCounter::new(0);
         let room = Room::new(engine, &tree_directory);
-        // Any blob file with a quarter of garbage may be rewritten when a compaction meets it. The library's default
-        // spares all but the oldest, which took 3.4 times the live bytes where this takes 1.9, for 1.26 instead of 1.0
-        // bytes written per byte of large values.
+        // Any blob file that is a quarter garbage may be rewritten during compaction. The library's default rewrites only the
+        // oldest files. For large values, that gave a space amplification of 3.4 instead of 1.9, and a write amplification of 1.0
+        // instead of 1.26.
         let separation =
             KvSeparationOptions::default().separation_threshold(engine.options.separation_bytes).age_cutoff(room.share());
         let config = Config::new(&tree_directory, sequence.clone(), unused_visible)
             .use_cache(engine.cache.clone())
-            // Of its own: what is open of a store that was closed would keep its disk from being unmounted.
+            // One table per store, because descriptors left open by a closed store would prevent unmounting its disk.
             .use_descriptor_table(Some(Arc::new(DescriptorTable::new(engine.options.open_files))))
             .with_kv_separation(Some(separation));
         let (tree, visible, applied) = guarded(&tree_directory, || {
@@ -255,11 +260,11 @@ impl LsmTreeStore {
             None => None,
             Some(position) => Some(Applied::decode(&position).ok_or_else(|| KeyValueError::Damaged {
                 file: tree_directory.clone(),
-                detail: "the row with the position does not have its form".to_owned(),
+                detail: "the position row is malformed".to_owned(),
             })?),
         };
         sequence.set(visible);
-        // The library does not sync the directory into which blob files go when it creates it or files in it.
+        // The library does not sync the blob directory when it creates it or files in it.
         sync_directory(&tree_directory)?;
         sync_directory(directory)?;
 
@@ -296,7 +301,7 @@ impl Drop for LsmTreeStore {
         self.inner.background.lock().stop = true;
         self.inner.changed.notify_all();
         for thread in self.threads.drain(..) {
-            // The thread catches the panics of the library, so there is nothing to pass on.
+            // The thread catches the library's panics, so there is nothing to propagate.
             let _ = thread.join();
         }
     }
@@ -319,15 +324,15 @@ fn sync_directory(directory: &Path) -> Result<(), KeyValueError> {
         .map_err(|source| KeyValueError::Io { file: directory.to_owned(), source })
 }
 
-/// Calls the library and turns its errors and panics into ours.
+/// Calls the library and converts its errors and panics to [`KeyValueError`].
 ///
-/// The library panics on some states which only damaged files can bring about, for example on a reference to
-/// a missing value, and after a panic under one of its locks on every further call.
+/// The library panics in some states that only corrupt files can cause, such as a reference to a missing value. After a panic
+/// under one of its locks, it panics on every further call.
 fn guarded<Output>(directory: &Path, call: impl FnOnce() -> Result<Output, ::lsm_tree::Error>) -> Result<Output, KeyValueError> {
     caught(directory, call).map_err(|error| located(directory, error))
 }
 
-/// The same, without a search for the file that is damaged.
+/// Like [`guarded`], but does not search for the corrupt file.
 fn caught<Output>(directory: &Path, call: impl FnOnce() -> Result<Output, ::lsm_tree::Error>) -> Result<Output, KeyValueError> {
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(output)) => Ok(output),
@@ -336,7 +341,7 @@ fn caught<Output>(directory: &Path, call: impl FnOnce() -> Result<Output, ::lsm_
     }
 }
 
-/// Names the file, where the error is damage. This may read all of the store.
+/// If the error is corruption, identifies the file. This may read the whole store.
 fn located(directory: &Path, error: KeyValueError) -> KeyValueError {
     match error {
         KeyValueError::Damaged { .. } => manifest::locate_damage(directory).unwrap_or(error),
@@ -346,14 +351,13 @@ fn located(directory: &Path, error: KeyValueError) -> KeyValueError {
 
 fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
-    format!("panic: {}", text.unwrap_or("of unknown kind"))
+    format!("panic: {}", text.unwrap_or("unknown cause"))
 }
 
 fn translate(directory: &Path, error: ::lsm_tree::Error) -> KeyValueError {
     match error {
         ::lsm_tree::Error::Io(source) => match source.kind() {
-            // A file which is gone, too short, or makes the library seek before its begin is damage, not
-            // a fault of the system.
+            // A missing or truncated file, or a seek before its start, is corruption and not a system failure.
             io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput => {
                 damage(directory, source.to_string())
             }
@@ -380,7 +384,7 @@ fn to_bytes(value: Slice) -> Bytes {
 }
 
 impl Inner {
-    /// Registers a reader at what is visible now.
+    /// Registers a reader at the current visible sequence number.
     fn open_view(&self) -> (u64, Option<Applied>) {
         let mut views = self.views.lock();
         let visible = views.visible;
@@ -404,15 +408,15 @@ impl Inner {
         views.open.keys().next().map_or(views.visible, |lowest| views.visible.min(*lowest))
     }
 
-    /// Lets new readers use the newest list of files, so that the older one can be released. The apply lock
-    /// makes sure that no batch is half inserted below the number which becomes visible.
+    /// Switches new readers to the newest manifest version, so that the older one can be released. The apply lock ensures that no
+    /// batch is half inserted below the number that becomes visible.
     fn show_newest(&self) {
         let writer = self.writer.lock();
         self.views.lock().visible = self.sequence.get();
         drop(writer);
     }
 
-    /// Seals the memtable between two batches, if it has any.
+    /// Seals the memtable between two batches, unless it is empty.
     fn seal(&self, writer: &mut MutexGuard<'_, Writer>) -> Result<(), KeyValueError> {
         if let (true, Some(applied)) = (writer.dirty, writer.applied) {
             guarded(&self.directory, || {
@@ -430,14 +434,14 @@ impl Inner {
         Ok(())
     }
 
-    /// Writes all sealed memtables to files and adds these to the store.
+    /// Flushes all sealed memtables.
     fn flush(&self) -> Result<(), KeyValueError> {
         let flushed = self.writing_files(|| {
             let lock = self.tree.get_flush_lock();
             self.tree.flush(&lock, self.released())
         })?;
         if flushed.is_some() {
-            // The library syncs blob files, but not the directory they are in.
+            // The library syncs blob files but not their directory.
             sync_directory(&self.directory.join("blobs"))?;
             self.show_newest();
         }
@@ -460,7 +464,7 @@ impl KeyValue for LsmTreeStore {
         check_batch(writes, writer.applied, applied)?;
         let memtable_bytes = guarded(&inner.directory, || {
             let sequence = inner.sequence.next();
-            // Before any of it is there: a reader who sees the batch must not be told what was so without it.
+            // Invalidate first, so that a reader that sees the batch never gets a gap cached before it.
             inner.gaps.lock().written(writes, sequence);
             let mut memtable_bytes = 0;
             for write in writes {
@@ -499,7 +503,7 @@ impl KeyValue for LsmTreeStore {
         let flushed = inner.flush();
         inner.wake_background();
         flushed?;
-        // What was promised is durable; the caller only learns later if there is no room for more.
+        // The batches are durable. If compaction has stalled, a later `apply` reports it.
         if let Err(error) = inner.wait_for_room() {
             tracing::warn!(directory = %inner.directory.display(), %error, "compaction is behind");
         }
@@ -557,7 +561,7 @@ impl Drop for LsmTreeSnapshot {
 }
 
 impl LsmTreeSnapshot {
-    /// The library's rows between these bounds; with an `end`, up to a row that is put there.
+    /// Iterates over the rows between these bounds. With `end`, it stops at a sentinel row inserted at that key.
     fn open(&self, bounds: (Bound<Vec<u8>>, Bound<Vec<u8>>), end: Option<Vec<u8>>) -> Result<RangeRows<'_>, KeyValueError> {
         let inner = &self.inner;
         inner.seeks.fetch_add(1, Ordering::Relaxed);
@@ -570,11 +574,11 @@ impl LsmTreeSnapshot {
         Ok(RangeRows { inner, rows: Some(rows), end })
     }
 
-    /// The rows from a key on, for whoever reads forward only.
+    /// Iterates forwards from a key.
     ///
-    /// The library looks for both bounds of a range in every run, in the index and then in a block of rows. An end that it is not told costs
-    /// nothing there, but without one it would walk over everything that is dead behind the end, up to the next row that is alive. So it is
-    /// given one: a memtable that holds a row at the end and nothing else.
+    /// The library seeks to both bounds of a range in every run, first in the index and then in a data block. Omitting the end
+    /// bound saves that work, but the iterator would then step over all tombstones beyond the end until it finds a live row. To
+    /// stop it, an extra memtable supplies one sentinel row at the end.
     fn forward(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> ForwardRows<'_> {
         if is_empty_range(Bound::Included(from), to) {
             return Box::new(std::iter::empty());
@@ -590,7 +594,7 @@ impl LsmTreeSnapshot {
         }
     }
 
-    /// The same, and it is remembered how far there was nothing.
+    /// Like [`Self::forward`], and caches the gap before the first row.
     fn forward_remembering(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> ForwardRows<'_> {
         let search = self.inner.gaps.lock().begin(table, from, self.visible);
         let mut rows = self.forward(table, from, to);
@@ -600,7 +604,7 @@ impl LsmTreeSnapshot {
             (Some(Ok((key, value))), _) => Some((key.clone(), Some(value))),
             (Some(Err(_)), _) => None,
             (None, Bound::Included(to) | Bound::Excluded(to)) => Some((Bytes::copy_from_slice(to), None)),
-            // It is true of any key, and hardly any row is behind this one.
+            // Any key is a valid end for this gap, and almost no row sorts after this one.
             (None, Bound::Unbounded) => Some((Bytes::from_static(&[u8::MAX; 8]), None)),
         };
         self.inner.gaps.lock().end(search, found);
@@ -618,7 +622,7 @@ impl Snapshot for LsmTreeSnapshot {
     }
 
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Rows<'_> {
-        // It begins behind what is known to be dead, but adds nothing to that: there would be a gap for every key that is asked for in vain.
+        // Skips a cached gap but caches no new one, because every lookup of a missing key would add one.
         let gap = match from {
             Bound::Included(from) => self.inner.gaps.lock().end_of(table, from, self.visible),
             Bound::Excluded(_) | Bound::Unbounded => None,
@@ -651,7 +655,7 @@ impl Snapshot for LsmTreeSnapshot {
         if is_empty_range(Bound::Included(&key), to) {
             return Box::new(std::iter::empty());
         }
-        // Most look at this row only, and skip again.
+        // Most callers read only this row and then skip again.
         let (row, to) = (key.clone(), to.map(<[u8]>::to_vec));
         let rest = move || self.forward(table, &[&row[..], &[0]].concat(), to.as_ref().map(Vec::as_slice));
         Box::new(std::iter::once(Ok((key, value))).chain(std::iter::once_with(rest).flatten()))
@@ -662,9 +666,9 @@ type LibraryRows = Box<dyn DoubleEndedIterator<Item = ::lsm_tree::IterGuardImpl>
 
 struct RangeRows<'a> {
     inner: &'a Inner,
-    /// `None` after an error, after which the library's iterator is in no state to go on.
+    /// `None` after an error, because the library's iterator cannot continue.
     rows: Option<LibraryRows>,
-    /// The key of a row that is none of the store's, but says that there are no more.
+    /// The key of the sentinel row that ends the iteration.
     end: Option<Vec<u8>>,
 }
 

@@ -1,8 +1,8 @@
-//! Checks the files of an `lsm-tree` directory from outside, to say which of them is damaged, and which are not needed.
+//! Inspects an `lsm-tree` directory independently of the library, to find corrupt and unreferenced files.
 //!
-//! The library reports a bad checksum without the file, does not check the checksum of its list of files
-//! when it opens, and takes a directory without the file `current` for a new one. Here the list is read and
-//! checked again, in format version 3 of the library, whose exact release is pinned for this reason.
+//! The library reports a bad checksum without naming the file, does not verify its manifest when it opens, and treats a directory
+//! without the file `current` as new. This module parses and verifies the manifest in the library's format version 3, which is
+//! why the exact release is pinned.
 
 use std::{
     collections::BTreeSet,
@@ -19,7 +19,7 @@ const CURRENT: &str = "current";
 const TABLES: &str = "tables";
 const BLOBS: &str = "blobs";
 
-/// A file which the store needs, with the checksum of all its bytes (XXH3, 128 bits).
+/// A live file and the XXH3-128 checksum of its contents.
 #[derive(PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) file: PathBuf,
@@ -27,11 +27,11 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Reads all of the file, and tells `goes_on` the length of each piece. Where that says no, nothing is known of the file.
+    /// Verifies the file, passing the length of each piece to `goes_on`. If that returns false, verification is interrupted.
     pub(super) fn verify(&self, goes_on: impl FnMut(usize) -> bool) -> Result<(), KeyValueError> {
         match checksum(&self.file, goes_on) {
             Ok(found) if found == self.checksum => Ok(()),
-            Ok(found) => Err(damaged(&self.file, format!("its checksum is {found:032x} and should be {:032x}", self.checksum))),
+            Ok(found) => Err(damaged(&self.file, format!("its checksum is {found:032x}, expected {:032x}", self.checksum))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(damaged(&self.file, "the file is missing")),
             Err(error) => Err(io_error(&self.file, error)),
         }
@@ -46,8 +46,8 @@ fn damaged(file: &Path, detail: impl Into<String>) -> KeyValueError {
     KeyValueError::Damaged { file: file.to_owned(), detail: detail.into() }
 }
 
-/// Checks that the list of files is whole and that every file in it exists, which takes about a microsecond
-/// per file. A directory without a store is fine.
+/// Checks that the manifest is intact and that every file in it exists, at about a microsecond per file. A directory without a
+/// store passes.
 pub(super) fn check(directory: &Path) -> Result<(), KeyValueError> {
     for entry in entries(directory)? {
         match entry.file.metadata() {
@@ -59,8 +59,7 @@ pub(super) fn check(directory: &Path) -> Result<(), KeyValueError> {
     Ok(())
 }
 
-/// Reads every file of the store and returns the error of the first damaged one. This takes as long as reading
-/// the whole store, so it is only done once something was found to be wrong.
+/// Returns the error of the first corrupt file. This reads the whole store, so it runs only after an error.
 pub(super) fn locate_damage(directory: &Path) -> Option<KeyValueError> {
     entries(directory).and_then(|entries| entries.iter().try_for_each(|entry| entry.verify(|_| true))).err()
 }
@@ -78,18 +77,22 @@ fn checksum(file: &Path, mut goes_on: impl FnMut(usize) -> bool) -> io::Result<u
     }
 }
 
-/// The length of all files of large values, bytes.
+/// The total size of the blob files in bytes.
 pub(super) fn blob_bytes(directory: &Path) -> u64 {
     let files = numbered(&directory.join(BLOBS), "").unwrap_or_default();
     files.iter().filter_map(|(_, file)| file.metadata().ok()).map(|found| found.len()).sum()
 }
 
-/// The files of rows and values that no list names: neither the one of this number, which the open store works with, nor an older one that is
-/// kept for readers. Nobody may write in the directory meanwhile. Older lists have no checksum; what the store needs is named by the one that has.
+/// The table and blob files that are referenced neither by manifest version `newest` nor by an older version kept for readers.
+/// Nothing may write to the directory during the call. Older versions have no checksum, but all live files are in the one that
+/// has.
 pub(super) fn unlisted(directory: &Path, newest: u64) -> Result<BTreeSet<PathBuf>, KeyValueError> {
-    // What broke off may have come as far as to put its list in force: a crash would find that one, and need its files.
+    // The failed operation may already have made its manifest current. Recovery after a crash would then need its files.
     if current_list(directory)? != Some(directory.join(format!("v{newest}"))) {
-        return Err(io_error(&directory.join(CURRENT), io::Error::other("it names another list than the store works with")));
+        return Err(io_error(
+            &directory.join(CURRENT),
+            io::Error::other("it names a different manifest than the open store uses"),
+        ));
     }
     let there = [numbered(&directory.join(TABLES), "")?, numbered(&directory.join(BLOBS), "")?];
     let mut files: BTreeSet<_> = there.into_iter().flatten().map(|(_, file)| file).collect();
@@ -101,7 +104,7 @@ pub(super) fn unlisted(directory: &Path, newest: u64) -> Result<BTreeSet<PathBuf
     Ok(files)
 }
 
-/// What is called by a number behind this prefix.
+/// The files whose name is this prefix followed by a number.
 fn numbered(directory: &Path, prefix: &str) -> Result<Vec<(u64, PathBuf)>, KeyValueError> {
     let all: Vec<_> = std::fs::read_dir(directory).and_then(Iterator::collect).map_err(|error| io_error(directory, error))?;
     Ok(all
@@ -114,13 +117,13 @@ fn entries(directory: &Path) -> Result<Vec<Entry>, KeyValueError> {
     current_list(directory)?.map_or_else(|| Ok(Vec::new()), |list| entries_in(directory, &list))
 }
 
-/// The list that is in force, checked; none in a directory without a store.
+/// The current manifest, verified. `None` in a directory without a store.
 fn current_list(directory: &Path) -> Result<Option<PathBuf>, KeyValueError> {
     let current = directory.join(CURRENT);
     let content = match std::fs::read(&current) {
         Ok(content) => content,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            // Without `current` the library would begin anew over the files of the store which was here.
+            // Without `current`, the library would create a new store over the existing files.
             if has_files(&directory.join(TABLES))? {
                 return Err(damaged(&current, "the file is missing"));
             }
@@ -140,7 +143,8 @@ fn entries_in(directory: &Path, list: &Path) -> Result<Vec<Entry>, KeyValueError
     entries_of(directory, list, &section(list, b"tables")?, &section(list, b"blob_files")?)
 }
 
-/// For fuzzing: the two sections of a list of files, as halves. They name no more files than they have room for.
+/// Fuzz target: parses the two halves of `data` as the sections of a manifest, and checks that the entries are bounded by its
+/// size.
 pub fn fuzz_list_of_files(data: &[u8]) {
     let (tables, blobs) = data.split_at(data.len() / 2);
     if let Ok(entries) = entries_of(Path::new(""), Path::new(""), tables, blobs) {
@@ -176,7 +180,7 @@ fn has_files(directory: &Path) -> Result<bool, KeyValueError> {
     }
 }
 
-/// The content of one section of a file in the archive format of the library.
+/// Reads one section of a file in the library's archive format.
 fn section(file: &Path, name: &[u8]) -> Result<Vec<u8>, KeyValueError> {
     let reader = sfa::Reader::new(file).map_err(|error| match error {
         sfa::Error::Io(error) => io_error(file, error),
@@ -198,7 +202,7 @@ struct Cursor<'a> {
 
 impl Cursor<'_> {
     fn take<const LENGTH: usize>(&mut self) -> Result<[u8; LENGTH], KeyValueError> {
-        let (taken, rest) = self.bytes.split_first_chunk().ok_or_else(|| damaged(self.file, "it ends too early"))?;
+        let (taken, rest) = self.bytes.split_first_chunk().ok_or_else(|| damaged(self.file, "it is truncated"))?;
         self.bytes = rest;
         Ok(*taken)
     }
@@ -207,7 +211,7 @@ impl Cursor<'_> {
         let file = directory.join(u64::from_le_bytes(self.take()?).to_string());
         let [kind] = self.take()?;
         if kind != 0 {
-            return Err(damaged(self.file, format!("it has the unknown kind of checksum {kind}")));
+            return Err(damaged(self.file, format!("unknown checksum type {kind}")));
         }
         Ok(Entry { file, checksum: u128::from_le_bytes(self.take()?) })
     }

@@ -1,21 +1,17 @@
-//! The ordered key-value store which holds a checkpoint of a zone's quorum log.
+//! The ordered key-value store that holds the checkpoint of a zone's log.
 //!
-//! The log is what makes a write durable; the store only saves the log from being replayed from its
-//! beginning. This shapes what a [`KeyValue`] guarantees:
+//! The log makes writes durable; the store only avoids replaying the log from the beginning. A [`KeyValue`] guarantees:
 //!
-//! * **Atomic batches.** [`KeyValue::apply`] makes all its writes visible together with the log position
-//!   ([`Applied`]) they belong to. No reader ever sees a part of a batch.
-//! * **Prefix after a crash.** After a kill or a loss of power the store opens with exactly the batches up
-//!   to some position at or after the last one returned by [`KeyValue::persist`], and nothing of any later
-//!   batch. The caller replays its log from there. `apply` alone makes nothing durable.
-//! * **Consistent views.** A [`Snapshot`] shows the store as it was when the snapshot was taken, while
-//!   batches, persists and compactions go on.
-//! * **Damage is an error.** A file which fails its checksum is reported as [`KeyValueError::Damaged`]
-//!   with the file's path. It is never a panic and never silently wrong data. What no caller
-//!   was there to be told, [`KeyValue::trouble`] says.
+//! * **Atomic batches.** [`KeyValue::apply`] makes all its writes visible together with their log position ([`Applied`]). No
+//!   reader sees a partial batch.
+//! * **A prefix after a crash.** After a kill or power loss, the store holds exactly the batches up to some position at or after
+//!   the last one returned by [`KeyValue::persist`]. The caller replays its log from there. `apply` alone makes nothing durable.
+//! * **Consistent snapshots.** A [`Snapshot`] does not change while batches, persists and compactions continue.
+//! * **Corruption is an error.** A file that fails its checksum is reported as [`KeyValueError::Damaged`] with its path, never as
+//!   a panic or as wrong data. [`KeyValue::trouble`] reports errors found in the background.
 //!
-//! There are two engines: [`lsm_tree`] on disk, and [`model`], an in-memory map for the simulation which can
-//! also play a crash. [`conformance`] checks an engine against the guarantees above.
+//! There are two engines: [`lsm_tree`] on disk, and [`model`], an in-memory map for the simulation that can simulate a crash.
+//! [`conformance`] checks an engine against these guarantees.
 
 pub mod conformance;
 pub mod lsm_tree;
@@ -41,11 +37,11 @@ pub const MAXIMUM_KEY_LENGTH: usize = 16 * 1024;
 /// The longest value, in bytes.
 pub const MAXIMUM_VALUE_LENGTH: usize = 16 * 1024 * 1024;
 
-/// The position in the log up to which a store contains the batches.
+/// The log position up to which a store has applied batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// The index of the last batch contained. Log indexes begin at 1: index 0 says that the store is being
-    /// filled from a copy of another one and must not be used (see [`KeyValue::apply`]).
+    /// The index of the last applied batch. Log indexes start at 1; index 0 means that the store is being filled from a copy and
+    /// must not be used (see [`KeyValue::apply`]).
     pub index: u64,
     /// The epoch in which that batch was written to the log.
     pub epoch: u64,
@@ -54,10 +50,10 @@ pub struct Applied {
 }
 
 impl Applied {
-    /// The length of the encoded form, in bytes.
+    /// The encoded length in bytes.
     pub const ENCODED_LENGTH: usize = 32;
 
-    /// The form in which engines store the position: all fields little-endian, in their order.
+    /// Encodes the fields in order, little-endian.
     pub fn encode(self) -> [u8; Self::ENCODED_LENGTH] {
         let mut encoded = [0; Self::ENCODED_LENGTH];
         encoded[..8].copy_from_slice(&self.index.to_le_bytes());
@@ -66,7 +62,7 @@ impl Applied {
         encoded
     }
 
-    /// Reads the form written by [`Applied::encode`]; `None` if the length is not right.
+    /// Decodes the output of [`Applied::encode`]. Returns `None` if the length is wrong.
     pub fn decode(encoded: &[u8]) -> Option<Self> {
         let encoded: &[u8; Self::ENCODED_LENGTH] = encoded.try_into().ok()?;
         Some(Self {
@@ -77,24 +73,24 @@ impl Applied {
     }
 }
 
-/// What a store uses at this moment; for metrics, so values may be a little behind.
+/// A store's resource usage, for metrics. Values may be slightly stale.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {
     /// Bytes of all live files.
     pub disk_bytes: u64,
-    /// Bytes of applied rows which are only in memory.
+    /// Bytes of applied rows that are only in memory.
     pub memory_bytes: u64,
     /// Number of sorted table files.
     pub table_files: u64,
-    /// Number of files which hold large values.
+    /// Number of blob files, which hold large values.
     pub blob_files: u64,
-    /// Sorted runs a read may have to merge before those of the leveled part; high when compaction is behind.
+    /// Sorted runs in level 0. The number is high when compaction is behind.
     pub overlapping_runs: u64,
-    /// Rows in files, with those that newer ones hide, and tombstones: no read visits more beside those in memory.
+    /// Rows in files, including superseded rows and tombstones. No read visits more rows on disk.
     pub rows: u64,
-    /// What deletions have left in files, until compaction is done with it.
+    /// Tombstones in files.
     pub tombstones: u64,
-    /// How often rows between two bounds were looked for since the store was opened: on disk, each time in every sorted run.
+    /// Range seeks since the store was opened. Each one visits every sorted run.
     pub seeks: u64,
     /// Snapshots open now.
     pub snapshots: u64,
@@ -108,32 +104,32 @@ pub enum KeyValueError {
     Io {
         /// The file or directory.
         file: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// A file does not hold what was written to it, or is missing. The store has to be rebuilt from a peer.
-    #[error("{} is damaged: {detail}", file.display())]
+    /// A file is corrupt or missing. The store must be rebuilt from another zone.
+    #[error("{} is corrupt: {detail}", file.display())]
     Damaged {
-        /// The damaged file; the store's directory if the damage could not be pinned to one file.
+        /// The corrupt file, or the store's directory if no single file could be identified.
         file: PathBuf,
         /// What was found.
         detail: String,
     },
-    /// The directory is open already, here or in another process.
+    /// The directory is already open in this or another process.
     #[error("{} is in use", directory.display())]
     InUse {
         /// The directory.
         directory: PathBuf,
     },
-    /// A batch does not come after the one applied last. Nothing of it was applied.
-    #[error("batch {offered} does not come after batch {applied}, which is applied already")]
+    /// The batch does not follow the last applied one, and was not applied.
+    #[error("batch {offered} does not follow the last applied batch, {applied}")]
     OutOfOrder {
-        /// The index of the batch applied last.
+        /// The index of the last applied batch.
         applied: u64,
         /// The index of the refused batch.
         offered: u64,
     },
-    /// A key or value is too long. Nothing of the batch was applied.
+    /// A key or value is too long, and the batch was not applied.
     #[error("a {what} of {length} bytes is longer than {maximum}")]
     TooLong {
         /// `"key"` or `"value"`.
@@ -143,61 +139,60 @@ pub enum KeyValueError {
         /// The longest allowed, in bytes.
         maximum: usize,
     },
-    /// Flushing or compaction fails in the background, and there is no room left for more batches in memory.
-    #[error("the store cannot take more batches: {detail}")]
+    /// Background flushing or compaction is failing, and the memtables are full.
+    #[error("the key-value store cannot accept more batches: {detail}")]
     Stalled {
-        /// The error which the background work had last.
+        /// The last error of the background thread.
         detail: String,
     },
-    /// The store was opened for a disk with more or less room than there is now. Nothing is wrong with what it holds.
-    #[error("it has to be opened anew, to merge its files within the room that its disk has now")]
+    /// The free disk space has changed too much since the store was opened. Its data is intact.
+    #[error("it must be reopened to adapt compaction to the free disk space")]
     RoomChanged,
 }
 
 /// An open store. See the module's documentation for what it guarantees.
 pub trait KeyValue: Send + Sync + 'static {
-    /// The position of the last batch which readers can see; `None` in a store which never had one.
+    /// The position of the last visible batch, or `None` if no batch was ever applied.
     fn applied(&self) -> Option<Applied>;
 
-    /// Applies a batch. When this returns, new readers see all of it and `applied`; it is not durable yet.
+    /// Applies a batch. When this returns, new readers see all of it and `applied`, but it is not durable yet.
     ///
-    /// Writes act in their order, so of two writes to one key the later counts. Batches come with rising
-    /// index, except that index 0 may repeat: a store is filled from a copy by large batches at index 0 and
-    /// one last batch with the position of the copy. A store found at index 0 was not filled to its end.
+    /// Writes apply in order, so the last write to a key wins. Indexes must increase, except that index 0 may repeat: a copy is
+    /// loaded as large batches at index 0, followed by one batch with the copy's position. A store found at index 0 is an
+    /// incomplete copy.
     ///
-    /// May wait for the background work when memory or unmerged files are at their limit.
+    /// May block while the memtables or level 0 are at their limit.
     ///
     /// # Errors
-    /// On an error nothing of the batch is visible, except [`KeyValueError::Stalled`] and errors of the
-    /// library below, after which the batch may be visible in full.
+    /// After an error none of the batch is visible, except after [`KeyValueError::Stalled`] or an error of the underlying
+    /// library, when all of it may be.
     fn apply(&self, writes: &[Write], applied: Applied) -> Result<(), KeyValueError>;
 
-    /// Makes durable what is applied when the call begins, and returns the position which is then safe.
-    ///
-    /// Runs beside `apply` and reads. `None` if nothing was ever applied.
+    /// Makes everything applied before the call durable, and returns the durable position, or `None` if nothing was ever applied.
+    /// It may run concurrently with `apply` and reads.
     fn persist(&self) -> Result<Option<Applied>, KeyValueError>;
 
     /// The value of a key after the last applied batch.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KeyValueError>;
 
-    /// A consistent view which sees nothing applied later. Cheap to take; an open one keeps the files and the
-    /// memory of its time from being released, so it should not be held for longer than one request.
+    /// Takes a consistent snapshot. This is cheap, but an open snapshot pins files and memory, so hold it for one request at
+    /// most.
     fn snapshot(&self) -> Box<dyn Snapshot>;
 
-    /// What the store uses now.
+    /// The store's current resource usage.
     fn statistics(&self) -> Statistics;
 
-    /// Why the store should be closed once it can be spared, as it has found by itself: [`KeyValueError::Damaged`] or
-    /// [`KeyValueError::RoomChanged`]. Until then it serves as well as it can. Never waits for a disk.
+    /// A background finding that requires closing the store once its zone is not needed: [`KeyValueError::Damaged`] or
+    /// [`KeyValueError::RoomChanged`]. The store keeps serving until then. Never blocks on the disk.
     fn trouble(&self) -> Option<KeyValueError> {
         None
     }
 }
 
-/// The rows a [`Snapshot::range`] gives: keys without their table, and values.
+/// The rows of [`Snapshot::range`]: keys without the table prefix, and values.
 pub type Rows<'a> = Box<dyn DoubleEndedIterator<Item = Result<(Bytes, Bytes), KeyValueError>> + Send + 'a>;
 
-/// The rows that [`Snapshot::skip_to`] gives.
+/// The rows of [`Snapshot::skip_to`].
 pub type ForwardRows<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), KeyValueError>> + Send + 'a>;
 
 /// A consistent view of a store.
@@ -208,26 +203,26 @@ pub trait Snapshot: Send {
     /// The value of a key.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KeyValueError>;
 
-    /// The rows of a table between two bounds, in the order of keys; from the back in the reverse order.
+    /// The rows of a table between two bounds, in key order.
     ///
-    /// Bounds which cross give no rows. After an error the iterator ends. A seek is a new range: on disk
-    /// it costs 10 to 30 microseconds, as much as reading 20 to 50 rows, so step over few rows rather than seek.
+    /// Crossed bounds return no rows. The iterator ends after an error. Each new range is a seek, which costs 10 to 30
+    /// microseconds on disk, as much as reading 20 to 50 rows. To skip only a few rows, step over them.
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Rows<'_>;
 
-    /// The same rows as those of [`Snapshot::range`] from `from` on, for whoever steps over many rows to get there, wants the first one at least,
-    /// and comes the same way again: an engine may remember which row that is, and that there is none before it when it is gone.
+    /// Returns the same rows as [`Snapshot::range`] from `from`. Use it for repeated seeks that need at least the first row: an
+    /// engine may cache that row, and the empty range before it.
     fn skip_to(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> ForwardRows<'_> {
         self.range(table, Bound::Included(from), to)
     }
 }
 
-/// A kind of store which can be opened in a directory.
+/// A key-value engine.
 pub trait KeyValueEngine: Send + Sync {
-    /// Opens the store in this directory, or creates an empty one if there is none. The directory's parent must be there.
+    /// Opens the store in this directory, or creates an empty one. The directory's parent must exist.
     fn open(&self, directory: &Path) -> Result<Arc<dyn KeyValue>, KeyValueError>;
 }
 
-/// Refuses a batch which no engine would take.
+/// Validates a batch's order and sizes.
 fn check_batch(writes: &[Write], before: Option<Applied>, applied: Applied) -> Result<(), KeyValueError> {
     if let Some(before) = before
         && applied.index <= before.index

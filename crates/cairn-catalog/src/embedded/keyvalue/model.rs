@@ -1,7 +1,7 @@
-//! A store in memory, for the simulation and as the reference of the tests.
+//! An in-memory store, for the simulation and as the reference in tests.
 //!
-//! It keeps every guarantee of [`super`]: "durable" means that it survives [`ModelEngine::crash`], which
-//! plays the end of the process or of the machine.
+//! It keeps every guarantee of [`super`]. Durable data is data that survives [`ModelEngine::crash`], which simulates a kill or
+//! power loss.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -44,7 +44,7 @@ impl State {
     }
 }
 
-/// What survives a crash for certain, and the batches which may or may not.
+/// The persisted state, and the batches that a crash may lose.
 #[derive(Debug, Default)]
 struct Medium {
     persisted: State,
@@ -57,7 +57,7 @@ struct Contents {
     current: State,
 }
 
-/// The engine of the model. Each engine has directories of its own; clones share them.
+/// The in-memory engine. Each engine has its own directories, which its clones share.
 #[derive(Clone, Debug, Default)]
 pub struct ModelEngine {
     directories: Arc<Mutex<HashMap<PathBuf, Arc<Model>>>>,
@@ -69,9 +69,8 @@ impl ModelEngine {
         Self::default()
     }
 
-    /// Plays a crash of the store in a directory: of the batches applied since the last persist the first
-    /// `survivors` are kept (all, if there are fewer) and the others are lost. Stores open there before the
-    /// crash must not be used any more; open the directory again.
+    /// Simulates a crash of the store in a directory. Only the first `survivors` batches since the last persist are kept.
+    /// Existing handles must not be used afterwards; open the directory again.
     pub fn crash(&self, directory: &Path, survivors: usize) {
         let mut directories = self.directories.lock();
         let Some(model) = directories.get(directory) else { return };
@@ -86,7 +85,7 @@ impl ModelEngine {
         directories.insert(directory.to_owned(), Arc::new(Model { contents: RwLock::new(fresh) }));
     }
 
-    /// The number of batches in a directory which a crash now could lose.
+    /// The number of batches in a directory that a crash could lose.
     pub fn pending(&self, directory: &Path) -> usize {
         self.directories.lock().get(directory).map_or(0, |model| model.contents.read().medium.pending.len())
     }
@@ -170,7 +169,7 @@ impl Snapshot for State {
             bound => bound.map(|key| (table, Bytes::copy_from_slice(key))),
         };
         let to = match to {
-            // A table above the highest is never stored in, so this is the end of the rows of any table.
+            // No rows are stored above the highest table, so this bound is valid for any table.
             Bound::Unbounded => Bound::Excluded((Table(table.0 + 1), Bytes::new())),
             bound => bound.map(|key| (table, Bytes::copy_from_slice(key))),
         };

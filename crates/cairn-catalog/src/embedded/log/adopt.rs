@@ -1,19 +1,18 @@
-//! Letting a zone in again that has left its mount for good: an administrator's decision, made while nothing runs.
+//! Re-admits a zone that is permanently no longer on its own mount. An administrator does this while the server is stopped.
 //!
-//! A zone that was a mount point and is none now is left alone for ever (L9): what lies at its path may be what the mount had covered. Only a person can
-//! know that it is not. [`examine`] looks, changes nothing, and says what would be done; [`Adoption::carry_out`] does it: it takes the note *was a
-//! mount point* back in every zone's identity, and nothing else. Every other rule judges the directory at the next start, as any other
-//! directory.
+//! A zone that used to be a mount point is refused once it is not (L9), because its path may hold stale files that the mount had
+//! hidden. Only an administrator can know otherwise. [`examine`] checks the zones and changes nothing. [`Adoption::carry_out`]
+//! clears the mount-point flag in every zone's identity and does nothing else. All other rules still apply at the next startup.
 //!
-//! The mount check is the only thing that keeps an old copy under a mount from voting while the zones that know better are away. So that
-//! waiving it lets nothing in that is not the zone's own and newest, all three zones must be there to testify, each of which could vote:
+//! Only the mount check stops a stale copy under a mount from voting while the newer zones are offline. To waive it safely, all
+//! three zones must be present and able to vote:
 //!
-//! - a directory of another store, of another zone, of no zone, or damaged is refused;
-//! - an older copy is refused: with the other two there, one of them has every acknowledged batch, and its marks say what this zone had (L7);
-//! - one that holds nothing is let in as what it is, a zone without memory, which the other two rebuild (L7). One at a time.
+//! - A corrupt directory, or one that belongs to another store, another zone or no zone, is refused.
+//! - A stale copy is refused. One of the other two zones has every acknowledged batch, and its marks show what this zone had
+//!   (L7).
+//! - An empty directory is admitted as a zone that lost its data, and the other two rebuild it (L7). Only one zone may be empty.
 //!
-//! Cut short, it has taken the note back in some identities and not in others; any one that still has it keeps the zone out (L9), and it can be
-//! done again.
+//! If the operation is interrupted, any identity that still has the flag keeps the zone out (L9), and it can be repeated.
 
 use std::io;
 use std::path::PathBuf;
@@ -30,29 +29,29 @@ use super::replicated::ZonePlace;
 use super::start::look_at_all;
 use super::zone_log::LogSettings;
 
-/// How long a zone may take to answer.
+/// How long a zone may take to respond.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why nothing is adopted. Nothing was changed.
+/// Why the adoption was refused. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0} Nothing was changed.")]
 pub struct NotAdopted(pub String);
 
-/// What is known of a zone that is to be adopted.
+/// The contents of a zone to be adopted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Adopted {
-    /// It holds the zone's log up to this batch: no less than the other zones know that it had.
+    /// It holds at least as much of the log as the other zones recorded for it.
     Whole {
         /// Its last batch.
         batch: u64,
-        /// Its life, which goes on.
+        /// Its incarnation, which does not change.
         incarnation: u64,
     },
-    /// It holds nothing: it begins a new life, rebuilt from the other two.
+    /// It is empty. It gets a new incarnation and is rebuilt from the other two zones.
     Empty,
 }
 
-/// What would be done. The zones are locked for as long as this lives (L10).
+/// A validated adoption that has not been carried out. It holds the locks of all zones (L10).
 pub struct Adoption {
     environment: Environment,
     places: [Place; ZONE_COUNT],
@@ -64,7 +63,7 @@ fn no<T>(words: String) -> Result<T, NotAdopted> {
     Err(NotAdopted(words))
 }
 
-/// Looks whether these zones may be let in without their mounts. Changes nothing.
+/// Checks whether these zones may be admitted without their mounts. Changes nothing.
 pub async fn examine(
     environment: &Environment,
     places: &[ZonePlace; ZONE_COUNT],
@@ -88,10 +87,10 @@ pub async fn examine(
     for zone in ZoneIndex::ALL.into_iter().filter(|zone| waived[zone.get()]) {
         let (name, path) = (&names[zone.get()], places[zone.get()].path.display());
         if environment.disk.is_mount_point(&places[zone.get()].path).await.unwrap_or(false) {
-            return no(format!("{name}: {path} is a mount point: nothing keeps it out for that."));
+            return no(format!("{name}: {path} is a mount point, so it does not need to be adopted."));
         }
         if !remembered[zone.get()] {
-            return no(format!("{name}: {path} was no mount point when it was last used: nothing keeps it out for that."));
+            return no(format!("{name}: {path} was not a mount point when it was last used, so it does not need to be adopted."));
         }
     }
     let roles = match decide(&names, &looked.each_ref().map(|looked| looked.found.clone())) {
@@ -100,7 +99,7 @@ pub async fn examine(
             let said = refusal.zones.iter().map(|(name, words)| format!("\n  {name}: {words}"));
             return no(format!("{}{}\n", refusal.reason, said.collect::<String>()));
         }
-        Start::Form { .. } => return no("There is no store in these directories that has ever served.".to_owned()),
+        Start::Form { .. } => return no("These directories do not hold an initialized store.".to_owned()),
     };
     let mut zones = Vec::new();
     let mut words = Vec::new();
@@ -119,15 +118,15 @@ pub async fn examine(
         }
     }
     if !words.is_empty() {
-        let why = "A zone is let in without its mount only where all three are there, whole, and know of each other: else nobody can tell whether \
-                   its directory is the newest one.";
+        let why = "A zone can be adopted only if all three zones are present, intact and consistent with each other. Otherwise Cairn \
+                   cannot verify that the directory is up to date.";
         return no(format!("{why}{}\n", words.concat()));
     }
     Ok(Adoption { environment: environment.clone(), places, looked, zones })
 }
 
 impl Adoption {
-    /// The zones, where their directories are, and what they hold.
+    /// Each adopted zone with its directory and its contents.
     pub fn zones(&self) -> impl Iterator<Item = (&ZoneName, &PathBuf, &Adopted)> {
         self.zones.iter().map(|(zone, adopted)| {
             let place = &self.places[zone.get()];
@@ -135,12 +134,12 @@ impl Adoption {
         })
     }
 
-    /// Takes the note back, in every zone.
+    /// Clears the mount-point flags of the adopted zones in every zone's identity.
     pub async fn carry_out(self) -> io::Result<()> {
         for (place, looked) in self.places.iter().zip(self.looked) {
             let Found::Member(member) = looked.found else { continue };
             let disk = self.environment.disk.clone();
-            // Fails where the identity is not the one that was looked at.
+            // Fails if the identity has changed since it was examined.
             let directory = ZoneDirectory::open_with(disk, &place.path, &member.identity, looked.lock).await?;
             let take_back = |identity: &mut cairn_disk::zone_directory::Identity| {
                 for (zone, _) in &self.zones {

@@ -1,7 +1,7 @@
-//! The worker that brings one zone's key-value store up to what is committed, from the zone's own log, and checkpoints it.
+//! The worker that applies committed batches from one zone's log to its key-value store, and checkpoints the store.
 //!
-//! Only committed batches reach the store (L4). Where reads come from this zone, the sequencer applies each batch itself, before
-//! it is acknowledged (R1), and this worker only checkpoints; other zones follow in larger batches.
+//! Only committed batches reach the store (L4). In the zone that serves reads, the sequencer applies each batch before it
+//! acknowledges it (R1), and this worker only checkpoints. The other zones apply many batches at a time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +16,7 @@ use super::worker::LogWorker;
 use super::writes;
 use crate::embedded::keyvalue::{Applied, KeyValue, KeyValueError, Write};
 
-/// What is committed.
+/// The commit position.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Committed {
     /// The last committed batch.
@@ -25,14 +25,14 @@ pub struct Committed {
     pub appended_bytes: u64,
 }
 
-/// How often, and after how much, a zone's store is made durable so that its log can be trimmed.
+/// How often batches are applied, and when the store is checkpointed so that the log can be trimmed.
 #[derive(Debug, Clone, Copy)]
 pub struct ApplierSettings {
-    /// A zone that reads do not come from lets batches gather for so long.
+    /// How long a zone that serves no reads lets batches accumulate.
     pub gather: Duration,
     /// Bytes of log after which the store is persisted.
     pub checkpoint_bytes: u64,
-    /// Most bytes of log that are applied at once.
+    /// Maximum bytes of log applied at once.
     pub apply_bytes: u64,
 }
 
@@ -43,12 +43,13 @@ impl Default for ApplierSettings {
 }
 
 enum Request {
-    /// Everything up to this index is to be applied, and then no more; the number names the request.
+    /// Apply everything up to this index, then stop applying. The second number identifies the request.
     TakeOver(u64, u64),
     Follow,
 }
 
-/// The newest of something, for one that waits for it. (A `watch` wakes those who wait in random order, and a simulation must not.)
+/// The latest value, with a notification for one waiter. A `watch` channel wakes its waiters in random order, which would make
+/// the simulation nondeterministic.
 #[derive(Default)]
 pub(super) struct Latest<T> {
     value: Mutex<T>,
@@ -66,7 +67,7 @@ impl<T: Copy> Latest<T> {
     }
 }
 
-/// A way to a zone's applier. It ends when the last one is dropped.
+/// A handle to a zone's applier, which stops when the last handle is dropped.
 #[derive(Clone)]
 pub struct Applier {
     requests: mpsc::UnboundedSender<Request>,
@@ -74,16 +75,16 @@ pub struct Applier {
     progress: Arc<AtomicU64>,
 }
 
-/// What an applier tells.
+/// A message from an applier.
 pub(super) enum Told {
-    /// The store holds everything up to this index, and from now on the sequencer applies; answers the request of this number.
+    /// The response to a takeover request. The sequencer applies all further batches.
     TakenOver {
-        /// The request.
+        /// The number of the request.
         request: u64,
         /// The last batch applied.
         applied: u64,
     },
-    /// The store or the log failed; the applier has ended.
+    /// The store or the log failed, and the applier has stopped.
     Failed(Ended),
 }
 
@@ -92,14 +93,14 @@ pub(super) struct Parts {
     pub state: Arc<dyn KeyValue>,
     pub log: LogWorker,
     pub trim_floor: Arc<AtomicU64>,
-    /// Rise with every piece that is applied: of all zones, and of this one.
+    /// Progress counters, incremented on every apply: one for all zones and one for this zone.
     pub applying: Arc<AtomicU64>,
     pub progress: Arc<AtomicU64>,
     pub settings: ApplierSettings,
 }
 
 impl Applier {
-    /// Makes the applier and the future that runs it.
+    /// Returns the handle and the future that runs the applier.
     pub(super) fn new(parts: Parts, told: impl Fn(Told) + Send + Sync + 'static) -> (Self, impl Future<Output = ()> + Send) {
         let (requests, receiver) = mpsc::unbounded_channel();
         let committed = Arc::new(Latest::default());
@@ -113,23 +114,23 @@ impl Applier {
         (Self { requests, committed, progress }, running)
     }
 
-    /// Tells what is committed.
+    /// Publishes the commit position.
     pub fn committed(&self, committed: Committed) {
         self.committed.set(committed);
     }
 
-    /// Rises while what is committed is applied.
+    /// A counter that increases while batches are being applied.
     pub fn progress(&self) -> u64 {
         self.progress.load(Ordering::Relaxed)
     }
 
-    /// Asks for everything up to `index`; from then on the sequencer applies.
+    /// Asks the applier to apply everything up to `index` and then leave applying to the sequencer.
     pub fn take_over(&self, index: u64, request: u64) {
-        // Where the applier has ended, it has told so.
+        // An applier that has stopped has already reported why.
         let _ = self.requests.send(Request::TakeOver(index, request));
     }
 
-    /// From now on the applier applies again.
+    /// Makes the applier apply batches again.
     pub fn follow(&self) {
         let _ = self.requests.send(Request::Follow);
         self.committed.changed.notify_one();
@@ -162,7 +163,7 @@ async fn run(
                     checkpoint(&parts)?;
                 }
                 if !is_primary {
-                    // Batches gather; a take-over interrupts that.
+                    // Let batches accumulate, unless a takeover request arrives.
                     tokio::select! {
                         biased;
                         request = requests.recv() => match request {
@@ -175,11 +176,11 @@ async fn run(
             }
         }
     }
-    // Closed in order or after a failure of the log: what is applied need not be applied again.
+    // Persist on shutdown or after a log failure, so that these batches need not be applied again.
     parts.state.persist().map(|_| ()).map_err(|error| Ended::by(&error))
 }
 
-/// Does what is asked; tells whether the sequencer applies from now on.
+/// Handles a request. Returns whether the sequencer applies from now on.
 async fn answer(
     parts: &Parts,
     request: Request,
@@ -198,19 +199,19 @@ fn applied_index(parts: &Parts) -> u64 {
     parts.state.applied().map_or(0, |applied| applied.index)
 }
 
-/// Makes the store durable and gives up the log that it replaces.
+/// Persists the store and trims the part of the log that it covers.
 fn checkpoint(parts: &Parts) -> Result<(), Ended> {
     let persisted = parts.state.persist().map_err(|error| Ended::by(&error))?;
     let index = persisted.map_or(0, |applied| applied.index).min(parts.trim_floor.load(Ordering::Acquire));
     parts.log.trim(index).map_err(|error| Ended::Away(error.to_string()))
 }
 
-/// Waits until the zone's log has what is committed, and applies it; stops early when something else is asked.
+/// Waits until the zone's log reaches `index` and applies it. Returns early if another request arrives.
 async fn take_over(parts: &Parts, index: u64, requests: &mpsc::UnboundedReceiver<Request>) -> Result<(), Ended> {
     const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(5);
     while !apply_up_to(parts, index).await? {
         if requests.is_closed() {
-            return Err(Ended::Away("the zone was let go while its state caught up".to_owned()));
+            return Err(Ended::Away("the zone was disconnected while its key-value store was catching up".to_owned()));
         }
         if !requests.is_empty() {
             break;
@@ -220,7 +221,7 @@ async fn take_over(parts: &Parts, index: u64, requests: &mpsc::UnboundedReceiver
     Ok(())
 }
 
-/// Applies batches from the zone's own log, up to a committed index, as far as the log reaches; tells whether that was all.
+/// Applies batches from the zone's log up to the committed `index`. Returns false if the log ends before it.
 async fn apply_up_to(parts: &Parts, index: u64) -> Result<bool, Ended> {
     let away = |error: &dyn std::fmt::Display| Ended::Away(error.to_string());
     loop {
@@ -238,7 +239,7 @@ async fn apply_up_to(parts: &Parts, index: u64) -> Result<bool, Ended> {
         let Some(position) = last else { return Ok(false) };
         let next = Applied { index: position.index, epoch: position.epoch, checksum: position.checksum };
         match parts.state.apply(&gathered, next) {
-            // A call of the sequencer that was late has applied them meanwhile.
+            // A late call from the sequencer has applied them in the meantime.
             Err(KeyValueError::OutOfOrder { .. }) if applied_index(parts) > applied => {}
             applied => applied.map_err(|error| Ended::by(&error))?,
         }

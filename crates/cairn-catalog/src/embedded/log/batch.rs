@@ -1,44 +1,44 @@
-//! The unit of the catalog's log: a batch, the same bytes in every zone; and the frame that carries it in one zone's file.
+//! The encoding of the catalog log. A batch has the same bytes in every zone; a frame wraps it in one zone's file.
 //!
-//! A batch chains its predecessor's checksum (L1), and records every zone's incarnation and durable positions (L7). A frame adds
-//! what differs between zones: the generation of the file that it lies in, because files are recycled, and the highest index that
-//! this zone had synced when the frame was written (L5).
+//! A batch includes its predecessor's checksum (L1) and every zone's incarnation and durable positions (L7). A frame adds what
+//! differs between zones: the generation of its file, because files are recycled, and the highest index that the zone had synced
+//! when the frame was written (L5).
 //!
 //! All numbers are little-endian.
 //!
-//! | frame, bytes | what |
+//! | frame bytes | contents |
 //! |---|---|
 //! | 0..4 | magic `CrnF` |
 //! | 4..6 | format, 1 |
 //! | 6..8 | 0 |
 //! | 8..16 | generation of the file |
 //! | 16..24 | synced index |
-//! | 24..28 | length of the batch, bytes |
+//! | 24..28 | length of the batch in bytes |
 //! | 28..32 | CRC32C of the file's nonce and bytes 0..28 |
-//! | 32.. | the batch, then zeros up to a multiple of 512 |
+//! | 32.. | the batch, padded with zeros to a multiple of 512 |
 //!
-//! | batch, bytes | what |
+//! | batch bytes | contents |
 //! |---|---|
 //! | 0..16 | store id |
 //! | 16..24 | index |
 //! | 24..32 | epoch |
-//! | 32..48 | checksum of the batch before |
-//! | 48..56 | catalog time, ms |
-//! | 56..128 | per zone: incarnation, log index, segment position, 8 each |
-//! | 128..132 | length of the payload, bytes |
+//! | 32..48 | checksum of the previous batch |
+//! | 48..56 | catalog time in ms |
+//! | 56..128 | per zone: incarnation, log index, segment position (8 bytes each) |
+//! | 128..132 | length of the payload in bytes |
 //! | 132.. | payload |
-//! | last 16 | XXH3-128 of all before |
+//! | last 16 | XXH3-128 of all preceding bytes |
 
 use bytes::{BufMut, Bytes, BytesMut};
 use cairn_types::StoreId;
 use cairn_types::ids::ZONE_COUNT;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Frames start at multiples of this, so that writing one never touches the sector of another, bytes.
+/// Frames start at multiples of this many bytes, so that writing one never touches another frame's sector.
 pub const FRAME_ALIGNMENT: u64 = 512;
-/// Bytes of a frame before its batch.
+/// Length of a frame header in bytes.
 pub const FRAME_HEADER_LENGTH: usize = 32;
-/// The longest payload of a batch, bytes.
+/// Maximum length of a batch's payload in bytes.
 pub const PAYLOAD_LENGTH_MAX: usize = 12 << 20;
 
 static ZEROS: [u8; FRAME_ALIGNMENT as usize] = [0; FRAME_ALIGNMENT as usize];
@@ -48,10 +48,10 @@ const FRAME_FORMAT: u16 = 1;
 const BATCH_HEADER_LENGTH: usize = 132;
 const CHECKSUM_LENGTH: usize = 16;
 
-/// A place in the one history: which batch, written under which epoch, with which checksum.
+/// Identifies a batch in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Position {
-    /// Rises by one from batch to batch; 0 is before the first.
+    /// Increases by one with each batch. 0 is the position before the first batch.
     pub index: u64,
     /// The epoch under which the batch was written.
     pub epoch: u64,
@@ -59,10 +59,10 @@ pub struct Position {
     pub checksum: u128,
 }
 
-/// What is known of a zone when a batch is written (L7).
+/// A zone's state as recorded in a batch (L7).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ZoneMark {
-    /// The zone's present life.
+    /// The zone's current incarnation.
     pub incarnation: u64,
     /// The highest index that is durable in the zone's log.
     pub log_index: u64,
@@ -78,29 +78,29 @@ pub type Marks = [ZoneMark; ZONE_COUNT];
 pub struct Batch {
     /// The store it belongs to.
     pub store: StoreId,
-    /// Where in the history it stands.
+    /// Its position in the log.
     pub position: Position,
-    /// The checksum of the batch before (L1).
+    /// The checksum of the previous batch (L1).
     pub previous: u128,
     /// Catalog time, ms (T1).
     pub time_ms: u64,
-    /// What was known of the zones.
+    /// The state of the zones when the batch was written.
     pub marks: Marks,
     encoded: Bytes,
 }
 
-/// Bytes that are not a batch.
+/// Why a batch cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// Shorter than it says, or longer than any batch.
-    #[error("the batch is cut short or longer than any batch")]
+    /// It is truncated or exceeds the maximum length.
+    #[error("the batch is truncated or too long")]
     Length,
     /// The checksum does not match.
     #[error("the batch's checksum does not match")]
     Checksum,
 }
 
-/// A little-endian reader over bytes whose length was checked before.
+/// A little-endian reader that returns `None` at the end of its bytes.
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
@@ -148,10 +148,10 @@ impl Batch {
     ///
     /// # Panics
     ///
-    /// When the payload is longer than [`PAYLOAD_LENGTH_MAX`]: the sequencer bounds it before.
+    /// If the payload is longer than [`PAYLOAD_LENGTH_MAX`]. The sequencer checks this first.
     #[must_use]
     pub fn new(store: StoreId, previous: Position, epoch: u64, time_ms: u64, marks: Marks, payload: &[u8]) -> Self {
-        assert!(payload.len() <= PAYLOAD_LENGTH_MAX, "the sequencer bounds a batch before it is made");
+        assert!(payload.len() <= PAYLOAD_LENGTH_MAX, "the sequencer limits the size of a batch");
         let index = previous.index + 1;
         let mut out = BytesMut::with_capacity(BATCH_HEADER_LENGTH + payload.len() + CHECKSUM_LENGTH);
         out.put_u128_le(store.0);
@@ -193,7 +193,7 @@ impl Batch {
         Some(Self { store, position, previous, time_ms, marks, encoded: Bytes::new() })
     }
 
-    /// What the batch carries.
+    /// The encoded writes.
     #[must_use]
     pub fn payload(&self) -> Bytes {
         let end = self.encoded.len().saturating_sub(CHECKSUM_LENGTH);
@@ -206,13 +206,13 @@ impl Batch {
         &self.encoded
     }
 
-    /// Bytes that a frame with this batch takes in a file.
+    /// Length in bytes of this batch's frame.
     #[must_use]
     pub fn frame_length(&self) -> u64 {
         frame_length(self.encoded.len())
     }
 
-    /// The pieces of a frame with this batch, to be written one after the other.
+    /// The header, batch and padding of this batch's frame, to be written in that order.
     #[must_use]
     pub fn frame(&self, file: &FileHeader, synced_index: u64) -> [Bytes; 3] {
         let header = FrameHeader { generation: file.generation, synced_index, batch_length: self.encoded.len() as u32 };
@@ -221,20 +221,20 @@ impl Batch {
     }
 }
 
-/// Bytes that a frame takes, whose batch is so long.
+/// Length in bytes of the frame for a batch of this length.
 #[must_use]
 pub fn frame_length(batch_length: usize) -> u64 {
     ((FRAME_HEADER_LENGTH + batch_length) as u64).next_multiple_of(FRAME_ALIGNMENT)
 }
 
-/// What a frame says of itself, before its batch.
+/// The header of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameHeader {
-    /// Of the file that the frame was written to.
+    /// The generation of the file that the frame was written to.
     pub generation: u64,
-    /// The highest index that the zone had synced then (L5).
+    /// The highest index that the zone had synced when it wrote the frame (L5).
     pub synced_index: u64,
-    /// Bytes of the batch.
+    /// Length of the batch in bytes.
     pub batch_length: u32,
 }
 
@@ -252,7 +252,7 @@ impl FrameHeader {
         out.freeze()
     }
 
-    /// Reads a header of a file with this nonce; `None` when these bytes are none.
+    /// Decodes a frame header from a file with this nonce. Returns `None` if it is invalid.
     #[must_use]
     pub fn decode(bytes: &[u8], nonce: u64) -> Option<Self> {
         let bytes = bytes.get(..FRAME_HEADER_LENGTH)?;
@@ -269,40 +269,40 @@ impl FrameHeader {
     }
 }
 
-/// Depends on the file's nonce, which no client knows: bytes that somebody stored can never pass for a frame.
+/// Includes the file's nonce, which no client knows, so stored data can never be mistaken for a frame.
 fn header_checksum(nonce: u64, header: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&nonce.to_le_bytes()), header)
 }
 
-/// Bytes of a file before its first frame.
+/// Length of a file header in bytes.
 pub const FILE_HEADER_LENGTH: u64 = 4096;
 const FILE_MAGIC: [u8; 8] = *b"CairnLog";
 const FILE_FORMAT: u32 = 1;
 const FILE_HEADER_BYTES_USED: usize = 8 + 4 + 16 + 8 + 8 + 8 + 8 + 8 + 16 + 8 + 8 + 72;
 
-/// What a log file says at its start.
+/// The header of a log file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileHeader {
     /// The store it belongs to.
     pub store: StoreId,
-    /// The zone's life in which it was made.
+    /// The zone's incarnation when the file was created.
     pub incarnation: u64,
-    /// Rises from file to file, also when a file is recycled.
+    /// Increases with each new or recycled file.
     pub generation: u64,
-    /// Random, made anew with each generation; every frame's checksum depends on it.
+    /// Random for each generation. Every frame's checksum depends on it.
     pub nonce: u64,
-    /// The batch before the file's first; durable in this zone, in an earlier file or in the checkpoint.
+    /// The batch before the file's first one. It is durable in this zone, in an earlier file or in the checkpoint.
     pub base: Position,
     /// Catalog time at `base`, ms.
     pub base_time_ms: u64,
-    /// The epoch under which this history was last cut, 0 if never: marks of older epochs may name what was cut.
+    /// The epoch of the last truncation, or 0. Marks from older epochs may refer to truncated batches.
     pub cut_epoch: u64,
     /// The marks that the batch at `base` carried.
     pub base_marks: Marks,
 }
 
 impl FileHeader {
-    /// A whole block of [`FILE_HEADER_LENGTH`] bytes.
+    /// Encodes the header, padded to [`FILE_HEADER_LENGTH`] bytes.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(FILE_HEADER_LENGTH as usize);
@@ -325,7 +325,7 @@ impl FileHeader {
         out.freeze()
     }
 
-    /// Reads a header; `None` when these bytes are none.
+    /// Decodes a header. Returns `None` if it is invalid.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let used = bytes.get(..FILE_HEADER_BYTES_USED)?;

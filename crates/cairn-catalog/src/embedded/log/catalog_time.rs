@@ -1,11 +1,11 @@
-//! Rule T1: time that cannot be made to jump.
+//! Catalog time, which does not jump (T1).
 //!
-//! Catalog time follows the process's monotonic clock and closes a gap to wall time by at most one hour per day served, in either
-//! direction. It never goes back. What expires by it cannot be made to expire by a clock that jumps.
+//! Catalog time follows the process's monotonic clock and slews towards wall time by at most one hour per day of uptime, in
+//! either direction. It never decreases. A jump of the system clock therefore cannot make anything expire.
 
 use std::time::Duration;
 
-/// The part of served time by which a gap to wall time may be closed: one hour per day.
+/// The maximum slew is uptime divided by this: one hour per day.
 const SLEW: u32 = 24;
 
 /// Catalog time as one process sees it.
@@ -16,13 +16,13 @@ pub struct CatalogTime {
 }
 
 impl CatalogTime {
-    /// Goes on from the time of the last batch.
+    /// Resumes from the time of the last batch.
     #[must_use]
     pub fn resume(last_ms: u64, monotonic: Duration) -> Self {
         Self { now: Duration::from_millis(last_ms), monotonic }
     }
 
-    /// The time now, ms since 1970.
+    /// Returns the current time in ms since 1970.
     pub fn advance(&mut self, monotonic: Duration, wall: Duration) -> u64 {
         let served = monotonic.saturating_sub(self.monotonic);
         self.monotonic = self.monotonic.max(monotonic);
@@ -46,7 +46,7 @@ mod tests {
         let year = 365 * day;
         assert_eq!(time.advance(day, day + year), 25 * 3_600_000);
         assert_eq!(time.advance(day, day + 2 * year), 25 * 3_600_000);
-        // Back by a year: slower, but never backwards.
+        // The wall clock goes back a year: catalog time slows down but never decreases.
         assert_eq!(time.advance(2 * day, Duration::ZERO), (25 + 23) * 3_600_000);
     }
 

@@ -1,4 +1,5 @@
-//! What a start does with what it finds: a pure decision, so that every combination can be tested (L2, L3, L7 to L9).
+//! Decides what startup does with the zones that it finds (L2, L3, L7 to L9). The function is pure, so every combination can be
+//! tested.
 
 use cairn_disk::zone_directory::{Identity, ZoneState};
 use cairn_types::ids::ZONE_COUNT;
@@ -7,78 +8,78 @@ use cairn_types::{StoreId, ZoneIndex, ZoneName};
 use super::batch::{Marks, Position};
 use super::rules::{Rule, holds};
 
-/// What a start found at a zone's path.
+/// What startup found at a zone's path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
-    /// Nothing: no memory.
+    /// An empty or missing directory.
     Empty,
-    /// Our files, without an identity that can be read: no memory.
+    /// Cairn's files without a readable identity. The zone has lost its data.
     NoMemory(String),
-    /// It cannot be read now.
+    /// The directory cannot be read at the moment.
     Away(String),
-    /// Not a directory to touch: somebody else's, or a mount point without its file system (L9).
+    /// A directory that must not be modified: it is foreign, or its file system is not mounted (L9).
     Refused(String),
     /// A zone whose log can be read.
     Member(Member),
-    /// A zone without a vote: damaged, or not yet rebuilt.
+    /// A zone that cannot vote because it is corrupt or not yet rebuilt.
     Voteless(Identity, String),
 }
 
 /// A zone with a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// What its identity file says.
+    /// Its identity file.
     pub identity: Identity,
     /// The end of its log.
     pub last: Position,
-    /// The epoch under which its log was last cut, 0 if never.
+    /// The epoch of its log's last truncation, or 0.
     pub cut_epoch: u64,
     /// The marks that its last batch carries.
     pub marks: Marks,
 }
 
-/// What is to be done with a zone once the store serves.
+/// What happens to a zone once the store is serving.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Role {
-    /// Has a vote: catches up with the source and joins.
+    /// It votes: it catches up with the source and joins.
     Voter,
-    /// Has lost its memory: a new incarnation, rebuilt from the others (L7).
+    /// It has lost its data: it gets a new incarnation and is rebuilt from the other zones (L7).
     Lost(String),
     /// Keeps its incarnation and chunks, but its catalog is rebuilt from the others (L5).
     RebuildCatalog(String),
-    /// Left alone until it can be used.
+    /// It is not modified until it becomes usable.
     Out(String),
 }
 
-/// What the start does.
+/// The decision of a startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Start {
-    /// Make a new store, or finish making one: nothing was ever acknowledged (L8).
+    /// Initialize a new store or finish initializing one. Nothing was ever acknowledged (L8).
     Form {
-        /// The store's id, where a start before this one chose one.
+        /// The store's id, if an earlier startup chose one.
         store: Option<StoreId>,
     },
-    /// Serve.
+    /// Open the existing store.
     Serve {
         /// The store.
         store: StoreId,
-        /// The zone whose log is the history (L3).
+        /// The zone whose log is authoritative (L3).
         source: ZoneIndex,
         /// The new epoch (L2).
         epoch: u64,
-        /// What becomes of each zone.
+        /// The role of each zone.
         roles: [Role; ZONE_COUNT],
     },
-    /// Change nothing and say why (L9).
+    /// Refuse to start and change nothing (L9).
     Refuse(Refusal),
 }
 
-/// Why a start refuses.
+/// Why startup was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct Refusal {
-    /// In one sentence.
+    /// A one-sentence summary.
     pub reason: String,
-    /// What was found in each zone, in words.
+    /// A description of each zone.
     pub zones: Vec<(ZoneName, String)>,
 }
 
@@ -104,12 +105,12 @@ impl Found {
     fn words(&self) -> String {
         match self {
             Self::Empty => "empty".to_owned(),
-            Self::NoMemory(reason) => format!("has lost its memory: {reason}"),
+            Self::NoMemory(reason) => format!("has lost its data: {reason}"),
             Self::Away(reason) => format!("cannot be read: {reason}"),
             Self::Refused(reason) => format!("refused: {reason}"),
-            Self::Member(member) if member.identity.state == ZoneState::Forming => "was being formed".to_owned(),
+            Self::Member(member) if member.identity.state == ZoneState::Forming => "is not fully initialized".to_owned(),
             Self::Member(member) => format!("has a log up to batch {}", member.last.index),
-            Self::Voteless(_, reason) => format!("has no vote: {reason}"),
+            Self::Voteless(_, reason) => format!("cannot vote: {reason}"),
         }
     }
 }
@@ -119,9 +120,9 @@ fn refuse(reason: String, names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_C
     Start::Refuse(Refusal { reason, zones })
 }
 
-/// Decides what a start does. `names` are the zones as they are configured.
+/// Decides what startup does. `names` are the configured zones.
 #[must_use]
-#[allow(clippy::match_same_arms, reason = "one line a finding")]
+#[allow(clippy::match_same_arms, reason = "one line per case")]
 pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> Start {
     let mut found = found.clone();
     refuse_strangers(names, &mut found);
@@ -132,20 +133,20 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
     if found.iter().all(forming) {
         return Start::Form { store: identities.first().map(|identity| identity.store) };
     }
-    // Formed here, still forming elsewhere, and no batch anywhere: forming was interrupted after its first half.
+    // Some zones are initialized, others are not, and none has a batch: initialization was interrupted in its second phase.
     let young = |found: &Found| match found {
         Found::Member(member) => member.last.index == 0,
         _ => false,
     };
-    // One of two is in every pair that could have acknowledged anything; where both hold no batch, nobody was told anything, and what was
-    // wiped before it was formed, or after, held nothing either. One alone proves that only while it says forming.
+    // Every quorum includes one of any two zones. If two zones hold no batch, nothing was acknowledged, so a wiped zone held
+    // nothing either. A single zone proves this only while it is still initializing.
     let proof = |found: &Found| young(found) || found.identity().is_some_and(|identity| identity.state == ZoneState::Forming);
     let nothing_was_told = found.iter().filter(|found| proof(found)).count() >= 2;
     if found.iter().all(|found| young(found) || forming(found)) && found.iter().any(forming) && nothing_was_told {
         return Start::Form { store: identities.first().map(|identity| identity.store) };
     }
     let Some(store) = identities.first().map(|identity| identity.store) else {
-        return refuse("No zone of a store was found, and not all zones are empty.".to_owned(), names, &found);
+        return refuse("The zone directories are not all empty, but none holds a readable zone.".to_owned(), names, &found);
     };
     let lost = ZoneIndex::ALL.map(|zone| lost_memory(&found, zone, names));
     let votes = |zone: ZoneIndex| match &found[zone.get()] {
@@ -162,16 +163,16 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
         if let Start::Refuse(refusal) = &mut start {
             for (index, reason) in lost.iter().enumerate() {
                 if let Some(reason) = reason {
-                    refusal.zones[index].1 = format!("has lost its memory: {reason}");
+                    refusal.zones[index].1 = format!("has lost its data: {reason}");
                 }
             }
         }
         return start;
     };
-    // L8: no batch anywhere means that nobody ever saw all three formed; the third may still be forming.
+    // L8: without any batch, no process has seen all three zones initialized. The third may still be initializing.
     let formed = |found: &Found| found.identity().is_some_and(|identity| identity.state == ZoneState::Formed);
     if voters.iter().all(|(_, member)| member.last.index == 0) && !found.iter().all(formed) && holds(Rule::L8) {
-        let reason = "The store was being made when it stopped and has never served: it needs all three zones once.".to_owned();
+        let reason = "The store's initialization was interrupted. Start once with all three zones available.".to_owned();
         return refuse(reason, names, &found);
     }
     let promised = identities.iter().map(|identity| identity.promise).max().unwrap_or(0);
@@ -180,7 +181,7 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
     let roles = ZoneIndex::ALL.map(|zone| match (&found[zone.get()], &lost[zone.get()]) {
         (_, Some(reason)) => Role::Lost(reason.clone()),
         (Found::Member(member), None) if member.identity.state == ZoneState::Formed => Role::Voter,
-        (Found::Member(_), None) => Role::RebuildCatalog("it was still being formed".to_owned()),
+        (Found::Member(_), None) => Role::RebuildCatalog("its initialization was not finished".to_owned()),
         (Found::Voteless(_, reason), None) => Role::RebuildCatalog(reason.clone()),
         (Found::Empty, None) => Role::Lost("its directory is empty".to_owned()),
         (Found::NoMemory(reason), None) => Role::Lost(reason.clone()),
@@ -189,12 +190,12 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
     Start::Serve { store, source, epoch, roles }
 }
 
-/// L3: an older epoch with more batches loses against a newer one with fewer.
+/// L3: a newer epoch wins over a longer log.
 pub(super) fn rank(last: Position) -> (u64, u64) {
     if holds(Rule::L3) { (last.epoch, last.index) } else { (last.index, last.epoch) }
 }
 
-/// Turns zones of another store, or of another name, into refused ones (L9). The store is the one that two zones belong to.
+/// Marks zones as refused if they have the wrong name or belong to another store than the majority (L9).
 fn refuse_strangers(names: &[ZoneName; ZONE_COUNT], found: &mut [Found; ZONE_COUNT]) {
     if !holds(Rule::L9) {
         return;
@@ -225,7 +226,7 @@ pub(super) fn majority(stores: &[StoreId]) -> Option<StoreId> {
     stores.iter().copied().max_by_key(|store| stores.iter().filter(|other| *other == store).count())
 }
 
-/// L7: what another zone recorded and this one does not have.
+/// L7: describes what this zone lacks according to another zone's marks, if anything.
 fn lost_memory(found: &[Found; ZONE_COUNT], zone: ZoneIndex, names: &[ZoneName; ZONE_COUNT]) -> Option<String> {
     let identity = found[zone.get()].identity()?;
     if !holds(Rule::L7) {
@@ -237,14 +238,14 @@ fn lost_memory(found: &[Found; ZONE_COUNT], zone: ZoneIndex, names: &[ZoneName; 
         let name = &names[other];
         if mark.incarnation > identity.incarnation.0 {
             let (old, new) = (identity.incarnation, mark.incarnation);
-            return Some(format!("it is of incarnation {old}, and {name} knows of incarnation {new}"));
+            return Some(format!("it has incarnation {old}, but {name} recorded incarnation {new}"));
         }
         let Found::Member(member) = &found[zone.get()] else { continue };
-        // A cut under a later epoch may have removed what an older batch recorded.
+        // A truncation in a later epoch may have removed what an older batch recorded.
         let superseded = member.last.epoch.max(member.cut_epoch) > witness.last.epoch;
         if mark.incarnation == identity.incarnation.0 && mark.log_index > member.last.index && !superseded {
             let (has, had) = (member.last.index, mark.log_index);
-            return Some(format!("its log ends with batch {has}, and {name} knows that it had batch {had}: an old copy?"));
+            return Some(format!("its log ends with batch {has}, but {name} recorded batch {had} for it; it may be an old copy"));
         }
     }
     None

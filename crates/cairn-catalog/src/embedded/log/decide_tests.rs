@@ -68,35 +68,35 @@ fn forming_is_finished_with_the_store_id_it_began_with() {
     let mut found = [Found::Empty, Found::Member(member(1, 0, 0)), Found::Empty];
     edit(&mut found[1], |member| member.identity.state = ZoneState::Forming);
     assert_eq!(decide(&names(), &found), Start::Form { store: Some(STORE) });
-    // The second half: two are formed, one still says forming, and no batch exists.
+    // The second phase: two zones are initialized, one is not, and no batch exists.
     let mut found = members([(0, 0); 3]);
     edit(&mut found[2], |member| member.identity.state = ZoneState::Forming);
     assert_eq!(decide(&names(), &found), Start::Form { store: Some(STORE) });
 }
 
-/// L8: two formed zones without a batch do not serve while the third may still be forming.
+/// L8: two initialized zones without a batch do not serve while the third may still be initializing.
 #[test]
 fn nothing_is_served_before_all_three_were_seen_formed() {
     let mut found = members([(0, 0); 3]);
     found[2] = Found::Away("timed out".to_owned());
-    assert!(refused(&found).contains("needs all three zones once"));
-    // Whoever was told anything was told by two zones, and one of them is here: nobody was. It is formed again, and then there are three.
+    assert!(refused(&found).contains("Start once with all three zones"));
+    // Any acknowledged batch would be in one of these two zones, so there is none. The store is initialized again.
     found[2] = Found::Empty;
     assert_eq!(decide(&names(), &found), Start::Form { store: Some(StoreId(1)) });
-    // One of them says nothing about what the other two may have told, and lost.
+    // One zone alone proves nothing about what the other two may have acknowledged and lost.
     found[1] = Found::Empty;
     assert!(refused(&found).contains("needs two zones that can vote"));
-    // Unless it was never formed.
+    // Unless it never finished initializing.
     let Found::Member(member) = &mut found[0] else { unreachable!() };
     member.identity.state = ZoneState::Forming;
     assert_eq!(decide(&names(), &found), Start::Form { store: Some(StoreId(1)) });
-    // One batch anywhere, and somebody may have been told.
+    // Any batch may have been acknowledged.
     let mut found = members([(1, 1), (0, 0), (0, 0)]);
     found[2] = Found::Empty;
     assert!(!matches!(decide(&names(), &found), Start::Form { .. }));
 }
 
-/// L8, L9: one formed zone among empty ones is a store that lost two zones, not a new one.
+/// L8, L9: one initialized zone and two empty ones are a store that lost two zones, not a new store.
 #[test]
 fn two_lost_zones_are_refused_and_nothing_is_formed_anew() {
     let mut found = members([(3, 10); 3]);
@@ -126,18 +126,18 @@ fn the_epoch_is_above_every_promise() {
     assert_eq!(serve(&found).1, 31);
 }
 
-/// L7: a zone that ends before what another recorded of it is an old copy.
+/// L7: a zone whose log ends before another zone's mark for it is an old copy.
 #[test]
 fn a_zone_behind_what_was_recorded_has_lost_its_memory() {
     let mut found = members([(3, 50), (3, 50), (3, 20)]);
     let (_, _, roles) = serve(&found);
     assert!(matches!(&roles[2], Role::Lost(reason) if reason.contains("ends with batch 20")), "{roles:?}");
-    // With its only witness away it cannot vote itself in: the other witness says so too.
+    // With one of the other zones offline it still cannot vote, because the remaining zone has the same mark.
     found[0] = Found::Away("off".to_owned());
-    assert!(refused(&found).contains("lucerne: has lost its memory"));
+    assert!(refused(&found).contains("lucerne: has lost its data"));
 }
 
-/// A cut under a later epoch may have removed what an older batch recorded: no loss of memory.
+/// A truncation in a later epoch may have removed what an older batch recorded. That is not data loss.
 #[test]
 fn a_mark_of_an_older_epoch_does_not_count_after_a_cut() {
     let mut found = members([(5, 18), (3, 50), (5, 18)]);
@@ -146,13 +146,13 @@ fn a_mark_of_an_older_epoch_does_not_count_after_a_cut() {
     let (source, _, roles) = serve(&found);
     assert_eq!(source, ZoneIndex(2));
     assert_eq!(roles, [Role::Voter, Role::Voter, Role::Voter]);
-    // The cut itself, before any batch of the later epoch reached the zone.
+    // Only the truncation has reached the zone, and no batch of the later epoch.
     let mut found = members([(3, 18), (3, 50), (3, 50)]);
     edit(&mut found[0], |member| member.cut_epoch = 4);
     assert_eq!(serve(&found).2[0], Role::Voter);
 }
 
-/// L7: an older incarnation is no voter, whatever its log holds.
+/// L7: an older incarnation cannot vote, whatever its log holds.
 #[test]
 fn a_retired_incarnation_has_no_vote() {
     let mut found = members([(3, 50), (3, 50), (3, 50)]);
@@ -162,7 +162,7 @@ fn a_retired_incarnation_has_no_vote() {
     assert!(matches!(&roles[2], Role::Lost(reason) if reason.contains("incarnation 2")), "{roles:?}");
 }
 
-/// L9: zones of another store, or in each other's places, are refused, not rebuilt.
+/// L9: foreign or swapped zones are refused, not rebuilt.
 #[test]
 fn strangers_are_refused_and_left_alone() {
     let mut found = members([(3, 50); 3]);
@@ -195,7 +195,7 @@ fn a_damaged_zone_keeps_its_life_and_gets_a_new_catalog() {
     assert!(refused(&found).contains("1 can"));
 }
 
-/// Whatever is found, a start serves only with two voters of one store, and its source is one of them.
+/// Startup serves only with two voters of one store, and the source is one of them.
 #[test]
 fn no_combination_serves_with_fewer_than_two_voters() {
     let variants = |zone: usize| {

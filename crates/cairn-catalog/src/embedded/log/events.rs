@@ -1,4 +1,4 @@
-//! What the sequencer is asked and told, and the machine that it replicates.
+//! The messages that the sequencer receives, its settings, and the state machine that it replicates.
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicU64;
@@ -17,37 +17,36 @@ use super::worker::{LogWorker, Report};
 use super::zone_log::Base;
 use crate::embedded::keyvalue::{KeyValue, KeyValueError, Snapshot, Write};
 
-/// What commands are evaluated with.
+/// The context in which commands are evaluated.
 #[derive(Debug, Clone, Copy)]
 pub struct Context {
-    /// Catalog time, ms (T1): for whatever expires or is kept.
+    /// Catalog time in ms (T1), for expiry and retention.
     pub time_ms: u64,
-    /// Wall time, ms since 1970: for what people read.
+    /// Wall time in ms since 1970, for display.
     pub wall_ms: u64,
-    /// The zones' present incarnations (B3).
+    /// The zones' current incarnations (B3).
     pub incarnations: [Incarnation; ZONE_COUNT],
-    /// The index that the batch will have: never used twice.
+    /// The index that the batch will have. It is never reused.
     pub index: u64,
 }
 
-/// What the log replicates.
+/// The state machine that the log replicates.
 pub trait Machine: Send + Sync + 'static {
-    /// What can be asked.
+    /// A request to change the state.
     type Command: Send + Sync + 'static;
-    /// What is answered.
+    /// The result of a command.
     type Outcome: Send + 'static;
-    /// The writes of a batch in the making, over the state before it.
+    /// The pending writes of a batch, layered over the previous state.
     type Batch: Send;
 
     /// Begins a batch.
     fn begin(&self, state: Arc<dyn KeyValue>, context: Context) -> Self::Batch;
-    /// Evaluates a command after those before it in the batch. An error is about the state's store, not about the command, and leaves
-    /// nothing of the command in the batch.
-    /// The command may be evaluated again, on another zone's state, where this one does not answer.
+    /// Evaluates a command after the earlier ones in the batch. An error means that the key-value store failed, and leaves no
+    /// write of the command in the batch. The command may be evaluated again on another zone if this one does not respond.
     fn evaluate(&self, batch: &mut Self::Batch, command: &Self::Command) -> Result<Self::Outcome, KeyValueError>;
-    /// Notes that a zone begins a new life (B2).
+    /// Records a zone's new incarnation (B2).
     fn retire(&self, batch: &mut Self::Batch, zone: ZoneIndex, incarnation: Incarnation) -> Result<(), KeyValueError>;
-    /// Bytes that the batch's writes take so far.
+    /// The size of the batch's writes so far.
     fn size_bytes(&self, batch: &Self::Batch) -> usize;
     /// The batch's writes.
     fn finish(&self, batch: Self::Batch) -> Vec<Write>;
@@ -56,35 +55,35 @@ pub trait Machine: Send + Sync + 'static {
 /// Why a command has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
-    /// The command was not taken; nothing was changed.
-    #[error("the catalog cannot take changes now: {0}")]
+    /// The command was rejected and changed nothing.
+    #[error("the catalog cannot accept changes at the moment: {0}")]
     Refused(String),
     /// The command may or may not take effect later.
-    #[error("whether the change took effect is not known: {0}")]
+    #[error("the outcome of the change is unknown: {0}")]
     Unknown(String),
 }
 
-/// Bounds and times of the sequencer.
+/// Limits and timeouts of the sequencer.
 #[derive(Debug, Clone)]
 pub struct SequencerSettings {
-    /// Most commands in one batch.
+    /// Maximum commands per batch.
     pub batch_commands_max: usize,
-    /// A batch is closed when its writes reach this, bytes. One command may go beyond by its own writes.
+    /// A batch is closed when its writes reach this many bytes. Its last command may exceed the limit.
     pub batch_bytes: usize,
-    /// Batches kept in memory for zones that are about to link, bytes.
+    /// Bytes of recent batches kept in memory for zones that are about to link.
     pub recent_bytes_max: u64,
-    /// A link whose zone lags by more is dropped, bytes.
+    /// A zone that lags by more bytes than this is unlinked.
     pub lag_bytes_max: u64,
-    /// Log that is kept for a zone that is away, bytes; past it the zone is rebuilt when it returns.
+    /// Bytes of log retained for an offline zone. Beyond this, the zone's catalog is rebuilt when it returns.
     pub away_bytes_max: u64,
-    /// A link whose zone does not answer for so long is dropped.
+    /// A zone that does not respond for this long is unlinked.
     pub hang_after: Duration,
-    /// Reads and evaluation move to another zone when the one they use does not answer for so long. It keeps its vote.
+    /// Reads and evaluation fail over to another zone if the current one does not respond for this long. It keeps its vote.
     pub move_after: Duration,
-    /// A command that no batch has taken is refused once fewer than two zones have voted for so long. Until then it waits: a zone that is opened
-    /// anew is back in a moment.
+    /// Queued commands are rejected once there has been no quorum for this long. Until then they wait, because a zone that is
+    /// being reopened returns quickly.
     pub quorum_wait: Duration,
-    /// After so long without a command an empty batch records what the last one could not: that it is durable.
+    /// After this long without a command, an empty batch records that the previous batch is durable.
     pub idle_mark_after: Duration,
 }
 
@@ -105,66 +104,66 @@ impl Default for SequencerSettings {
 }
 
 pub(super) type Reply<T> = oneshot::Sender<T>;
-/// A state to copy, and the log position that goes with it.
+/// A snapshot to copy, with its log position.
 pub(super) type Copyable = Option<(View, Base)>;
 
-/// Whose state is to be copied.
+/// Which zone's state to copy.
 pub(super) enum Source {
-    /// That which reads come from; while there is none, that which holds most.
+    /// The zone that serves reads or, if there is none, the most advanced zone.
     Newest,
-    /// Any but this, which cannot be read.
+    /// Any zone except this one, which cannot be read.
     OtherThan(Weak<dyn KeyValue>),
 }
 
-/// A view of a zone's state.
+/// A snapshot of a zone's state.
 pub(super) struct View {
-    /// Whose it is.
+    /// The store that the snapshot was taken from.
     pub state: Weak<dyn KeyValue>,
     pub snapshot: Box<dyn Snapshot>,
 }
 
-/// A zone that asks to take part.
+/// A zone's request to join.
 pub(super) struct Linking {
     pub zone: ZoneIndex,
-    /// Names this opening of the zone; reports carry it.
+    /// Identifies this link in the zone's reports.
     pub link: u64,
     pub worker: LogWorker,
     pub applier: Applier,
     pub state: Arc<dyn KeyValue>,
-    /// The end of its log, all durable.
+    /// The end of its log, which is entirely durable.
     pub last: Position,
-    /// Whether its answers count towards the quorum from now on.
+    /// Whether its acknowledgements count towards the quorum.
     pub votes: bool,
 }
 
-/// What became of a [`Linking`].
+/// The response to a [`Linking`].
 pub(super) enum Linked {
-    /// It takes part; the receiver tells why it no longer does.
+    /// The zone has joined. The receiver gets the reason when it is unlinked.
     Yes(oneshot::Receiver<Ended>),
-    /// Its log must first reach the history that the sequencer still has in memory, or has another history.
+    /// Its log has diverged, or must first catch up to the batches that the sequencer has in memory.
     Behind,
 }
 
-/// Why a zone no longer takes part.
+/// Why a zone was unlinked.
 pub(super) enum Ended {
     /// Its log or its disk failed.
     Away(String),
-    /// Its key-value store refused what is committed: it needs another copy.
+    /// Its key-value store cannot apply committed batches and must be replaced by a copy.
     StateLost(String),
-    /// Some of its rows cannot be read, and the other two zones vote: it gets another copy, unless it is needed meanwhile.
+    /// Some of its rows are unreadable and the other two zones vote. It gets a new copy, unless its vote is needed first.
     Spared(String),
-    /// Its life was ended, and the next one, which has not begun, is this.
+    /// Its incarnation was retired. This is the next one, which has no data yet.
     Retired(Incarnation),
 }
 
 impl Ended {
-    /// What this error of a zone's store means for the zone.
+    /// Classifies an error of a zone's key-value store.
     pub(super) fn by(error: &KeyValueError) -> Self {
         let words = format!("its key-value store failed: {error}");
         match error {
             KeyValueError::Io { .. } | KeyValueError::InUse { .. } | KeyValueError::Stalled { .. } => Self::Away(words),
-            KeyValueError::RoomChanged => Self::Away(format!("its key-value store is closed for a moment: {error}")),
-            // What is committed and cannot be applied here would be missing for ever.
+            KeyValueError::RoomChanged => Self::Away(format!("its key-value store is being reopened: {error}")),
+            // A committed batch that cannot be applied would be missing permanently.
             KeyValueError::Damaged { .. } | KeyValueError::OutOfOrder { .. } | KeyValueError::TooLong { .. } => {
                 Self::StateLost(words)
             }
@@ -172,14 +171,14 @@ impl Ended {
     }
 }
 
-/// What the sequencer knows, for a keeper that catches up.
+/// The sequencer's view of the log, for a zone that is catching up.
 pub(super) struct History {
     pub epoch: u64,
     pub last: Position,
     pub marks: Marks,
-    /// The newest batches, without a hole up to `last`.
+    /// The most recent batches, contiguous up to `last`.
     pub recent: VecDeque<Arc<Batch>>,
-    /// Linked zones, whose logs hold the history.
+    /// The linked zones, whose logs can be read.
     pub sources: Vec<(ZoneIndex, LogWorker)>,
 }
 
@@ -193,29 +192,29 @@ pub(super) enum Event<M: Machine> {
     Link(Box<Linking>, Reply<Linked>),
     Vote(ZoneIndex, u64),
     Unlink(ZoneIndex, u64, Ended),
-    /// A zone's state has everything up to this index, and waits; answers the request of this number.
+    /// The response to a takeover request: the zone, the request's number and the last applied index.
     TakenOver(ZoneIndex, u64, u64),
-    /// A read of this state has not come back for long, or it cannot be copied.
+    /// A read of this state hangs, or the state cannot be copied.
     ReadElsewhere(Arc<dyn KeyValue>),
     Snapshot(Source, Reply<Copyable>),
-    /// Keeps logs from being trimmed above this index while a zone is copied; `None` ends it.
+    /// Stops logs from being trimmed above this index while a zone is copied. `None` releases the hold.
     Hold(ZoneIndex, Option<u64>),
     Stop(Reply<()>),
-    /// Ends at once; what is under way has an unknown outcome.
+    /// Stop immediately. Commands in flight have an unknown outcome.
     Abandon,
 }
 
-/// What others see of the sequencer without asking.
+/// State that the sequencer shares with other tasks.
 pub(super) struct Shared {
-    /// The state that reads use: it holds the last acknowledged batch (R1). `None` while nothing can be read.
+    /// The state that serves reads. It includes the last acknowledged batch (R1). `None` while no zone is readable.
     pub reader: RwLock<Option<Arc<dyn KeyValue>>>,
     /// Logs may be trimmed up to here.
     pub trim_floor: Arc<AtomicU64>,
-    /// Rises whenever a zone's store has applied something that it lacked.
+    /// Increases whenever any zone's store applies batches.
     pub applying: Arc<AtomicU64>,
-    /// Catalog time as it was last told, ms (T1).
+    /// The latest catalog time in ms (T1).
     pub time_ms: AtomicU64,
-    /// The zones' present incarnations and the durable positions of their segments in them (L7), told by whoever runs those.
+    /// Each zone's current incarnation and durable segment position (L7), as reported by its chunk engine.
     pub lives: [Mutex<Life>; ZONE_COUNT],
     /// The store format that each zone must record in its identity file (U2).
     pub format: tokio::sync::watch::Sender<StoreFormat>,
@@ -223,7 +222,7 @@ pub(super) struct Shared {
     pub statistics: Arc<Statistics>,
 }
 
-/// A zone's incarnation and how far its segments are durable in it.
+/// A zone's incarnation and the durable position of its segments in that incarnation.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Life {
     pub incarnation: Incarnation,

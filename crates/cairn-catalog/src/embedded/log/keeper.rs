@@ -1,7 +1,9 @@
-//! The keeper of one zone: opens it, lets it catch up, links it to the sequencer, and does so again whenever it comes back.
+//! The supervisor of one zone: opens it, brings its log up to date, links it to the sequencer, and repeats that after every
+//! failure.
 //!
-//! It tells a zone that was away (same life, catches up) from one that has lost its memory (new incarnation, rebuilt from the
-//! others, L7) and from one that must not be touched (L9). A zone votes only once its log is complete and its identity says so.
+//! It distinguishes a zone that was offline (same incarnation, catches up), one that lost its data (new incarnation, rebuilt from
+//! the others, L7) and one that must not be modified (L9). A zone votes only once its log is complete and its identity records
+//! that.
 
 mod copying;
 
@@ -29,7 +31,7 @@ use super::worker::{LogWorker, Report};
 use super::zone_log::{OpenError, ZoneLog};
 use crate::embedded::keyvalue::{Applied, KeyValue, KeyValueEngine, KeyValueError};
 
-/// What a zone is doing, in words a person can read and states a program can.
+/// The state of a zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ZonePhase {
     /// Being opened.
@@ -38,52 +40,52 @@ pub enum ZonePhase {
     CatchingUp {
         /// The last batch that it has.
         at: u64,
-        /// The last batch that there is.
+        /// The last batch of the log.
         of: u64,
     },
     /// Its catalog is being copied from another zone.
     Rebuilding {
-        /// Why.
+        /// The cause of the rebuild.
         reason: String,
         /// Rows copied so far.
         rows: u64,
     },
     /// Takes part in every commit.
     Voting,
-    /// Cannot be used now; it is looked at again and again.
+    /// Offline. The supervisor keeps retrying.
     Away(String),
-    /// Left alone: not a directory to touch (L9).
+    /// The directory must not be modified (L9).
     Refused(String),
 }
 
-/// A zone as others see it.
+/// A zone's published status.
 #[derive(Clone)]
 pub struct ZoneStatus {
-    /// What it is doing.
+    /// Its state.
     pub phase: ZonePhase,
-    /// Its directory and life, while there is one to write to.
+    /// Its directory, while it is writable.
     pub directory: Option<Arc<ZoneDirectory>>,
 }
 
-/// How a keeper works.
+/// Intervals and limits of a supervisor.
 #[derive(Debug, Clone, Copy)]
 pub struct KeeperSettings {
-    /// First pause before a zone that could not be used is looked at again; doubled up to `retry_max`.
+    /// The first backoff before an offline zone is retried. It doubles up to `retry_max`.
     pub retry_min: Duration,
-    /// Longest pause.
+    /// The maximum backoff.
     pub retry_max: Duration,
-    /// How long another zone's log may take to answer before the next one is asked.
+    /// How long to wait for another zone's log before trying the next zone.
     pub source_timeout: Duration,
-    /// How often a zone is looked at while nothing is written.
+    /// How often to check that an idle zone's directory still exists.
     pub look_every: Duration,
     /// Bytes of log that are copied at a time.
     pub copy_bytes: u64,
     /// Rows of a checkpoint that are copied at a time.
     pub copy_rows: usize,
-    /// A start goes on without a zone that makes no progress for so long.
+    /// Startup continues without a zone that makes no progress for this long.
     pub look_timeout: Duration,
-    /// A directory that is found empty, or without its identity, is rebuilt only when it has been so for this long: one that is being mounted, moved or
-    /// restored has time to show what it holds.
+    /// How long a directory must stay empty, or without an identity, before it is rebuilt. This gives a mount, move or restore
+    /// time to finish.
     pub empty_grace: Duration,
 }
 
@@ -102,14 +104,15 @@ impl Default for KeeperSettings {
     }
 }
 
-/// What a keeper is started with: what the start found and decided.
+/// The next action of a supervisor. Startup decides the first one.
 pub(super) enum Task {
     Join(Arc<ZoneDirectory>, ZoneLog),
-    /// Lost its memory: begins a new life, the one given where its last one was ended already.
+    /// The zone lost its data and needs a new incarnation, which is given if the old one is already retired.
     NewLife(String, Option<Incarnation>),
-    /// Keeps its life, gets a new catalog, has no vote meanwhile.
+    /// The zone keeps its incarnation and gets a new catalog. It cannot vote until then.
     NewCatalog(String),
-    /// Keeps its life and its vote, but its rows are damaged, or what it missed is no longer in the others' logs: gets a newer catalog.
+    /// The zone keeps its incarnation and its vote, and gets a newer catalog: its rows are corrupt, or the batches that it missed
+    /// have been trimmed.
     Refresh(String, Old),
     LookAgain(ZonePhase),
 }
@@ -125,17 +128,17 @@ pub(super) struct Keeper<M: Machine> {
     pub status: watch::Sender<ZoneStatus>,
     /// Which zones were mount points when they were last seen (L9).
     pub mount_points: watch::Sender<[bool; ZONE_COUNT]>,
-    /// The number of the link that is being made or in force.
+    /// The number of the current or pending link.
     pub link: u64,
     /// The last index whose sync this process saw succeed.
     pub trusted_index: Option<u64>,
-    /// Keeps other processes out for as long as this one keeps the zone (L10).
+    /// Excludes other processes while this one supervises the zone (L10).
     pub lock: Option<Arc<ZoneLock>>,
     /// Since when the directory has been found empty.
     pub empty_since: Option<Instant>,
-    /// Why it cannot be used, as the log was told last; none once it votes.
+    /// The last logged reason why the zone is offline. Cleared when it votes.
     pub said: Option<String>,
-    /// The directory that the present task has worked in.
+    /// The directory of the current task.
     pub directory: Option<Arc<ZoneDirectory>>,
 }
 
@@ -144,9 +147,9 @@ enum Failure {
     Retry(String),
     /// Its log or its checkpoint cannot be used.
     NewCatalog(String),
-    /// Its log is whole, its checkpoint cannot be used.
+    /// Its log is intact, but its checkpoint is unusable.
     StateLost(String),
-    /// The other zones' logs no longer hold what it lacks.
+    /// The other zones have trimmed the batches that it lacks.
     TooFarBehind,
 }
 
@@ -170,7 +173,7 @@ fn gone<E>(_: E) -> Failure {
 }
 
 impl<M: Machine> Keeper<M> {
-    /// Keeps the zone until the sequencer is gone.
+    /// Supervises the zone until the sequencer stops.
     pub(super) async fn run(mut self, first: Task) {
         let mut task = first;
         let mut pause = self.settings.retry_min;
@@ -180,15 +183,15 @@ impl<M: Machine> Keeper<M> {
             let result = match task {
                 Task::Join(directory, log) => self.join(directory, log).await,
                 Task::NewLife(reason, begun) => {
-                    tracing::warn!(%zone, %reason, "the zone has lost its memory and is rebuilt from the others");
+                    tracing::warn!(%zone, %reason, "the zone has lost its data; rebuilding it from the other zones");
                     self.new_life(&reason, begun).await
                 }
                 Task::NewCatalog(reason) => {
-                    tracing::warn!(%zone, %reason, "the zone's catalog is rebuilt from the others");
+                    tracing::warn!(%zone, %reason, "rebuilding the zone's catalog from the other zones");
                     self.new_catalog(&reason).await
                 }
                 Task::Refresh(reason, old) => {
-                    tracing::warn!(%zone, %reason, "the zone's catalog is copied from another");
+                    tracing::warn!(%zone, %reason, "replacing the zone's catalog with a copy from another zone");
                     self.refresh(&reason, old).await
                 }
                 Task::LookAgain(phase) => {
@@ -202,11 +205,11 @@ impl<M: Machine> Keeper<M> {
             let mut rebuild = None;
             match result {
                 Ok(Ended::Retired(next)) => {
-                    rebuild = Some(Task::NewLife("its segments have lost their memory".to_owned(), Some(next)));
+                    rebuild = Some(Task::NewLife("its segments have lost data".to_owned(), Some(next)));
                 }
                 Ok(Ended::Away(reason)) => {
                     if began.elapsed() >= self.settings.retry_max {
-                        // It took part until now: the next try is worth making soon.
+                        // It was healthy until now, so reset the backoff.
                         pause = self.settings.retry_min;
                     }
                     self.tell(ZonePhase::Away(reason), None);
@@ -238,7 +241,7 @@ impl<M: Machine> Keeper<M> {
         }
     }
 
-    /// Decides what to do with what lies at the zone's path now. The store serves meanwhile, so its history is known.
+    /// Probes the zone's path and decides what to do. The store is serving, so the authoritative log is known.
     async fn look(&mut self) -> Task {
         let Ok(history) = self.history().await else {
             return Task::LookAgain(ZonePhase::Opening);
@@ -274,13 +277,16 @@ impl<M: Machine> Keeper<M> {
             }
         }
         if identity.incarnation.0 < mark.incarnation && holds(Rule::L7) {
-            return Task::NewLife(format!("it is of incarnation {}, which was retired", identity.incarnation), None);
+            return Task::NewLife(format!("its incarnation {} was retired", identity.incarnation), None);
         }
         match (found, log) {
             (Found::Member(found), Some(log)) => {
                 if found.last.index < mark.log_index && holds(Rule::L7) {
                     let (has, had) = (found.last.index, mark.log_index);
-                    return Task::NewLife(format!("its log ends with batch {has}, and it had batch {had}: an old copy?"), None);
+                    return Task::NewLife(
+                        format!("its log ends with batch {has}, but it once had batch {had}; it may be an old copy"),
+                        None,
+                    );
                 }
                 match self.place.take(&found.identity, self.lock.clone(), log, self.trusted_index).await {
                     Ok((directory, log)) => {
@@ -296,7 +302,8 @@ impl<M: Machine> Keeper<M> {
         }
     }
 
-    /// Without memory: rebuilt, once it has been so for a while in which the other two voted. Of two that were gone the second may be on its way back.
+    /// Handles a zone without data. It is rebuilt only after a grace period during which the other two zones voted, because if
+    /// two zones went missing together, the second may be about to return.
     async fn lost(&mut self, reason: &str) -> Task {
         if !self.can_be_spared().await.unwrap_or(false) {
             self.empty_since = None;
@@ -310,20 +317,20 @@ impl<M: Machine> Keeper<M> {
         Task::NewLife(reason.to_owned(), None)
     }
 
-    /// Says how the zone is, to whoever asks; and to the log where it cannot be used, once for each reason.
+    /// Publishes the zone's status, and logs each new reason for being offline once.
     fn tell(&mut self, phase: ZonePhase, directory: Option<Arc<ZoneDirectory>>) {
         match &phase {
             ZonePhase::Away(reason) | ZonePhase::Refused(reason) => {
                 if self.said.as_deref() != Some(reason) {
                     let zone = &self.place.names[self.place.zone.get()];
-                    tracing::warn!(%zone, %reason, "the zone cannot be used; it is looked at again and again");
+                    tracing::warn!(%zone, %reason, "the zone is offline; retrying");
                     self.said = Some(reason.clone());
                 }
             }
             ZonePhase::Voting => {
                 if self.said.take().is_some() {
                     let zone = &self.place.names[self.place.zone.get()];
-                    tracing::info!(%zone, "the zone is back");
+                    tracing::info!(%zone, "the zone is back online");
                 }
             }
             ZonePhase::Opening | ZonePhase::CatchingUp { .. } | ZonePhase::Rebuilding { .. } => {}
@@ -331,7 +338,7 @@ impl<M: Machine> Keeper<M> {
         self.status.send_replace(ZoneStatus { phase, directory });
     }
 
-    /// Asks the sequencer.
+    /// Sends a request to the sequencer.
     async fn ask<Answer>(&self, question: impl FnOnce(Reply<Answer>) -> Event<M>) -> Result<Answer, Failure> {
         let (reply, answer) = oneshot::channel();
         self.events.send(question(reply)).map_err(gone)?;
@@ -344,14 +351,14 @@ impl<M: Machine> Keeper<M> {
 
     fn open_state(&self, path: &Path) -> Result<Arc<dyn KeyValue>, Failure> {
         self.engine.open(path).map_err(|error| match error {
-            // Its log is whole: it keeps its vote while it gets another copy of the state.
+            // Its log is intact, so it keeps its vote while its state is copied.
             KeyValueError::Damaged { .. } => Failure::StateLost(error.to_string()),
-            // In use by a reader that is not done, or a disk that does not answer: nothing is lost.
+            // A reader still holds the store, or the disk does not respond. No data is lost.
             _ => Failure::Retry(format!("its key-value store cannot be opened: {error}")),
         })
     }
 
-    /// Joins a zone that has its memory. Returns, with the reason, once it no longer takes part.
+    /// Joins a zone that has its data. Returns the reason when it is unlinked.
     async fn join(&mut self, directory: Arc<ZoneDirectory>, log: ZoneLog) -> Result<Ended, Failure> {
         self.tell(ZonePhase::Opening, None);
         self.directory = Some(directory.clone());
@@ -369,7 +376,7 @@ impl<M: Machine> Keeper<M> {
         self.take_part(directory, log, state, true).await
     }
 
-    /// Catches up, links, and stays until the link ends.
+    /// Catches up, links, and waits until the link ends.
     async fn take_part(
         &mut self,
         directory: Arc<ZoneDirectory>,
@@ -400,7 +407,7 @@ impl<M: Machine> Keeper<M> {
             }),
         );
         let result = self.take_part_with(&directory, &worker, &mut last, &mut durable, state, has_vote, spares).await;
-        // The files may be opened again only when nobody writes to them any more.
+        // The files may be reopened only after the worker has stopped writing to them.
         self.trusted_index = Some(*durable.borrow());
         worker.close();
         drop(worker);
@@ -453,7 +460,7 @@ impl<M: Machine> Keeper<M> {
                     && !is_of_history(applied, &self.history().await?, worker).await?
                 {
                     let index = applied.index;
-                    return Err(Failure::StateLost(format!("its key-value store holds another batch {index} than the log")));
+                    return Err(Failure::StateLost(format!("its key-value store and its log differ at batch {index}")));
                 }
                 let linking = Linking {
                     zone,
@@ -470,7 +477,7 @@ impl<M: Machine> Keeper<M> {
                 }
             };
             if !has_vote {
-                // L7: from the moment its identity says so, a restart will count on its log: all of it must be there by then.
+                // L7: once the identity gives the zone a vote, a restart relies on its log, so the log must be complete first.
                 let committed = self.history().await?.last.index;
                 let failed = |_| Failure::Retry("its log failed".to_owned());
                 durable.wait_for(|index| *index >= committed).await.map_err(failed)?;
@@ -485,12 +492,12 @@ impl<M: Machine> Keeper<M> {
             self.tell(ZonePhase::Voting, Some(directory.clone()));
             let making_spares = async {
                 if let Err(error) = spares.run().await {
-                    tracing::warn!(%error, "no log files can be made ready; appends go on without");
+                    tracing::warn!(%error, "cannot preallocate log files; continuing without them");
                 }
                 std::future::pending::<()>().await;
             };
             let looking = async {
-                // L6 for a zone that nobody writes to: a directory that is gone is noticed all the same.
+                // L6 for an idle zone: notice a missing directory even if nothing is written.
                 loop {
                     tokio::time::sleep(self.settings.look_every).await;
                     if let Err(error) = directory.check_present().await {
@@ -520,7 +527,7 @@ impl<M: Machine> Keeper<M> {
         result
     }
 
-    /// Brings the zone's log to what the sequencer still has in memory, from the logs of linked zones (L3).
+    /// Copies batches from the linked zones until the zone's log reaches those that the sequencer has in memory (L3).
     async fn catch_up(
         &mut self,
         worker: &LogWorker,
@@ -550,8 +557,9 @@ impl<M: Machine> Keeper<M> {
         }
     }
 
-    /// The batches from this one on, up to about `copy_bytes`, from the first log of another zone that has them. None where it is worth asking again:
-    /// a disk that does not answer in time may be slow and not hung, so `copy_bytes` is lowered for it, and rises again afterwards.
+    /// Reads about `copy_bytes` of batches, starting at `from`, from the first other zone that has them. An empty result means
+    /// that the caller should retry: a disk that timed out may only be slow, so `copy_bytes` is reduced, and it grows again after
+    /// a success.
     async fn read_other_logs(&self, history: &History, from: u64, copy_bytes: &mut u64) -> Result<Vec<Arc<Batch>>, Failure> {
         let (mut is_trimmed, mut timed_out) = (false, false);
         for (source, log) in history.sources.iter().filter(|(source, _)| *source != self.place.zone) {
@@ -563,9 +571,9 @@ impl<M: Machine> Keeper<M> {
                 Ok(Err(OpenError::Trimmed { .. })) => is_trimmed = true,
                 Ok(Err(OpenError::Damage(damage))) => {
                     let zone = &self.place.names[source.get()];
-                    tracing::warn!(%zone, %damage, "a log is damaged; another zone's is read instead");
+                    tracing::warn!(%zone, %damage, "the zone's log is corrupt; reading another zone's log");
                 }
-                // Nothing there, or not now: the next one.
+                // Empty or unavailable: try the next zone.
                 Ok(Ok(_) | Err(_)) => {}
                 Err(_) => timed_out = true,
             }
@@ -576,11 +584,11 @@ impl<M: Machine> Keeper<M> {
             *copy_bytes = (*copy_bytes / 64).max(1);
             Ok(Vec::new())
         } else {
-            Err(Failure::Retry("no other zone can be read from".to_owned()))
+            Err(Failure::Retry("no other zone is readable".to_owned()))
         }
     }
 
-    /// Gives the zone a new incarnation, with nothing in it, and rebuilds its catalog.
+    /// Gives the zone a new, empty incarnation and rebuilds its catalog.
     async fn new_life(&mut self, reason: &str, begun: Option<Incarnation>) -> Result<Ended, Failure> {
         self.tell(ZonePhase::Rebuilding { reason: reason.to_owned(), rows: 0 }, None);
         self.wait_until_serving().await?;
@@ -590,7 +598,7 @@ impl<M: Machine> Keeper<M> {
         let (disk, path) = (self.place.environment.disk.clone(), self.place.path.clone());
         let old = Incarnation(history.marks[index].incarnation);
         let incarnation = if begun == Some(old) {
-            // Nothing was ever kept under it: whoever ended the life before asked this keeper for the next.
+            // This incarnation was created for this rebuild and has never held data.
             old
         } else {
             self.ask(|reply| Event::Retire(self.place.zone, old, reply))
@@ -617,7 +625,7 @@ impl<M: Machine> Keeper<M> {
         self.copy_catalog(directory, reason, Old::Voteless).await
     }
 
-    /// Keeps the zone's life and chunks, and rebuilds its catalog from the others.
+    /// Rebuilds the zone's catalog from the other zones, keeping its incarnation and chunks.
     async fn new_catalog(&mut self, reason: &str) -> Result<Ended, Failure> {
         self.tell(ZonePhase::Rebuilding { reason: reason.to_owned(), rows: 0 }, None);
         self.wait_until_serving().await?;
@@ -625,12 +633,12 @@ impl<M: Machine> Keeper<M> {
         self.trusted_index = None;
         let (disk, path) = (self.place.environment.disk.clone(), self.place.path.clone());
         let Inspection::Identity(identity) = self.place.inspect().await? else {
-            return Err(Failure::Retry("its identity is gone".to_owned()));
+            return Err(Failure::Retry("its identity file is missing".to_owned()));
         };
         let directory = Arc::new(ZoneDirectory::open_with(disk, &path, &identity, self.lock.take()).await?);
         self.lock = Some(directory.lock().clone());
         let epoch = self.history().await?.epoch;
-        // No vote from here until the copy is complete, whatever happens in between.
+        // The zone must not vote until the copy is complete, even after a crash.
         let no_vote = |identity: &mut Identity| {
             identity.state = ZoneState::Rebuilding;
             identity.promise = identity.promise.max(epoch);
@@ -639,17 +647,17 @@ impl<M: Machine> Keeper<M> {
         self.copy_catalog(directory, reason, Old::Voteless).await
     }
 
-    /// Gives the zone a newer catalog beside the one it has, and its vote with it: until the moment of the change it votes with the old one.
+    /// Builds a newer catalog beside the current one. The zone keeps its vote: the old catalog counts until the switch.
     async fn refresh(&mut self, reason: &str, old: Old) -> Result<Ended, Failure> {
         self.tell(ZonePhase::Rebuilding { reason: reason.to_owned(), rows: 0 }, None);
-        // Files seem damaged, too, where another directory lies at the path by now. That one must not be given a catalog (L7, L9).
-        let directory = self.directory.take().ok_or_else(|| Failure::Retry("its directory is not known".to_owned()))?;
+        // Files also appear corrupt if the directory was replaced. The replacement must not be given a catalog (L7, L9).
+        let directory = self.directory.take().ok_or_else(|| Failure::Retry("its directory is not open".to_owned()))?;
         directory.check_present().await?;
         let old = if directory.identity().state == ZoneState::Formed { old } else { Old::Voteless };
         self.copy_catalog(directory, reason, old).await
     }
 
-    /// Not for ever: what lies at the zone's path may be another thing meanwhile.
+    /// Times out, because the contents of the zone's path may change in the meantime.
     async fn wait_until_serving(&self) -> Result<(), Failure> {
         let end = Instant::now() + self.settings.look_timeout;
         while self.shared.reader.read().is_none() {
@@ -657,24 +665,24 @@ impl<M: Machine> Keeper<M> {
                 return Err(gone(()));
             }
             if Instant::now() >= end {
-                return Err(Failure::Retry("no other zone can be read from".to_owned()));
+                return Err(Failure::Retry("no other zone is readable".to_owned()));
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         Ok(())
     }
 
-    /// Whether the store has two votes without this zone's.
+    /// Whether the store has a quorum without this zone.
     async fn can_be_spared(&self) -> Result<bool, Failure> {
         self.ask(|reply| Event::CanSpare(self.place.zone, reply)).await
     }
 
-    /// A vote is given up only while the store has two without it.
+    /// A zone may drop its vote only while the other two form a quorum.
     async fn wait_for_two_voters(&self) -> Result<(), Failure> {
         let end = Instant::now() + self.settings.look_timeout;
         while !self.can_be_spared().await? {
             if Instant::now() >= end {
-                return Err(Failure::Retry("it waits for two other zones that vote".to_owned()));
+                return Err(Failure::Retry("it is waiting for the other two zones to vote".to_owned()));
             }
             tokio::time::sleep(self.settings.retry_min).await;
         }
@@ -682,7 +690,7 @@ impl<M: Machine> Keeper<M> {
     }
 }
 
-/// Whether what a zone's store holds is the history, as far as can be told: of batches that were trimmed everywhere nothing is known.
+/// Whether a store's last applied batch matches the log. A batch that has been trimmed cannot be checked.
 async fn is_of_history(applied: Applied, history: &History, worker: &LogWorker) -> Result<bool, Failure> {
     let known = match worker.position_at(applied.index).await? {
         Some(position) => Some(position),
@@ -694,7 +702,7 @@ async fn is_of_history(applied: Applied, history: &History, worker: &LogWorker) 
     })
 }
 
-/// The last position that the zone's log shares with the history.
+/// The last position that the zone's log shares with the authoritative log.
 async fn common_position(history: &History, worker: &LogWorker, last: Position, timeout: Duration) -> Result<Position, Failure> {
     let highest = last.index.min(history.last.index);
     let shared = async |index: u64| -> Result<Option<Position>, Failure> {
@@ -702,14 +710,15 @@ async fn common_position(history: &History, worker: &LogWorker, last: Position, 
         let known = known_position(history, index, timeout).await?;
         Ok(own.filter(|own| known == Some(own.checksum)))
     };
-    // Equal at one index means equal at all before it (L1). What differs, if anything, is the end: look there first, then in growing steps.
+    // Logs that match at one index match at all earlier ones (L1). Only the tail can diverge, so search backwards in growing
+    // steps.
     let (mut probe, mut step, mut differs) = (highest, 1, highest + 1);
     let mut common = loop {
         if let Some(position) = shared(probe).await? {
             break position;
         }
         if probe == 0 {
-            // What the others no longer hold is committed: it lacks at least that.
+            // The other zones have trimmed committed batches that this zone lacks.
             return Err(Failure::TooFarBehind);
         }
         differs = probe;
@@ -726,7 +735,7 @@ async fn common_position(history: &History, worker: &LogWorker, last: Position, 
     Ok(common)
 }
 
-/// The checksum of the history at an index, from memory or from a linked zone's log; `None` where neither reaches.
+/// The authoritative checksum at an index, from memory or a linked zone's log. `None` if neither has that batch.
 async fn known_position(history: &History, index: u64, timeout: Duration) -> Result<Option<u128>, Failure> {
     for batch in &history.recent {
         if batch.position.index == index {
@@ -744,6 +753,6 @@ async fn known_position(history: &History, index: u64, timeout: Duration) -> Res
             Ok(Err(_)) | Err(_) => {}
         }
     }
-    // Where nobody can be asked nothing is known; that must not be taken for a history without this batch.
-    if answered { Ok(None) } else { Err(Failure::Retry("no other zone's log can be compared with".to_owned())) }
+    // If no zone responded, the result is unknown. That must not be mistaken for a missing batch.
+    if answered { Ok(None) } else { Err(Failure::Retry("no other zone's log is available for comparison".to_owned())) }
 }

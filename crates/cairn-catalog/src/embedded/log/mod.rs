@@ -1,4 +1,4 @@
-//! The embedded catalog's log: quorum-committed batches in three zones, rules L1 to L10.
+//! The log of the embedded catalog: batches committed by a quorum of three zones (rules L1 to L11).
 
 pub mod adopt;
 pub mod applier;

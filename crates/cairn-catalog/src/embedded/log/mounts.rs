@@ -9,15 +9,16 @@ use cairn_types::StoreFormat;
 use cairn_types::ids::ZONE_COUNT;
 use tokio::sync::{oneshot, watch};
 
-/// The pause after a write that failed.
+/// The backoff after a failed write.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Whether each zone's path is a mount point.
 pub type MountPoints = [bool; ZONE_COUNT];
 
-/// Keeps what a zone remembers true as long as it takes part: a zone that gets another disk meanwhile may be missed at the very next start.
+/// Keeps a zone's record current while it is linked, because a zone that moves to its own disk may be unmounted at the next
+/// startup.
 ///
-/// A write is not broken off where `taking_part` ends: it might come after the next one, and take back what that says.
+/// A write in progress is not cancelled when `taking_part` ends. A cancelled write could complete after a later one and undo it.
 pub async fn noting<T>(
     directory: &ZoneDirectory,
     mut known: watch::Receiver<MountPoints>,

@@ -1,6 +1,6 @@
-//! A zone's place: what lies there, found out without touching it; and taking what was found.
+//! A zone's location: probes it without modifying it, and opens what the probe found.
 //!
-//! A start looks at all three zones before it touches any: what it refuses it has not changed (L9).
+//! Startup probes all three zones before it modifies any, so a refused startup changes nothing (L9).
 
 use std::io;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ use super::mounts::MountPoints;
 use super::rules::{Rule, holds};
 use super::zone_log::{LogFound, LogSettings, OpenError, ZoneLog};
 
-/// What a zone's place is, and how to open it.
+/// A zone's path, and what is needed to open it.
 #[derive(Clone)]
 pub(super) struct Place {
     pub zone: ZoneIndex,
@@ -26,14 +26,14 @@ pub(super) struct Place {
     pub path: PathBuf,
     pub environment: Environment,
     pub log_settings: LogSettings,
-    /// It is looked at although it has left its mount: an administrator asks whether it could be let in.
+    /// Skips the mount check, to test whether an administrator may adopt the directory.
     pub mount_waived: bool,
 }
 
-/// What lies at a zone's place.
+/// The result of probing a zone.
 pub(super) struct Looked {
     pub found: Found,
-    /// Keeps other processes out (L10); `None` where there is no zone yet.
+    /// Excludes other processes (L10). `None` if there is no zone yet.
     pub lock: Option<Arc<ZoneLock>>,
     pub log: Option<LogFound>,
 }
@@ -49,8 +49,8 @@ impl Place {
         zone_directory::inspect(&*self.environment.disk, &self.path).await
     }
 
-    /// Looks, and changes nothing. `was_mount_point` is what the other zones remember of this one (L9); `held` is the lock that this process
-    /// had before. `progress` rises while the log is read.
+    /// Probes the zone and changes nothing. `was_mount_point` is what the other zones recorded for it (L9), and `held` is the
+    /// lock that this process already has. `progress` increases while the log is read.
     pub(super) async fn look(
         &self,
         store: Option<StoreId>,
@@ -62,7 +62,7 @@ impl Place {
         let lock = match held {
             Some(lock) if lock.is_on(disk, &self.path).await => Some(lock),
             held => {
-                // The directory that it was on is gone.
+                // The locked directory no longer exists.
                 drop(held);
                 match ZoneLock::take_existing(disk, &self.path).await {
                     Ok(lock) => lock,
@@ -76,8 +76,8 @@ impl Place {
         }
     }
 
-    /// Notes that the zone's path is a mount point. That it is none any more is never noted here: its disk has dropped off since it was looked at, and
-    /// nothing may be written in its place (L9).
+    /// Records that the zone's path is a mount point. If it no longer is one, this fails: the disk has dropped off since the
+    /// probe, and nothing may be written in its place (L9).
     pub(super) async fn look_at_mount(&self, known: &watch::Sender<MountPoints>) -> io::Result<()> {
         let is_mounted = match self.environment.disk.is_mount_point(&self.path).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
@@ -85,23 +85,23 @@ impl Place {
         };
         let index = self.zone.get();
         if !is_mounted && known.borrow()[index] && !self.mount_waived && holds(Rule::L9) {
-            return Err(io::Error::other("its file system is not mounted any more"));
+            return Err(io::Error::other("its file system is no longer mounted"));
         }
         known.send_if_modified(|known| std::mem::replace(&mut known[index], is_mounted) != is_mounted);
         Ok(())
     }
 
-    /// Fails where what lies there now is somebody else's: it may have been put there since the last look, and is left alone (L9).
+    /// Fails if a foreign directory has appeared at the path since the last probe. It must not be modified (L9).
     pub(super) async fn check_own(&self, store: StoreId) -> io::Result<()> {
         let is_own = match self.inspect().await? {
             Inspection::Identity(identity) => self.is_named_by(&identity, Some(store)),
             Inspection::Foreign(_) => false,
             Inspection::Empty { .. } | Inspection::NoIdentity(_) => true,
         };
-        if is_own || !holds(Rule::L9) { Ok(()) } else { Err(io::Error::other("another directory was put in its place")) }
+        if is_own || !holds(Rule::L9) { Ok(()) } else { Err(io::Error::other("its directory was replaced")) }
     }
 
-    /// Whether the identity is that of this zone, and of this store where one is known.
+    /// Whether the identity names this zone and, if one is known, this store.
     fn is_named_by(&self, identity: &Identity, store: Option<StoreId>) -> bool {
         identity.zone == self.names[self.zone.get()] && store.is_none_or(|store| store == identity.store)
     }
@@ -123,7 +123,7 @@ impl Place {
             && !(exists && disk.is_mount_point(&self.path).await?)
         {
             let reason =
-                "its file system is not mounted: the directory was a mount point and now lies on its parent's file system";
+                "its file system is not mounted: the directory used to be a mount point and is now on its parent's file system";
             return only(Found::Refused(reason.to_owned()));
         }
         let identity = match inspection {
@@ -133,8 +133,8 @@ impl Place {
             Inspection::NoIdentity(reason) => return only(Found::NoMemory(reason)),
         };
         if !self.is_named_by(&identity, store) {
-            // Decided on by its identity (L9); its log is not ours to open.
-            return only(Found::Voteless(identity, "it is another zone or of another store".to_owned()));
+            // The caller refuses it because of its identity (L9). Its log must not be opened.
+            return only(Found::Voteless(identity, "it is another zone or belongs to another store".to_owned()));
         }
         if identity.state == ZoneState::Rebuilding {
             return only(Found::Voteless(identity, "its rebuild was not finished".to_owned()));
@@ -150,9 +150,9 @@ impl Place {
         }
     }
 
-    /// Takes a zone whose log was found: only now is a torn tail cut.
+    /// Opens a probed zone for writing. A torn tail is truncated only now.
     ///
-    /// `trusted_index` is the last index whose sync this process saw succeed, where it has used the log before.
+    /// If this process has used the log before, `trusted_index` is the last index that it synced successfully.
     pub(super) async fn take(
         &self,
         identity: &Identity,

@@ -1,4 +1,4 @@
-//! The replicated log as its user sees it: opened over three zone directories, it takes commands and gives outcomes.
+//! The public interface of the replicated log: opens three zone directories, accepts commands and returns their outcomes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use super::work::{Slot, watch as watch_sequencer};
 use super::zone_log::{Base, LogSettings};
 use crate::embedded::keyvalue::{KeyValue, KeyValueEngine};
 
-/// A zone's name and where its directory is.
+/// A zone's name and directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZonePlace {
     /// The name.
@@ -33,7 +33,7 @@ pub struct ZonePlace {
     pub path: PathBuf,
 }
 
-/// Everything that can be set.
+/// The settings of the log.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     /// The zones' log files.
@@ -42,19 +42,19 @@ pub struct Settings {
     pub sequencer: SequencerSettings,
     /// Checkpoints.
     pub applier: ApplierSettings,
-    /// How zones come back.
+    /// Zone recovery.
     pub keeper: KeeperSettings,
-    /// Most commands that wait for a batch; more wait at their caller.
+    /// Maximum queued commands. Further callers wait.
     pub queue_length: Option<usize>,
 }
 
 /// Why the log could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The zones do not add up to a store (L9).
+    /// The zones do not form a valid store (L9).
     #[error("{0}")]
     Refused(Refusal),
-    /// A zone failed while the store was being made or its epoch promised.
+    /// A zone failed during initialization or while promising the epoch.
     #[error("the store could not be started: {0}")]
     Failed(String),
 }
@@ -69,16 +69,16 @@ pub struct Replicated<M: Machine> {
     epoch: u64,
 }
 
-/// How long a start waits for two zones to agree, while nothing moves, before it says that they do not.
+/// How long startup waits for two zones to agree while no zone makes progress.
 const ESTABLISH_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long making a store may take.
+/// How long initializing a store may take.
 const FORM_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a stop waits for a zone's last checkpoint.
+/// How long shutdown waits for a zone's last checkpoint.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const QUEUE_LENGTH: usize = 4096;
 
 impl<M: Machine> Replicated<M> {
-    /// Opens the store in these three places, or makes it where all are empty (L8). Serves when it returns.
+    /// Opens the store, or initializes it if all three zones are empty (L8). The store is serving when this returns.
     pub async fn open(
         environment: Environment,
         places: [ZonePlace; ZONE_COUNT],
@@ -106,10 +106,10 @@ impl<M: Machine> Replicated<M> {
             match replicated.establish(source, others >= 2, settings.keeper.look_timeout).await {
                 Established::Yes => return Ok(replicated),
                 Established::No => {
-                    return Err(StartError::Failed("two zones have not agreed on the log within 60 s".to_owned()));
+                    return Err(StartError::Failed("no two zones agreed on the log within 60 s".to_owned()));
                 }
                 Established::WithoutSource(reason) => {
-                    // What it alone has, nobody was told; without it the other two begin.
+                    // Batches that only this zone has were never acknowledged, so the other two can start without it.
                     tracing::warn!(zone = %names[source.get()], %reason, "the zone with the newest log cannot join");
                     passed_over[source.get()] = true;
                     replicated.abandon(source).await;
@@ -189,7 +189,7 @@ impl<M: Machine> Replicated<M> {
         Self { commands, events, shared, zones, store, epoch }
     }
 
-    /// Waits for two zones to agree. Gives up only when nothing has moved for a while, however long a copy takes.
+    /// Waits for two zones to agree. Times out only if there is no progress, however long a copy takes.
     async fn establish(&self, source: ZoneIndex, others_can: bool, stuck_after: Duration) -> Established {
         let mut furthest = [(0, 0); ZONE_COUNT];
         let (mut moved, mut applying) = (Instant::now(), 0);
@@ -216,7 +216,7 @@ impl<M: Machine> Replicated<M> {
                     source_waits_since = Instant::now();
                     None
                 }
-                _ => (source_waits_since.elapsed() >= stuck_after).then(|| "it does not answer".to_owned()),
+                _ => (source_waits_since.elapsed() >= stuck_after).then(|| "it does not respond".to_owned()),
             };
             if let Some(reason) = stuck.filter(|_| others_can) {
                 return Established::WithoutSource(reason);
@@ -229,7 +229,7 @@ impl<M: Machine> Replicated<M> {
         Established::Yes
     }
 
-    /// Ends what was begun, so that it can be begun without this zone.
+    /// Aborts this startup so that it can be retried without one zone.
     async fn abandon(self, without: ZoneIndex) {
         let _ = self.events.send(Event::Abandon);
         for zone in ZoneIndex::ALL {
@@ -239,8 +239,8 @@ impl<M: Machine> Replicated<M> {
         }
     }
 
-    /// Evaluates a command and returns its outcome once it is durable in two zones and readable. Dropping the future leaves open
-    /// whether the command takes effect.
+    /// Evaluates a command and returns its outcome once it is durable in two zones and readable. If the future is dropped, the
+    /// command may still take effect.
     pub async fn submit(&self, command: M::Command) -> Result<M::Outcome, Unavailable> {
         let (reply, answer) = oneshot::channel();
         let stopping = || Unavailable::Refused("the service is stopping".to_owned());
@@ -248,16 +248,16 @@ impl<M: Machine> Replicated<M> {
         answer.await.unwrap_or_else(|_| Err(Unavailable::Unknown("the service stopped".to_owned())))
     }
 
-    /// The state with every acknowledged command (R1). Take it anew for each request.
+    /// The state that includes every acknowledged command (R1). Call this again for each request.
     pub fn reader(&self) -> Result<Arc<dyn KeyValue>, Unavailable> {
         let reader = self.shared.reader.read().clone();
-        reader.ok_or_else(|| Unavailable::Refused("no zone's state can be read now".to_owned()))
+        reader.ok_or_else(|| Unavailable::Refused("no zone's catalog is readable".to_owned()))
     }
 
-    /// Tells that a read of this state has not come back for long: reads and evaluation move to another zone, where one votes that can take
-    /// over. Of a state that reads do not come from any more it changes nothing.
+    /// Reports that a read of this state hangs. Reads and evaluation fail over to another voting zone, if there is one. Does
+    /// nothing if the state no longer serves reads.
     pub fn read_hangs(&self, state: &Arc<dyn KeyValue>) {
-        // A sequencer that has ended reads from nothing.
+        // A stopped sequencer has nothing to fail over.
         let _ = self.events.send(Event::ReadElsewhere(state.clone()));
     }
 
@@ -271,12 +271,12 @@ impl<M: Machine> Replicated<M> {
         }
     }
 
-    /// Returns when the log has ended.
+    /// Returns when the log has stopped.
     pub async fn stopped(&self) {
         self.events.closed().await;
     }
 
-    /// What each zone is doing.
+    /// The status of each zone.
     pub fn zones(&self) -> &[watch::Receiver<ZoneStatus>; ZONE_COUNT] {
         &self.zones
     }
@@ -308,12 +308,12 @@ impl<M: Machine> Replicated<M> {
         self.epoch
     }
 
-    /// What the log has done and how far each zone is, for monitoring.
+    /// Statistics for monitoring.
     pub fn statistics(&self) -> &Arc<Statistics> {
         &self.shared.statistics
     }
 
-    /// How many batches the zones' logs have to keep: those that not every zone has, or whose zone is away.
+    /// How many batches the logs must retain for zones that lag or are offline.
     pub fn kept_batches(&self) -> u64 {
         self.shared.statistics.last_batch.get().saturating_sub(self.shared.trim_floor.load(Ordering::Relaxed))
     }
@@ -323,12 +323,12 @@ impl<M: Machine> Replicated<M> {
         self.shared.time_ms.load(Ordering::Acquire)
     }
 
-    /// A zone's present incarnation.
+    /// A zone's current incarnation.
     pub fn incarnation(&self, zone: ZoneIndex) -> Incarnation {
         self.shared.lives[zone.get()].lock().incarnation
     }
 
-    /// Tells the durable position of a zone's segments in this incarnation, which the next batches record (L7).
+    /// Reports the durable position of a zone's segments in this incarnation. The next batches record it (L7).
     pub fn set_segment_position(&self, zone: ZoneIndex, incarnation: Incarnation, position: u64) {
         let mut life = self.shared.lives[zone.get()].lock();
         if life.incarnation == incarnation {
@@ -342,8 +342,8 @@ impl<M: Machine> Replicated<M> {
         if life.incarnation == incarnation { life.segment_position } else { 0 }
     }
 
-    /// Begins a new life of a zone whose segments have lost their memory; returns its incarnation. Does nothing where the zone's life is
-    /// another one already.
+    /// Retires the incarnation of a zone whose segments lost data, and returns the current one. Changes nothing if the
+    /// incarnation is already retired.
     pub async fn retire(&self, zone: ZoneIndex, incarnation: Incarnation) -> Result<Incarnation, Unavailable> {
         let (reply, answer) = oneshot::channel();
         let stopping = || Unavailable::Refused("the service is stopping".to_owned());
@@ -351,16 +351,16 @@ impl<M: Machine> Replicated<M> {
         answer.await.unwrap_or_else(|_| Err(stopping()))
     }
 
-    /// Finishes what is under way and stops.
+    /// Finishes the commands in flight and stops.
     pub async fn stop(&self) {
         let (reply, answer) = oneshot::channel();
         if self.events.send(Event::Stop(reply)).is_ok() {
-            // Without two zones what is under way never ends.
+            // Without a quorum, commands in flight never finish.
             if tokio::time::timeout(STOP_TIMEOUT, answer).await.is_err() {
                 let _ = self.events.send(Event::Abandon);
             }
         }
-        // Keepers checkpoint their zones; one whose disk hangs is not waited for.
+        // Each supervisor checkpoints its zone. The timeout skips a zone whose disk hangs.
         for zone in &self.zones {
             let mut zone = zone.clone();
             let _ = tokio::time::timeout(STOP_TIMEOUT, async { while zone.changed().await.is_ok() {} }).await;
@@ -368,7 +368,7 @@ impl<M: Machine> Replicated<M> {
     }
 }
 
-/// What a start found, and has made ready.
+/// What startup found and prepared.
 struct Decided {
     store: StoreId,
     epoch: u64,
@@ -383,12 +383,12 @@ struct Decided {
 enum Established {
     Yes,
     No,
-    /// The zone with the newest log cannot join, and two others that vote can.
+    /// The zone with the newest log cannot join, but two other voters can.
     WithoutSource(String),
 }
 
 impl Decided {
-    /// Looks first, decides, and touches only then.
+    /// Probes the zones and decides before it modifies any of them.
     async fn find(
         environment: &Environment,
         places: &[Place; ZONE_COUNT],
@@ -409,7 +409,7 @@ impl Decided {
         let (store, epoch, mut roles) = match start {
             Start::Serve { store, epoch, roles, .. } => (store, epoch, roles),
             Start::Refuse(refusal) => return Err(StartError::Refused(refusal)),
-            Start::Form { .. } => return Err(StartError::Failed("the store was made and is not there".to_owned())),
+            Start::Form { .. } => return Err(StartError::Failed("the store was initialized but then not found".to_owned())),
         };
         for (role, _) in roles.iter_mut().zip(passed_over).filter(|(role, passed_over)| *passed_over && **role == Role::Voter) {
             *role = Role::Out("it could not join with the newest log".to_owned());
@@ -448,7 +448,7 @@ fn first_task(found: &Found, ready: Option<Ready>, role: Role) -> Task {
     match (role, ready) {
         (Role::Voter, Some((directory, log))) => Task::Join(directory, log),
         (Role::Voter, None) => Task::LookAgain(ZonePhase::Opening),
-        // Looked at again before it is rebuilt.
+        // Probe it again before rebuilding it.
         (Role::Lost(reason), _) if matches!(found, Found::Empty | Found::NoMemory(_)) => Task::LookAgain(ZonePhase::Away(reason)),
         (Role::Lost(reason), _) => Task::NewLife(reason, None),
         (Role::RebuildCatalog(reason), _) => Task::NewCatalog(reason),

@@ -1,30 +1,30 @@
-//! Lets a test take one of the rules L1 to L10 out, to prove that the simulation notices. Without the feature `mutation` every
-//! rule always holds and this compiles to nothing.
+//! Lets a test disable a protocol rule, to prove that the simulation detects its absence. Without the `mutation` feature every
+//! rule holds and this compiles to nothing.
 
-/// A rule of docs/protocol.md that a test can take out.
+/// A rule of docs/protocol.md that a test can disable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
-    /// Batches in order, chained.
+    /// Batches are ordered and chained by checksums.
     L1,
-    /// A promise before an epoch is used.
+    /// An epoch is promised before it is used.
     L2,
-    /// The highest (epoch, index) among voters is the history; divergent tails are cut.
+    /// The voter with the highest (epoch, index) is authoritative, and divergent tails are truncated.
     L3,
     /// Only committed batches reach the key-value store.
     L4,
-    /// A bad frame at or below a synced position is damage.
+    /// An invalid frame at or below a synced position is corruption.
     L5,
-    /// An answer counts only while the directory is there.
+    /// A sync counts only while the directory is reachable.
     L6,
-    /// A zone behind what the others recorded has lost its memory.
+    /// A zone behind its recorded position has lost data.
     L7,
-    /// Nothing is acknowledged until all three zones are formed.
+    /// Nothing is acknowledged until all three zones are initialized.
     L8,
-    /// A zone of another store, or off its mount, is refused.
+    /// A foreign or unmounted zone is refused.
     L9,
-    /// What is appended is synced before it counts.
+    /// Appended batches are synced before they count.
     Sync,
-    /// The directory of a new log file is synced before what the file holds counts.
+    /// A new log file's directory is synced before the file's contents count.
     SyncNames,
 }
 
@@ -38,12 +38,12 @@ mod switch {
         static OUT: Cell<Option<Rule>> = const { Cell::new(None) };
     }
 
-    /// Whether the rule is in force on this thread.
+    /// Whether the rule is enabled on this thread.
     pub fn holds(rule: Rule) -> bool {
         OUT.get() != Some(rule)
     }
 
-    /// Takes a rule out for this thread (a simulation has one), or puts all back.
+    /// Disables a rule for this thread (a simulation is single-threaded). `None` enables all rules.
     pub fn take_out(rule: Option<Rule>) {
         OUT.set(rule);
     }
@@ -52,7 +52,7 @@ mod switch {
 #[cfg(feature = "mutation")]
 pub use switch::{holds, take_out};
 
-/// Whether the rule is in force: always.
+/// Always true: rules cannot be disabled in this build.
 #[cfg(not(feature = "mutation"))]
 #[inline]
 pub fn holds(_rule: Rule) -> bool {

@@ -1,16 +1,16 @@
-//! The one that orders everything: evaluates commands, makes batches of their writes, counts the zones' answers, and releases
-//! outcomes once a batch is durable in two zones and applied where reads come from (L4, R1).
+//! The sequencer orders all changes. It evaluates commands, batches their writes, counts the zones' acknowledgements, and
+//! releases outcomes once a batch is durable in two zones and applied in the zone that serves reads (L4, R1).
 //!
-//! One batch is under way at a time; commands that arrive meanwhile form the next one, so a lone writer never waits for company
-//! and many share one sync. The next batch is evaluated on a state that holds everything before it, so no command ever sees what
-//! might not come to be.
+//! One batch is in flight at a time, and commands that arrive meanwhile form the next one (group commit). A single writer never
+//! waits for others, and concurrent writers share one sync. Each batch is evaluated on a state that includes all earlier batches,
+//! so no command sees uncommitted data.
 //!
-//! What may block on a zone's key-value store is done in one place, from where the sequencer can go on without it ([`super::work`]): then
-//! reads and evaluation move to another zone, and the one that did not answer keeps its vote and follows.
+//! All calls that may block on a zone's key-value store go through [`super::work`], which lets the sequencer continue without
+//! them. Reads and evaluation then fail over to another zone. The unresponsive zone keeps its vote and follows the log.
 //!
-//! A zone takes part through a *link*. The sequencer sends batches down every link and drops one that fails, hangs or lags; the
-//! zone's keeper opens the zone anew, catches up beside the sequencer and links it again. What it does while fewer than two zones vote is in
-//! [`quorum`], and with a zone whose store is damaged in [`trouble`].
+//! A zone participates through a *link*. The sequencer sends batches over every link and drops a link that fails, hangs or lags.
+//! The zone's supervisor then reopens the zone, catches up and links it again. [`quorum`] handles the loss of the quorum, and
+//! [`corruption`] handles zones with a corrupt store.
 
 mod quorum;
 mod trouble;
@@ -45,31 +45,31 @@ struct Link {
     state: Arc<dyn KeyValue>,
     durable: u64,
     votes: bool,
-    /// Since when it owes an answer.
+    /// Since when an acknowledgement is outstanding.
     waiting_since: Option<Instant>,
     ended: Option<oneshot::Sender<Ended>>,
-    /// When reads and evaluation were last moved away from it, because it did not answer.
+    /// When reads and evaluation last failed over from this zone.
     moved_at: Option<Instant>,
-    /// How far its applier was when that was last looked at.
+    /// Its applier's progress at the last check.
     seen_progress: u64,
 }
 
-/// The zone whose state reads use.
+/// The zone that serves reads.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Primary {
     None,
-    /// It is catching up since then; its applier will answer for this request.
+    /// It has been catching up since this time, for the takeover request with this number.
     TakingOver(ZoneIndex, u64, Instant),
     Ready(ZoneIndex),
 }
 
-/// A command that waits for a batch, and who asked.
+/// A queued command and its reply channel.
 type Waiting<M> = (Arc<<M as Machine>::Command>, Reply<Result<<M as Machine>::Outcome, Unavailable>>);
-/// A zone's life to end, and who asked.
+/// A request to retire an incarnation, and its reply channel.
 type Retirement = (ZoneIndex, Incarnation, Reply<Result<Incarnation, Unavailable>>);
 type Release = Box<dyn FnOnce(Result<(), Unavailable>) + Send>;
 
-/// What a zone's store has been asked, while it is.
+/// The call to a zone's store that is in progress.
 enum Calling<M: Machine> {
     Evaluate(ZoneIndex, Vec<Waiting<M>>, Vec<Retirement>),
     Apply(ZoneIndex),
@@ -80,7 +80,7 @@ struct InFlight {
     batch: Arc<Batch>,
     writes: Arc<Vec<Write>>,
     releases: Vec<Release>,
-    /// Set once durable in two zones: only the primary's state is still to come.
+    /// Set once the batch is durable in two zones. The primary has yet to apply it.
     committed: bool,
 }
 
@@ -94,7 +94,7 @@ pub(super) struct Sequencer<M: Machine> {
     pub epoch: u64,
     pub time: CatalogTime,
     slot: Arc<Slot<M>>,
-    /// Bounded, so callers feel when there is too much.
+    /// Bounded, for backpressure.
     commands: mpsc::Receiver<Event<M>>,
     events: mpsc::UnboundedReceiver<Event<M>>,
     calling: Option<Calling<M>>,
@@ -105,23 +105,23 @@ pub(super) struct Sequencer<M: Machine> {
     /// Total bytes appended by this process, for the appliers' checkpoints.
     appended_bytes: u64,
     links: [Option<Link>; ZONE_COUNT],
-    /// For zones without a link: the index after which the others keep their logs, and what was appended when that began, bytes.
+    /// For each unlinked zone: the index after which the other zones retain their logs, and `appended_bytes` when that began.
     holds: [Option<(u64, u64)>; ZONE_COUNT],
     recent: VecDeque<Arc<Batch>>,
     recent_bytes: u64,
     in_flight: Option<InFlight>,
     primary: Primary,
-    /// Names a request to take over.
+    /// The number of the latest takeover request.
     request_next: u64,
     waiting: VecDeque<Waiting<M>>,
     retirements: VecDeque<Retirement>,
     snapshots: VecDeque<(Source, Reply<Copyable>)>,
-    /// Most commands of the next batch, where more were too many.
+    /// A lower limit on the commands of the next batch, after a batch turned out too large.
     commands_max: Option<usize>,
-    /// The epoch's first batch is committed: the history is ours.
+    /// Whether the epoch's first batch is committed.
     established: bool,
     idle_mark_due: Option<Instant>,
-    /// Since when fewer than two zones vote.
+    /// Since when there has been no quorum.
     without_quorum_since: Option<Instant>,
     /// When a read last hung, or a copy could not read its source.
     unreadable_at: Option<Instant>,
@@ -129,7 +129,7 @@ pub(super) struct Sequencer<M: Machine> {
     abandoned: bool,
 }
 
-/// What the sequencer works with.
+/// The sequencer's dependencies.
 pub(super) struct Surroundings<M: Machine> {
     pub machine: Arc<M>,
     pub settings: SequencerSettings,
@@ -183,10 +183,10 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
-    /// Runs until stopped, until nobody can send any more, or until the watch has gone on in another thread.
+    /// Runs until it is stopped, all senders are dropped, or the watchdog moves the sequencer to another thread.
     pub(super) async fn run(mut self: Box<Self>) {
         if self.recent.is_empty() {
-            // L2, L3: the first batch of the epoch makes everything before it part of the history.
+            // L2, L3: committing the epoch's first batch also commits everything before it.
             self.append_batch(Arc::default(), &[], Vec::new());
         }
         let mut tick = tokio::time::interval(Duration::from_millis(250));
@@ -241,7 +241,7 @@ impl<M: Machine> Sequencer<M> {
         }
         if let Some(in_flight) = self.in_flight.take() {
             for release in in_flight.releases {
-                release(Err(Unavailable::Unknown("the service stopped before two zones had answered".to_owned())));
+                release(Err(Unavailable::Unknown("the service stopped before two zones had acknowledged it".to_owned())));
             }
         }
         if let Some(reply) = self.stopping.take() {
@@ -257,7 +257,7 @@ impl<M: Machine> Sequencer<M> {
                 } else if let Some(words) = self.without_quorum() {
                     let _ = reply.send(Err(Unavailable::Refused(words)));
                 } else if !reply.is_closed() {
-                    // A caller that has gone away wants nothing any more.
+                    // Commands whose caller has gone away are dropped.
                     self.waiting.push_back((Arc::new(command), reply));
                 }
             }
@@ -311,7 +311,7 @@ impl<M: Machine> Sequencer<M> {
 
     fn link(&mut self, linking: Linking) -> Linked {
         let Linking { zone, link: number, worker, applier, state, last, votes } = linking;
-        // The end of its log must be a batch that we know, or the one before the oldest that we know.
+        // Its log must end at a batch that is in memory, or just before the oldest one.
         let known = if last.index == self.last.index {
             last.checksum == self.last.checksum
         } else {
@@ -327,7 +327,7 @@ impl<M: Machine> Sequencer<M> {
         }
         tracing::debug!(%zone, last = last.index, votes, "linked");
         let (ended, receiver) = oneshot::channel();
-        self.unlink(zone, Ended::Away("it was opened anew".to_owned()));
+        self.unlink(zone, Ended::Away("it was reopened".to_owned()));
         let (durable, moved_at) = (last.index, None);
         let link = Link {
             number,
@@ -358,7 +358,7 @@ impl<M: Machine> Sequencer<M> {
         let Some(mut link) = self.links[zone.get()].take() else {
             return;
         };
-        // Others may still have a way to the worker; the zone can be opened again only when it has ended.
+        // Other tasks may still hold handles to the worker, and the zone can be reopened only after it has stopped.
         link.worker.close();
         self.holds[zone.get()] = Some((link.durable, self.appended_bytes));
         if let Some(ended) = link.ended.take() {
@@ -373,10 +373,10 @@ impl<M: Machine> Sequencer<M> {
         self.refuse_retirements();
     }
 
-    /// Moves reads and evaluation away from a zone that does not answer. It stays linked.
+    /// Fails reads and evaluation over from an unresponsive zone, which stays linked.
     fn move_away(&mut self, zone: ZoneIndex) {
         let Some(link) = self.links[zone.get()].as_mut() else { return };
-        tracing::warn!(%zone, "reads move to another zone: this one does not answer");
+        tracing::warn!(%zone, "the zone does not respond; moving catalog reads to another zone");
         link.moved_at = Some(Instant::now());
         link.applier.follow();
         self.primary = Primary::None;
@@ -384,7 +384,8 @@ impl<M: Machine> Sequencer<M> {
         self.choose_primary();
     }
 
-    /// A read of this state does not come back, or a copy of it fails. Without another zone to read from it stays: it may come back yet.
+    /// Handles a hung read or a failed copy of this state. If no other zone can serve reads, this one stays, because it may
+    /// recover.
     fn read_elsewhere(&mut self, state: &Arc<dyn KeyValue>) {
         self.unreadable_at = Some(Instant::now());
         let Primary::Ready(zone) = self.primary else { return };
@@ -412,7 +413,7 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
-    /// Whether the batch under way is durable in two zones that vote (L4).
+    /// Commits the batch in flight if it is durable in two voting zones (L4).
     fn count(&mut self) {
         let Some(in_flight) = &self.in_flight else { return };
         let index = in_flight.batch.position.index;
@@ -437,13 +438,13 @@ impl<M: Machine> Sequencer<M> {
         self.tell_committed();
     }
 
-    /// Releases the outcomes of the batch under way: it is durable and readable.
+    /// Releases the outcomes of the batch in flight, which is now durable and readable.
     fn finish(&mut self) {
         let Some(in_flight) = self.in_flight.take() else { return };
         for release in in_flight.releases {
             release(Ok(()));
         }
-        // What vouches for this batch's own place in the logs is the next one; where none comes, an empty one does.
+        // Only the next batch records that this one is durable. If none follows, an empty batch does.
         let empty = in_flight.writes.is_empty();
         self.idle_mark_due = (!empty).then(|| Instant::now() + self.settings.idle_mark_after);
     }
@@ -452,7 +453,8 @@ impl<M: Machine> Sequencer<M> {
         if !self.established || self.primary != Primary::None {
             return;
         }
-        // One that answered so far, and of those the one that has most: only what is durable in its log can be applied.
+        // Prefer a zone that has not hung, then the one with the longest durable log, because only durable batches can be
+        // applied.
         let rank = |link: &Link| (Reverse(link.moved_at), link.durable, Reverse(link.number));
         let voting = |zone: &ZoneIndex| self.links[zone.get()].as_ref().filter(|link| link.votes).map(rank);
         let candidate = ZoneIndex::ALL.into_iter().filter(|zone| voting(zone).is_some());
@@ -487,7 +489,7 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
-    /// What is to be done on a zone's store next.
+    /// The next call to make on a zone's store.
     fn next_work(&mut self) -> Option<Work<M>> {
         let ready = match self.primary {
             Primary::Ready(zone) => self.links[zone.get()].as_ref().map(|link| (zone, link.state.clone())),
@@ -510,11 +512,11 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
-    /// What came of it.
+    /// Handles the result of that call.
     fn done(&mut self, done: Done<M>) {
         match (self.calling.take(), done) {
             (Some(Calling::Snapshot(reply)), Done::Snapshot(snapshot)) => {
-                // All of it is committed (L4).
+                // Everything in the snapshot is committed (L4).
                 let _ = reply.send(snapshot.map(|(view, Applied { index, epoch, checksum })| {
                     let position = Position { index, epoch, checksum };
                     (view, Base { position, time_ms: self.last_time_ms, marks: self.marks })
@@ -529,7 +531,7 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
-    /// The call has not come back in time, and this goes on without it.
+    /// Continues without a call that has not returned in time.
     pub(super) fn call_hangs(&mut self) {
         match self.calling.take() {
             Some(Calling::Evaluate(zone, commands, retirements)) => {
@@ -589,7 +591,7 @@ impl<M: Machine> Sequencer<M> {
         Work::Evaluate(evaluate)
     }
 
-    /// Appends what was evaluated, and keeps what did not fit for the next batch.
+    /// Appends the evaluated commands, and requeues those that did not fit.
     fn evaluated(
         &mut self,
         primary: ZoneIndex,
@@ -607,7 +609,7 @@ impl<M: Machine> Sequencer<M> {
             && !rest.is_empty()
         {
             let (_, reply) = rest.remove(0);
-            let _ = reply.send(Err(Unavailable::Refused(format!("the state could not be read: {reason}"))));
+            let _ = reply.send(Err(Unavailable::Refused(format!("the catalog could not be read: {reason}"))));
         }
         self.put_back(rest, Vec::new());
         let mut releases: Vec<Release> = Vec::new();
@@ -617,7 +619,7 @@ impl<M: Machine> Sequencer<M> {
             let mark = &mut marks[zone.get()];
             if mark.incarnation == incarnation.0 {
                 if ended.len() == evaluated.retired {
-                    // The state could not be read; whoever asked sees that there is no answer.
+                    // The state could not be read. The caller sees its reply channel close.
                     continue;
                 }
                 let next = Incarnation(incarnation.0 + 1);
@@ -636,7 +638,7 @@ impl<M: Machine> Sequencer<M> {
             }));
         }
         if evaluated.writes.is_empty() && marks == self.marks {
-            // Nothing to write: the answers are about a state that is durable already.
+            // Nothing to write: the outcomes depend only on state that is already durable.
             for release in releases {
                 release(Ok(()));
             }
@@ -645,7 +647,7 @@ impl<M: Machine> Sequencer<M> {
             self.append_batch(evaluated.writes, &evaluated.payload, releases);
         }
         for (zone, next) in ended {
-            // What it still holds is of an ended life; its keeper begins the next.
+            // Its data belongs to a retired incarnation. Its supervisor starts the next one.
             self.unlink(zone, Ended::Retired(next));
         }
         if let Some(error) = evaluated.failed {
@@ -653,12 +655,13 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
-    /// These together are no batch: tries half of them, and refuses one that is too large alone.
+    /// Handles commands that are too large for one batch: retries with half of them, and rejects a single command that is too
+    /// large.
     fn make_smaller(&mut self, mut commands: Vec<Waiting<M>>, retirements: Vec<Retirement>, evaluated: usize, reason: &str) {
         if evaluated > 1 || !retirements.is_empty() {
             self.commands_max = (evaluated > 0).then_some(evaluated / 2);
             if evaluated == 0 {
-                tracing::error!(%reason, "a zone's life cannot be ended");
+                tracing::error!(%reason, "cannot retire a zone's incarnation");
                 return self.put_back(commands, Vec::new());
             }
         } else if !commands.is_empty() {
@@ -734,7 +737,7 @@ impl<M: Machine> Sequencer<M> {
                 .and_then(|link| link.waiting_since)
                 .is_some_and(|since| now.duration_since(since) >= self.settings.hang_after);
             if hung {
-                let words = format!("it has not answered for {} s", self.settings.hang_after.as_secs());
+                let words = format!("it has not responded for {} s", self.settings.hang_after.as_secs());
                 self.unlink(zone, Ended::Away(words));
             }
         }
@@ -745,7 +748,7 @@ impl<M: Machine> Sequencer<M> {
         self.now_ms();
     }
 
-    /// Reads and evaluation leave a zone that takes long to catch up, or whose log does not answer, where another votes that does.
+    /// Fails over from a primary that is slow to catch up or whose log does not respond, if another voting zone is responsive.
     fn move_away_if_slow(&mut self, now: Instant) {
         let move_after = self.settings.move_after;
         let since = |link: &Link| link.waiting_since.is_some_and(|since| now.duration_since(since) >= move_after);
@@ -753,7 +756,7 @@ impl<M: Machine> Sequencer<M> {
             && let Some(link) = self.links[zone.get()].as_mut()
             && std::mem::replace(&mut link.seen_progress, link.applier.progress()) != link.applier.progress()
         {
-            // It has much to apply, and does.
+            // It has a large backlog but is making progress.
             *since = now;
         }
         let (zone, slow) = match self.primary {

@@ -1,5 +1,5 @@
-//! Log files made ready beforehand: prewritten with zeros, or recycled after trimming, so that an append changes no metadata of
-//! its file and its sync costs one write (measured: 0.28 ms against 0.53 ms).
+//! Spare log files, prewritten with zeros or recycled after trimming. An append to such a file changes no file metadata, so its
+//! sync costs one write (measured: 0.28 ms instead of 0.53 ms).
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,10 +13,10 @@ use tokio::sync::Notify;
 
 use super::zone_log::{COUNT_MAX, LogSettings};
 
-/// How much is written at a time, bytes.
+/// Bytes written at a time.
 const PREWRITE_BYTES: usize = 1 << 20;
 
-/// The files that stand ready in one log directory.
+/// The spare files of one log directory.
 pub struct Spares {
     disk: Arc<dyn Disk>,
     path: PathBuf,
@@ -45,25 +45,25 @@ impl Spares {
                     continue;
                 }
             }
-            // Half written, of another size, one too many, or not of our naming.
+            // The file is incomplete, too small, surplus or misnamed.
             disk.remove_file(&path.join(&name)).await?;
         }
         Ok(Arc::new(Self { disk, path, settings, ready: Mutex::new(ready), wanted: Notify::new() }))
     }
 
-    /// A file that stands ready.
+    /// Takes a spare file, if there is one.
     pub(super) fn take(&self) -> Option<PathBuf> {
         let taken = self.ready.lock().files.pop_front();
         self.wanted.notify_one();
         taken
     }
 
-    /// Higher than the number of any spare file, and so than the generation of any frame that a recycled one still holds.
+    /// Higher than the number of any spare file, and therefore than the generation of any frame left in a recycled one.
     pub(super) fn number_next(&self) -> u64 {
         self.ready.lock().number_next
     }
 
-    /// Keeps a trimmed file of this generation for later, or removes it when there are enough or it cannot be used again.
+    /// Keeps a trimmed file of this generation as a spare. Deletes it if there are enough spares or it has no generation.
     pub(super) async fn recycle(&self, file: &Path, generation: Option<u64>) -> io::Result<()> {
         let target = {
             let mut ready = self.ready.lock();
@@ -80,7 +80,7 @@ impl Spares {
         Ok(())
     }
 
-    /// Makes files until enough stand ready, and again when one is taken. An error ends it: appends go on without spares.
+    /// Keeps the supply of spare files full. It stops at the first error, and appends continue without spares.
     pub async fn run(self: Arc<Self>) -> io::Result<()> {
         loop {
             while self.ready.lock().files.len() < self.settings.spare_files {

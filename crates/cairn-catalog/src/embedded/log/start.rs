@@ -1,7 +1,7 @@
-//! How a start finds out what there is, makes a store, and readies the zones that vote.
+//! The steps of startup: probing the zones, initializing a store, and preparing the voting zones.
 //!
-//! Every step on a zone runs on a worker of its own and is waited for only as long as it makes progress, so a disk that hangs keeps nobody but
-//! itself from starting. Nothing is touched before [`super::decide`] has found two voters, or three places for a new store.
+//! Each step runs on its own worker and is awaited only while it makes progress, so a hung disk blocks only its own zone. Nothing
+//! is modified until [`super::decide`] has found two voters, or three directories for a new store.
 
 use std::io;
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use super::rules::{Rule, holds};
 use super::zone_log::{Base, LogFound, ZoneLog};
 
 pub(super) type Locks = [Option<Arc<ZoneLock>>; ZONE_COUNT];
-/// A zone that is ready: its log is open, and it has promised the epoch.
+/// A zone whose log is open and that has promised the epoch.
 pub(super) type Ready = (Arc<ZoneDirectory>, ZoneLog);
 
-/// Runs on a worker; `None` when it makes no progress for so long. What it brings after that is dropped.
+/// Runs `work` on a worker. Returns `None`, and drops any later result, if it makes no progress for `limit`.
 async fn bounded<T: Send + 'static>(
     executor: &Arc<dyn Executor>,
     name: &str,
@@ -47,10 +47,10 @@ async fn bounded<T: Send + 'static>(
 }
 
 fn hangs(limit: Duration) -> String {
-    format!("it has not answered for {} s", limit.as_secs_f32())
+    format!("it has not responded for {} s", limit.as_secs_f32())
 }
 
-/// What lies at each place, and which of them any zone remembers as mount points. Changes nothing.
+/// Probes all zones, and returns which of them any zone recorded as mount points. Changes nothing.
 pub(super) async fn look_at_all(
     places: &[Place; ZONE_COUNT],
     locks: Locks,
@@ -58,7 +58,7 @@ pub(super) async fn look_at_all(
 ) -> ([Looked; ZONE_COUNT], [bool; ZONE_COUNT]) {
     let inspect = async |place: &Place| {
         let (executor, place) = (place.environment.executor.clone(), place.clone());
-        let name = format!("look {}", place.names[place.zone.get()]);
+        let name = format!("probe {}", place.names[place.zone.get()]);
         bounded(&executor, &name, limit, Arc::default(), async move { place.inspect().await }).await
     };
     let [first, second, third] = places;
@@ -82,7 +82,7 @@ pub(super) async fn look_at_all(
         }
         let (executor, place) = (place.environment.executor.clone(), place.clone());
         let (progress, was_mount_point) = (Arc::new(AtomicU64::new(0)), mount_points[index]);
-        let name = format!("look {}", place.names[index]);
+        let name = format!("probe {}", place.names[index]);
         let seen = progress.clone();
         let looking = async move { place.look(store, was_mount_point, lock, &seen).await };
         bounded(&executor, &name, limit, progress, looking).await.unwrap_or_else(|| Looked::away(hangs(limit)))
@@ -91,7 +91,8 @@ pub(super) async fn look_at_all(
     (looked.into(), mount_points)
 }
 
-/// L8: every zone says *forming* durably before any says *formed*, and all say *formed* before anything is acknowledged.
+/// Initializes a store (L8). Every zone is durably `Forming` before any is `Formed`, and all are `Formed` before anything is
+/// acknowledged.
 pub(super) async fn form(
     environment: Environment,
     places: [Place; ZONE_COUNT],
@@ -102,7 +103,7 @@ pub(super) async fn form(
     let executor = environment.executor.clone();
     let forming = form_now(environment, places, locks, store);
     let formed = bounded(&executor, "form", limit, Arc::default(), forming).await;
-    formed.unwrap_or_else(|| Err(io::Error::other(format!("a zone has not answered for {} s", limit.as_secs_f32()))))
+    formed.unwrap_or_else(|| Err(io::Error::other(format!("a zone has not responded for {} s", limit.as_secs_f32()))))
 }
 
 async fn form_now(
@@ -160,7 +161,7 @@ async fn form_now(
     Ok(locks)
 }
 
-/// Takes a zone that votes, and lets it promise the epoch (L2): no batch of it is written before two have. The error says why not.
+/// Opens a voting zone and records its promise for the epoch. Two zones must promise before the epoch's first batch (L2).
 pub(super) async fn make_ready(
     place: &Place,
     found: &Found,
@@ -173,7 +174,7 @@ pub(super) async fn make_ready(
         return Err("it has no log".to_owned());
     };
     let (executor, place, identity) = (place.environment.executor.clone(), place.clone(), member.identity.clone());
-    let name = format!("take {}", place.names[place.zone.get()]);
+    let name = format!("open {}", place.names[place.zone.get()]);
     let taking = async move {
         let (directory, log) = place.take(&identity, lock, log, None).await.map_err(|error| error.to_string())?;
         if holds(Rule::L2) {
@@ -184,7 +185,7 @@ pub(super) async fn make_ready(
     bounded(&executor, &name, limit, Arc::default(), taking).await.unwrap_or_else(|| Err(hangs(limit)))
 }
 
-/// Of the zones that are ready, the one whose log is the history (L3).
+/// The ready zone whose log is authoritative (L3).
 pub(super) fn newest(ready: &[Option<Ready>; ZONE_COUNT]) -> Option<(ZoneIndex, Base)> {
     let logs = ZoneIndex::ALL.into_iter().filter_map(|zone| ready[zone.get()].as_ref().map(|(_, log)| (zone, log)));
     let (zone, log) = logs.max_by_key(|(_, log)| rank(log.last()))?;

@@ -1,4 +1,4 @@
-//! What the log has done and how far each zone is, for monitoring: nothing here decides anything.
+//! Statistics of the log and of each zone. They are only for monitoring and affect no decision.
 
 use std::time::Duration;
 
@@ -6,37 +6,37 @@ use cairn_metrics::{Counter, Gauge, Histogram};
 use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 
-/// Bounds for the number of commands in a batch.
+/// Histogram bounds for the commands in a batch.
 const COMMAND_BOUNDS: &[u64] = &[0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 512];
-/// Bounds for the bytes of a batch.
+/// Histogram bounds for the bytes of a batch.
 const BYTE_BOUNDS: &[u64] = &[512, 1 << 10, 4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20, 4 << 20];
 
-/// See the module's documentation.
+/// Statistics of the log.
 #[derive(Debug)]
 pub struct Statistics {
-    /// Commands whose outcome a batch carries.
+    /// Commands per batch.
     pub batch_commands: Histogram,
-    /// Bytes of a batch in the log.
+    /// Bytes per batch.
     pub batch_bytes: Histogram,
     /// Bytes that were appended to each zone's log.
     pub appended_bytes: Counter,
-    /// The last batch that there is.
+    /// The index of the last batch.
     pub last_batch: Gauge,
-    /// Each zone.
+    /// Statistics of each zone.
     pub zones: [ZoneStatistics; ZONE_COUNT],
 }
 
-/// Of one zone.
+/// Statistics of one zone's log.
 #[derive(Debug)]
 pub struct ZoneStatistics {
-    /// How long it took to make appended batches durable, microseconds.
+    /// Sync latency in microseconds.
     pub syncs: Histogram,
-    /// The last batch that is durable in it, as far as is known.
+    /// The last batch known to be durable in the zone.
     pub durable_batch: Gauge,
 }
 
 impl Statistics {
-    /// Of a log that ends with this batch.
+    /// Statistics for a log that ends with this batch.
     pub(super) fn starting_at(last_batch: u64) -> Self {
         let statistics = Self {
             batch_commands: Histogram::new(COMMAND_BOUNDS),

@@ -1,10 +1,11 @@
-//! The calls of the sequencer that may block on a zone's key-value store, and what becomes of the sequencer while one does.
+//! The sequencer's calls that may block on a zone's key-value store, and the watchdog that rescues the sequencer from them.
 //!
-//! A disk that hangs holds up the thread that reads from it, for as long as it likes. So the sequencer makes such a call only after it has put
-//! itself into a [`Slot`]; when the call comes back in time, it takes itself out again and goes on, which costs one lock. When it does
-//! not, and is not at work either ([`Effort`]), the watch takes it out instead, and it goes on in another thread with another zone. What the late call brings is thrown
-//! away: an evaluation has changed nothing, and a batch that is applied late was committed before and is applied from the zone's log as well
-//! (the store refuses what does not come after what it holds).
+//! A hung disk blocks the reading thread indefinitely, so the sequencer parks itself in a [`Slot`] before such a call. If the
+//! call returns in time, the sequencer takes itself back, at the cost of one lock. If the call neither returns nor makes progress
+//! ([`Effort`]), the watchdog takes the sequencer and resumes it on another thread with another zone.
+//!
+//! The result of a late call is discarded. An evaluation changes nothing. A batch that is applied late was already committed and
+//! is also applied from the zone's log, and the store rejects whichever of the two comes second.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -21,7 +22,7 @@ use super::writes;
 use crate::embedded::effort::Effort;
 use crate::embedded::keyvalue::{Applied, KeyValue, KeyValueError, MAXIMUM_KEY_LENGTH, MAXIMUM_VALUE_LENGTH, Write};
 
-/// What is done on a zone's store.
+/// A call to a zone's store.
 pub(super) enum Work<M: Machine> {
     Evaluate(Evaluate<M>),
     Apply {
@@ -29,46 +30,46 @@ pub(super) enum Work<M: Machine> {
         writes: Arc<Vec<Write>>,
         applied: Applied,
     },
-    /// Of the stores given, the one that holds most.
+    /// Takes a snapshot of the most advanced of these stores.
     Snapshot(Vec<Arc<dyn KeyValue>>),
 }
 
-/// A batch to be made.
+/// The input for evaluating a batch.
 pub(super) struct Evaluate<M: Machine> {
     pub machine: Arc<M>,
     pub state: Arc<dyn KeyValue>,
     pub context: Context,
-    /// Zones whose lives end, with the next one's number.
+    /// Zones whose incarnation is retired, each with its next incarnation.
     pub retirements: Vec<(ZoneIndex, Incarnation)>,
     pub commands: Vec<Arc<M::Command>>,
     pub batch_bytes: usize,
 }
 
-/// What came of [`Work`].
+/// The result of [`Work`].
 pub(super) enum Done<M: Machine> {
     Evaluated(Evaluated<M>),
     Applied(Result<(), KeyValueError>),
     Snapshot(Option<(View, Applied)>),
 }
 
-/// A batch that was made. Nothing of it is anywhere yet.
+/// An evaluated batch that has not been written anywhere yet.
 pub(super) struct Evaluated<M: Machine> {
-    /// How many of the lives given were ended.
+    /// How many of the retirements were applied.
     pub retired: usize,
-    /// Of the first commands given, in order; the others did not fit.
+    /// The outcomes of the leading commands, in order. The other commands did not fit.
     pub outcomes: Vec<M::Outcome>,
     pub writes: Arc<Vec<Write>>,
     pub payload: Bytes,
-    /// The zone's store failed, and why.
+    /// The error, if the zone's store failed.
     pub failed: Option<KeyValueError>,
-    /// The command after these was refused for it.
+    /// Whether that error occurred in the command after the last outcome.
     pub command_failed: bool,
-    /// Why these writes cannot be a batch.
+    /// Why these writes are too large for a batch.
     pub too_large: Option<String>,
 }
 
 impl<M: Machine> Work<M> {
-    /// May block for as long as a disk does.
+    /// May block indefinitely on a hung disk.
     pub(super) fn run(self) -> Done<M> {
         match self {
             Self::Evaluate(evaluate) => Done::Evaluated(evaluate.run()),
@@ -114,40 +115,40 @@ impl<M: Machine> Evaluate<M> {
     }
 }
 
-/// What a log or a store would refuse must not be committed: every zone would refuse it then.
+/// A batch that exceeds a limit of the log or the store must not be committed, because every zone would reject it.
 fn too_large(writes: &[Write]) -> Option<String> {
     let length: usize = writes.iter().map(writes::encoded_length).sum();
     if length > PAYLOAD_LENGTH_MAX {
-        return Some(format!("it writes {length} bytes, a batch holds {PAYLOAD_LENGTH_MAX}"));
+        return Some(format!("the change writes {length} bytes; the limit is {PAYLOAD_LENGTH_MAX}"));
     }
     for write in writes {
         let key_length = write.target().1.len();
         let value_length = if let Write::Put { value, .. } = write { value.len() } else { 0 };
         if key_length > MAXIMUM_KEY_LENGTH || value_length > MAXIMUM_VALUE_LENGTH {
-            return Some(format!("it writes a key of {key_length} and a value of {value_length} bytes, which is too long"));
+            return Some(format!("the change writes a row that is too long: key {key_length} bytes, value {value_length} bytes"));
         }
     }
     None
 }
 
-/// Where the sequencer is while it waits for a zone's store.
+/// Holds the sequencer while it waits for a zone's store.
 pub(super) struct Slot<M: Machine> {
     inner: Mutex<Waits<M>>,
-    /// Closes with the slot: whoever watches must not sleep on when the process stops.
+    /// Closes when the slot is dropped, to wake the watchdog at shutdown.
     ended: tokio::sync::watch::Sender<()>,
 }
 
 struct Waits<M: Machine> {
-    /// Rises with each call.
+    /// Increases with each call.
     ticket: u64,
     waiting: Option<(Box<Sequencer<M>>, Call)>,
 }
 
-/// A call that is under way.
+/// A call in progress.
 #[derive(Clone, Copy)]
 struct Call {
     began: Instant,
-    /// When it was last seen to be at work.
+    /// When it was last seen making progress.
     worked: Instant,
     effort: Effort,
 }
@@ -167,7 +168,7 @@ impl<M: Machine> Slot<M> {
         inner.ticket
     }
 
-    /// `None` when the call took too long and the sequencer went on without it.
+    /// Returns `None` if the call took too long and the sequencer continued without it.
     pub(super) fn take_back(&self, ticket: u64) -> Option<Box<Sequencer<M>>> {
         let mut inner = self.inner.lock();
         if inner.ticket != ticket {
@@ -176,7 +177,7 @@ impl<M: Machine> Slot<M> {
         inner.waiting.take().map(|(sequencer, _)| sequencer)
     }
 
-    /// The sequencer, if its call has been idle for longer than this.
+    /// Takes the sequencer if its call has made no progress for this long.
     fn take_hung(&self, after: Duration) -> Option<Box<Sequencer<M>>> {
         let (ticket, mut call) = {
             let inner = self.inner.lock();
@@ -196,7 +197,7 @@ impl<M: Machine> Slot<M> {
     }
 }
 
-/// Looks after the sequencer until it ends: takes it away from a zone whose store does not answer.
+/// The watchdog: moves the sequencer away from a zone whose store does not respond. Runs until the sequencer stops.
 pub(super) async fn watch<M: Machine>(slot: Weak<Slot<M>>, hang_after: Duration) {
     let Some(mut ended) = slot.upgrade().map(|slot| slot.ended.subscribe()) else { return };
     while let Some(slot) = slot.upgrade() {

@@ -1,4 +1,4 @@
-//! The worker that owns one zone's log: appends of all who wait share one sync, and every answer says what is durable.
+//! The worker that owns one zone's log. Queued appends share one sync, and each report states the durable index.
 
 use std::sync::Arc;
 
@@ -10,7 +10,6 @@ use super::batch::{Batch, Position};
 use super::statistics::Statistics;
 use super::zone_log::{OpenError, ZoneLog};
 
-/// What a worker is asked to do.
 enum Request {
     Append(Vec<Arc<Batch>>),
     Read { from: u64, bytes_max: u64, reply: oneshot::Sender<Result<Vec<Arc<Batch>>, OpenError>> },
@@ -20,29 +19,29 @@ enum Request {
     Close,
 }
 
-/// What a worker tells about its log.
+/// A worker's report on its log.
 #[derive(Debug)]
 pub enum Report {
     /// Everything up to this index is durable.
     Durable(u64),
-    /// The log cannot be used any more; the worker has ended or is about to.
+    /// The log is unusable, and the worker is stopping.
     Failed(String),
 }
 
-/// A way to a zone's log worker. Clones lead to the same worker; it ends when the last one is dropped or when the log fails.
+/// A handle to a zone's log worker, which stops when the last handle is dropped or the log fails.
 #[derive(Clone)]
 pub struct LogWorker {
     requests: mpsc::UnboundedSender<Request>,
 }
 
-/// The worker has ended.
+/// The worker has stopped.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error("the zone's log is closed")]
 pub struct Closed;
 
 impl LogWorker {
-    /// Makes the worker and the future that runs it. `report` is called from the worker. The number of queued appends is bounded by
-    /// the sequencer, which lets go of a zone that lags too far.
+    /// Returns the handle and the future that runs the worker, which calls `report`. The queue is unbounded, but the sequencer
+    /// unlinks a zone that lags too far.
     pub fn new(
         log: ZoneLog,
         statistics: (Arc<Statistics>, ZoneIndex),
@@ -52,19 +51,19 @@ impl LogWorker {
         (Self { requests }, run(log, statistics, receiver, report))
     }
 
-    /// Appends and syncs; the answer is a [`Report`].
+    /// Appends and syncs batches. The result arrives as a [`Report`].
     pub fn append(&self, batches: Vec<Arc<Batch>>) -> Result<(), Closed> {
         self.requests.send(Request::Append(batches)).map_err(|_| Closed)
     }
 
-    /// Gives up what lies at or below the index, where whole files can be given up.
+    /// Discards the files whose batches are all at or below the index.
     pub fn trim(&self, index: u64) -> Result<(), Closed> {
         self.requests.send(Request::Trim { index }).map_err(|_| Closed)
     }
 
-    /// Ends the worker once what was asked before is done, whoever else still has a way to it.
+    /// Stops the worker after the queued requests, even if other handles exist.
     pub fn close(&self) {
-        // Where it has ended already there is nothing to do.
+        // The worker may already have stopped.
         let _ = self.requests.send(Request::Close);
     }
 
@@ -102,7 +101,7 @@ async fn run(
         let mut following = None;
         match request {
             Request::Append(mut batches) => {
-                // Everybody who waits already shares this sync; nobody waits for company.
+                // All queued appends share this sync. It does not wait for more.
                 loop {
                     match requests.try_recv() {
                         Ok(Request::Append(more)) => batches.extend(more),

@@ -1,4 +1,4 @@
-//! How the writes of a batch lie in its payload: table, kind, lengths, key, value; one after the other.
+//! The encoding of a batch's payload: a sequence of writes, each with table, kind, lengths, key and value.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -13,7 +13,7 @@ const HEADER_LENGTH: usize = 10;
 #[error("the batch's payload cannot be read")]
 pub struct InvalidPayload;
 
-/// Bytes that a write takes in a payload.
+/// The length of an encoded write in bytes.
 #[must_use]
 pub fn encoded_length(write: &Write) -> usize {
     HEADER_LENGTH
@@ -23,7 +23,7 @@ pub fn encoded_length(write: &Write) -> usize {
         }
 }
 
-/// The payload of these writes.
+/// Encodes writes as a payload.
 #[must_use]
 pub fn encode(writes: &[Write]) -> Bytes {
     let mut out = BytesMut::with_capacity(writes.iter().map(encoded_length).sum());
@@ -48,7 +48,7 @@ pub fn encode(writes: &[Write]) -> Bytes {
     out.freeze()
 }
 
-/// The writes of a payload; keys and values share its memory.
+/// Decodes a payload. Keys and values share its memory.
 pub fn decode(mut payload: Bytes) -> Result<Vec<Write>, InvalidPayload> {
     let mut writes = Vec::new();
     while payload.has_remaining() {

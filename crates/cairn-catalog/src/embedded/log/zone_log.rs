@@ -1,12 +1,14 @@
-//! One zone's copy of the log: files of frames, appended, synced, read back, cut and trimmed.
+//! One zone's replica of the log: files of frames that are appended, synced, read, truncated and trimmed.
 //!
-//! Guarantees: a batch is accepted only after its predecessor (L1); what [`ZoneLog::sync`] confirmed survives power loss and lay, at that
-//! moment, in a directory that a restart finds (L6); opening tells a torn tail from damage (L5), and leaves a log in which every
-//! frame is durable and nothing stale can come back. Cuts are atomic: the file is copied up to the cut under a new generation, then
-//! renamed into place.
+//! Guarantees:
 //!
-//! Files are named by their generation, which rises from file to file and when a file is recycled. A file is left for the next
-//! one only when all of it is synced, so a later file's base vouches for every earlier frame.
+//! - A batch is accepted only after its predecessor (L1).
+//! - What [`ZoneLog::sync`] confirmed survives power loss, and was then in a directory that a restart would find (L6).
+//! - Opening distinguishes a torn tail from corruption (L5). Afterwards every frame is durable and no stale frame can reappear.
+//! - Truncation is atomic: the retained part of the file is copied under a new generation and renamed into place.
+//!
+//! Files are named by their generation, which increases with each new or recycled file. The log rotates only after the current
+//! file is fully synced, so a later file's base proves that every earlier frame was durable.
 
 use std::collections::VecDeque;
 use std::io;
@@ -25,20 +27,20 @@ use super::batch::{
 use super::rules::{Rule, holds};
 use super::spares::Spares;
 
-/// What file systems read and write at once, bytes.
+/// The file system's block size in bytes.
 const BLOCK_BYTES: u64 = 4096;
-/// No log ever counts further, in files or in batches: what says so was not written by one, and to count on from there would begin again at 0.
+/// The highest valid generation or index. A higher one was not written by Cairn, and counting on from it could overflow.
 pub(super) const COUNT_MAX: u64 = u64::MAX / 2;
 static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
 
 /// Sizes of a zone's log.
 #[derive(Debug, Clone, Copy)]
 pub struct LogSettings {
-    /// Bytes of a log file; holds at least one frame of the longest batch.
+    /// Size of a log file in bytes. It must fit the frame of the longest batch.
     pub file_bytes: u64,
     /// How many prewritten or recycled files are kept ready.
     pub spare_files: usize,
-    /// Random, and anew for each process: the nonces of files are made of it.
+    /// Random for each process. File nonces are derived from it.
     pub nonce_seed: u64,
 }
 
@@ -55,7 +57,7 @@ impl Default for LogSettings {
     }
 }
 
-/// Where a log starts: what its zone's checkpoint already holds.
+/// The start of a log. The zone's checkpoint holds everything up to here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Base {
     /// The last batch that the log does not hold.
@@ -66,13 +68,13 @@ pub struct Base {
     pub marks: Marks,
 }
 
-/// A log that cannot be trusted: the zone has no vote and is rebuilt (L5).
+/// A corrupt log. The zone loses its vote and is rebuilt (L5).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the log in {file} is damaged at byte {offset}: {what}")]
+#[error("the log file {file} is corrupt at byte {offset}: {what}")]
 pub struct Damage {
-    /// Which file.
+    /// The file's name.
     pub file: String,
-    /// Where in it.
+    /// The byte offset in the file.
     pub offset: u64,
     /// What is wrong.
     pub what: String,
@@ -81,19 +83,19 @@ pub struct Damage {
 /// Why a log could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The disk did not do what was asked.
+    /// An I/O operation failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// What the disk holds cannot be trusted.
+    /// The log is corrupt.
     #[error(transparent)]
     Damage(#[from] Damage),
     /// There is no log at all.
     #[error("the zone has no log")]
     Missing,
-    /// What was asked for has been trimmed.
-    #[error("the log starts after batch {base}, batch {from} is gone")]
+    /// The requested batch has been trimmed.
+    #[error("batch {from} has been trimmed; the log starts after batch {base}")]
     Trimmed {
-        /// What was asked for.
+        /// The requested index.
         from: u64,
         /// Where the log starts.
         base: u64,
@@ -111,7 +113,7 @@ struct LogFile {
     length: u64,
 }
 
-/// A zone's log as it was found; nothing has been changed.
+/// A log that has been scanned but not modified.
 pub struct LogFound {
     path: PathBuf,
     files: VecDeque<LogFile>,
@@ -122,12 +124,12 @@ pub struct LogFound {
     stale: bool,
     vouched_index: u64,
     generation_next: u64,
-    /// Files that are no part of the log: half made, or replaced by others.
+    /// Files that are not part of the log because they are incomplete or superseded.
     useless: Vec<String>,
 }
 
 impl LogFound {
-    /// The last batch of the log; the base where there is none yet.
+    /// The last batch, or the base if the log is empty.
     pub fn last(&self) -> Position {
         self.last
     }
@@ -137,7 +139,7 @@ impl LogFound {
         self.last_marks
     }
 
-    /// The epoch of the last cut, 0 if there was none that the log remembers.
+    /// The epoch of the last truncation that the log records, or 0.
     pub fn cut_epoch(&self) -> u64 {
         self.files.iter().map(|file| file.header.cut_epoch).max().unwrap_or(0)
     }
@@ -169,7 +171,7 @@ fn generation_of(name: &str) -> Option<u64> {
 }
 
 impl ZoneLog {
-    /// Makes an empty log after `base` in this directory, which is not in force yet: whatever lies there is removed.
+    /// Creates an empty log after `base` in a directory that is not in use yet, deleting its contents.
     pub async fn create(
         directory: Arc<ZoneDirectory>,
         path: PathBuf,
@@ -211,10 +213,10 @@ impl ZoneLog {
         })
     }
 
-    /// Opens the zone's log: every frame verified, a torn tail cut, and all that is left made durable.
+    /// Opens the zone's log: verifies every frame, truncates a torn tail and makes the rest durable.
     ///
-    /// `trusted_index` is the last index whose sync succeeded, where this process has used the log before: after a failed sync the
-    /// page cache may show frames that are not on the disk and that no later sync will write.
+    /// If this process has used the log before, `trusted_index` is the last index that it synced successfully. After a failed
+    /// sync, the page cache may show frames that are not on the disk and that no later sync will write.
     pub async fn open(
         directory: Arc<ZoneDirectory>,
         settings: LogSettings,
@@ -224,7 +226,7 @@ impl ZoneLog {
         Self::take(directory, settings, trusted_index, found).await
     }
 
-    /// Reads and verifies the log in this directory and changes nothing. `progress` rises while it reads.
+    /// Reads and verifies the log in this directory and changes nothing. `progress` increases while it reads.
     pub async fn look(disk: &dyn Disk, path: PathBuf, store: StoreId, progress: &AtomicU64) -> Result<LogFound, OpenError> {
         let names = match disk.read_directory(&path).await {
             Ok(names) => names,
@@ -240,11 +242,11 @@ impl ZoneLog {
             let name = file_name(generation);
             let file = disk.open(&path.join(&name), OpenMode::Write).await?;
             let scan = scan_file(file, name.clone(), generation, progress).await?;
-            // A cut leaves two files with one base when the process ends before the older is removed.
+            // A crash during truncation can leave two files with the same base.
             if let Some(before) = scans.pop_if(|before| before.file.header.base.index >= scan.file.header.base.index) {
                 useless.push(before.file.name);
             }
-            // Damage in a frame, or a tail cut short before a later file that vouches for it.
+            // A frame is corrupt, or the file is shorter than the next file's base proves it was.
             if let Some(before) = scans.last()
                 && before.end() != scan.file.header.base
             {
@@ -261,7 +263,7 @@ impl ZoneLog {
             return Err(OpenError::Missing);
         };
         if last_scan.vouched_index > last_scan.end().index && holds(Rule::L5) {
-            let what = format!("batch {} was synced here and cannot be read", last_scan.end().index + 1);
+            let what = format!("batch {} was synced but cannot be read", last_scan.end().index + 1);
             return Err(damage(&last_scan.file.name, last_scan.file.end, &what).into());
         }
         if let Some(stranger) = scans.iter().find(|scan| scan.file.header.store != store) {
@@ -274,7 +276,7 @@ impl ZoneLog {
         Ok(LogFound { path, files, last, last_time_ms, last_marks, stale, vouched_index, generation_next, useless })
     }
 
-    /// Takes the log that was found: cuts a torn tail, and makes durable all that is left.
+    /// Opens a scanned log for writing: truncates a torn tail and makes the rest durable.
     pub async fn take(
         directory: Arc<ZoneDirectory>,
         settings: LogSettings,
@@ -295,12 +297,12 @@ impl ZoneLog {
             let cut_epoch = log.cut_epoch();
             log.cut_after(trusted_index, cut_epoch).await?;
         } else if stale {
-            // Frames after the torn one may be whole; they must never be taken for part of the history again.
+            // Frames after the torn one may be valid. They must never become part of the log again.
             let cut_epoch = log.cut_epoch();
             log.rewrite_last_file(last.index, cut_epoch).await?;
         }
-        // After a kill or a failed sync the page cache may hold frames, and the directory names, that no sync ever covered.
-        // Writing it again makes the pages dirty, so that this sync does not pass for want of anything to do.
+        // After a kill or a failed sync, the page cache may hold frames and directory entries that were never synced. Rewriting
+        // the frames marks their pages dirty, so that the sync below really writes them.
         log.write_again_above(vouched_index).await?;
         disk.sync_directory(&log.path).await?;
         log.sync().await?;
@@ -308,7 +310,7 @@ impl ZoneLog {
         Ok(log)
     }
 
-    /// The last batch of the log; the base where there is none yet.
+    /// The last batch, or the base if the log is empty.
     pub fn last(&self) -> Position {
         self.last
     }
@@ -323,7 +325,7 @@ impl ZoneLog {
         self.last_marks
     }
 
-    /// The last index that the log does not hold any more.
+    /// The index of the last trimmed batch.
     pub fn base_index(&self) -> u64 {
         self.files.front().map_or(0, |file| file.header.base.index)
     }
@@ -333,7 +335,7 @@ impl ZoneLog {
         self.synced_index
     }
 
-    /// The epoch of the last cut, 0 if there was none that the log remembers.
+    /// The epoch of the last truncation that the log records, or 0.
     pub fn cut_epoch(&self) -> u64 {
         self.files.iter().map(|file| file.header.cut_epoch).max().unwrap_or(0)
     }
@@ -343,7 +345,7 @@ impl ZoneLog {
         self.files.iter().map(|file| file.end).sum()
     }
 
-    /// Writes batches after the last one. Nothing counts before [`ZoneLog::sync`]. After an error the log must be opened anew.
+    /// Appends batches. They are not durable before [`ZoneLog::sync`]. After an error the log must be reopened.
     pub async fn append(&mut self, batches: &[Arc<Batch>]) -> io::Result<()> {
         let mut pieces: Vec<Bytes> = Vec::with_capacity(batches.len() * 3);
         let mut pieces_start = self.active().end;
@@ -372,8 +374,8 @@ impl ZoneLog {
         self.write_pieces(pieces_start, &mut pieces).await
     }
 
-    /// Makes what was appended durable and returns the highest durable index. An error means that nothing is known of what was
-    /// written since the last sync: the log must be opened anew.
+    /// Syncs the appended batches and returns the highest durable index. After an error, the state of everything written since
+    /// the last sync is unknown, and the log must be reopened.
     pub async fn sync(&mut self) -> io::Result<u64> {
         let file = self.active().file.clone();
         if holds(Rule::Sync) {
@@ -386,7 +388,7 @@ impl ZoneLog {
         Ok(self.synced_index)
     }
 
-    /// The position of the batch with this index; `None` when the log does not reach there.
+    /// The position of the batch with this index, or `None` if the log does not cover it.
     pub async fn position_at(&self, index: u64) -> Result<Option<Position>, OpenError> {
         if index == self.last.index {
             return Ok(Some(self.last));
@@ -400,8 +402,8 @@ impl ZoneLog {
         Ok(self.read(index, 1).await?.first().map(|batch| batch.position))
     }
 
-    /// Reads batches from `from` on, at least one where there is one, up to about so many bytes; [`OpenError::Trimmed`] when the log
-    /// starts later.
+    /// Reads about `bytes_max` of batches starting at `from`, and at least one if any exists. Fails with [`OpenError::Trimmed`]
+    /// if the log starts later.
     pub async fn read(&self, from: u64, bytes_max: u64) -> Result<Vec<Arc<Batch>>, OpenError> {
         let mut batches = Vec::new();
         if from <= self.base_index() {
@@ -427,7 +429,7 @@ impl ZoneLog {
                 };
                 let batch = batch.map_err(|what| damage(&file.name, offset, &what))?;
                 if batch.position.index != first + number as u64 {
-                    return Err(damage(&file.name, offset, "the frame holds another batch").into());
+                    return Err(damage(&file.name, offset, "the frame holds the wrong batch").into());
                 }
                 bytes += batch.frame_length();
                 batches.push(Arc::new(batch));
@@ -436,18 +438,19 @@ impl ZoneLog {
         Ok(batches)
     }
 
-    /// Cuts everything after `index`, durably, because another history won under `epoch` (L3).
+    /// Durably truncates everything after `index`, because a divergent log won in `epoch` (L3).
     pub async fn cut_after(&mut self, index: u64, epoch: u64) -> Result<(), OpenError> {
         if index >= self.last.index {
             return Ok(());
         }
-        let keep = self.position_at(index).await?.ok_or_else(|| damage("log", 0, "the cut lies before the log's start"))?;
+        let keep =
+            self.position_at(index).await?.ok_or_else(|| damage("log", 0, "cannot truncate before the start of the log"))?;
         let kept_batch = match self.read(index, 1).await {
             Ok(batches) => batches.into_iter().next(),
             Err(OpenError::Trimmed { .. }) => None,
             Err(error) => return Err(error),
         };
-        // Whole files after the cut go first, newest first: what is left is always a log.
+        // Delete whole files first, newest first, so that a crash always leaves a valid log.
         while self.files.len() > 1 && self.active().header.base.index >= index {
             if let Some(file) = self.files.pop_back() {
                 self.directory.disk().remove_file(&self.path.join(&file.name)).await?;
@@ -468,7 +471,7 @@ impl ZoneLog {
         Ok(())
     }
 
-    /// Gives up files whose batches all have an index of at most `index`; the newest file always stays.
+    /// Discards the files whose batches are all at or below `index`. The newest file always stays.
     pub async fn trim(&mut self, index: u64) -> io::Result<()> {
         let mut trimmed = false;
         while self.files.get(1).is_some_and(|next| next.header.base.index <= index) {
@@ -484,7 +487,7 @@ impl ZoneLog {
         Ok(())
     }
 
-    /// The maker of prewritten files, to be driven beside the log.
+    /// The spare files. The caller runs [`Spares::run`] alongside the log.
     pub fn spares(&self) -> Arc<Spares> {
         self.spares.clone()
     }
@@ -514,8 +517,8 @@ impl ZoneLog {
         self.files.back_mut().unwrap_or_else(|| unreachable!("a log has at least one file"))
     }
 
-    /// Writes frames that end where the active file ends now, and zeros up to the end of the file system's block: a block that is written
-    /// in part and not in memory, as in a recycled file, would first be read from the disk, and every append waits for its write.
+    /// Writes frames at the end of the active file, padded with zeros to a block boundary. A partial write to an uncached block,
+    /// as in a recycled file, would make the append wait for a read from the disk.
     async fn write_pieces(&self, offset: u64, pieces: &mut Vec<Bytes>) -> io::Result<()> {
         if !pieces.is_empty() {
             let active = self.active();
@@ -542,7 +545,7 @@ impl ZoneLog {
         Ok(())
     }
 
-    /// Replaces the newest file by a copy up to its last kept frame, under a new generation.
+    /// Replaces the newest file with a copy of its frames up to `index`, under a new generation.
     async fn rewrite_last_file(&mut self, index: u64, cut_epoch: u64) -> Result<(), OpenError> {
         let base = self.active().header.base;
         let kept = if index > base.index { self.read(base.index + 1, u64::MAX).await? } else { Vec::new() };
@@ -565,12 +568,12 @@ impl ZoneLog {
         copy.file.write_at(0, &[header.encode()]).await?;
         for batch in &kept {
             copy.starts.push((copy.end / FRAME_ALIGNMENT) as u32);
-            // The copy is synced before it takes its name, so each of its frames may vouch for all of them (L5).
+            // The copy is synced before it is renamed, so every frame may record all of them as synced (L5).
             copy.file.write_at(copy.end, &batch.frame(&header, index)).await?;
             copy.end += batch.frame_length();
         }
         copy.file.sync_data().await?;
-        // Both files are whole: whichever of the two names is found after a crash is a log, and of both the newer one is taken.
+        // Both files are valid, so a crash may leave either or both. If both exist, the newer one is used.
         disk.rename(&temporary, &self.path.join(&copy.name)).await?;
         disk.sync_directory(&self.path).await?;
         disk.remove_file(&self.path.join(&old)).await?;
@@ -598,7 +601,7 @@ async fn new_file(
     let (file, length) = if let Some(spare) = spares.take() {
         let file = disk.open(&spare, OpenMode::Write).await?;
         let length = file.metadata().await?.length;
-        // The header first: under its new name the file must never show an older generation's header and frames as its own.
+        // Write the header first, so that the file never shows an older generation's contents under its new name.
         file.write_at(0, &[header.encode()]).await?;
         file.sync_data().await?;
         disk.rename(&spare, &target).await?;
@@ -618,13 +621,13 @@ async fn new_file(
     Ok(LogFile { name, header, file, starts: Vec::new(), end: FILE_HEADER_LENGTH, length })
 }
 
-/// What a file's frames say.
+/// The result of scanning one file.
 struct Scan {
     file: LogFile,
     last: Position,
     time_ms: u64,
     marks: Marks,
-    /// The highest index that any frame of this file, also past a bad one, says was synced (L5).
+    /// The highest synced index recorded by any frame of this file, including frames after an invalid one (L5).
     vouched_index: u64,
     /// Whether frames of this generation follow the last good one.
     stale_follows: bool,
@@ -636,7 +639,7 @@ impl Scan {
     }
 }
 
-/// How much of a file is read at a time when it is scanned, bytes.
+/// Bytes read at a time during a scan.
 const SCAN_BYTES: usize = 1 << 20;
 
 /// Reads a file's frames.
@@ -645,11 +648,11 @@ async fn scan_file(file: Arc<dyn File>, name: String, generation: u64, progress:
     let header =
         FileHeader::decode(&file.read_at(0, FILE_HEADER_LENGTH as usize).await?).filter(|header| header.generation == generation);
     let Some(header) = header else {
-        // A file gets its name only when its header is durable.
+        // A file is renamed into place only after its header is durable.
         return Err(damage(&name, 0, "the file's header cannot be read").into());
     };
     if generation > COUNT_MAX || header.base.index > COUNT_MAX {
-        return Err(damage(&name, 0, &format!("no log gets as far as batch {}", header.base.index)).into());
+        return Err(damage(&name, 0, &format!("the generation or the base index {} is out of range", header.base.index)).into());
     }
     let mut scan = Scan {
         file: LogFile { name, header, file: file.clone(), starts: Vec::new(), end: FILE_HEADER_LENGTH, length },
@@ -691,7 +694,7 @@ async fn scan_file(file: Arc<dyn File>, name: String, generation: u64, progress:
     Ok(scan)
 }
 
-/// The highest synced index that frames of this generation record from `offset` on; `None` when there is no such frame.
+/// The highest synced index recorded by frames of this generation from `offset` on, or `None` if there are none.
 async fn later_frames(
     file: &dyn File,
     offset: u64,
@@ -716,7 +719,7 @@ async fn later_frames(
     Ok(found)
 }
 
-/// Reads a file front to back in large pieces.
+/// A read buffer for sequential scans.
 struct Window<'a> {
     file: &'a dyn File,
     start: u64,
@@ -724,7 +727,7 @@ struct Window<'a> {
 }
 
 impl Window<'_> {
-    /// These bytes of the file; `None` where it ends before.
+    /// Returns this range of the file, or `None` if the file is shorter.
     async fn get(&mut self, offset: u64, length: usize) -> io::Result<Option<Bytes>> {
         let held = self.start..self.start + self.bytes.len() as u64;
         if offset < held.start || offset + length as u64 > held.end {

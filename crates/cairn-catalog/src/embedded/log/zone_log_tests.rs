@@ -53,7 +53,7 @@ fn batch(random: &mut ChaCha8Rng, previous: Position, epoch: u64) -> Arc<Batch> 
     Arc::new(Batch::new(STORE, previous, epoch, previous.index * 10, Marks::default(), &payload))
 }
 
-/// Everything that the log holds is what was once appended, in order and without a hole.
+/// Checks that the log holds exactly what was appended, in order and without gaps.
 async fn check(log: &ZoneLog, model: &BTreeMap<u64, Arc<Batch>>, context: &str) {
     let read = log.read(log.base_index() + 1, u64::MAX).await.unwrap();
     assert_eq!(read.len() as u64, log.last().index - log.base_index(), "{context}");
@@ -63,7 +63,7 @@ async fn check(log: &ZoneLog, model: &BTreeMap<u64, Arc<Batch>>, context: &str) 
     }
 }
 
-/// A recycled file holds old bytes; a block of it that an append writes in part must not be read from the disk first.
+/// A recycled file holds old bytes. An append must write whole blocks, so that none has to be read from the disk first.
 #[test]
 fn an_append_ends_with_its_block_whatever_the_file_held() {
     simulate(async {
@@ -85,7 +85,7 @@ fn an_append_ends_with_its_block_whatever_the_file_held() {
     });
 }
 
-/// Appends, syncs, cuts and trims at random, with power losses and kills between and within, and returns what went wrong.
+/// Appends, syncs, truncates and trims at random, with power losses and kills during and between the operations.
 async fn run(seed: u64, rounds: usize) -> Result<(), String> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut disk = SimDisk::new(seed);
@@ -95,7 +95,7 @@ async fn run(seed: u64, rounds: usize) -> Result<(), String> {
     for round in 0..rounds {
         let context = format!("seed {seed} round {round}");
         disk.crash_after(random.random_range(1..120));
-        // The lowest index at which a crashed cut may have left the log.
+        // The lowest index at which an interrupted truncation may have left the log.
         let mut durable_floor = durable;
         loop {
             let result = match random.random_range(0..12) {
@@ -197,7 +197,7 @@ fn a_missing_sync_is_noticed() {
     assert!(failed > 10, "only {failed} of 40 seeds noticed");
 }
 
-/// L5: a flipped bit in what was synced is damage, or found by the reader; it is never cut off as a torn tail.
+/// L5: a flipped bit in synced data is reported as corruption, and is never truncated as a torn tail.
 #[test]
 fn rot_in_what_was_synced_is_damage_not_a_torn_tail() {
     let mut damaged = 0;
@@ -254,7 +254,7 @@ fn a_sync_in_a_removed_directory_does_not_count() {
     });
 }
 
-/// L1: a batch with a hole before it, or of another history, is refused.
+/// L1: a batch that follows a gap or belongs to a divergent log is rejected.
 #[test]
 fn batches_are_accepted_in_order_only() {
     simulate(async {

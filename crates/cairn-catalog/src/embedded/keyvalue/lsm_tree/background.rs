@@ -1,4 +1,4 @@
-//! The thread that flushes and compacts, and what writers do while it is behind.
+//! The background thread that flushes and compacts, and the backpressure on writers when it falls behind.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,14 +7,14 @@ use ::lsm_tree::{AbstractTree, compaction::CompactionStrategy};
 use super::{Inner, WAIT, guarded, tombstones::Strategies};
 use crate::embedded::keyvalue::KeyValueError;
 
-/// How long the thread waits after an error before it tries again.
+/// The backoff after an error.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// While errors go on and nothing waits to be flushed, it waits twice as long each time, up to so many times [`RETRY`]: a merge that fails may have
-/// filled the disk first, or read all of the store.
+/// While errors persist and nothing needs flushing, the backoff doubles up to this multiple of [`RETRY`]. A failing compaction
+/// may fill the disk or read the whole store on every attempt.
 const RETRY_FACTOR_MAX: u32 = 64;
 
-/// Why the last turn of the work broke off.
+/// Why the last round of background work failed.
 pub(super) struct Failure {
     detail: String,
     is_damage: bool,
@@ -32,7 +32,7 @@ impl Inner {
         self.changed.notify_all();
     }
 
-    /// Waits while the background work is too far behind.
+    /// Blocks while the background thread is too far behind.
     pub(super) fn wait_for_room(&self) -> Result<(), KeyValueError> {
         loop {
             let full = guarded(&self.directory, || {
@@ -44,7 +44,7 @@ impl Inner {
             }
             let mut background = self.background.lock();
             if let Some(Failure { detail, is_damage }) = &background.failure {
-                // Opening it again would not help a store that fails for damage.
+                // Report corruption as such, because reopening the store would not help.
                 let damage = self.damage_to_heal().filter(|_| *is_damage);
                 return Err(damage.unwrap_or_else(|| KeyValueError::Stalled { detail: detail.clone() }));
             }
@@ -54,10 +54,10 @@ impl Inner {
         }
     }
 
-    /// The background thread: flushes and compacts until told to stop.
+    /// The background thread: flushes and compacts until it is stopped.
     pub(super) fn work(&self) {
         let strategies = Strategies::new(&self.options);
-        // After it was settled there is nothing to do before something is wanted again, or room is.
+        // After idle compaction there is nothing to do until more work is requested or disk space runs low.
         let mut is_settled = false;
         let mut retry_factor = 1;
         loop {
@@ -90,7 +90,7 @@ impl Inner {
                 retry_factor = RETRY_FACTOR_MAX.min(2 * retry_factor);
                 self.background.lock().wanted = true;
             } else if is_quiet {
-                // Not before: a turn that only flushes says nothing of the merges of a quiet one.
+                // Reset only here: a successful flush does not show that idle compaction works.
                 retry_factor = 1;
             }
         }
@@ -104,7 +104,7 @@ impl Inner {
         }
     }
 
-    /// Waits for so long, or until the store is closed. Says whether it is open still.
+    /// Sleeps for this long or until the store is closed. Returns whether it is still open.
     pub(super) fn rest(&self, time: Duration) -> bool {
         let mut background = self.background.lock();
         self.changed.wait_while_for(&mut background, |background| !background.stop, time);
@@ -135,12 +135,12 @@ impl Inner {
         }
     }
 
-    /// One step, if there is one. Says whether there was.
+    /// Runs one compaction step. Returns whether there was anything to do.
     pub(super) fn compact<Strategy: CompactionStrategy + Send + Sync + 'static>(
         &self,
         strategy: &Arc<Strategy>,
     ) -> Result<bool, KeyValueError> {
-        // The library does not say whether it found anything to compact; a new list of files does.
+        // The library does not report whether it compacted anything, but a new manifest version shows it.
         let compacted = self.writing_files(|| {
             let before = self.tree.current_version().id();
             self.tree.compact(strategy.clone(), self.released())?;

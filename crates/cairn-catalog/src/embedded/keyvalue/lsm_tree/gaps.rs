@@ -1,17 +1,19 @@
-//! Where there are no rows, remembered: behind folders that listings step over, and before the heads of queues.
+//! A cache of key ranges that contain no rows: after the common prefixes that listings skip, and before the heads of queues.
 //!
-//! A listing by delimiter asks for the first row behind each folder. In files that is a look into every sorted run, and whoever lists the same
-//! place again asks the same. The answer stays true until something is written to that very row, or into the gap between it and the key that was
-//! asked for: nothing that is written into folders that are there, no flush and no compaction changes it. So it is kept in memory.
+//! A listing with a delimiter seeks to the first row after each common prefix. On disk that is a seek in every sorted run, and
+//! repeated listings repeat it. The result stays valid until that row or the gap before it is written. Writes under existing
+//! prefixes, flushes and compactions do not change it, so it is cached.
 //!
-//! What is taken from the front again and again (a queue, the versions of a key, a bucket that is being emptied) leaves ever more tombstones before its
-//! first row. A deletion puts nothing into a gap, so that outlives the row at its end, and the next look begins there: each tombstone is walked over once.
+//! A range that is consumed from the front (a queue, the versions of a key, a bucket being emptied) accumulates tombstones before
+//! its first row. A deletion adds no row to a gap, so the gap outlives the row at its end and the next seek starts there. Each
+//! tombstone is stepped over only once.
 //!
-//! A row that is missed here would be missing from a listing (R2). Two things see to it that none is:
+//! A row wrongly skipped here would be missing from a listing (R2). Two rules prevent that:
 //!
-//! * each batch is told to [`Gaps::written`] before any of it can be seen, and what it makes untrue is forgotten;
-//! * what a reader finds is remembered only if no batch was told between its beginning and that of its search ([`Gaps::begin`]), and only up to the first
-//!   row that was put there during the search ([`Gaps::end`]); it answers nobody who sees less than was told by then ([`Gaps::end_of`]).
+//! * Each batch is reported to [`Gaps::written`] before it becomes visible, which invalidates the gaps that it affects.
+//! * A search is cached only if no batch was reported between the reader's snapshot and the start of the search
+//!   ([`Gaps::begin`]), and only up to the first row inserted during the search ([`Gaps::end`]). Readers with an older snapshot
+//!   do not use it ([`Gaps::end_of`]).
 
 use std::{collections::BTreeMap, ops::Bound};
 
@@ -20,18 +22,18 @@ use bytes::Bytes;
 use super::COPY_BELOW;
 use crate::embedded::keyvalue::{Table, Write};
 
-/// What a store remembers at most, in bytes: some ten thousand folders.
+/// The size limit of a store's cache in bytes: tens of thousands of prefixes.
 const BYTES_MAX: usize = 4 << 20;
 
-/// What an entry takes besides its keys and its value, roughly.
+/// The approximate overhead of an entry, besides its keys and value.
 const ENTRY_BYTES: usize = 160;
 
-/// That there is no row from one key up to another, its end.
+/// A range without rows, from `from` up to the key under which the gap is stored.
 struct Gap {
     from: Bytes,
-    /// The value of the row at its end; `None` where it is not known what is there.
+    /// The value of the row at its end, if known.
     value: Option<Bytes>,
-    /// Readers see it so who see the rows below this sequence number, or below a higher one.
+    /// The gap is valid for readers whose visible sequence number is at least this.
     visible: u64,
 }
 
@@ -41,38 +43,38 @@ impl Gap {
     }
 }
 
-/// A reader who looks for the first row at or behind a key.
+/// A reader's search for the first row at or after a key.
 struct Search {
     table: Table,
     from: Bytes,
     visible: u64,
-    /// The lowest key at or behind `from` that was put since, which the reader does not see.
+    /// The lowest key at or after `from` inserted since the search began. The reader does not see it.
     first_put: Option<Bytes>,
 }
 
-/// The gaps that are known, no two of which have a key in common, their ends included.
+/// The known gaps. They do not overlap, even at their ends.
 #[derive(Default)]
 pub(super) struct Gaps {
-    /// By their ends.
+    /// Keyed by the end of each gap.
     tables: BTreeMap<Table, BTreeMap<Bytes, Gap>>,
     bytes: usize,
-    /// The sequence number of the last batch that was told.
+    /// The sequence number of the last reported batch.
     written: u64,
-    /// Those under way, at most one for each thread, by their numbers.
+    /// Searches in progress by number, at most one per thread.
     searches: BTreeMap<u64, Search>,
     last_search: u64,
 }
 
 impl Gaps {
-    /// Up to which key there is no row from this one on, and the value there, as far as it is known to a reader who sees the rows below `visible`.
+    /// The end of the gap that contains `from` and the value there, if the gap is valid for a reader at `visible`.
     pub(super) fn end_of(&self, table: Table, from: &[u8], visible: u64) -> Option<(Bytes, Option<Bytes>)> {
         let (end, gap) = self.first_touching(table, from, from)?;
         (gap.visible <= visible).then(|| (end.clone(), gap.value.clone()))
     }
 
-    /// A reader who sees the rows below `visible` begins to look for the first at or behind a key. Gives what [`Gaps::end`] is to be told, if anything.
+    /// Registers a search by a reader at `visible`. Returns the number to pass to [`Gaps::end`] if the result can be cached.
     pub(super) fn begin(&mut self, table: Table, from: &[u8], visible: u64) -> Option<u64> {
-        // What was written since may lie in the gap, and was told already.
+        // A batch that the reader does not see was already reported, and may have written into the gap.
         if self.written >= visible {
             return None;
         }
@@ -81,7 +83,7 @@ impl Gaps {
         Some(self.last_search)
     }
 
-    /// A search has ended: with the key up to which it found no row, and the value there; with nothing where it failed.
+    /// Finishes a search. `found` is the end of the gap and the value there, or `None` if the search failed.
     pub(super) fn end(&mut self, search: u64, found: Option<(Bytes, Option<&Bytes>)>) {
         let Some((Search { table, from, visible, first_put }, (end, value))) = self.searches.remove(&search).zip(found) else {
             return;
@@ -92,7 +94,7 @@ impl Gaps {
         }
         let value = value.filter(|value| self.written < visible && value.len() < COPY_BELOW).cloned();
         let mut gap = Gap { from, value, visible: visible.max(self.written + 1) };
-        // All that is remembered is so after the last batch that was told, as this is.
+        // All cached gaps are valid as of the last reported batch, as this one is, so they can be merged.
         while let Some((other_end, other)) = self.take_touching(table, &gap.from, &end) {
             gap.from = gap.from.min(other.from);
             if other_end > end || other_end == end && gap.value.is_none() {
@@ -102,7 +104,7 @@ impl Gaps {
         self.insert(table, end, gap);
     }
 
-    /// Forgets what is no longer so once this batch can be seen.
+    /// Invalidates the gaps that this batch affects.
     pub(super) fn written(&mut self, writes: &[Write], sequence: u64) {
         self.written = sequence;
         for write in writes {
@@ -118,13 +120,13 @@ impl Gaps {
             if self.first_touching(table, key, key).is_some_and(|(end, _)| changes(end))
                 && let Some((_, gap)) = self.take_touching(table, key, key)
             {
-                // Copied, for it is a piece of all that its batch holds.
+                // Copy the key, which would otherwise pin the whole batch in memory.
                 self.insert(table, Bytes::copy_from_slice(key), Gap { value: None, ..gap });
             }
         }
     }
 
-    /// The first gap that has any of the keys from `first` to `last`.
+    /// The first gap that overlaps the keys from `first` to `last`.
     fn first_touching(&self, table: Table, first: &[u8], last: &[u8]) -> Option<(&Bytes, &Gap)> {
         let next = self.tables.get(&table)?.range::<[u8], _>((Bound::Included(first), Bound::Unbounded)).next();
         next.filter(|(_, gap)| gap.from <= last)
@@ -137,10 +139,11 @@ impl Gaps {
         Some((end, gap))
     }
 
-    /// Adds a gap that touches no other.
+    /// Adds a gap that overlaps no other.
     fn insert(&mut self, table: Table, end: Bytes, gap: Gap) {
         let bytes = gap.bytes(&end);
-        // What is in use comes back with the next look. The few gaps of queues, which cost most to find, stay.
+        // Evict the table with the most gaps; the next seeks restore those in use. The few gaps of queues, which cost most to
+        // find, stay.
         while self.bytes + bytes > BYTES_MAX
             && let Some(fullest) = self.tables.values_mut().filter(|gaps| !gaps.is_empty()).max_by_key(|gaps| gaps.len())
         {

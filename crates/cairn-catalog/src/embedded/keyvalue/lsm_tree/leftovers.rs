@@ -1,7 +1,7 @@
-//! Removing what a flush or a compaction has written before it broke off.
+//! Deletes the files that a failed flush or compaction left behind.
 //!
-//! The library leaves such files until the store is opened again. Mostly it broke off because the disk is full, which they would keep it: whatever
-//! space an administrator makes, the next try takes.
+//! The library leaves them until the store is reopened. The usual cause is a full disk, and these files would keep it full: each
+//! retry would use up whatever space an administrator frees.
 
 use std::sync::atomic::Ordering;
 
@@ -11,7 +11,7 @@ use super::{Inner, guarded};
 use crate::embedded::keyvalue::{KeyValueError, manifest};
 
 impl Inner {
-    /// Calls the library for something that makes files. Of a store that is damaged nothing is removed.
+    /// Calls a library function that creates files. Files of a corrupt store are never deleted.
     pub(super) fn writing_files<Output>(
         &self,
         call: impl FnOnce() -> Result<Output, ::lsm_tree::Error>,
@@ -23,17 +23,17 @@ impl Inner {
         outcome
     }
 
-    /// Removes them, if there may be any.
+    /// Deletes leftover files, if there may be any.
     pub(super) fn remove_leftovers(&self) {
         if self.has_leftovers.swap(false, Ordering::AcqRel)
             && let Err(error) = self.while_no_files_are_made(|newest| self.remove_unlisted(newest))
         {
-            tracing::warn!(%error, "files that the key-value store did not finish stay for now");
+            tracing::warn!(%error, "cannot delete the key-value store's unfinished files; retrying later");
             self.has_leftovers.store(true, Ordering::Release);
         }
     }
 
-    /// Does something while nobody makes a file, or a list of them. It is told the number of the newest list.
+    /// Runs `work` while no flush or compaction is in progress, passing it the newest manifest version.
     pub(super) fn while_no_files_are_made(
         &self,
         work: impl FnOnce(u64) -> Result<(), KeyValueError>,
@@ -46,7 +46,7 @@ impl Inner {
 
     fn remove_unlisted(&self, newest: u64) -> Result<(), KeyValueError> {
         for file in manifest::unlisted(&self.directory, newest)? {
-            // Emptied first: the library keeps files of values open, and their space with them.
+            // Truncate first: the library keeps blob files open, so deleting them would not free their space.
             std::fs::write(&file, [])
                 .and_then(|()| std::fs::remove_file(&file))
                 .map_err(|source| KeyValueError::Io { file, source })?;

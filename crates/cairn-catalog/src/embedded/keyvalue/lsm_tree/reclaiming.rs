@@ -1,26 +1,26 @@
-//! Giving back the space of large values that were deleted, once a store is quiet.
+//! Reclaims the space of deleted large values while a store is idle.
 //!
-//! The library needs two merges for that: one in which a tombstone meets the row that points to a value, and a later one that drops or rewrites the
-//! value's file. Merges come only with writes, so whoever deletes small objects to make room, and then waits, would wait for ever. Here they are
-//! brought about, for as long as they gain something and nothing else is wanted.
+//! The library needs two compactions for this: one in which a tombstone meets the row that points to the value, and a later one
+//! that drops or rewrites the blob file. Only writes trigger compactions, so an administrator who deletes small objects to free
+//! space would wait forever. This module triggers them for as long as they free something and no other work is pending.
 
 use ::lsm_tree::AbstractTree;
 
 use super::{Inner, guarded, room::Fit, settling::SHARE, tombstones::Strategies};
 use crate::embedded::keyvalue::KeyValueError;
 
-/// What the files hold, by their own account.
+/// Totals from the files' metadata.
 #[derive(Clone, Copy)]
 struct Holdings {
     row_bytes: u64,
     values: u64,
     value_bytes: u64,
-    /// Of the values that a merge has found to be dead.
+    /// Bytes of the values that a compaction has found to be dead.
     dead_bytes: u64,
 }
 
 impl Inner {
-    /// Only the holder of the lock of compactions calls this.
+    /// The caller must hold the compaction lock.
     pub(super) fn reclaim(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
         let mut before = None;
         while !self.is_wanted() {
@@ -37,7 +37,7 @@ impl Inner {
                     break;
                 }
             }
-            // Even without a batch a memtable has the first row and the last, so that it is merged with all that is between.
+            // Even without a batch, a sealed memtable has the first and the last key, so it overlaps every file.
             let mut writer = self.writer.lock();
             writer.dirty = true;
             self.seal(&mut writer)?;
@@ -49,14 +49,14 @@ impl Inner {
         Ok(())
     }
 
-    /// Whether deletions that are too few to leave the memory by themselves are to be looked at all the same.
+    /// Whether disk space is low and the memtable holds deletions, which may be too few to trigger a flush.
     pub(super) fn needs_room_of_deletions(&self) -> bool {
         let has_deletions = self.writer.lock().deletions > 0;
         has_deletions && self.has_room_for_all().is_ok_and(|has_room| !has_room)
     }
 
-    /// Whether a quarter of the values may be dead, from which on the library rewrites a file, and that is not little beside the rows that are merged
-    /// for it. Any deletion that was not merged yet may be that of a value.
+    /// Whether a quarter of the values may be dead, which is the library's threshold for rewriting a file, and the gain is
+    /// significant compared with the rows to be compacted. Any uncompacted deletion may hide a value.
     fn is_worth_reclaiming(&self, holdings: Holdings) -> Result<bool, KeyValueError> {
         let Holdings { row_bytes, values, value_bytes, dead_bytes } = holdings;
         let deletions = self.census()?.tombstones_above + self.writer.lock().deletions as u64;

@@ -1,11 +1,12 @@
-//! Merging on a disk that has little room.
+//! Compaction on a nearly full disk.
 //!
-//! A merge writes anew the large values of all files that its rows point to and that are a quarter dead, and frees the old files only at its end. A
-//! few MiB of rows may point to many GiB. On a disk that was filled with small objects, of which some were deleted, such a merge never fits, is the
-//! next in turn for ever, and no deletion gives any space back.
+//! A compaction rewrites every blob file that its rows point to and that is a quarter dead, and frees the old files only at the
+//! end. A few MiB of rows may point to many GiB. If a disk was filled with small objects and some were deleted, such a compaction
+//! never fits, is retried forever, and no deletion frees any space.
 //!
-//! The library can be told to take only a share of these files, but only when it is opened. So once a disk was found full, or too full for a merge
-//! that is about to be made, stores are opened with the share that fits, and say when theirs no longer does, or when a much larger one would.
+//! The library can be limited to a fraction of these files, but only when it is opened. Once a disk was full, or too full for a
+//! planned compaction, stores are therefore opened with the fraction that fits. A store asks to be reopened when its fraction no
+//! longer fits, or a much larger one would.
 
 use std::{
     io,
@@ -22,23 +23,23 @@ use crate::embedded::keyvalue::{KeyValueError, manifest};
 /// All of the files, in thousandths.
 const ALL: u16 = 1000;
 
-/// So many stores may merge on one disk at one time.
+/// How many stores may compact on one disk at the same time.
 const STORES: u64 = cairn_types::ids::ZONE_COUNT as u64;
 
-/// What a store knows of the room on its disk.
+/// A store's compaction limit.
 pub(super) struct Room {
-    /// The share that it was opened with.
+    /// The fraction that the store was opened with.
     thousandths: u16,
     has_changed: AtomicBool,
     met_full_disk: Arc<AtomicBool>,
 }
 
-/// The room that a disk has for a merge.
+/// Whether a compaction fits on the disk.
 pub(super) enum Fit {
     Enough,
-    /// Or it cannot be told.
+    /// Also returned if the free space is unknown.
     TooLittleForRows,
-    /// For the share of them that the store was opened with.
+    /// Too little for the fraction of blob files that the store was opened with.
     TooLittleForValues,
 }
 
@@ -49,30 +50,30 @@ impl Room {
         Self { thousandths, has_changed: AtomicBool::new(false), met_full_disk }
     }
 
-    /// The share of the files that are worth it which one merge rewrites, 0 to 1.
+    /// The fraction of eligible blob files that one compaction rewrites, from 0 to 1.
     pub(super) fn share(&self) -> f32 {
         f32::from(self.thousandths) / f32::from(ALL)
     }
 
-    /// Whether the store should be opened anew, for another share.
+    /// Whether the store should be reopened with another fraction.
     pub(super) fn has_changed(&self) -> bool {
         self.has_changed.load(Ordering::Acquire)
     }
 
-    /// Has the store opened anew, with the share that fits then.
+    /// Requests that the store be reopened with the fraction that fits then.
     pub(super) fn ask_for_smaller_share(&self) {
         self.met_full_disk.store(true, Ordering::Release);
         self.has_changed.store(true, Ordering::Release);
     }
 }
 
-/// Asks the system.
+/// The bytes available to this process on the disk of a directory.
 pub(super) fn free_bytes(directory: &Path) -> io::Result<u64> {
     let found = rustix::fs::statvfs(directory)?;
     Ok(found.f_bavail.saturating_mul(found.f_frsize))
 }
 
-/// The share of a store's large values that its disk has room for a second time, in thousandths.
+/// The fraction of a store's blob files that fits on its disk a second time, in thousandths.
 fn fitting(options: &LsmTreeOptions, directory: &Path) -> u16 {
     (options.free_bytes)(directory).map_or(ALL, |free_bytes| fitting_into(free_bytes, directory))
 }
@@ -83,7 +84,8 @@ fn fitting_into(free_bytes: u64, directory: &Path) -> u16 {
 }
 
 impl Inner {
-    /// Whether so many bytes of rows can be merged now, with the values that are rewritten on the way. Of these at most three quarters are alive.
+    /// Whether this many bytes of rows can be compacted now, together with the rewritten values, of which at most three quarters
+    /// are live.
     pub(super) fn room_to_merge(&self, row_bytes: u64) -> Fit {
         match (self.options.free_bytes)(&self.directory) {
             Ok(free) if 4 * fitting_into(free, &self.directory) < 3 * self.room.thousandths => Fit::TooLittleForValues,
@@ -92,7 +94,7 @@ impl Inner {
         }
     }
 
-    /// After each turn of the background work, when what it left behind is removed.
+    /// Checks whether the fraction should change. Runs after each round of background work, once leftover files are deleted.
     pub(super) fn look_at_room(&self, failure: Option<&KeyValueError>) {
         let Room { thousandths, has_changed, met_full_disk } = &self.room;
         let is_full = matches!(failure, Some(KeyValueError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull);

@@ -1,8 +1,8 @@
-//! Finding damage before the rows are needed.
+//! Finds corruption before the rows are needed.
 //!
-//! Reads come from one zone's store, and a merge reads no large values, so most bytes of most stores are read for the first time when another zone
-//! is lost. Therefore each store reads all its files against their checksums, slowly, and remembers whatever damage it meets, in this or any other
-//! way, until it is closed. Nothing is held for it: a file that is merged away meanwhile is of no account.
+//! Only one zone's store serves reads, and compaction does not read large values, so most bytes would first be read when another
+//! zone is lost. Each store therefore slowly verifies the checksums of all its files. It remembers any corruption, however it was
+//! found, until it is closed. The scrub pins no files, and ignores a file that is compacted away in the meantime.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -15,11 +15,11 @@ use crate::embedded::keyvalue::{
     manifest::{self, Entry},
 };
 
-/// A file that is damaged.
+/// A corrupt file.
 pub(super) struct Damage {
     file: PathBuf,
     detail: String,
-    /// Whether the disk had room for a new store beside this one when it was last met.
+    /// Whether the disk had space for a second copy of the store when the corruption was last seen.
     can_be_healed: bool,
 }
 
@@ -30,8 +30,8 @@ impl Damage {
 }
 
 impl Inner {
-    /// Calls the library for rows, and remembers damage. Only the first reader that meets any looks for the file: else each request for a damaged row
-    /// would read the whole store.
+    /// Reads through the library and records corruption. Only the first reader to hit it searches for the file; otherwise every
+    /// request for a corrupt row would read the whole store.
     pub(super) fn reading<Output>(
         &self,
         call: impl FnOnce() -> Result<Output, ::lsm_tree::Error>,
@@ -44,17 +44,17 @@ impl Inner {
         })
     }
 
-    /// Remembers an error if it is damage.
+    /// Records an error if it is corruption.
     pub(super) fn note(&self, error: &KeyValueError) {
         let KeyValueError::Damaged { file, detail } = error else { return };
         let can_be_healed = self.has_room_for_all().unwrap_or(true);
         if !can_be_healed {
-            tracing::error!(%error, "a zone's catalog is damaged, and is copied anew once its disk has room for it a second time");
+            tracing::error!(%error, "a zone's catalog is corrupt; free enough disk space for a second copy and it will be rebuilt");
         }
         *self.damage.lock() = Some(Damage { file: file.clone(), detail: detail.clone(), can_be_healed });
     }
 
-    /// A merge that cannot read says no more than a disk that fails for a moment. All files are read to tell one from the other.
+    /// A read error during compaction may be a bad sector or a transient failure. This reads all files to find out.
     pub(super) fn with_bad_sector_found(&self, error: KeyValueError) -> KeyValueError {
         if !is_unreadable(&error) {
             return error;
@@ -62,28 +62,28 @@ impl Inner {
         manifest::locate_damage(&self.directory).map_or(error, unreadable_is_damaged)
     }
 
-    /// What is damaged, unless the new store that would be made for it could fill the disk.
+    /// The recorded corruption, unless rebuilding the store could fill the disk.
     pub(super) fn damage_to_heal(&self) -> Option<KeyValueError> {
         self.damage.lock().as_ref().filter(|damage| damage.can_be_healed).map(Damage::error)
     }
 
-    /// The thread that scrubs, until the store is closed.
+    /// The scrub thread. Runs until the store is closed.
     pub(super) fn scrub(&self) {
         let mut pause = self.options.scrub_after;
         while self.rest(pause) {
             pause = self.options.scrub_rest;
             if let Err(error) = self.scrub_once() {
-                tracing::error!(%error, "the key-value store cannot read one of its files back");
+                tracing::error!(%error, "the scrub could not verify a file of the key-value store");
                 self.note(&error);
                 pause = pause.min(self.options.scrub_after);
             }
         }
     }
 
-    /// Reads every file, and the list of them.
+    /// Verifies every file and the manifest.
     pub(super) fn scrub_once(&self) -> Result<(), KeyValueError> {
         let mut files = self.files()?;
-        // A service that is started more often than this takes would else never come to the last ones.
+        // Vary the starting point, so that frequent restarts do not keep the scrub from reaching the last files.
         let first = self.sequence.get().checked_rem(files.len() as u64).unwrap_or(0);
         files.rotate_left(usize::try_from(first).unwrap_or(0));
         let per_second = self.options.scrub_bytes_per_second.max(1);
@@ -101,7 +101,7 @@ impl Inner {
         self.while_no_files_are_made(|_| manifest::check(&self.directory)).map_err(unreadable_is_damaged)
     }
 
-    /// The files that the store needs now.
+    /// The store's live files.
     fn files(&self) -> Result<Vec<Entry>, KeyValueError> {
         guarded(&self.directory, || {
             let version = self.tree.current_version();
@@ -115,7 +115,7 @@ impl Inner {
     }
 }
 
-/// A sector that has gone bad does not give wrong bytes, but this error.
+/// A bad sector returns `EIO` instead of wrong bytes.
 fn is_unreadable(error: &KeyValueError) -> bool {
     matches!(error, KeyValueError::Io { source, .. } if Errno::from_io_error(source) == Some(Errno::IO))
 }

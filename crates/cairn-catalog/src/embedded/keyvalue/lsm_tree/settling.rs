@@ -1,11 +1,11 @@
-//! Bringing together what lies in many places, once a store is quiet.
+//! Merges sorted runs while a store is idle.
 //!
-//! A seek looks into every sorted run of files, and a point read into the filter of each, so what reads cost depends less on how many rows there
-//! are than on how many runs they lie in. Compaction by size leaves several: up to three of the newest, and one for each level that has any. So
-//! once no memtable was written to files for a while, all of it is merged into the last level, if there is enough to be worth it. Where there is
-//! less, what is above the last level is merged with itself, so that a quiet store has two runs at most.
+//! A seek visits every sorted run and a point read checks each run's filter, so the cost of a read depends more on the number of
+//! runs than of rows. Leveled compaction leaves up to three runs in level 0 and one in each non-empty level. After a period
+//! without flushes, everything is merged into the last level if there is enough to be worth it. Otherwise the upper levels are
+//! merged with each other, so an idle store has at most two runs.
 //!
-//! One step is one compaction as any other. As soon as something is to be flushed, settling stops, and begins anew when the store is quiet again.
+//! Each step is an ordinary compaction. Merging stops as soon as a flush is needed, and resumes when the store is idle again.
 
 use std::sync::Arc;
 
@@ -17,12 +17,12 @@ use ::lsm_tree::{
 use super::{Inner, LEFT_FOR_DELETIONS_BYTES, guarded, tombstones::Strategies};
 use crate::embedded::keyvalue::KeyValueError;
 
-/// What is above the last level is merged into it when it is at least this share of it. So settling writes at most one more than this many
-/// bytes for each byte that came.
+/// The upper levels are merged into the last one when they reach its size divided by this. Write amplification from idle
+/// compaction is therefore at most this plus one.
 pub(super) const SHARE: u64 = 16;
 
 impl Inner {
-    /// Merges what lies in many runs into one, if that is worth it, as long as nothing else is wanted.
+    /// Merges sorted runs if that is worthwhile, until other work is requested.
     pub(super) fn settle(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
         let _merging = self.merging.lock();
         if self.damage.lock().is_some() {
@@ -40,26 +40,26 @@ impl Inner {
         self.release_files()
     }
 
-    /// Merges everything into the last level. Once begun, all of it: what is left would be one more run.
+    /// Merges everything into the last level. A partial merge would leave an additional run.
     pub(super) fn bring_down(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
         while !self.is_wanted() && (self.close_gap()? || self.compact(&strategies.to_the_last)?) {}
         self.drop_hollow()
     }
 
-    /// The library keeps the files that the last list of files named until it writes another one. In a quiet store that may be long, and after
-    /// such merges it may be all of them; moving nothing makes it write one.
+    /// The library keeps the files of the previous manifest version until it writes another. In an idle store that may take long,
+    /// and after these merges it may be every file. An empty move forces a new version.
     pub(super) fn release_files(&self) -> Result<(), KeyValueError> {
         self.compact(&Arc::new(MoveDown(1, 1))).map(drop)
     }
 
-    /// Merges what is above the last level into one run, where it is several: so much less than the last level holds that it costs little. Says
-    /// whether there was anything to merge.
+    /// Merges the runs above the last level into one. They are so much smaller than the last level that this is cheap. Returns
+    /// whether anything was merged.
     fn gather(&self) -> Result<bool, KeyValueError> {
         let mut gathered = false;
         loop {
             let runs = guarded(&self.directory, || Ok(self.runs()))?;
-            // Of the last level, and of the one before it, into which the others go: the lowest first, for what is newer must never come below
-            // what is older.
+            // The target is the second-to-last level. Merge the lowest level first, because newer rows must never end up below
+            // older ones.
             let [higher @ .., to, _] = runs.as_slice() else { return Ok(gathered) };
             let is_several = higher.iter().sum::<usize>() + to > 1;
             let from = higher.iter().rposition(|runs| *runs > 0).filter(|_| is_several && !self.is_wanted());
@@ -72,7 +72,8 @@ impl Inner {
         }
     }
 
-    /// Whether the disk has room for everything a second time, which it may take until a merge is done. What only makes reads cheaper must not fill it.
+    /// Whether the disk has space for a second copy of the store, which a merge may need. An optional compaction must not fill
+    /// the disk.
     pub(super) fn has_room_for_all(&self) -> Result<bool, KeyValueError> {
         let needed = guarded(&self.directory, || Ok(self.tree.disk_space()))?.saturating_add(LEFT_FOR_DELETIONS_BYTES);
         Ok((self.options.free_bytes)(&self.directory).is_ok_and(|free| free >= needed))
@@ -83,7 +84,7 @@ impl Inner {
         background.wanted || background.stop
     }
 
-    /// Whether so much is above the last level that it is worth merging it down.
+    /// Whether the upper levels hold enough to be worth merging down.
     pub(super) fn is_scattered(&self) -> Result<bool, KeyValueError> {
         guarded(&self.directory, || {
             let version = self.tree.current_version();
@@ -96,7 +97,7 @@ impl Inner {
         })
     }
 
-    /// How many sorted runs of files there are in each level: a seek looks into all of them.
+    /// The number of sorted runs in each level.
     pub(super) fn runs(&self) -> Vec<usize> {
         self.tree.current_version().iter_levels().map(|level| level.iter().count()).collect()
     }

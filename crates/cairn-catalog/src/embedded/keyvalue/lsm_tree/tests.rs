@@ -1,4 +1,4 @@
-//! Tests of the engine on disk which are not those of all engines.
+//! Tests specific to the on-disk engine.
 
 mod trouble;
 
@@ -34,7 +34,7 @@ fn filled(directory: &Path, engine: &LsmTreeEngine) {
     }
 }
 
-/// Compacts until there is nothing left to compact, so that opening the store again leaves its files as they are.
+/// Compacts fully, so that reopening the store does not change its files.
 fn settle(directory: &Path, engine: &LsmTreeEngine) {
     let strategies = Strategies::new(&engine.options);
     loop {
@@ -48,7 +48,7 @@ fn settle(directory: &Path, engine: &LsmTreeEngine) {
     }
 }
 
-/// Reads everything; the first error, if any.
+/// Reads all rows and returns their number.
 fn read_all(engine: &LsmTreeEngine, directory: &Path) -> Result<usize, KeyValueError> {
     let store = engine.open(directory)?;
     let snapshot = store.snapshot();
@@ -88,7 +88,7 @@ fn opens_again_where_it_was_persisted() {
             store.apply(&[put(index as u32, 2000), put(1000, 8)], at(index)).unwrap();
         }
         assert_eq!(store.persist().unwrap(), Some(at(round * 10)));
-        // This one is lost with the store, or was flushed by chance; it must not be there by half.
+        // Every batch so far is present in full.
         let rows = store.snapshot().range(Table::new(1), Bound::Unbounded, Bound::Unbounded).count() as u64;
         assert_eq!(rows, round * 10 + 1);
     }
@@ -136,7 +136,7 @@ fn damage_names_the_file() {
     let mut victims = files(&tree.join("tables"));
     victims.extend(files(&tree.join("blobs")));
     victims.extend(files(&tree).into_iter().filter(|file| file.is_file()));
-    assert!(victims.len() >= 4, "a list of files, its pointer, tables and blobs: {victims:?}");
+    assert!(victims.len() >= 4, "expected a manifest, its pointer, tables and blobs: {victims:?}");
     for victim in &victims {
         let content = std::fs::read(victim).unwrap();
         let mut broken = Vec::new();
@@ -154,7 +154,7 @@ fn damage_names_the_file() {
                 None => std::fs::remove_file(victim).unwrap(),
             }
             match read_all(&small(), &directory) {
-                // A flipped bit can be in a part which no read uses, such as a superseded value.
+                // The flipped bit may be in a part that no read uses, such as a superseded value.
                 Ok(rows) => assert!(kind < 4 && rows == whole, "{} kind {kind} gave {rows} rows", victim.display()),
                 Err(KeyValueError::Damaged { file, .. }) => {
                     let pointed = file == *victim || victim.ends_with("current") && file.starts_with(&tree);
@@ -168,7 +168,7 @@ fn damage_names_the_file() {
     assert_eq!(read_all(&small(), &directory).unwrap(), whole);
 }
 
-/// A store that seals, flushes and compacts by hand only, but for what goes on by itself.
+/// A store that the test flushes and compacts explicitly, in addition to its background thread.
 struct Deleting {
     store: LsmTreeStore,
     strategies: Strategies,
@@ -191,7 +191,7 @@ impl Deleting {
         }
     }
 
-    /// What is in files once everything is there and nothing is left to compact.
+    /// Flushes and compacts fully, and returns the row counts.
     fn settled(&self) -> tombstones::Census {
         self.store.persist().unwrap();
         self.store.inner.work_off(&self.strategies).unwrap();
@@ -209,8 +209,7 @@ fn delete(number: u32) -> Write {
     Write::Delete { table: Table::new(1), key: Bytes::copy_from_slice(&number.to_be_bytes()) }
 }
 
-/// No read visits more rows than there are, and there are hardly more than are alive, however many were deleted: all of a range, all but a few of
-/// it, or some everywhere.
+/// The files hold few more rows than are live, whether a whole range, most of a range or scattered rows were deleted.
 #[test]
 fn deletions_leave_little_behind() {
     type IsAlive = fn(u32) -> bool;
@@ -226,14 +225,14 @@ fn deletions_leave_little_behind() {
         deleting.apply((0..50_000).filter(|number| !is_alive(*number)).map(delete));
         let census = deleting.settled();
         let alive: Vec<u32> = (0..50_000).filter(|number| is_alive(*number)).collect();
-        // One for each sixteen rows or a thousand, and what they hide.
+        // At most one tombstone per sixteen rows, or a thousand, plus the rows that they hide.
         let left = 1000.max(census.rows / 16);
         assert!(census.tombstones <= left && census.rows <= alive.len() as u64 + 2 * left + 10, "{name}: {census:?}");
         assert_eq!(deleting.rows(), alive, "{name}");
     }
 }
 
-/// Deletions wait in memory by their number, however small they are.
+/// The memtable limits the number of deletions, however small they are.
 #[test]
 fn deletions_do_not_pile_up_in_memory() {
     let mut deleting = Deleting::new();
@@ -243,7 +242,7 @@ fn deletions_do_not_pile_up_in_memory() {
     assert!(inner.tree.active_memtable().len() <= 501, "{}", inner.tree.active_memtable().len());
 }
 
-/// Where nothing is in their range, the library moves tombstones to the last level as they are.
+/// The library moves tombstones to the last level unchanged if no file there overlaps them.
 #[test]
 fn tombstones_of_nothing_go_too() {
     let mut deleting = Deleting::new();
@@ -258,14 +257,14 @@ fn tombstones_of_nothing_go_too() {
     deleting.apply((1..60_000).map(|behind| delete(last_of_first_file + behind)));
     let census = deleting.settled();
     assert!(census.tombstones <= 2_000, "{census:?}");
-    // Before everything that is there.
+    // Tombstones that sort before all existing rows.
     deleting.apply((1..60_000).map(delete));
     let census = deleting.settled();
     assert!(census.tombstones <= 2_000, "{census:?}");
     assert_eq!(deleting.rows(), (1..=3_000).map(|number| number * 100_000).collect::<Vec<_>>());
 }
 
-/// A store of which all is deleted is as good as empty.
+/// A store whose rows were all deleted is nearly empty.
 #[test]
 fn nothing_is_left_of_everything() {
     let mut deleting = Deleting::new();
@@ -278,7 +277,7 @@ fn nothing_is_left_of_everything() {
     assert!(deleting.rows().is_empty());
 }
 
-/// A reader who came before sees what it saw, while all of it is deleted, compacted away and written anew.
+/// A snapshot is stable while its rows are deleted, compacted away and rewritten.
 #[test]
 fn a_reader_sees_what_is_compacted_away() {
     let mut deleting = Deleting::new();
@@ -298,12 +297,12 @@ fn a_reader_sees_what_is_compacted_away() {
     assert_eq!(deleting.rows().len(), 99);
 }
 
-/// A store of rows in many runs, which is quiet for so long.
+/// A store with many sorted runs that becomes idle after this long.
 fn scattered(quiet_after: Duration) -> (tempfile::TempDir, LsmTreeStore, Strategies) {
     let engine = LsmTreeEngine::new(LsmTreeOptions { quiet_after, ..small().options });
     let directory = tempfile::tempdir().unwrap();
     let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
-    // Every batch lies over all of the others.
+    // Every batch overlaps all the others.
     for index in 1..=90_u32 {
         let writes: Vec<_> = (0..200).map(|row| put(row * 100 + index, 60)).collect();
         store.apply(&writes, at(u64::from(index))).unwrap();
@@ -318,8 +317,8 @@ fn numbers(store: &LsmTreeStore) -> Vec<u32> {
     rows.map(|row| u32::from_be_bytes(row.unwrap().0[..].try_into().unwrap())).collect()
 }
 
-/// Compaction by size leaves several runs, and settling one; what comes later and is little becomes a second one, however often it comes, and
-/// what is much becomes a part of the first.
+/// Leveled compaction leaves several runs and idle compaction leaves one. Small later writes form a single second run, and large
+/// ones are merged into the first.
 #[test]
 fn a_settled_store_has_one_run() {
     let (directory, store, strategies) = scattered(Duration::from_secs(100_000));
@@ -330,7 +329,7 @@ fn a_settled_store_has_one_run() {
     let before = numbers(&store);
     assert_eq!(before.len(), 90 * 200);
     let settle = || {
-        // What the background thread is to do comes first.
+        // Let the background thread finish first.
         while inner.background.lock().wanted {
             std::thread::yield_now();
         }
@@ -372,7 +371,7 @@ fn a_settled_store_has_one_run() {
     assert_eq!(numbers(&store).len(), 90 * 200 + 4_000);
 }
 
-/// It goes by itself, once nothing comes any more. (Compaction by size alone leaves it scattered for good, as the test above sees.)
+/// Idle compaction starts by itself. The previous test shows that leveled compaction alone would leave several runs.
 #[test]
 fn a_quiet_store_settles() {
     let (_directory, store, _) = scattered(Duration::from_millis(20));
@@ -382,8 +381,7 @@ fn a_quiet_store_settles() {
     assert_eq!(numbers(&store).len(), 90 * 200);
 }
 
-/// Whoever skips is not told the end by the library, but by a row of its own there. What was deleted behind it is not walked over: here it cannot be
-/// read any more.
+/// `skip_to` stops at its sentinel row and does not step over tombstones beyond it. The test makes those unreadable.
 #[test]
 fn a_skip_ends_before_what_is_dead_behind_its_end() {
     let directory = tempfile::tempdir().unwrap();
@@ -408,7 +406,7 @@ fn a_skip_ends_before_what_is_dead_behind_its_end() {
     }
 }
 
-/// Nobody sees a batch before what it changes is forgotten: until then a reader of the new rows could be told what was so before them.
+/// A batch becomes visible only after the gaps that it affects are invalidated. Otherwise a reader could get a stale gap.
 #[test]
 fn a_batch_is_seen_after_what_it_changes_is_forgotten() {
     let directory = tempfile::tempdir().unwrap();
@@ -422,7 +420,7 @@ fn a_batch_is_seen_after_what_it_changes_is_forgotten() {
         while store.inner.writer.try_lock().is_some() {
             std::thread::yield_now();
         }
-        // Time enough to go on, if it did.
+        // Long enough for the batch to become visible if it were not blocked.
         std::thread::sleep(WAIT);
         assert_eq!(store.applied(), Some(at(1)));
         drop(gaps);
@@ -431,7 +429,7 @@ fn a_batch_is_seen_after_what_it_changes_is_forgotten() {
     assert_eq!(first()[..], 3_u32.to_be_bytes());
 }
 
-/// Else its disk could not be unmounted, and one that had failed would not come back before the next start of the service.
+/// An open file would prevent unmounting the disk, so a failed disk could not return before the next restart.
 #[test]
 fn a_store_that_was_closed_holds_no_file_open() {
     let engine = small();
@@ -443,7 +441,7 @@ fn a_store_that_was_closed_holds_no_file_open() {
     assert!(held.is_empty(), "{held:?}");
 }
 
-/// What is taken from the front leaves tombstones there. They are walked over once: afterwards here they cannot be read any more.
+/// Tombstones before the head of a queue are stepped over once. The test makes them unreadable afterwards.
 #[test]
 fn what_is_dead_before_a_queue_is_walked_over_once() {
     let directory = tempfile::tempdir().unwrap();
@@ -468,7 +466,7 @@ fn what_is_dead_before_a_queue_is_walked_over_once() {
     }
 }
 
-/// Flips a bit in the only file of rows.
+/// Flips a bit in the only table file.
 fn spoil_the_middle(directory: &Path) {
     let tables = files(&directory.join("tree").join("tables"));
     let [table] = tables.as_slice() else { panic!("one file was expected: {tables:?}") };
@@ -478,7 +476,7 @@ fn spoil_the_middle(directory: &Path) {
     std::fs::write(table, content).unwrap();
 }
 
-/// A flush that breaks off leaves nothing, and nothing goes with it that the store needs, or a reader of what it was.
+/// A failed flush leaves no files, and the cleanup deletes nothing that the store or an open snapshot needs.
 #[test]
 fn what_broke_off_leaves_no_files() {
     let (directory, store, strategies) = scattered(Duration::from_secs(100_000));

@@ -1,13 +1,12 @@
-//! Getting rid of what deletions leave behind.
+//! Compacts tombstones away.
 //!
-//! A deletion is a row of its own, a tombstone, until compaction brings it to the last level: there it goes, with what it hides. The library
-//! compacts by size alone, and tombstones are small, so those of a million objects that were deleted at once would lie for ever before whatever
-//! comes behind, and each listing would walk over them, and over the rows that they hide. So beside the compaction by size, while there are more
-//! of them above the last level than a few and a share of all rows, everything is brought down, cheapest first: that is where tombstones lie
-//! closest, and the rows that they hide go with them.
+//! A deletion is stored as a tombstone until compaction brings it to the last level, where it is dropped with the row that it
+//! hides. The library compacts by size only, and tombstones are small. Those of a million deleted objects could stay forever, and
+//! every listing would step over them and the rows that they hide. So while the tombstones above the last level exceed a minimum
+//! and a fraction of all rows, everything is compacted down, cheapest first, which is where tombstones are densest.
 //!
-//! One step is one compaction as any other, of at most 50 files of the lower level. Files that lie over more than that are left: what they
-//! hold lies too thin to be in the way of a listing.
+//! Each step is an ordinary compaction of at most 50 files of the lower level. Files that overlap more than that are skipped,
+//! because their contents are too sparse to slow a listing.
 
 use std::sync::Arc;
 
@@ -19,35 +18,34 @@ use ::lsm_tree::{
 use super::{Inner, LsmTreeOptions, guarded};
 use crate::embedded::keyvalue::KeyValueError;
 
-/// How many rows there are for each tombstone that is let be.
+/// One tombstone is tolerated for this many rows.
 const ROWS_FOR_EACH: u64 = 16;
 
-/// How a store is compacted.
+/// The compaction strategies of a store.
 pub(super) struct Strategies {
-    /// By size: what is usual.
+    /// Ordinary leveled compaction.
     pub(super) by_size: Arc<Leveled>,
-    /// As though every level but the last had no room at all.
+    /// Treats every level but the last as having no capacity.
     pub(super) to_the_last: Arc<Leveled>,
 }
 
 impl Strategies {
     pub(super) fn new(options: &LsmTreeOptions) -> Self {
         let by_size = Leveled::default().with_table_target_size(options.table_file_bytes);
-        // A level's room is a multiple of the first's, which is this many files. The lowest level that has any is always the first in turn, so the
-        // newest files, which would take part in a merge again and again, come last.
+        // Each level's capacity is a multiple of this threshold. The lowest non-empty level always goes first, so the newest
+        // files, which would otherwise be rewritten repeatedly, go last.
         let to_the_last = by_size.clone().with_l0_threshold(0);
         Self { by_size: Arc::new(by_size), to_the_last: Arc::new(to_the_last) }
     }
 }
 
-/// What is in the files, as they themselves count it.
+/// Row counts from the files' metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Census {
-    /// Rows, with those that others hide, and tombstones.
+    /// All rows, including superseded ones and tombstones.
     pub(super) rows: u64,
-    /// Tombstones.
     pub(super) tombstones: u64,
-    /// Those of them that are not in the last level.
+    /// Tombstones above the last level.
     pub(super) tombstones_above: u64,
 }
 
@@ -68,14 +66,15 @@ impl Inner {
         })
     }
 
-    /// Whether there are so many tombstones above the last level that they are brought there.
+    /// Whether there are enough tombstones above the last level to compact them down.
     pub(super) fn is_burdened(&self) -> Result<bool, KeyValueError> {
         let census = self.census()?;
         Ok(census.tombstones_above > self.options.tombstones_min.max(census.rows / ROWS_FOR_EACH))
     }
 
-    /// Brings what is above an empty level into it, which costs nothing, or into the last level, where tombstones go. The library would do it too once
-    /// there is much, but takes it for a fault in builds that look for faults. Says whether there was such a level.
+    /// Moves a level into the empty level below it, which is free, or merges it into an empty last level, which drops tombstones.
+    /// The library would eventually do this too, but fails a debug assertion when it does. Returns whether there was such a
+    /// level.
     pub(super) fn close_gap(&self) -> Result<bool, KeyValueError> {
         let is_empty: Vec<bool> =
             guarded(&self.directory, || Ok(self.tree.current_version().iter_levels().map(|level| level.is_empty()).collect()))?;
@@ -88,13 +87,13 @@ impl Inner {
         }
     }
 
-    /// Drops files of the last level in which there is nothing but tombstones: there is nothing below that they could hide. The library moves
-    /// files there as they are where nothing is in their range, and never looks at them again.
+    /// Drops last-level files that contain only tombstones, which have nothing left to hide. The library moves files there
+    /// unchanged if nothing overlaps them, and never compacts them again.
     ///
-    /// Only the holder of the lock of compactions calls this.
+    /// The caller must hold the compaction lock.
     pub(super) fn drop_hollow(&self) -> Result<(), KeyValueError> {
         let dropped = guarded(&self.directory, || {
-            // What is dropped is every file whose keys are all in a range: no other must come there meanwhile.
+            // `drop_range` drops every file within the range, so no flush may add one in the meantime.
             let _no_flush = self.tree.get_flush_lock();
             let version = self.tree.current_version();
             let last = version.iter_levels().last().into_iter().flat_map(|level| level.iter());

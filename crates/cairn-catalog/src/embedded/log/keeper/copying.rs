@@ -1,10 +1,10 @@
-//! Giving a zone a new catalog: a copy of the rows of the zone that reads come from, and a log that begins behind them (L11).
+//! Builds a new catalog for a zone: a copy of the rows of the zone that serves reads, and a log that starts after them (L11).
 //!
-//! It is made beside the old one, which stays in force until the new one lacks nothing that the zone may have had.
+//! The new catalog is built beside the old one, which stays in use until the new one has everything that the zone may have had.
 //!
-//! Where the source cannot be read any further, the copy goes on from that row in the other zone, as it is by then. So rows of several moments come
-//! together. A batch holds whole rows and deletions, and nothing that depends on what was there: with the batches between the first and the last of
-//! these moments applied over them, they are the rows of the last.
+//! If the source becomes unreadable, the copy continues from that row in the other zone's current state, so it mixes rows from
+//! different batches. A batch contains only whole rows and deletions, which do not depend on the previous state. Applying the
+//! batches between the first and the last snapshot therefore yields the rows of the last one.
 
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
@@ -20,51 +20,51 @@ use crate::embedded::log::events::{Source, View};
 use crate::embedded::log::writes;
 use crate::embedded::log::zone_log::Base;
 
-/// What the catalog that a zone has is good for.
+/// The condition of the zone's existing catalog.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::embedded::log) enum Old {
-    /// For nothing: the zone has no vote until it has a new one.
+    /// Unusable. The zone cannot vote until it has a new one.
     Voteless,
-    /// Its log counts at a start, but the zone cannot take part with it.
+    /// Its log counts at startup, but the zone cannot join with it.
     Useless,
-    /// The zone was let go because it could be spared, and can take part with it again.
+    /// The zone was unlinked only because it was not needed, and can rejoin with it.
     Usable,
 }
 
-/// What a store says that it holds while it is being filled.
+/// The position that a store reports while it is being filled.
 const UNFINISHED: Applied = Applied { index: 0, epoch: 0, checksum: 0 };
 
-/// A copy of rows that is under way.
+/// A copy in progress.
 struct Copying<'copy> {
     state: &'copy dyn KeyValue,
     directory: &'copy ZoneDirectory,
     reason: &'copy str,
-    /// It is given up as soon as writes need this zone's vote.
+    /// Whether to abandon the copy as soon as writes need this zone's vote.
     gives_way: bool,
-    /// When that was last asked.
+    /// When that was last checked.
     asked: Instant,
     rows: u64,
-    /// The number of the table that it has come to, and the last key that it has of it.
+    /// The current table and the last key copied from it.
     place: (u8, Option<Bytes>),
 }
 
-/// Why a source gives no more rows.
+/// Why a source returns no more rows.
 enum Stop {
-    /// There are none.
+    /// All rows were copied.
     Finished,
     Unreadable(KeyValueError),
-    /// Its zone was let go, and could not open its store again while a view of it is held.
+    /// Its zone was unlinked, and cannot reopen its store while the snapshot is held.
     Closed,
 }
 
 impl<M: Machine> Keeper<M> {
-    /// Makes the new catalog and takes part with it. Returns, with the reason, once it no longer does.
+    /// Builds the new catalog and joins with it. Returns the reason when the zone is unlinked.
     pub(super) async fn copy_catalog(&mut self, directory: Arc<ZoneDirectory>, reason: &str, old: Old) -> Result<Ended, Failure> {
         self.directory = Some(directory.clone());
         let zone = self.place.zone;
         let history = self.history().await?;
         let had = if old == Old::Usable { history.marks[zone.get()].log_index } else { u64::MAX };
-        // An old log that may be used again must be able to catch up, so its hold stays where the copy fails.
+        // An old log that may be used again must be able to catch up, so its hold stays if the copy fails.
         self.events.send(Event::Hold(zone, Some(had.min(history.last.index.saturating_sub(1))))).map_err(gone)?;
         let result = self.copy_catalog_held(directory, reason, old).await;
         if result.is_err() && old != Old::Usable {
@@ -78,12 +78,12 @@ impl<M: Machine> Keeper<M> {
         let catalog = directory.identity().catalog + 1;
         let made = self.make_catalog(&directory, catalog, reason, old).await;
         if made.is_err() {
-            // It may be what has filled the disk.
+            // The partial copy may have filled the disk.
             directory.remove_other_catalogs().await?;
         }
         let (state, log) = made?;
         self.trusted_index = None;
-        // One file changes hands: a crash leaves the old catalog in force, or the new one.
+        // The switch updates one file, so a crash leaves either the old catalog or the new one in use.
         directory.update(|identity| identity.catalog = catalog).await?;
         directory.remove_other_catalogs().await?;
         self.take_part(directory, log, state, old != Old::Voteless).await
@@ -117,20 +117,21 @@ impl<M: Machine> Keeper<M> {
         Ok((state, log))
     }
 
-    /// Not for ever: all zones may wait here for each other, with catalogs that they could use.
+    /// Times out, because all zones may be waiting here for each other while they have usable catalogs.
     async fn snapshot(&self) -> Result<(View, Base), Failure> {
         let end = Instant::now() + self.settings.look_timeout;
         while Instant::now() < end {
             if let Some(taken) = self.ask(|reply| Event::Snapshot(Source::Newest, reply)).await? {
                 return Ok(taken);
             }
-            // No zone that is linked has applied anything yet.
+            // No linked zone has applied anything yet.
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        Err(Failure::Retry("no other zone can be read from".to_owned()))
+        Err(Failure::Retry("no other zone is readable".to_owned()))
     }
 
-    /// Another zone's rows, once they are as new as this batch: logs are held only from the first source's batch on. None where there is no such zone.
+    /// Waits for another zone's snapshot that includes batch `index`, because logs are retained only from the first source's
+    /// batch. Returns `None` if there is no such zone.
     async fn other_snapshot(
         &self,
         copying: &mut Copying<'_>,
@@ -149,7 +150,7 @@ impl<M: Machine> Keeper<M> {
         Ok(None)
     }
 
-    /// Copies all rows, beginning with this view of them, and says which batch they are of in the end.
+    /// Copies all rows, starting with this snapshot. Returns the batch that the finished copy corresponds to.
     async fn copy_state(&mut self, copying: &mut Copying<'_>, mut view: View, mut base: Base) -> Result<Base, Failure> {
         let first = base.position.index;
         let mut failed_at = None;
@@ -157,13 +158,13 @@ impl<M: Machine> Keeper<M> {
             let source = view.state.clone();
             let why = match self.copy_rows(copying, view).await? {
                 Stop::Finished => break,
-                Stop::Closed => "the catalog that it was copied from is closed".to_owned(),
+                Stop::Closed => "the source catalog was closed".to_owned(),
                 Stop::Unreadable(error) => {
-                    // Clients must not stay with these rows either.
+                    // Move client reads away from these rows too.
                     if let Some(source) = source.upgrade() {
                         let _ = self.events.send(Event::ReadElsewhere(source));
                     }
-                    let why = format!("the catalog that it was copied from cannot be read: {error}");
+                    let why = format!("the source catalog cannot be read: {error}");
                     if failed_at.replace(copying.place.clone()).is_some_and(|before| before == copying.place) {
                         return Err(Failure::Retry(why));
                     }
@@ -174,7 +175,7 @@ impl<M: Machine> Keeper<M> {
                 return Err(Failure::Retry(why));
             };
             (view, base) = other;
-            tracing::warn!(zone = %self.place.names[self.place.zone.get()], reason = why, "its catalog is copied on from another zone");
+            tracing::warn!(zone = %self.place.names[self.place.zone.get()], reason = why, "continuing the catalog copy from another zone");
         }
         let (mut next, mut copy_bytes) = (first + 1, self.settings.copy_bytes);
         while next <= base.position.index {
@@ -188,7 +189,7 @@ impl<M: Machine> Keeper<M> {
         Ok(base)
     }
 
-    /// Copies the rows from where the copy has come to.
+    /// Copies rows from the current position onwards.
     async fn copy_rows(&mut self, copying: &mut Copying<'_>, view: View) -> Result<Stop, Failure> {
         let (mut writes, mut stop) = (Vec::new(), Stop::Finished);
         'tables: for number in copying.place.0..=Table::MAXIMUM {
@@ -214,7 +215,7 @@ impl<M: Machine> Keeper<M> {
         Ok(stop)
     }
 
-    /// Adds to the copy, and sees whether it may go on.
+    /// Writes rows to the copy and checks that it may continue.
     async fn write(&mut self, copying: &mut Copying<'_>, writes: &[Write]) -> Result<(), Failure> {
         copying.state.apply(writes, UNFINISHED).map_err(failed)?;
         self.tell(ZonePhase::Rebuilding { reason: copying.reason.to_owned(), rows: copying.rows }, None);
@@ -223,19 +224,19 @@ impl<M: Machine> Keeper<M> {
         self.give_way(copying).await
     }
 
-    /// Ends a copy that can wait, if writes need this zone's vote.
+    /// Abandons an optional copy if writes need this zone's vote.
     async fn give_way(&self, copying: &mut Copying<'_>) -> Result<(), Failure> {
         if copying.gives_way && copying.asked.elapsed() >= self.settings.retry_min {
             copying.asked = Instant::now();
             if !self.can_be_spared().await? {
-                return Err(Failure::Retry("its catalog is copied later: writes need its vote now".to_owned()));
+                return Err(Failure::Retry("the catalog copy is postponed because writes need this zone's vote".to_owned()));
             }
         }
         Ok(())
     }
 
-    /// Gives the new log all batches that there are by now, and so all that the old one may hold. With less the zone would vote without what it has
-    /// acknowledged, or pass for an old copy of itself (L7).
+    /// Appends all existing batches to the new log, so that it has everything that the old log may hold. Otherwise the zone would
+    /// vote without batches that it acknowledged, or be mistaken for an old copy (L7).
     async fn reach_history(&self, copying: &mut Copying<'_>, log: &mut ZoneLog) -> Result<(), Failure> {
         let end = self.history().await?.last.index;
         let mut copy_bytes = self.settings.copy_bytes;
@@ -246,7 +247,7 @@ impl<M: Machine> Keeper<M> {
         Ok(())
     }
 
-    /// Some batches from this one on, from memory or from other zones' logs; perhaps none at this try.
+    /// Returns batches starting at `next`, from memory or another zone's log. If it returns none, the caller retries.
     async fn batches_from(&self, copying: &mut Copying<'_>, next: u64, copy_bytes: &mut u64) -> Result<Vec<Arc<Batch>>, Failure> {
         self.give_way(copying).await?;
         let history = self.history().await?;
@@ -255,7 +256,7 @@ impl<M: Machine> Keeper<M> {
             return Ok(recent);
         }
         self.read_other_logs(&history, next, copy_bytes).await.map_err(|failure| match failure {
-            // It is the copy that is too old, not the zone.
+            // Only the copy is too old, not the zone.
             Failure::TooFarBehind => Failure::Retry(format!("no other zone's log holds batch {next} any more")),
             other => other,
         })

@@ -1,11 +1,11 @@
-//! What the sequencer does while fewer than two zones vote: nothing can be committed, and whoever asks is told so, in words and soon.
+//! What the sequencer does without a quorum. Nothing can be committed, so callers promptly get an error that explains why.
 //!
-//! A batch that is under way stays under way, for one zone may have it already; it is committed when a second one is back. Commands that no
-//! batch has taken are refused, and nothing of them is anywhere.
+//! A batch in flight stays in flight, because one zone may already have it. It commits when a second zone returns. Queued
+//! commands are rejected and leave no trace.
 //!
-//! A zone's life is ended only while two *others* vote. Two of three directories may be moved away for a moment, and nothing in them is
-//! lost: if both zones were noted as having lost their memory, in a batch that one zone has alone, no later start would find two that
-//! may vote, although all three are whole.
+//! An incarnation is retired only while the two *other* zones vote. Two of the three directories may be moved away briefly
+//! without losing anything. If a batch in the third zone recorded both as lost, no later startup would find two voters, even with
+//! all three zones intact.
 
 use std::collections::VecDeque;
 
@@ -19,7 +19,7 @@ impl<M: Machine> Sequencer<M> {
         self.links.iter().flatten().filter(|link| link.votes).count()
     }
 
-    /// Notes whether two zones vote; to be called whenever that may have changed.
+    /// Records whether there is a quorum. Call it whenever that may have changed.
     pub(super) fn look_for_quorum(&mut self) {
         if self.voters() >= 2 {
             self.without_quorum_since = None;
@@ -28,7 +28,7 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
-    /// Why no command is taken now, in words, if none is.
+    /// The reason why commands are being rejected, if they are.
     pub(super) fn without_quorum(&self) -> Option<String> {
         let is_long = self.without_quorum_since.is_some_and(|since| since.elapsed() >= self.settings.quorum_wait);
         (is_long && self.established).then(|| {
@@ -37,7 +37,7 @@ impl<M: Machine> Sequencer<M> {
         })
     }
 
-    /// Refuses the commands that no batch has taken.
+    /// Rejects the queued commands.
     pub(super) fn refuse_without_quorum(&mut self) {
         let Some(words) = self.without_quorum() else { return };
         for (_, reply) in self.waiting.drain(..) {
@@ -50,23 +50,23 @@ impl<M: Machine> Sequencer<M> {
         ZoneIndex::ALL.iter().all(|other| *other == zone || self.links[other.get()].as_ref().is_some_and(|link| link.votes))
     }
 
-    /// Whether ending this life would end one, and two other zones do not vote.
+    /// Whether this is the zone's current incarnation and the other two zones do not both vote.
     fn is_premature(&self, zone: ZoneIndex, incarnation: Incarnation) -> bool {
         self.marks[zone.get()].incarnation == incarnation.0 && !self.can_spare(zone)
     }
 
-    /// Answers those who ask to end a zone's life when that may not be. They look at the zone again, which may have come back.
+    /// Rejects premature retirements. Their callers probe the zone again, and may find that it has returned.
     pub(super) fn refuse_retirements(&mut self) {
         let (premature, kept): (VecDeque<Retirement>, VecDeque<Retirement>) = std::mem::take(&mut self.retirements)
             .into_iter()
             .partition(|(zone, incarnation, _)| self.is_premature(*zone, *incarnation));
         self.retirements = kept;
         for (_, _, reply) in premature {
-            let _ = reply.send(Err(Unavailable::Refused("a zone is given up only while the other two vote".to_owned())));
+            let _ = reply.send(Err(Unavailable::Refused("a zone can be rebuilt only while the other two vote".to_owned())));
         }
     }
 
-    /// The lives that the next batch ends: one zone's at most, so that the others' are judged without it.
+    /// The retirements for the next batch. They concern one zone at most, so that the others are validated without its vote.
     pub(super) fn next_retirements(&mut self) -> Vec<Retirement> {
         let Some(first) = self.retirements.front().map(|(zone, ..)| *zone) else { return Vec::new() };
         let (now, later): (VecDeque<Retirement>, VecDeque<Retirement>) =

@@ -1,14 +1,14 @@
-//! What a store finds by itself: damage (L11), values that are dead, and that its disk has other room than it was opened for.
+//! Conditions that a store detects by itself: corruption (L11), dead values, and changes in free disk space.
 
 use super::*;
 
-/// Scrubs all the time.
+/// An engine that scrubs continuously.
 fn scrubbing() -> LsmTreeEngine {
     let (scrub_after, scrub_rest) = (Duration::ZERO, Duration::from_millis(1));
     LsmTreeEngine::new(LsmTreeOptions { scrub_after, scrub_rest, scrub_bytes_per_second: u32::MAX, ..small().options })
 }
 
-/// Flips a bit in place: the file is never shorter meanwhile.
+/// Flips a bit in place, without truncating the file.
 fn flip(file: &Path) {
     use std::os::unix::fs::FileExt as _;
     let content = std::fs::read(file).unwrap();
@@ -40,11 +40,11 @@ fn l11_damage_is_found_in_files_that_nobody_reads() {
         let victim = if sort == "list" { list() } else { files(&tree.join(sort)).pop().unwrap() };
         flip(&victim);
         assert_eq!(damaged_file(&store), victim);
-        store.apply(&[put(1, 10)], at(100)).expect("it serves on");
+        store.apply(&[put(1, 10)], at(100)).expect("it keeps serving");
     }
 }
 
-/// The first page of a process's memory is not mapped, so that reading it fails as a bad sector does.
+/// The first page of a process's memory is unmapped, so reading it fails like a bad sector.
 #[cfg(target_os = "linux")]
 #[test]
 fn l11_a_sector_that_cannot_be_read_is_damage() {
@@ -85,7 +85,7 @@ fn l11_no_copy_is_asked_for_that_could_fill_the_disk() {
 #[test]
 fn files_that_are_merged_away_or_rewritten_are_no_damage() {
     let directory = tempfile::tempdir().unwrap();
-    // Slowly enough that files go while they wait for their turn.
+    // Slow enough that files are compacted away before the scrub reaches them.
     let engine = LsmTreeEngine::new(LsmTreeOptions { scrub_bytes_per_second: 4 << 20, ..scrubbing().options });
     let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
     for index in 1..=300_u32 {
@@ -110,7 +110,7 @@ fn the_scrub_keeps_its_pace_and_does_not_hold_up_closing() {
     assert!(store.trouble().is_none(), "a whole file was read");
 }
 
-/// Were it only called stalled, it would be opened again as it is, for ever.
+/// If it were reported as stalled, it would be reopened unchanged forever.
 #[test]
 fn l11_a_store_that_cannot_merge_for_damage_says_so() {
     let directory = tempfile::tempdir().unwrap();
@@ -143,7 +143,7 @@ fn l11_damage_that_a_reader_has_met_is_remembered() {
     }
 }
 
-/// A second search would find the list of files damaged before anything else.
+/// A second search would report the corrupt manifest instead.
 #[test]
 fn only_the_first_reader_that_meets_damage_looks_for_the_file() {
     let directory = tempfile::tempdir().unwrap();
@@ -161,7 +161,7 @@ fn only_the_first_reader_that_meets_damage_looks_for_the_file() {
 
 const VALUES: u32 = 2_000;
 
-/// 4 MB of values in some fifty files, and nothing to merge.
+/// 4 MB of values in about fifty files, fully compacted.
 fn with_values(engine: &LsmTreeEngine, directory: &Path) -> LsmTreeStore {
     let store = LsmTreeStore::open(engine, directory).unwrap();
     for first in (0..VALUES).step_by(40) {
@@ -172,7 +172,7 @@ fn with_values(engine: &LsmTreeEngine, directory: &Path) -> LsmTreeStore {
     store
 }
 
-/// Lets the store be quiet, whatever its own thread was asked for before.
+/// Waits for the background thread, then runs idle compaction.
 fn be_quiet(store: &LsmTreeStore) {
     let strategies = Strategies::new(&store.inner.options);
     while store.inner.is_wanted() {
@@ -181,7 +181,7 @@ fn be_quiet(store: &LsmTreeStore) {
     store.inner.settle(&strategies).unwrap();
 }
 
-/// Nothing is written behind the deletions, and they are too few to leave the memory by themselves.
+/// No write follows the deletions, and they are too few to trigger a flush.
 #[test]
 fn a_quiet_store_gives_back_the_space_of_deleted_values() {
     for stride in [2, VALUES] {
@@ -243,7 +243,7 @@ fn on_a_disk_that_was_full_a_merge_rewrites_what_fits() {
     let options = LsmTreeOptions { free_bytes, quiet_after: Duration::from_hours(1), ..small().options };
     let (directory, engine) = (tempfile::tempdir().unwrap(), LsmTreeEngine::new(options));
     let blobs = directory.path().join("tree").join("blobs");
-    // Merges everything, and gives the length of the files of values that this made.
+    // Compacts everything and returns the size of the new blob files.
     let merge = |store: &LsmTreeStore| -> u64 {
         let _merging = store.inner.merging.lock();
         let before = files(&blobs);
@@ -260,7 +260,7 @@ fn on_a_disk_that_was_full_a_merge_rewrites_what_fits() {
 
     FREE_BYTES.store(1_500_000, Ordering::Relaxed);
     store.inner.look_at_room(None);
-    assert!(store.trouble().is_none(), "little room is no trouble until it is too little");
+    assert!(store.trouble().is_none(), "low disk space matters only once the disk was full");
     store.inner.look_at_room(Some(&KeyValueError::Io { file: blobs.clone(), source: io::ErrorKind::StorageFull.into() }));
     assert!(matches!(store.trouble(), Some(KeyValueError::RoomChanged)));
     drop(store);
