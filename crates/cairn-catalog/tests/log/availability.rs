@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use crate::faults::{Faults, FaultyEngine, all_vote, identity_of, zone_read_from};
 use crate::machine::{Append, Lists, read};
-use crate::trouble::{Trouble, TroubleIn, all_vote, identity_of, zone_read_from};
-use crate::world::{Life, World, ZONES, append, path, places, settings};
+use crate::world::{Process, World, ZONES, append, path, places, settings};
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::model::ModelEngine;
 use cairn_catalog::embedded::keyvalue::{KeyValue, KeyValueEngine, KeyValueError, Table, Write};
@@ -34,22 +34,22 @@ async fn writes_and_reads_leave_a_zone_that_hangs() {
         let directory = tempfile::tempdir().unwrap();
         let places = ZONES.map(|zone| ZonePlace { name: zone.parse().unwrap(), path: directory.path().join(zone) });
         let model = ModelEngine::new();
-        let troubles: Vec<_> = places.iter().map(|place| (place.path.clone(), Arc::<Trouble>::default())).collect();
-        let engine = Arc::new(TroubleIn(model.clone(), troubles.clone()));
+        let zone_faults: Vec<_> = places.iter().map(|place| (place.path.clone(), Arc::<Faults>::default())).collect();
+        let engine = Arc::new(FaultyEngine(model.clone(), zone_faults.clone()));
         let own = Settings { sequencer: Settings::default().sequencer, ..settings() };
         let store = Arc::new(Replicated::open(Environment::real(), places.clone(), own, engine, Lists).await.unwrap());
         all_vote(&store).await;
         store.submit(Append { list: 0, number: 1 }).await.unwrap();
         let primary = zone_read_from(&store);
-        let trouble = &troubles[primary].1;
-        let switch = if in_apply { &trouble.applies_hang } else { &trouble.reads_hang };
+        let faults = &zone_faults[primary].1;
+        let switch = if in_apply { &faults.applies_hang } else { &faults.reads_hang };
         switch.store(true, Ordering::Release);
         #[allow(clippy::disallowed_methods, reason = "measures real latency")]
         let began = Instant::now();
         let submits = (2..20_u32).map(|number| store.submit(Append { list: 0, number }));
-        let answers = tokio::time::timeout(Duration::from_secs(10), futures::future::join_all(submits)).await;
+        let responses = tokio::time::timeout(Duration::from_secs(10), futures::future::join_all(submits)).await;
         let took = began.elapsed();
-        if answers.is_err() {
+        if responses.is_err() {
             switch.store(false, Ordering::Release);
             panic!("two zones are healthy and nothing is written");
         }
@@ -57,11 +57,11 @@ async fn writes_and_reads_leave_a_zone_that_hangs() {
         let seen = reader.map(|state| read(&*state, 0).unwrap());
         let phase = store.zones()[primary].borrow().phase.clone();
         switch.store(false, Ordering::Release);
-        let answers: Vec<_> =
-            answers.expect("two zones are healthy and nothing is written").into_iter().map(Result::unwrap).collect();
+        let responses: Vec<_> =
+            responses.expect("two zones are healthy and nothing is written").into_iter().map(Result::unwrap).collect();
         assert!(took > Duration::from_millis(500), "nothing hung: {took:?}");
         assert!(took < Duration::from_secs(8), "it took {took:?}");
-        let mut lengths: Vec<usize> = answers.iter().map(Vec::len).collect();
+        let mut lengths: Vec<usize> = responses.iter().map(Vec::len).collect();
         lengths.sort_unstable();
         assert_eq!(lengths, (1..19).collect::<Vec<_>>(), "something was done twice or not at all");
         assert_eq!(seen.map(|list| list.len()), Ok(19));
@@ -88,15 +88,15 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_leave_a_zone_that_hangs_while_nothing_is_written() {
     let directory = tempfile::tempdir().unwrap();
-    let (catalog, troubles) = troubled_catalog(directory.path()).await;
+    let (catalog, zone_faults) = catalog_with_faults(directory.path()).await;
     let (log, own_idle) = (catalog.log(), Settings::default().sequencer.idle_mark_after);
     let primary = zone_read_from(log);
     // Wait for the empty batch that marks the log as durable.
     tokio::time::sleep(own_idle * 2).await;
     let written = log.reader().unwrap().applied();
-    troubles[primary].1.reads_hang.store(true, Ordering::Release);
+    zone_faults[primary].1.reads_hang.store(true, Ordering::Release);
     // The disk recovers by itself, so that the test ends even if the runtime has no free thread.
-    let switch = troubles[primary].1.clone();
+    let switch = zone_faults[primary].1.clone();
     std::thread::spawn(move || {
         std::thread::sleep(Duration::from_secs(20));
         switch.reads_hang.store(false, Ordering::Release);
@@ -119,15 +119,15 @@ async fn reads_leave_a_zone_that_hangs_while_nothing_is_written() {
     assert_ne!(now.statistics().table_files as usize, primary, "reads still come from the zone that hangs");
     assert_eq!(now.applied(), written, "reads went on only because something was written");
     assert_eq!(log.zones()[primary].borrow().phase, ZonePhase::Voting);
-    troubles[primary].1.reads_hang.store(false, Ordering::Release);
+    zone_faults[primary].1.reads_hang.store(false, Ordering::Release);
     log.stop().await;
 }
 
 /// A catalog with the production timeouts, and the fault switches of its zones.
-async fn troubled_catalog(directory: &Path) -> (Arc<LogMachine>, Vec<(PathBuf, Arc<Trouble>)>) {
+async fn catalog_with_faults(directory: &Path) -> (Arc<LogMachine>, Vec<(PathBuf, Arc<Faults>)>) {
     let places = ZONES.map(|zone| ZonePlace { name: zone.parse().unwrap(), path: directory.join(zone) });
-    let troubles: Vec<_> = places.iter().map(|place| (place.path.clone(), Arc::<Trouble>::default())).collect();
-    let engine = Arc::new(TroubleIn(ModelEngine::new(), troubles.clone()));
+    let zone_faults: Vec<_> = places.iter().map(|place| (place.path.clone(), Arc::<Faults>::default())).collect();
+    let engine = Arc::new(FaultyEngine(ModelEngine::new(), zone_faults.clone()));
     let own = Settings { sequencer: Settings::default().sequencer, ..settings() };
     let environment = Environment::real();
     let executor = environment.executor.clone();
@@ -136,19 +136,19 @@ async fn troubled_catalog(directory: &Path) -> (Arc<LogMachine>, Vec<(PathBuf, A
     let catalog =
         Arc::new(LogMachine::new(log.clone(), Limits::default(), WAIT_MAX, ReadSettings::default(), executor).await.unwrap());
     all_vote(&log).await;
-    (catalog, troubles)
+    (catalog, zone_faults)
 }
 
 /// A scan over many tombstones is equally slow in every zone, so neither a listing nor a command fails over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_that_is_at_work_does_not_hang() {
+async fn a_busy_store_is_not_treated_as_hung() {
     for is_command in [false, true] {
         let directory = tempfile::tempdir().unwrap();
-        let (catalog, troubles) = troubled_catalog(directory.path()).await;
+        let (catalog, zone_faults) = catalog_with_faults(directory.path()).await;
         let zone_read = || zone_read_from(catalog.log());
         let before = zone_read();
-        let toil = &troubles[before].1.walks_toil;
-        toil.store(true, Ordering::Release);
+        let spin = &zone_faults[before].1.scans_spin;
+        spin.store(true, Ordering::Release);
         let mut asking = std::pin::pin!(async {
             if is_command {
                 catalog.submit(Command::Reap(Reap { limit: 1 })).await.map(drop)
@@ -157,7 +157,7 @@ async fn a_store_that_is_at_work_does_not_hang() {
             }
         });
         let early = tokio::time::timeout(Duration::from_millis(2_500), &mut asking).await;
-        toil.store(false, Ordering::Release);
+        spin.store(false, Ordering::Release);
         assert!(early.is_err(), "it was restarted in another zone; command: {is_command}");
         assert_eq!((asking.await, zone_read()), (Ok(()), before));
         catalog.log().stop().await;
@@ -180,11 +180,11 @@ async fn tenants(catalog: &LogCatalog) -> CatalogResult<Vec<String>> {
 /// The zones' disks hang one after another in the middle of a page. Scans resume in another zone without losing rows, and the
 /// number of blocked threads stays bounded however often clients retry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn walks_leave_zones_that_hang_and_hold_few_threads() {
+async fn scans_leave_zones_that_hang_and_block_few_threads() {
     let directory = tempfile::tempdir().unwrap();
     let places = ZONES.map(|zone| ZonePlace { name: zone.parse().unwrap(), path: directory.path().join(zone) });
-    let troubles: Vec<_> = places.iter().map(|place| (place.path.clone(), Arc::<Trouble>::default())).collect();
-    let engine = Arc::new(TroubleIn(ModelEngine::new(), troubles.clone()));
+    let zone_faults: Vec<_> = places.iter().map(|place| (place.path.clone(), Arc::<Faults>::default())).collect();
+    let engine = Arc::new(FaultyEngine(ModelEngine::new(), zone_faults.clone()));
     let environment = Environment::real();
     let executor = environment.executor.clone();
     let machine = CatalogMachine::new(Limits::default());
@@ -206,10 +206,10 @@ async fn walks_leave_zones_that_hang_and_hold_few_threads() {
         });
         asking.collect::<Vec<_>>()
     };
-    let held = || troubles.iter().map(|(_, trouble)| trouble.walks_held.load(Ordering::SeqCst)).collect::<Vec<_>>();
+    let held = || zone_faults.iter().map(|(_, faults)| faults.scans_blocked.load(Ordering::SeqCst)).collect::<Vec<_>>();
     for hung in 1..=2 {
         let primary = zone_read_from(&log);
-        troubles[primary].1.walks_hang.store(true, Ordering::SeqCst);
+        zone_faults[primary].1.scans_hang.store(true, Ordering::SeqCst);
         for asked in ask(40) {
             let mut listed = asked.await.unwrap().expect("another zone responds");
             listed.sort();
@@ -220,8 +220,8 @@ async fn walks_leave_zones_that_hang_and_hold_few_threads() {
         assert_eq!(held.iter().filter(|held| **held > 0).count(), hung, "{held:?}: nothing hung");
     }
     let all_hang = |hang| {
-        for (_, trouble) in &troubles {
-            trouble.walks_hang.store(hang, Ordering::SeqCst);
+        for (_, faults) in &zone_faults {
+            faults.scans_hang.store(hang, Ordering::SeqCst);
         }
     };
     all_hang(true);
@@ -282,8 +282,8 @@ fn a_command_larger_than_a_batch_is_refused_alone() {
         let engine = Arc::new(world.engine.boot(&world.disk));
         let store = Replicated::open(environment, places(), own, engine, Large).await.unwrap();
         let lengths = [5 << 20, 5 << 20, 13 << 20, 5 << 20, 1];
-        let answers = futures::future::join_all(lengths.map(|length| store.submit(length))).await;
-        for (number, answer) in answers.iter().enumerate() {
+        let responses = futures::future::join_all(lengths.map(|length| store.submit(length))).await;
+        for (number, answer) in responses.iter().enumerate() {
             if number == 2 {
                 assert!(matches!(answer, Err(Unavailable::Refused(reason)) if reason.contains("the limit is")), "{answer:?}");
             } else {
@@ -301,17 +301,17 @@ fn a_zone_that_cannot_apply_what_is_committed_is_rebuilt() {
             let mut world = World::new(2);
             let executor = SimExecutor::default();
             let environment = environment_with(&world.disk, world.clock.clone(), 1, executor.clone());
-            let trouble = Arc::new(Trouble::default());
-            let engine = TroubleIn(world.engine.boot(&world.disk), vec![(path(zone).join("checkpoint-0"), trouble.clone())]);
+            let faults = Arc::new(Faults::default());
+            let engine = FaultyEngine(world.engine.boot(&world.disk), vec![(path(zone).join("checkpoint-0"), faults.clone())]);
             let store = Replicated::open(environment, places(), settings(), Arc::new(engine), Lists).await.unwrap();
-            let life = Life { store: Arc::new(store), executor };
-            all_vote(&life.store).await;
-            trouble.applies_fail.store(true, Ordering::Release);
+            let process = Process { store: Arc::new(store), executor };
+            all_vote(&process.store).await;
+            faults.applies_fail.store(true, Ordering::Release);
             for number in 0..10 {
-                append(&life.store, &world.told, number % 3).await;
+                append(&process.store, &world.responses, number % 3).await;
             }
             assert_eq!(world.acknowledged(), 10);
-            world.converge(&life).await.unwrap();
+            world.converge(&process).await.unwrap();
             assert!(identity_of(&world, zone).catalog > 0, "the store that refused is still in use");
             assert_eq!(identity_of(&world, zone).incarnation, Incarnation(1), "its chunks are unaffected");
         });
@@ -320,17 +320,17 @@ fn a_zone_that_cannot_apply_what_is_committed_is_rebuilt() {
 
 /// Retiring an incarnation on behalf of the chunk engine increments it by one, not two.
 #[test]
-fn an_ended_life_is_followed_by_one() {
+fn retiring_increments_the_incarnation_once() {
     simulate(async {
         let mut world = World::new(3);
-        let life = world.start().await.unwrap_or_else(|error| panic!("{error}"));
-        all_vote(&life.store).await;
-        append(&life.store, &world.told, 0).await;
+        let process = world.start().await.unwrap_or_else(|error| panic!("{error}"));
+        all_vote(&process.store).await;
+        append(&process.store, &world.responses, 0).await;
         let zone = ZoneIndex::ALL[1];
-        assert_eq!(life.store.retire(zone, Incarnation(1)).await, Ok(Incarnation(2)));
-        world.converge(&life).await.unwrap();
+        assert_eq!(process.store.retire(zone, Incarnation(1)).await, Ok(Incarnation(2)));
+        world.converge(&process).await.unwrap();
         assert_eq!(identity_of(&world, 1).incarnation, Incarnation(2));
-        assert_eq!(life.store.incarnation(zone), Incarnation(2));
+        assert_eq!(process.store.incarnation(zone), Incarnation(2));
     });
 }
 
@@ -340,21 +340,21 @@ fn a_state_of_another_history_is_replaced() {
     for zone in 0..3 {
         simulate(async move {
             let mut world = World::new(4);
-            let life = world.start().await.unwrap_or_else(|error| panic!("{error}"));
-            all_vote(&life.store).await;
+            let process = world.start().await.unwrap_or_else(|error| panic!("{error}"));
+            all_vote(&process.store).await;
             for number in 0..10 {
-                append(&life.store, &world.told, number % 3).await;
+                append(&process.store, &world.responses, number % 3).await;
             }
-            life.store.stop().await;
-            world.end(life, false).await;
+            process.store.stop().await;
+            world.end(process, false).await;
             let executor = SimExecutor::default();
             let environment = environment_with(&world.disk, world.clock.clone(), 9, executor.clone());
-            let trouble = Arc::new(Trouble::default());
-            trouble.lies.store(true, Ordering::Release);
-            let engine = TroubleIn(world.engine.boot(&world.disk), vec![(path(zone).join("checkpoint-0"), trouble)]);
+            let faults = Arc::new(Faults::default());
+            faults.wrong_checksum.store(true, Ordering::Release);
+            let engine = FaultyEngine(world.engine.boot(&world.disk), vec![(path(zone).join("checkpoint-0"), faults)]);
             let store = Replicated::open(environment, places(), settings(), Arc::new(engine), Lists).await.unwrap();
-            let life = Life { store: Arc::new(store), executor };
-            world.converge(&life).await.unwrap();
+            let process = Process { store: Arc::new(store), executor };
+            world.converge(&process).await.unwrap();
             assert!(identity_of(&world, zone).catalog > 0, "the store of another history is still in use");
         });
     }
@@ -365,17 +365,17 @@ fn a_state_of_another_history_is_replaced() {
 fn a_zone_stays_locked_while_it_is_opened_again() {
     simulate(async {
         let mut world = World::new(5);
-        let life = world.start().await.unwrap_or_else(|error| panic!("{error}"));
-        all_vote(&life.store).await;
+        let process = world.start().await.unwrap_or_else(|error| panic!("{error}"));
+        all_vote(&process.store).await;
         world.disk.set_delay_max(Duration::from_micros(300));
         world.disk.fail(&path(1), &[Operation::Sync], ErrorKind::Other, 9);
         let mut openings = 0;
         let mut was_voting = true;
         for number in 0..1500 {
             if number % 20 == 0 {
-                append(&life.store, &world.told, 0).await;
+                append(&process.store, &world.responses, 0).await;
             }
-            let votes = life.store.zones()[1].borrow().phase == ZonePhase::Voting;
+            let votes = process.store.zones()[1].borrow().phase == ZonePhase::Voting;
             openings += u32::from(votes && !was_voting);
             was_voting = votes;
             let locked = world.disk.lock(&path(1).join("lock")).await.map(drop);
@@ -387,7 +387,7 @@ fn a_zone_stays_locked_while_it_is_opened_again() {
 }
 
 /// Starts a store with the default grace period for an empty directory, and waits until all zones vote.
-async fn start_with_default_grace(world: &mut World) -> Life {
+async fn start_with_default_grace(world: &mut World) -> Process {
     let executor = SimExecutor::default();
     let environment = environment_with(&world.disk, world.clock.clone(), 1, executor.clone());
     let mut own = settings();
@@ -395,25 +395,25 @@ async fn start_with_default_grace(world: &mut World) -> Life {
     let engine = Arc::new(world.engine.boot(&world.disk));
     let store = Arc::new(Replicated::open(environment, places(), own, engine, Lists).await.unwrap());
     all_vote(&store).await;
-    Life { store, executor }
+    Process { store, executor }
 }
 
 /// A directory that is briefly empty, as during a mount or move, is not rebuilt. One that stays empty is.
 #[test]
-fn a_directory_that_is_empty_for_a_moment_keeps_its_life() {
+fn a_briefly_empty_directory_keeps_its_incarnation() {
     for (moment, incarnation) in [(Duration::from_secs(1), 1), (Duration::from_secs(8), 2)] {
         simulate(async move {
             let mut world = World::new(6);
-            let life = start_with_default_grace(&mut world).await;
-            append(&life.store, &world.told, 0).await;
+            let process = start_with_default_grace(&mut world).await;
+            append(&process.store, &world.responses, 0).await;
             let content = world.disk.backup(&path(2));
             world.wipe(2);
-            append(&life.store, &world.told, 0).await;
+            append(&process.store, &world.responses, 0).await;
             tokio::time::sleep(moment).await;
             if incarnation == 1 {
                 world.disk.restore(&path(2), &content);
             }
-            world.converge(&life).await.unwrap();
+            world.converge(&process).await.unwrap();
             assert_eq!(identity_of(&world, 2).incarnation, Incarnation(incarnation), "after {moment:?}");
         });
     }
@@ -423,40 +423,41 @@ fn a_directory_that_is_empty_for_a_moment_keeps_its_life() {
 /// incarnation is retired and nothing is lost. Retiring both in a batch that only the third zone holds would leave no later
 /// startup with two voters.
 #[test]
-fn two_zones_that_are_gone_for_long_are_not_given_up() {
+fn two_long_missing_zones_are_not_retired() {
     for killed in [false, true] {
         simulate(async move {
             let mut world = World::new(7);
-            let life = world.start().await.unwrap_or_else(|error| panic!("{error}"));
-            all_vote(&life.store).await;
-            append(&life.store, &world.told, 0).await;
+            let process = world.start().await.unwrap_or_else(|error| panic!("{error}"));
+            all_vote(&process.store).await;
+            append(&process.store, &world.responses, 0).await;
             let gone = [0, 2];
             let content = gone.map(|zone| world.disk.backup(&path(zone)));
             for zone in gone {
                 world.wipe(zone);
             }
             tokio::time::sleep(Duration::from_secs(10)).await;
-            let refused = life.store.submit(Append { list: 0, number: 1000 }).await;
-            let words = "one of the three zones can be written, and two are needed";
-            assert!(matches!(&refused, Err(Unavailable::Refused(reason)) if reason == words), "{refused:?}");
-            assert_eq!(read(&*life.store.reader().unwrap(), 0).unwrap().len(), 1, "the third zone cannot be read");
+            let refused = process.store.submit(Append { list: 0, number: 1000 }).await;
+            let message = "one of the three zones can be written, and two are needed";
+            assert!(matches!(&refused, Err(Unavailable::Refused(reason)) if reason == message), "{refused:?}");
+            assert_eq!(read(&*process.store.reader().unwrap(), 0).unwrap().len(), 1, "the third zone cannot be read");
             for zone in ZoneIndex::ALL {
-                let ended = tokio::time::timeout(Duration::from_secs(1), life.store.retire(zone, Incarnation(1))).await.unwrap();
+                let ended =
+                    tokio::time::timeout(Duration::from_secs(1), process.store.retire(zone, Incarnation(1))).await.unwrap();
                 assert!(matches!(&ended, Err(Unavailable::Refused(_))), "{zone}: {ended:?}");
             }
             let put_back = |world: &World| {
                 gone.iter().zip(&content).for_each(|(zone, content)| world.disk.restore(&path(*zone), content));
             };
-            let life = if killed {
-                world.end(life, false).await;
+            let process = if killed {
+                world.end(process, false).await;
                 put_back(&world);
                 world.start().await.unwrap_or_else(|error| panic!("{error}"))
             } else {
                 put_back(&world);
-                life
+                process
             };
-            all_vote(&life.store).await;
-            world.converge(&life).await.unwrap();
+            all_vote(&process.store).await;
+            world.converge(&process).await.unwrap();
             assert_eq!([0, 1, 2].map(|zone| identity_of(&world, zone).incarnation), [Incarnation(1); 3], "killed: {killed}");
         });
     }
@@ -469,8 +470,8 @@ fn the_second_of_two_zones_that_come_back_has_its_grace() {
     for gone_ms in [3000, 3500, 4000, 4500] {
         simulate(async move {
             let mut world = World::new(8);
-            let life = start_with_default_grace(&mut world).await;
-            append(&life.store, &world.told, 0).await;
+            let process = start_with_default_grace(&mut world).await;
+            append(&process.store, &world.responses, 0).await;
             let gone = [0, 2].map(|zone| (zone, world.disk.backup(&path(zone))));
             for (zone, _) in &gone {
                 world.wipe(*zone);
@@ -481,7 +482,7 @@ fn the_second_of_two_zones_that_come_back_has_its_grace() {
                 assert_eq!(world.disk.files(&path(*zone)), [], "zone {zone} was rebuilt");
                 world.disk.restore(&path(*zone), content);
             }
-            world.converge(&life).await.unwrap();
+            world.converge(&process).await.unwrap();
             assert_eq!([0, 1, 2].map(|zone| identity_of(&world, zone).incarnation), [Incarnation(1); 3]);
         });
     }
@@ -489,15 +490,15 @@ fn the_second_of_two_zones_that_come_back_has_its_grace() {
 
 /// L9: another zone's directory appears at a lost zone's path while its retirement waits for the second sync.
 #[test]
-fn what_is_put_in_the_place_of_a_zone_that_is_being_given_up_is_left_alone() {
+fn a_directory_swapped_in_during_a_retirement_is_not_modified() {
     simulate(async move {
         let mut world = World::new(9);
-        let life = world.start().await.unwrap_or_else(|error| panic!("{error}"));
-        all_vote(&life.store).await;
+        let process = world.start().await.unwrap_or_else(|error| panic!("{error}"));
+        all_vote(&process.store).await;
         world.wipe(2);
-        append(&life.store, &world.told, 0).await;
+        append(&process.store, &world.responses, 0).await;
         let hang = world.disk.hang(&path(1), &[Operation::Sync]);
-        let mut status = life.store.zones()[2].clone();
+        let mut status = process.store.zones()[2].clone();
         status.wait_for(|status| matches!(status.phase, ZonePhase::Rebuilding { .. })).await.unwrap();
         tokio::time::sleep(Duration::from_millis(20)).await;
         world.disk.restore(&path(2), &world.disk.backup(&path(0)));
@@ -507,6 +508,6 @@ fn what_is_put_in_the_place_of_a_zone_that_is_being_given_up_is_left_alone() {
         assert!(world.disk.backup(&path(2)) == before, "another zone's directory was modified");
         assert!(matches!(status.borrow().phase, ZonePhase::Refused(_)));
         world.wipe(2);
-        world.converge(&life).await.unwrap();
+        world.converge(&process).await.unwrap();
     });
 }

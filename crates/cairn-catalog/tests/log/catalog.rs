@@ -50,7 +50,7 @@ impl Clock for Ahead {
 
 /// Keeps a catalog's executor or directory alive during a test.
 #[allow(dead_code, reason = "held, not read")]
-enum Ground {
+enum Resources {
     Simulated(SimExecutor),
     Real(tempfile::TempDir),
 }
@@ -59,11 +59,11 @@ struct OnLog {
     clock: Arc<Ahead>,
     log: Arc<Replicated<CatalogMachine>>,
     catalog: Arc<LogCatalog>,
-    ground: Ground,
+    resources: Resources,
 }
 
 impl OnLog {
-    async fn open(mut environment: Environment, root: &Path, engine: Arc<dyn KeyValueEngine>, ground: Ground) -> Self {
+    async fn open(mut environment: Environment, root: &Path, engine: Arc<dyn KeyValueEngine>, resources: Resources) -> Self {
         let clock = Arc::new(Ahead { clock: environment.clock.clone(), by: Mutex::default() });
         environment.clock = clock.clone();
         let places = ["geneva", "gland", "lucerne"]
@@ -78,19 +78,19 @@ impl OnLog {
         let machine = LogMachine::new(log.clone(), Limits::default(), wait_max, ReadSettings::default(), executor)
             .await
             .expect("a machine");
-        Self { clock, log, catalog: Arc::new(LogCatalog::new(machine)), ground }
+        Self { clock, log, catalog: Arc::new(LogCatalog::new(machine)), resources }
     }
 
     async fn simulated(seed: u64) -> Self {
         Self::simulated_with(seed, Arc::default()).await
     }
 
-    async fn simulated_with(seed: u64, rotten: Rotten) -> Self {
+    async fn simulated_with(seed: u64, corrupt_zones: CorruptZones) -> Self {
         let disk = SimDisk::new(seed);
         let executor = SimExecutor::default();
         let environment = environment_with(&disk, Arc::new(SimClock::new()), seed, executor.clone());
-        let engine = Arc::new(SimEngine { model: ModelEngine::new(), disk, rotten });
-        Self::open(environment, Path::new("/data"), engine, Ground::Simulated(executor)).await
+        let engine = Arc::new(SimEngine { model: ModelEngine::new(), disk, corrupt_zones });
+        Self::open(environment, Path::new("/data"), engine, Resources::Simulated(executor)).await
     }
 
     async fn real() -> Self {
@@ -101,7 +101,7 @@ impl OnLog {
         let directory = tempfile::tempdir().expect("a directory");
         let engine = Arc::new(LsmTreeEngine::new(LsmTreeOptions { cache_bytes: 8 << 20, ..options }));
         let root = directory.path().to_owned();
-        Self::open(Environment::real(), &root, engine, Ground::Real(directory)).await
+        Self::open(Environment::real(), &root, engine, Resources::Real(directory)).await
     }
 
     /// Retires a zone's incarnation through the log, and waits until the zone is rebuilt.
@@ -117,8 +117,8 @@ impl OnLog {
         self.log.retire(zone, ended).await.map_err(|error| CatalogError::Unavailable(error.to_string()))?;
         let mut status = self.log.zones()[zone.get()].clone();
         let back = status.wait_for(|status| {
-            let lives = status.directory.as_ref().is_some_and(|directory| directory.identity().incarnation > ended);
-            lives && status.phase == ZonePhase::Voting
+            let is_newer = status.directory.as_ref().is_some_and(|directory| directory.identity().incarnation > ended);
+            is_newer && status.phase == ZonePhase::Voting
         });
         let back = matches!(tokio::time::timeout(Duration::from_secs(60), back).await, Ok(Ok(_)));
         assert!(back, "{zone} does not come back: {:?}", self.log.zones()[zone.get()].borrow().phase);
@@ -156,7 +156,7 @@ impl Subject for OnLog {
             assert_eq!(violations(snapshot.as_ref()), Vec::<String>::new());
             drop(snapshot);
             self.log.stop().await;
-            if let Ground::Simulated(executor) = &self.ground {
+            if let Resources::Simulated(executor) = &self.resources {
                 executor.abort_all();
             }
         }
@@ -168,11 +168,11 @@ impl Subject for OnLog {
 struct SimEngine {
     model: ModelEngine,
     disk: SimDisk,
-    rotten: Rotten,
+    corrupt_zones: CorruptZones,
 }
 
 /// The names of the zones whose stores are corrupt. The names in [`FAILING`] cause I/O errors instead.
-type Rotten = Arc<Mutex<Vec<&'static str>>>;
+type CorruptZones = Arc<Mutex<Vec<&'static str>>>;
 const FAILING: [&str; 3] = ["geneva fails", "gland fails", "lucerne fails"];
 
 impl KeyValueEngine for SimEngine {
@@ -182,32 +182,32 @@ impl KeyValueEngine for SimEngine {
             self.disk.restore(directory, &BTreeMap::from([("store".into(), b"a model".to_vec())]));
         }
         let store = self.model.open(directory)?;
-        Ok(Arc::new(Rotting { store, directory: directory.to_owned(), rotten: self.rotten.clone() }))
+        Ok(Arc::new(Corruptible { store, directory: directory.to_owned(), corrupt_zones: self.corrupt_zones.clone() }))
     }
 }
 
 /// A store or snapshot whose table of current versions can be made unreadable.
-struct Rotting<Store> {
+struct Corruptible<Store> {
     store: Store,
     directory: PathBuf,
-    rotten: Rotten,
+    corrupt_zones: CorruptZones,
 }
 
-impl<Store> Rotting<Store> {
+impl<Store> Corruptible<Store> {
     fn check(&self, table: Table) -> Result<(), KeyValueError> {
         let is_here = |zone: &&str| self.directory.iter().any(|part| part == *zone);
-        if table == CURRENT && self.rotten.lock().iter().any(is_here) {
+        if table == CURRENT && self.corrupt_zones.lock().iter().any(is_here) {
             return Err(KeyValueError::Damaged { file: self.directory.clone(), detail: "a block fails its checksum".to_owned() });
         }
         let fails = |name: &&str| name.strip_suffix(" fails").is_some_and(|zone| is_here(&zone));
-        if table == CURRENT && self.rotten.lock().iter().any(fails) {
+        if table == CURRENT && self.corrupt_zones.lock().iter().any(fails) {
             return Err(KeyValueError::Io { file: self.directory.clone(), source: std::io::ErrorKind::TimedOut.into() });
         }
         Ok(())
     }
 }
 
-impl KeyValue for Rotting<Arc<dyn KeyValue>> {
+impl KeyValue for Corruptible<Arc<dyn KeyValue>> {
     fn applied(&self) -> Option<Applied> {
         self.store.applied()
     }
@@ -226,7 +226,11 @@ impl KeyValue for Rotting<Arc<dyn KeyValue>> {
     }
 
     fn snapshot(&self) -> Box<dyn Snapshot> {
-        Box::new(Rotting { store: self.store.snapshot(), directory: self.directory.clone(), rotten: self.rotten.clone() })
+        Box::new(Corruptible {
+            store: self.store.snapshot(),
+            directory: self.directory.clone(),
+            corrupt_zones: self.corrupt_zones.clone(),
+        })
     }
 
     fn statistics(&self) -> Statistics {
@@ -234,7 +238,7 @@ impl KeyValue for Rotting<Arc<dyn KeyValue>> {
     }
 }
 
-impl Snapshot for Rotting<Box<dyn Snapshot>> {
+impl Snapshot for Corruptible<Box<dyn Snapshot>> {
     fn applied(&self) -> Option<Applied> {
         self.store.applied()
     }
@@ -257,11 +261,11 @@ impl Snapshot for Rotting<Box<dyn Snapshot>> {
 async fn a_state_that_cannot_be_read_is_read_from_another_zone() {
     for (zone, what) in ["geneva", "gland", "lucerne"].into_iter().flat_map(|zone| [(zone, "get"), (zone, "list"), (zone, "put")])
     {
-        let rotten = Rotten::default();
-        let subject = OnLog::simulated_with(2, rotten.clone()).await;
+        let corrupt_zones = CorruptZones::default();
+        let subject = OnLog::simulated_with(2, corrupt_zones.clone()).await;
         let world = World::new(&subject).await;
         world.put("a", 1, "text").await;
-        rotten.lock().push(zone);
+        corrupt_zones.lock().push(zone);
         match what {
             "get" => assert!(world.get("a", None).await.is_ok(), "{zone}"),
             "list" => assert_eq!(world.object_names("", None).await, ["a"], "{zone}"),
@@ -276,15 +280,15 @@ async fn a_state_that_cannot_be_read_is_read_from_another_zone() {
                 assert_eq!(world.object_names("", None).await, ["a", "b"], "{zone}");
             }
         }
-        rotten.lock().clear();
+        corrupt_zones.lock().clear();
         subject.close().await;
     }
     // With all three corrupt, the result is an error and never an incomplete listing.
-    let rotten = Rotten::default();
-    let subject = OnLog::simulated_with(2, rotten.clone()).await;
+    let corrupt_zones = CorruptZones::default();
+    let subject = OnLog::simulated_with(2, corrupt_zones.clone()).await;
     let world = World::new(&subject).await;
     world.put("a", 1, "text").await;
-    rotten.lock().extend(["geneva", "gland", "lucerne"]);
+    corrupt_zones.lock().extend(["geneva", "gland", "lucerne"]);
     let scope = world.scope("", None, 10);
     let listed = world.catalog.list_objects(ListObjects { scope, after: None }).await;
     assert!(matches!(listed, Err(CatalogError::Damaged(_) | CatalogError::Unavailable(_))), "{listed:?}");
@@ -292,12 +296,12 @@ async fn a_state_that_cannot_be_read_is_read_from_another_zone() {
 
 /// A corrupt store is replaced by a copy instead of being reopened. A transient disk failure causes no copy.
 #[tokio::test(start_paused = true)]
-async fn a_damaged_state_is_copied_anew() {
-    for (what, is_damaged) in [("get", true), ("put", true), ("get", false), ("put", false)] {
+async fn a_corrupt_state_is_replaced_by_a_copy() {
+    for (what, is_corrupt) in [("get", true), ("put", true), ("get", false), ("put", false)] {
         let mut copied = 0;
         for (index, zone) in ["geneva", "gland", "lucerne"].into_iter().enumerate() {
-            let rotten = Rotten::default();
-            let subject = OnLog::simulated_with(2, rotten.clone()).await;
+            let corrupt_zones = CorruptZones::default();
+            let subject = OnLog::simulated_with(2, corrupt_zones.clone()).await;
             let world = World::new(&subject).await;
             world.put("a", 1, "text").await;
             let voting = |mut status: tokio::sync::watch::Receiver<ZoneStatus>| async move {
@@ -311,7 +315,7 @@ async fn a_damaged_state_is_copied_anew() {
             for status in subject.log.zones() {
                 voting(status.clone()).await;
             }
-            rotten.lock().push(if is_damaged { zone } else { FAILING[index] });
+            corrupt_zones.lock().push(if is_corrupt { zone } else { FAILING[index] });
             if what == "get" {
                 assert!(world.get("a", None).await.is_ok(), "{zone}");
             } else {
@@ -321,11 +325,11 @@ async fn a_damaged_state_is_copied_anew() {
             tokio::time::sleep(Duration::from_secs(5)).await;
             let status = voting(subject.log.zones()[index].clone()).await;
             copied += status.directory.expect("a directory").identity().catalog;
-            rotten.lock().clear();
+            corrupt_zones.lock().clear();
             subject.close().await;
         }
         // Only the zone that serves reads is copied.
-        assert_eq!(copied, u64::from(is_damaged), "{what}, damaged: {is_damaged}");
+        assert_eq!(copied, u64::from(is_corrupt), "{what}, damaged: {is_corrupt}");
     }
 }
 
@@ -334,13 +338,13 @@ async fn a_damaged_state_is_copied_anew() {
 async fn a_lost_zone_is_copied_from_the_one_that_can_be_read() {
     for (index, zone) in ["geneva", "gland", "lucerne"].into_iter().enumerate() {
         for lost in ZoneIndex::ALL.into_iter().filter(|lost| lost.get() != index) {
-            let rotten = Rotten::default();
-            let subject = OnLog::simulated_with(2, rotten.clone()).await;
+            let corrupt_zones = CorruptZones::default();
+            let subject = OnLog::simulated_with(2, corrupt_zones.clone()).await;
             let world = World::new(&subject).await;
             world.put("a", 1, "text").await;
-            rotten.lock().push(zone);
+            corrupt_zones.lock().push(zone);
             subject.retire_by_the_log(lost).await.expect("the zone is back");
-            rotten.lock().clear();
+            corrupt_zones.lock().clear();
             subject.close().await;
         }
     }
@@ -348,7 +352,7 @@ async fn a_lost_zone_is_copied_from_the_one_that_can_be_read() {
 
 /// L11 on real files: an inline body that is never read is corrupted in each zone in turn. All three copies are replaced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rot_that_nobody_reads_is_healed_in_every_zone() {
+async fn corruption_in_unread_rows_is_repaired_in_every_zone() {
     let often = Duration::from_millis(20);
     let subject = OnLog::real_with(LsmTreeOptions {
         memtable_bytes: 8 << 10,
@@ -417,7 +421,7 @@ async fn many_writers_at_once_get_exactly_the_quota_on_real_files() {
 /// Startup writes the zones' incarnations to the state while a supervisor may be retiring one, for a zone that was emptied during
 /// downtime. Finding a newer incarnation already in the state must not fail the startup.
 #[tokio::test(start_paused = true)]
-async fn a_catalog_opens_while_a_zone_begins_another_life() {
+async fn a_catalog_opens_while_an_incarnation_is_retired() {
     let subject = OnLog::simulated(2).await;
     for zone in ZoneIndex::ALL {
         let ended = subject.log.incarnation(zone);

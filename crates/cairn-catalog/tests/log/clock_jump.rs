@@ -20,12 +20,12 @@ use crate::world::{World as Simulated, places};
 const YEAR: Duration = Duration::from_hours(365 * 24);
 
 /// The embedded catalog in one run of a simulated process.
-struct Life {
+struct Process {
     catalog: Arc<LogCatalog>,
     executor: SimExecutor,
 }
 
-impl Subject for Life {
+impl Subject for Process {
     fn catalog(&self) -> Arc<dyn Catalog> {
         self.catalog.clone()
     }
@@ -39,7 +39,7 @@ impl Subject for Life {
     }
 }
 
-async fn start(simulated: &Simulated, seed: u64) -> Life {
+async fn start(simulated: &Simulated, seed: u64) -> Process {
     let executor = SimExecutor::default();
     let environment = environment_with(&simulated.disk, simulated.clock.clone(), seed, executor.clone());
     let log = LogSettings { file_bytes: 1 << 20, spare_files: 1, nonce_seed: 0 };
@@ -48,13 +48,13 @@ async fn start(simulated: &Simulated, seed: u64) -> Life {
     let log = Arc::new(Replicated::open(environment, places(), settings, engine, machine).await.expect("an open log"));
     let (wait_max, blocking) = (Duration::from_secs(30), Arc::new(executor.clone()));
     let machine = LogMachine::new(log, Limits::default(), wait_max, ReadSettings::default(), blocking).await.expect("a machine");
-    Life { catalog: Arc::new(LogCatalog::new(machine)), executor }
+    Process { catalog: Arc::new(LogCatalog::new(machine)), executor }
 }
 
 /// Kills the process.
-async fn end(simulated: &mut Simulated, life: Life) {
-    life.executor.abort_all();
-    drop(life);
+async fn end(simulated: &mut Simulated, process: Process) {
+    process.executor.abort_all();
+    drop(process);
     tokio::task::yield_now().await;
     simulated.disk = simulated.disk.kill();
     simulated.engine.crash(|pending| pending / 2);
@@ -84,11 +84,11 @@ async fn stays_locked(catalog: &LogCatalog, bucket: BucketId, written: &Written,
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_jumps_ten_years_unlocks_nothing_before_or_after_a_restart() {
     let mut simulated = Simulated::new(11);
-    let life = start(&simulated, 1).await;
-    let world = World::new(&life).await;
+    let process = start(&simulated, 1).await;
+    let world = World::new(&process).await;
     let (bucket, written) = put_for_a_day(&world).await;
-    let since = life.catalog.time().await.expect("a time");
-    stays_locked(&life.catalog, bucket, &written, since).await;
+    let since = process.catalog.time().await.expect("a time");
+    stays_locked(&process.catalog, bucket, &written, since).await;
 
     simulated.clock.jump_wall(i64::try_from(10 * YEAR.as_secs()).expect("ten years"));
     // Let the log read its clock again.
@@ -96,13 +96,13 @@ async fn a_clock_that_jumps_ten_years_unlocks_nothing_before_or_after_a_restart(
     let later = world.put("b", 2, "later").await;
     let jumped = Duration::from_millis(later.last_modified.0 - written.last_modified.0);
     assert!(jumped >= 10 * YEAR, "the wall clock jumped by only {jumped:?}");
-    stays_locked(&life.catalog, bucket, &written, since).await;
+    stays_locked(&process.catalog, bucket, &written, since).await;
 
     drop(world);
-    end(&mut simulated, life).await;
-    let life = start(&simulated, 2).await;
-    stays_locked(&life.catalog, bucket, &written, since).await;
+    end(&mut simulated, process).await;
+    let process = start(&simulated, 2).await;
+    stays_locked(&process.catalog, bucket, &written, since).await;
     tokio::time::sleep(Duration::from_secs(60)).await;
-    stays_locked(&life.catalog, bucket, &written, since).await;
-    life.executor.abort_all();
+    stays_locked(&process.catalog, bucket, &written, since).await;
+    process.executor.abort_all();
 }

@@ -12,7 +12,7 @@ use cairn_catalog::embedded::log::rules::{Rule, take_out};
 use cairn_testkit::sim_disk::Operation;
 use cairn_testkit::sim_environment::simulate;
 
-use crate::trouble::{ALL, all_vote, away, some_appends, start};
+use crate::faults::{ALL, all_vote, away, some_appends, start};
 use crate::world::{World, append, path};
 
 /// Runs the scenario with the rule and expects success, then without it and expects a loss.
@@ -29,79 +29,79 @@ fn with_and_without<F: Future<Output = Result<(), String>>>(rule: Rule, schedule
 fn a_zone_restored_from_an_old_backup_does_not_vote() {
     with_and_without(Rule::L7, || async {
         let mut world = World::new(1);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
-        some_appends(&world, &life, 10).await;
-        life.store.stop().await;
-        world.end(life, true).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
+        some_appends(&world, &process, 10).await;
+        process.store.stop().await;
+        world.end(process, true).await;
         let backup = world.disk.backup(&path(2));
 
         // Lucerne acknowledges more batches. Geneva records that, and goes offline before the last ones.
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
-        some_appends(&world, &life, 10).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
+        some_appends(&world, &process, 10).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         let geneva = away(&world, 0);
-        some_appends(&world, &life, 10).await;
-        world.end(life, true).await;
+        some_appends(&world, &process, 10).await;
+        world.end(process, true).await;
         world.disk.restore(&path(2), &backup);
 
         // Now Gland, which has every batch, is offline.
         world.disk.lift(geneva);
         let gland = away(&world, 1);
         match world.start().await {
-            Ok(life) => {
-                world.check(&life).await?;
-                world.end(life, false).await;
+            Ok(process) => {
+                world.check(&process).await?;
+                world.end(process, false).await;
             }
             Err(StartError::Refused(refusal)) => {
-                let words = refusal.to_string();
-                assert!(words.contains("lucerne: has lost its data: its log ends with batch"), "{words}");
+                let message = refusal.to_string();
+                assert!(message.contains("lucerne: has lost its data: its log ends with batch"), "{message}");
             }
             Err(error) => return Err(error.to_string()),
         }
         world.disk = world.disk.kill();
         world.disk.lift(gland);
-        let life = world.start().await.map_err(|error| error.to_string())?;
-        world.check(&life).await?;
-        world.converge(&life).await
+        let process = world.start().await.map_err(|error| error.to_string())?;
+        world.check(&process).await?;
+        world.converge(&process).await
     });
 }
 
 /// L5: corruption in an acknowledged batch costs the zone its vote. Treating it as a torn tail would lose the batch.
 #[test]
-fn rot_near_the_end_of_a_log_is_not_a_torn_tail() {
+fn corruption_near_the_end_of_a_log_is_not_a_torn_tail() {
     with_and_without(Rule::L5, || async {
         let mut world = World::new(10);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
-        some_appends(&world, &life, 5).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
+        some_appends(&world, &process, 5).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         // Geneva and Gland acknowledge a batch without Lucerne, and an empty batch records that it is durable.
         let lucerne = away(&world, 2);
-        append(&life.store, &world.told, 0).await;
+        append(&process.store, &world.responses, 0).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
-        world.end(life, false).await;
+        world.end(process, false).await;
         let (file, frames) = frames(&world, 0);
         world.disk.flip_bit(&file, (frames[frames.len() - 2] + 100) * 8);
         world.disk.lift(lucerne);
         let gland = away(&world, 1);
         match world.start().await {
-            Ok(life) => {
-                world.check(&life).await?;
-                world.end(life, false).await;
+            Ok(process) => {
+                world.check(&process).await?;
+                world.end(process, false).await;
             }
             Err(StartError::Refused(refusal)) => {
-                let words = refusal.to_string();
-                assert!(words.contains("geneva: cannot vote: the log file"), "{words}");
+                let message = refusal.to_string();
+                assert!(message.contains("geneva: cannot vote: the log file"), "{message}");
             }
             Err(error) => return Err(error.to_string()),
         }
         world.disk = world.disk.kill();
         world.disk.lift(gland);
-        let life = world.start().await.map_err(|error| error.to_string())?;
-        world.check(&life).await?;
-        world.converge(&life).await
+        let process = world.start().await.map_err(|error| error.to_string())?;
+        world.check(&process).await?;
+        world.converge(&process).await
     });
 }
 
@@ -121,18 +121,18 @@ fn frames(world: &World, zone: usize) -> (PathBuf, Vec<u64>) {
 fn a_removed_zone_does_not_count_for_the_quorum() {
     with_and_without(Rule::L6, || async {
         let mut world = World::new(9);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
-        append(&life.store, &world.told, 0).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
+        append(&process.store, &world.responses, 0).await;
         let before = world.acknowledged();
         let gland = world.disk.hang(&path(1), &ALL);
         world.wipe(0);
-        append(&life.store, &world.told, 0).await;
+        append(&process.store, &world.responses, 0).await;
         if world.acknowledged() != before {
             return Err("acknowledged with one zone only".to_owned());
         }
         world.disk.lift(gland);
-        world.converge(&life).await
+        world.converge(&process).await
     });
 }
 
@@ -144,18 +144,18 @@ fn an_epoch_is_never_used_twice() {
         let mut failed = Ok(());
         for operations in 1..400 {
             let mut world = World::new(2);
-            let life = start(&mut world).await;
-            all_vote(&life.store).await;
-            some_appends(&world, &life, 5).await;
-            world.end(life, true).await;
+            let process = start(&mut world).await;
+            all_vote(&process.store).await;
+            some_appends(&world, &process, 5).await;
+            world.end(process, true).await;
 
             // A startup without Lucerne crashes at some point, which may leave Geneva ahead of Gland.
             let lucerne = away(&world, 2);
             world.disk.crash_after(operations);
             let started = tokio::time::timeout(Duration::from_secs(2), world.start()).await;
             let was_alive = world.disk.is_alive();
-            if let Ok(Ok(life)) = started {
-                world.end(life, true).await;
+            if let Ok(Ok(process)) = started {
+                world.end(process, true).await;
             }
             world.disk.cancel_crash();
             world.disk = if was_alive { world.disk.kill() } else { world.disk.boot() };
@@ -164,16 +164,16 @@ fn an_epoch_is_never_used_twice() {
             // A startup without Geneva must acknowledge under an epoch that Geneva has not seen.
             let used = world.batches(0).iter().map(|position| position.epoch).max();
             let geneva = away(&world, 0);
-            let life = start(&mut world).await;
-            if Some(life.store.epoch()) <= used {
-                failed = Err(format!("after {operations} operations: epoch {} is used twice", life.store.epoch()));
+            let process = start(&mut world).await;
+            if Some(process.store.epoch()) <= used {
+                failed = Err(format!("after {operations} operations: epoch {} is used twice", process.store.epoch()));
             }
-            append(&life.store, &world.told, 0).await;
-            world.end(life, true).await;
+            append(&process.store, &world.responses, 0).await;
+            world.end(process, true).await;
             world.disk.lift(geneva);
-            let life = start(&mut world).await;
-            world.check(&life).await?;
-            world.end(life, true).await;
+            let process = start(&mut world).await;
+            world.check(&process).await?;
+            world.end(process, true).await;
             if failed.is_err() {
                 break;
             }
@@ -184,44 +184,44 @@ fn an_epoch_is_never_used_twice() {
 
 /// A batch is durable in only one zone at a crash. That zone stays offline during new writes, which win when it returns.
 #[test]
-fn a_batch_of_one_zone_only_gives_way_to_what_was_acknowledged_without_it() {
+fn acknowledged_batches_win_over_a_batch_in_one_zone() {
     simulate(async {
         let mut world = World::new(3);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
-        some_appends(&world, &life, 5).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
+        some_appends(&world, &process, 5).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         // Only Geneva writes now.
         let others = [1, 2].map(|zone| world.disk.hang(&path(zone), &[Operation::Write]));
-        append(&life.store, &world.told, 0).await;
-        world.end(life, true).await;
+        append(&process.store, &world.responses, 0).await;
+        world.end(process, true).await;
         for fault in others {
             world.disk.lift(fault);
         }
         let geneva = away(&world, 0);
-        let life = start(&mut world).await;
-        some_appends(&world, &life, 20).await;
+        let process = start(&mut world).await;
+        some_appends(&world, &process, 20).await;
         world.disk.lift(geneva);
-        all_vote(&life.store).await;
-        world.check(&life).await.unwrap();
-        world.converge(&life).await.unwrap();
+        all_vote(&process.store).await;
+        world.check(&process).await.unwrap();
+        world.converge(&process).await.unwrap();
     });
 }
 
 /// L8: if two initialized zones are lost, the third must not initialize a new store.
 #[test]
-fn a_store_whose_other_zones_are_lost_is_not_formed_anew() {
+fn a_store_that_lost_two_zones_is_not_reinitialized() {
     simulate(async {
         let mut world = World::new(4);
-        let life = start(&mut world).await;
-        append(&life.store, &world.told, 0).await;
-        world.end(life, true).await;
+        let process = start(&mut world).await;
+        append(&process.store, &world.responses, 0).await;
+        world.end(process, true).await;
         world.wipe(0);
         world.wipe(1);
         let before = world.disk.backup(&path(2));
-        let words = world.start().await.err().unwrap().to_string();
-        assert!(words.contains("needs two zones that can vote, and 1 can. Nothing was changed."), "{words}");
-        assert!(words.contains("geneva: empty"), "{words}");
+        let message = world.start().await.err().unwrap().to_string();
+        assert!(message.contains("needs two zones that can vote, and 1 can. Nothing was changed."), "{message}");
+        assert!(message.contains("geneva: empty"), "{message}");
         assert!(world.disk.backup(&path(2)) == before, "a refused start changed something");
         assert!(world.disk.files(&path(0)).is_empty());
     });
@@ -229,25 +229,25 @@ fn a_store_whose_other_zones_are_lost_is_not_formed_anew() {
 
 /// L8: the next startup finishes an interrupted initialization, and acknowledged writes then survive the loss of any one zone.
 #[test]
-fn forming_ends_at_any_moment_and_is_finished() {
+fn interrupted_initialization_is_finished() {
     simulate(async {
         for operations in 1..150 {
             let mut world = World::new(operations);
             world.disk.crash_after(operations);
-            if let Ok(life) = world.start().await {
-                world.end(life, true).await;
+            if let Ok(process) = world.start().await {
+                world.end(process, true).await;
             } else {
                 world.disk = world.disk.boot();
             }
             world.disk.cancel_crash();
-            let life = start(&mut world).await;
-            append(&life.store, &world.told, 0).await;
-            world.end(life, true).await;
+            let process = start(&mut world).await;
+            append(&process.store, &world.responses, 0).await;
+            world.end(process, true).await;
             world.wipe((operations % 3) as usize);
-            let life = start(&mut world).await;
-            world.check(&life).await.unwrap();
-            world.converge(&life).await.unwrap();
-            world.end(life, true).await;
+            let process = start(&mut world).await;
+            world.check(&process).await.unwrap();
+            world.converge(&process).await.unwrap();
+            world.end(process, true).await;
         }
     });
 }
@@ -258,65 +258,65 @@ fn a_zone_off_its_mount_is_refused() {
     with_and_without(Rule::L9, || async {
         let mut world = World::new(5);
         world.disk.mount(&path(2));
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
-        append(&life.store, &world.told, 0).await;
-        life.store.stop().await;
-        world.end(life, true).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
+        append(&process.store, &world.responses, 0).await;
+        process.store.stop().await;
+        world.end(process, true).await;
         let mounted = world.disk.backup(&path(2));
         world.disk.unmount(&path(2));
-        let life = start(&mut world).await;
-        append(&life.store, &world.told, 0).await;
+        let process = start(&mut world).await;
+        append(&process.store, &world.responses, 0).await;
         tokio::time::sleep(Duration::from_secs(3)).await;
-        let phase = life.store.zones()[2].borrow().phase.clone();
+        let phase = process.store.zones()[2].borrow().phase.clone();
         if !matches!(&phase, ZonePhase::Refused(reason) if reason.contains("is not mounted")) {
             return Err(format!("{phase:?}"));
         }
         assert!(world.disk.files(&path(2)).is_empty(), "nothing was written on the parent's file system");
         world.disk.mount(&path(2));
         world.disk.restore(&path(2), &mounted);
-        world.converge(&life).await
+        world.converge(&process).await
     });
 }
 
 /// L9: foreign and swapped zones are never modified. The store serves from the other two zones or refuses to start.
 #[test]
-fn zones_of_another_store_and_swapped_ones_are_left_alone() {
+fn foreign_and_swapped_zones_are_not_modified() {
     simulate(async {
         let mut other = World::new(6);
-        let life = start(&mut other).await;
-        append(&life.store, &other.told, 0).await;
-        other.end(life, true).await;
+        let process = start(&mut other).await;
+        append(&process.store, &other.responses, 0).await;
+        other.end(process, true).await;
         let foreign = other.disk.backup(&path(1));
 
         let mut world = World::new(7);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
-        append(&life.store, &world.told, 0).await;
-        world.end(life, true).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
+        append(&process.store, &world.responses, 0).await;
+        world.end(process, true).await;
         let own: Vec<_> = (0..3).map(|zone| world.disk.backup(&path(zone))).collect();
 
         world.disk.restore(&path(1), &foreign);
-        let life = start(&mut world).await;
-        append(&life.store, &world.told, 0).await;
+        let process = start(&mut world).await;
+        append(&process.store, &world.responses, 0).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let phase = life.store.zones()[1].borrow().phase.clone();
+        let phase = process.store.zones()[1].borrow().phase.clone();
         assert!(matches!(&phase, ZonePhase::Refused(reason) if reason.contains("another store")), "{phase:?}");
         assert!(world.disk.backup(&path(1)) == foreign, "a zone of another store was touched");
-        world.end(life, true).await;
+        world.end(process, true).await;
 
         let newer = world.disk.backup(&path(0));
         world.disk.restore(&path(0), &own[1]);
         world.disk.restore(&path(1), &newer);
-        let words = world.start().await.err().unwrap().to_string();
-        assert!(words.contains("geneva: refused: it holds the zone gland, not geneva: were directories swapped?"), "{words}");
-        assert!(words.contains("Nothing was changed."), "{words}");
+        let message = world.start().await.err().unwrap().to_string();
+        assert!(message.contains("geneva: refused: it holds the zone gland, not geneva: were directories swapped?"), "{message}");
+        assert!(message.contains("Nothing was changed."), "{message}");
         world.disk = world.disk.kill();
         world.disk.restore(&path(0), &newer);
         world.disk.restore(&path(1), &own[1]);
-        let life = start(&mut world).await;
-        world.check(&life).await.unwrap();
-        world.converge(&life).await.unwrap();
+        let process = start(&mut world).await;
+        world.check(&process).await.unwrap();
+        world.converge(&process).await.unwrap();
     });
 }
 
@@ -325,11 +325,11 @@ fn zones_of_another_store_and_swapped_ones_are_left_alone() {
 fn a_second_process_is_kept_out() {
     simulate(async {
         let mut world = World::new(8);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
         let second = world.start().await.err().unwrap().to_string();
         assert!(second.contains("Nothing was changed."), "{second}");
-        append(&life.store, &world.told, 0).await;
-        world.check(&life).await.unwrap();
+        append(&process.store, &world.responses, 0).await;
+        world.check(&process).await.unwrap();
     });
 }

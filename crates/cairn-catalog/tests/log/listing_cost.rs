@@ -32,14 +32,14 @@ struct Counted {
     rows: Cell<usize>,
     seeks: Cell<usize>,
     /// Range seeks, which step over tombstones until they find a row.
-    walks: Cell<usize>,
+    scans: Cell<usize>,
     /// Range seeks for which the store may cache the gap.
     skips: Cell<usize>,
 }
 
 impl Counted {
     fn new(snapshot: Box<dyn Snapshot>) -> Self {
-        Self { snapshot, rows: Cell::new(0), seeks: Cell::new(0), walks: Cell::new(0), skips: Cell::new(0) }
+        Self { snapshot, rows: Cell::new(0), seeks: Cell::new(0), scans: Cell::new(0), skips: Cell::new(0) }
     }
 }
 
@@ -51,7 +51,7 @@ impl StateReader for Counted {
 
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> RowIterator<'_> {
         self.seeks.set(self.seeks.get() + 1);
-        self.walks.set(self.walks.get() + 1);
+        self.scans.set(self.scans.get() + 1);
         Box::new(StateReader::range(&self.snapshot, table, from, to).inspect(|_| self.rows.set(self.rows.get() + 1)))
     }
 
@@ -300,7 +300,7 @@ async fn a_page_costs_what_it_shows() {
 
 /// An empty request reads nothing, and prefixes and positions of any length or content give correct results.
 #[tokio::test(start_paused = true)]
-async fn odd_questions_are_answered_cheaply() {
+async fn unusual_listings_are_correct_and_cheap() {
     let mut filled = Filled::new().await;
     let odd = [
         "a\u{0}",
@@ -438,7 +438,7 @@ async fn a_key_costs_the_same_however_many_versions_it_has() {
 
 /// Versions are deleted newest first, in listing order. The new current version is searched for only once.
 #[tokio::test]
-async fn the_versions_of_a_key_are_deleted_with_one_look_for_what_is_left() {
+async fn deleting_the_versions_of_a_key_needs_one_seek() {
     let subject = InMemory(Arc::new(InMemoryCatalog::in_memory(Limits::default(), Arc::new(SimClock::new()))));
     let world = World::new(&subject).await;
     world.set_versioning(Versioning::Enabled).await;
@@ -463,7 +463,7 @@ async fn the_versions_of_a_key_are_deleted_with_one_look_for_what_is_left() {
         let sequenced =
             sequence(&counted, &Overlay::default(), &Limits::default(), now, Command::DeleteVersions(request.clone()));
         sequenced.result.expect("deleted");
-        assert_eq!((counted.walks.get(), counted.skips.get()), (1, 1), "{name}");
+        assert_eq!((counted.scans.get(), counted.skips.get()), (1, 1), "{name}");
         let outcomes = subject.0.delete_versions(request).await.expect("deleted");
         assert!(outcomes.iter().all(|outcome| outcome.as_ref().is_ok_and(|deleted| deleted.changed)));
         assert_eq!(world.get(name, None).await.expect("the oldest").version.summary.id, ids[0]);
@@ -472,17 +472,17 @@ async fn the_versions_of_a_key_are_deleted_with_one_look_for_what_is_left() {
 
 /// The reaper consumes the front of two queues, and all writes wait while it seeks there.
 #[tokio::test(start_paused = true)]
-async fn the_reaper_lets_the_store_remember_what_it_has_reaped() {
+async fn the_reaper_uses_the_gap_cache() {
     let counted = Counted::new(Filled::new().await.store.snapshot());
     let (now, reap) = (Now { catalog: CatalogTime(1), wall: WallTime(1) }, Command::Reap(cairn_catalog::Reap { limit: 10 }));
     sequence(&counted, &Overlay::default(), &Limits::default(), now, reap).result.expect("reaped");
-    assert_eq!((counted.walks.get(), counted.skips.get()), (2, 2));
+    assert_eq!((counted.scans.get(), counted.skips.get()), (2, 2));
 }
 
 /// On disk a deletion leaves a tombstone and the row that it hides, and a listing visits both. Few of them remain after a hundred
 /// thousand deletions.
 #[tokio::test(start_paused = true)]
-async fn what_was_deleted_is_not_walked_over() {
+async fn listings_do_not_scan_deleted_rows() {
     let directory = tempfile::tempdir().expect("a directory");
     let engine = LsmTreeEngine::new(LsmTreeOptions { deletions_max: 1_000, tombstones_min: 2_000, ..LsmTreeOptions::default() });
     let mut filled = Filled::in_store(engine.open(directory.path()).expect("a store")).await;
@@ -514,7 +514,7 @@ async fn what_was_deleted_is_not_walked_over() {
 /// On disk a seek visits every sorted run. A repeated listing with a delimiter needs no seek, even after writes under its
 /// prefixes or compactions, and it still sees prefixes that are added or removed.
 #[tokio::test(start_paused = true)]
-async fn a_folder_that_was_stepped_over_is_not_looked_for_again() {
+async fn a_repeated_listing_needs_no_seeks() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut filled =
         Filled::in_store(LsmTreeEngine::new(LsmTreeOptions::default()).open(directory.path()).expect("a store")).await;

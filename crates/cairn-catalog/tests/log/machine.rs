@@ -9,7 +9,7 @@ use cairn_catalog::embedded::log::sequencer::{Context, Machine};
 use cairn_types::{Incarnation, ZoneIndex};
 
 pub const LISTS: Table = Table::new(1);
-pub const LIVES: Table = Table::new(2);
+pub const INCARNATIONS: Table = Table::new(2);
 
 /// Appends a number to a list. The outcome is the previous list.
 pub struct Append {
@@ -19,7 +19,7 @@ pub struct Append {
 
 pub struct Lists;
 
-pub struct Making {
+pub struct PendingWrites {
     state: Arc<dyn KeyValue>,
     changed: BTreeMap<(Table, Bytes), Bytes>,
 }
@@ -35,13 +35,13 @@ pub fn read(state: &dyn KeyValue, list: u8) -> Result<Vec<u32>, KeyValueError> {
 impl Machine for Lists {
     type Command = Append;
     type Outcome = Vec<u32>;
-    type Batch = Making;
+    type Batch = PendingWrites;
 
-    fn begin(&self, state: Arc<dyn KeyValue>, _context: Context) -> Making {
-        Making { state, changed: BTreeMap::new() }
+    fn begin(&self, state: Arc<dyn KeyValue>, _context: Context) -> PendingWrites {
+        PendingWrites { state, changed: BTreeMap::new() }
     }
 
-    fn evaluate(&self, batch: &mut Making, command: &Append) -> Result<Vec<u32>, KeyValueError> {
+    fn evaluate(&self, batch: &mut PendingWrites, command: &Append) -> Result<Vec<u32>, KeyValueError> {
         let key = (LISTS, Bytes::copy_from_slice(&[command.list]));
         let before = match batch.changed.get(&key) {
             Some(value) => value.clone(),
@@ -53,17 +53,17 @@ impl Machine for Lists {
         Ok(decode(&before))
     }
 
-    fn retire(&self, batch: &mut Making, zone: ZoneIndex, incarnation: Incarnation) -> Result<(), KeyValueError> {
+    fn retire(&self, batch: &mut PendingWrites, zone: ZoneIndex, incarnation: Incarnation) -> Result<(), KeyValueError> {
         let value = Bytes::copy_from_slice(&incarnation.0.to_le_bytes());
-        batch.changed.insert((LIVES, Bytes::copy_from_slice(&[zone.0])), value);
+        batch.changed.insert((INCARNATIONS, Bytes::copy_from_slice(&[zone.0])), value);
         Ok(())
     }
 
-    fn size_bytes(&self, batch: &Making) -> usize {
+    fn size_bytes(&self, batch: &PendingWrites) -> usize {
         batch.changed.values().map(Bytes::len).sum()
     }
 
-    fn finish(&self, batch: Making) -> Vec<Write> {
+    fn finish(&self, batch: PendingWrites) -> Vec<Write> {
         batch.changed.into_iter().map(|((table, key), value)| Write::Put { table, key, value }).collect()
     }
 }

@@ -11,15 +11,15 @@ mod catalog;
 mod clock_jump;
 mod drills;
 mod fence;
-mod healing;
+mod faults;
 mod listing_cost;
 mod machine;
 mod mutations;
 mod quota;
+mod rebuilds;
 mod refusals;
-mod review;
+mod regressions;
 mod state_machine;
-mod trouble;
 mod world;
 
 use world::World;

@@ -22,9 +22,9 @@ pub async fn takes_no_more_than_the_quota_from_many_at_once(world: &World<'_>, t
         world.catalog.put_version(world.put_request(name, 1, content))
     };
     let names: Vec<String> = (0..WRITERS).map(|writer| format!("key {writer:02}")).collect();
-    let answers = join_all(names.iter().map(|name| put(name))).await;
+    let responses = join_all(names.iter().map(|name| put(name))).await;
     let mut taken = Vec::new();
-    for (name, answer) in names.iter().zip(answers) {
+    for (name, answer) in names.iter().zip(responses) {
         if answer.is_ok() {
             taken.push(name.as_str());
         } else {

@@ -10,22 +10,22 @@ use cairn_catalog::embedded::log::replicated::StartError;
 use cairn_disk::zone_directory::Identity;
 use cairn_testkit::sim_environment::simulate;
 
-use crate::trouble::{ALL, away};
+use crate::faults::{ALL, away};
 use crate::world::{World, append, path};
 
 /// Leaves a store as after a power loss. Every zone has a torn tail and incomplete files, which a successful startup would clean
 /// up.
 async fn untidy(world: &mut World) {
-    let life = world.start().await.unwrap_or_else(|error| panic!("{error}"));
-    for zone in life.store.zones() {
+    let process = world.start().await.unwrap_or_else(|error| panic!("{error}"));
+    for zone in process.store.zones() {
         let mut zone = zone.clone();
         zone.wait_for(|status| status.phase == ZonePhase::Voting).await.unwrap();
     }
     for number in 0..12 {
-        append(&life.store, &world.told, number % 3).await;
+        append(&process.store, &world.responses, number % 3).await;
     }
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-    world.end(life, true).await;
+    world.end(process, true).await;
     for zone in 0..3 {
         let mut files = world.disk.backup(&path(zone));
         let log = files.keys().filter(|name| name.extension().is_some_and(|extension| extension == "log")).max().unwrap().clone();
@@ -56,7 +56,7 @@ fn newer(files: &mut BTreeMap<PathBuf, Vec<u8>>) {
 }
 
 /// Prepares the zones, expects a refused startup, and compares the disk before and after.
-fn refused(words: &'static [&'static str], prepare: impl Fn(&mut World, &[BTreeMap<PathBuf, Vec<u8>>; 3])) {
+fn refused(message: &'static [&'static str], prepare: impl Fn(&mut World, &[BTreeMap<PathBuf, Vec<u8>>; 3])) {
     simulate(async move {
         let mut world = World::new(77);
         untidy(&mut world).await;
@@ -66,18 +66,18 @@ fn refused(words: &'static [&'static str], prepare: impl Fn(&mut World, &[BTreeM
         let operations = world.disk.operations();
         match world.start().await {
             Err(StartError::Refused(refusal)) => {
-                let told = refusal.to_string();
-                for words in words.iter().chain(&["Nothing was changed."]) {
-                    assert!(told.contains(words), "{words:?} is not in {told}");
+                let responses = refusal.to_string();
+                for message in message.iter().chain(&["Nothing was changed."]) {
+                    assert!(responses.contains(message), "{message:?} is not in {responses}");
                 }
             }
             Err(other) => panic!("{other}"),
             Ok(_) => panic!("it started"),
         }
-        assert_eq!(world.disk.operations(), operations, "a refused start wrote, synced or named something ({words:?})");
+        assert_eq!(world.disk.operations(), operations, "a refused start wrote, synced or named something ({message:?})");
         let after = world.disk.backup(Path::new("/"));
         let differing: Vec<_> = before.keys().chain(after.keys()).filter(|name| before.get(*name) != after.get(*name)).collect();
-        assert!(differing.is_empty(), "a refused start changed {differing:?} ({words:?})");
+        assert!(differing.is_empty(), "a refused start changed {differing:?} ({message:?})");
     });
 }
 
@@ -147,9 +147,9 @@ fn a_start_that_finds_other_file_systems_or_stores_changes_nothing() {
         // One mount had hidden an old copy.
         world.disk.restore(&path(1), &zones[1]);
         let (before, operations) = (world.disk.backup(Path::new("/")), world.disk.operations());
-        let words = world.start().await.err().unwrap().to_string();
-        assert!(words.contains("geneva: refused: its file system is not mounted"), "{words}");
-        assert!(words.contains("gland: refused: its file system is not mounted"), "{words}");
+        let message = world.start().await.err().unwrap().to_string();
+        assert!(message.contains("geneva: refused: its file system is not mounted"), "{message}");
+        assert!(message.contains("gland: refused: its file system is not mounted"), "{message}");
         assert_eq!(world.disk.operations(), operations);
         assert!(world.disk.backup(Path::new("/")) == before);
     });
@@ -164,8 +164,8 @@ fn a_start_that_finds_other_file_systems_or_stores_changes_nothing() {
             world.disk.restore(&path(zone), &other.disk.backup(&path(zone)));
         }
         let (before, operations) = (world.disk.backup(Path::new("/")), world.disk.operations());
-        let words = world.start().await.err().unwrap().to_string();
-        assert!(words.contains("another store"), "{words}");
+        let message = world.start().await.err().unwrap().to_string();
+        assert!(message.contains("another store"), "{message}");
         assert_eq!(world.disk.operations(), operations);
         assert!(world.disk.backup(Path::new("/")) == before);
     });

@@ -54,7 +54,7 @@ async fn conforms() {
 
 /// The latest sequenced rows are not yet in the store, as with a real log.
 #[tokio::test(start_paused = true)]
-async fn conforms_while_rows_are_on_their_way() {
+async fn conforms_with_unapplied_rows() {
     for lag in [1, 7] {
         let make = move || async move { Box::new(InMemory::new(lag, Limits::default())) as Box<dyn Subject> }.boxed();
         catalog_conformance::run_all(&make).await;
@@ -126,7 +126,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn agrees_with_the_reference_whatever_is_asked(operations in operations(1..120), lag in 0_usize..4) {
+    fn random_operations_agree_with_the_reference(operations in operations(1..120), lag in 0_usize..4) {
         run(async {
             let subject = InMemory::new(lag, Limits::default());
             agrees_with_the_reference(&World::new(&subject).await, &operations).await;

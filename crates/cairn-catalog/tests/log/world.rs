@@ -43,7 +43,7 @@ pub fn settings() -> Settings {
             lag_bytes_max: 64 << 10,
             away_bytes_max: 40 << 10,
             hang_after: Duration::from_millis(400),
-            move_after: Duration::from_millis(100),
+            failover_after: Duration::from_millis(100),
             idle_mark_after: Duration::from_millis(50),
             ..SequencerSettings::default()
         },
@@ -64,7 +64,7 @@ pub fn settings() -> Settings {
 
 /// The responses that clients received.
 #[derive(Default)]
-pub struct Told {
+pub struct Responses {
     /// For each acknowledged number: its list, and the list's previous contents.
     acknowledged: BTreeMap<u32, (u8, Vec<u32>)>,
     /// Numbers with an unknown outcome, and their lists.
@@ -78,17 +78,17 @@ pub struct World {
     pub disk: SimDisk,
     pub engine: SimEngine,
     pub clock: Arc<SimClock>,
-    pub told: Arc<Mutex<Told>>,
+    pub responses: Arc<Mutex<Responses>>,
     seed: u64,
-    life: u64,
+    process: u64,
     /// A zone that was wiped or corrupted, until it votes again. If it was wiped while serving, also the incarnation that it
     /// lost.
-    memoryless: Option<(usize, Option<Incarnation>)>,
+    without_data: Option<(usize, Option<Incarnation>)>,
     /// The last batch of a log was corrupted, which looks like a torn tail (L5), and no startup has replicated it since.
-    tail_rotted: bool,
+    tail_corrupted: bool,
 }
 
-pub struct Life {
+pub struct Process {
     pub store: Arc<Replicated<Lists>>,
     pub executor: SimExecutor,
 }
@@ -101,42 +101,42 @@ impl World {
             engine: SimEngine::new(&disk),
             disk,
             clock: Arc::new(SimClock::new()),
-            told: Arc::default(),
+            responses: Arc::default(),
             seed,
-            life: 0,
-            memoryless: None,
-            tail_rotted: false,
+            process: 0,
+            without_data: None,
+            tail_corrupted: false,
         }
     }
 
     /// How many appends were acknowledged.
     pub fn acknowledged(&self) -> usize {
-        self.told.lock().acknowledged.len()
+        self.responses.lock().acknowledged.len()
     }
 
     /// Runs one seed. The error describes what was lost.
-    pub fn run(seed: u64, lives: u64) -> Result<(), String> {
-        simulate(async move { World::new(seed).live(lives).await })
+    pub fn run(seed: u64, runs: u64) -> Result<(), String> {
+        simulate(async move { World::new(seed).live(runs).await })
     }
 
     /// Everything that clients saw, for comparing two runs.
-    pub fn trace(seed: u64, lives: u64) -> Vec<String> {
+    pub fn trace(seed: u64, runs: u64) -> Vec<String> {
         simulate(async move {
             let mut world = World::new(seed);
-            let result = world.live(lives).await;
-            let mut trace = world.told.lock().trace.clone();
+            let result = world.live(runs).await;
+            let mut trace = world.responses.lock().trace.clone();
             trace.push(format!("{result:?}"));
             trace
         })
     }
 
-    pub async fn start(&mut self) -> Result<Life, StartError> {
-        self.life += 1;
+    pub async fn start(&mut self) -> Result<Process, StartError> {
+        self.process += 1;
         let executor = SimExecutor::default();
-        let environment = environment_with(&self.disk, self.clock.clone(), self.seed ^ (self.life << 32), executor.clone());
+        let environment = environment_with(&self.disk, self.clock.clone(), self.seed ^ (self.process << 32), executor.clone());
         let engine: Arc<dyn KeyValueEngine> = Arc::new(self.engine.boot(&self.disk));
         match Replicated::open(environment, places(), settings(), engine, Lists).await {
-            Ok(store) => Ok(Life { store: Arc::new(store), executor }),
+            Ok(store) => Ok(Process { store: Arc::new(store), executor }),
             Err(error) => {
                 executor.abort_all();
                 tokio::task::yield_now().await;
@@ -146,9 +146,9 @@ impl World {
     }
 
     /// Kills the process or cuts the power. Each key-value store keeps a random prefix of the batches since its last checkpoint.
-    pub async fn end(&mut self, life: Life, power_loss: bool) {
-        life.executor.abort_all();
-        drop(life.store);
+    pub async fn end(&mut self, process: Process, power_loss: bool) {
+        process.executor.abort_all();
+        drop(process.store);
         tokio::task::yield_now().await;
         self.disk = if power_loss { self.disk.crash() } else { self.disk.kill() };
         self.engine.crash(|pending| self.random.random_range(0..=pending));
@@ -160,8 +160,8 @@ impl World {
         self.disk.remove_tree(&path(zone));
     }
 
-    async fn live(&mut self, lives: u64) -> Result<(), String> {
-        for life in 0..lives {
+    async fn live(&mut self, runs: u64) -> Result<(), String> {
+        for process in 0..runs {
             self.disk.set_delay_max(Duration::from_micros(self.random.random_range(0..3000)));
             // Sometimes the power fails at a random operation, even during startup.
             if self.random.random_bool(0.5) {
@@ -171,7 +171,7 @@ impl World {
             // Any one zone may be offline at startup. If another zone has lost its data, the startup must be refused.
             let away = self.random.random_bool(0.4).then(|| self.random.random_range(0..3));
             // An undetectable loss while the zone with the other copy is offline would be a loss of two zones.
-            let away = away.filter(|_| !self.tail_rotted);
+            let away = away.filter(|_| !self.tail_corrupted);
             let fault = away.map(|zone| {
                 let all = [Operation::Lookup, Operation::Name, Operation::Read, Operation::Write, Operation::Sync];
                 self.disk.fail(&path(zone), &all, ErrorKind::TimedOut, 1)
@@ -182,14 +182,14 @@ impl World {
                 Err(error) => {
                     let excused = !self.disk.is_alive() || fault.is_some();
                     if !excused {
-                        return Err(format!("life {life}: it did not start: {error}"));
+                        return Err(format!("life {process}: it did not start: {error}"));
                     }
                     self.disk = if self.disk.is_alive() { self.disk.kill() } else { self.disk.boot() };
                     self.disk.lift_all();
                     continue;
                 }
             };
-            self.tail_rotted = false;
+            self.tail_corrupted = false;
             let clients = self.clients(&current);
             let deadline = tokio::time::Instant::now() + Duration::from_millis(self.random.random_range(20..1500));
             let mut back = fault;
@@ -203,13 +203,13 @@ impl World {
             let power_loss = !self.disk.is_alive() || self.random.random_bool(0.6);
             self.note_votes(&current);
             self.end(current, power_loss).await;
-            if self.memoryless.is_none() && self.random.random_bool(0.25) {
+            if self.without_data.is_none() && self.random.random_bool(0.25) {
                 let zone = self.random.random_range(0..3);
-                self.memoryless = Some((zone, None));
+                self.without_data = Some((zone, None));
                 if self.random.random_bool(0.5) {
                     self.wipe(zone);
                 } else {
-                    self.rot(zone);
+                    self.corrupt_log(zone);
                 }
             }
         }
@@ -250,21 +250,21 @@ impl World {
         directories
     }
 
-    fn note_votes(&mut self, life: &Life) {
-        if self.memoryless.is_none() {
+    fn note_votes(&mut self, process: &Process) {
+        if self.without_data.is_none() {
             // A zone whose missing batches were trimmed cannot vote either until it is rebuilt.
-            let rebuilding = |zone: &usize| matches!(life.store.zones()[*zone].borrow().phase, ZonePhase::Rebuilding { .. });
-            self.memoryless = (0..3).find(rebuilding).map(|zone| (zone, None));
+            let rebuilding = |zone: &usize| matches!(process.store.zones()[*zone].borrow().phase, ZonePhase::Rebuilding { .. });
+            self.without_data = (0..3).find(rebuilding).map(|zone| (zone, None));
         }
-        let Some((zone, lost)) = self.memoryless else { return };
-        let status = life.store.zones()[zone].borrow().clone();
+        let Some((zone, lost)) = self.without_data else { return };
+        let status = process.store.zones()[zone].borrow().clone();
         let now = status.directory.map(|directory| directory.identity().incarnation);
         if status.phase == ZonePhase::Voting && (lost.is_none() || now != lost) {
-            self.memoryless = None;
+            self.without_data = None;
         }
     }
 
-    fn rot(&mut self, zone: usize) {
+    fn corrupt_log(&mut self, zone: usize) {
         let mut files = self.disk.files(&path(zone));
         files.retain(|(file, _)| file.extension().is_some_and(|extension| extension == "log"));
         if files.is_empty() {
@@ -275,12 +275,16 @@ impl World {
             let last = |world: &Self| world.batches(zone).iter().map(|position| (position.epoch, position.index)).max();
             let before = last(self);
             self.disk.flip_bit(&file, self.random.random_range(0..length * 8));
-            self.tail_rotted = last(self) != before;
+            self.tail_corrupted = last(self) != before;
         }
     }
 
-    fn something_happens(&mut self, life: &Life, away: &mut Option<cairn_testkit::sim_disk::FaultId>) -> Result<(), String> {
-        self.note_votes(life);
+    fn something_happens(
+        &mut self,
+        process: &Process,
+        away: &mut Option<cairn_testkit::sim_disk::FaultId>,
+    ) -> Result<(), String> {
+        self.note_votes(process);
         let zone = self.random.random_range(0..3);
         match self.random.random_range(0..11) {
             0 | 1 => {
@@ -294,14 +298,14 @@ impl World {
             }
             // A failed sync marks its pages clean: they can be read but are not on the disk.
             5 if away.is_none() => *away = Some(self.disk.fail_sync_and_forget(&path(zone), 3)),
-            4 if self.memoryless.is_none() => {
-                let directory = life.store.zones()[zone].borrow().directory.clone();
-                self.memoryless = Some((zone, directory.map(|directory| directory.identity().incarnation)));
+            4 if self.without_data.is_none() => {
+                let directory = process.store.zones()[zone].borrow().directory.clone();
+                self.without_data = Some((zone, directory.map(|directory| directory.identity().incarnation)));
                 self.wipe(zone);
             }
             _ => {
-                let before = self.told.lock().acknowledged.clone();
-                if let Ok(state) = life.store.reader() {
+                let before = self.responses.lock().acknowledged.clone();
+                if let Ok(state) = process.store.reader() {
                     // R1: a read sees everything that was acknowledged before it began.
                     for list in 0..LISTS_COUNT {
                         let seen = read(&*state, list).map_err(|error| error.to_string())?;
@@ -317,15 +321,15 @@ impl World {
         Ok(())
     }
 
-    pub fn clients(&mut self, life: &Life) -> Vec<tokio::task::JoinHandle<()>> {
+    pub fn clients(&mut self, process: &Process) -> Vec<tokio::task::JoinHandle<()>> {
         (0..self.random.random_range(1..6))
             .map(|_| {
                 let mut random = ChaCha8Rng::seed_from_u64(self.random.random());
-                let (store, told) = (life.store.clone(), self.told.clone());
+                let (store, responses) = (process.store.clone(), self.responses.clone());
                 tokio::spawn(async move {
                     loop {
                         let list = random.random_range(0..LISTS_COUNT);
-                        append(&store, &told, list).await;
+                        append(&store, &responses, list).await;
                         if random.random_bool(0.2) {
                             tokio::time::sleep(Duration::from_millis(random.random_range(0..80))).await;
                         }
@@ -336,23 +340,23 @@ impl World {
     }
 
     /// Checks every list against the responses that clients received.
-    pub async fn check(&mut self, life: &Life) -> Result<(), String> {
-        life.store.wait_until_serving().await;
-        let state = life.store.reader().map_err(|error| error.to_string())?;
-        let told = self.told.lock();
+    pub async fn check(&mut self, process: &Process) -> Result<(), String> {
+        process.store.wait_until_serving().await;
+        let state = process.store.reader().map_err(|error| error.to_string())?;
+        let responses = self.responses.lock();
         for list in 0..LISTS_COUNT {
             let found = read(&*state, list).map_err(|error| error.to_string())?;
             let distinct: BTreeSet<u32> = found.iter().copied().collect();
             if distinct.len() != found.len() {
                 return Err(format!("list {list} holds a number twice: {found:?}"));
             }
-            for (number, (_, before)) in told.acknowledged.iter().filter(|(_, (of, _))| *of == list) {
+            for (number, (_, before)) in responses.acknowledged.iter().filter(|(_, (of, _))| *of == list) {
                 if found.get(..before.len()) != Some(before) || found.get(before.len()) != Some(number) {
                     return Err(format!("{number} was acknowledged after {before:?}, the list is {found:?}"));
                 }
             }
             for number in &found {
-                if !told.acknowledged.contains_key(number) && told.unknown.get(number) != Some(&list) {
+                if !responses.acknowledged.contains_key(number) && responses.unknown.get(number) != Some(&list) {
                     return Err(format!("{number} is in list {list} but no client appended it"));
                 }
             }
@@ -361,18 +365,18 @@ impl World {
     }
 
     /// Waits until all three zones vote, and checks that they hold the same rows.
-    pub async fn converge(&mut self, life: &Life) -> Result<(), String> {
-        append(&life.store, &self.told, 0).await;
-        for zone in life.store.zones() {
+    pub async fn converge(&mut self, process: &Process) -> Result<(), String> {
+        append(&process.store, &self.responses, 0).await;
+        for zone in process.store.zones() {
             let mut zone = zone.clone();
             let voting =
                 tokio::time::timeout(Duration::from_secs(60), zone.wait_for(|status| status.phase == ZonePhase::Voting)).await;
             if !matches!(voting, Ok(Ok(_))) {
-                let phases: Vec<ZonePhase> = life.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
+                let phases: Vec<ZonePhase> = process.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
                 return Err(format!("not all zones vote after a minute: {phases:?}"));
             }
         }
-        append(&life.store, &self.told, 0).await;
+        append(&process.store, &self.responses, 0).await;
         tokio::time::sleep(Duration::from_secs(2)).await;
         let mut contents = Vec::new();
         for zone in 0..3 {
@@ -387,35 +391,35 @@ impl World {
         if contents[0] != contents[1] || contents[1] != contents[2] {
             return Err(format!("the zones hold different states: {contents:?}"));
         }
-        self.check(life).await
+        self.check(process).await
     }
 }
 
 /// Appends a new number and records the outcome.
-pub async fn append(store: &Replicated<Lists>, told: &Mutex<Told>, list: u8) {
+pub async fn append(store: &Replicated<Lists>, responses: &Mutex<Responses>, list: u8) {
     let number = {
-        let mut told = told.lock();
-        told.number_next += 1;
-        let number = told.number_next;
-        told.unknown.insert(number, list);
+        let mut responses = responses.lock();
+        responses.number_next += 1;
+        let number = responses.number_next;
+        responses.unknown.insert(number, list);
         number
     };
     let outcome = tokio::time::timeout(Duration::from_secs(2), store.submit(Append { list, number })).await;
-    let mut told = told.lock();
-    let words = match outcome {
+    let mut responses = responses.lock();
+    let message = match outcome {
         Ok(Ok(before)) => {
-            let words = format!("{number} in {list} at {}", before.len());
-            told.unknown.remove(&number);
-            told.acknowledged.insert(number, (list, before));
-            words
+            let message = format!("{number} in {list} at {}", before.len());
+            responses.unknown.remove(&number);
+            responses.acknowledged.insert(number, (list, before));
+            message
         }
         Ok(Err(Unavailable::Refused(reason))) => {
             // A rejected number must never appear.
-            told.unknown.remove(&number);
+            responses.unknown.remove(&number);
             format!("{number} refused: {reason}")
         }
         Ok(Err(Unavailable::Unknown(reason))) => format!("{number} unknown: {reason}"),
         Err(_) => format!("{number} timed out"),
     };
-    told.trace.push(words);
+    responses.trace.push(message);
 }

@@ -26,7 +26,7 @@ pub fn conformance(open: impl Fn() -> Arc<dyn KeyValue>) {
     empty_store(&*open());
     single_rows(&*open());
     tables_and_bounds(&*open());
-    snapshots_stand_still(&*open());
+    snapshots_do_not_change(&*open());
     order_of_batches(&*open());
     limits(&*open());
     random_batches(&*open());
@@ -155,7 +155,7 @@ fn tables_and_bounds(store: &dyn KeyValue) {
     }
 }
 
-fn snapshots_stand_still(store: &dyn KeyValue) {
+fn snapshots_do_not_change(store: &dyn KeyValue) {
     let name = |number: u64| number.to_be_bytes();
     let mut snapshots = Vec::new();
     for index in 1..=40 {

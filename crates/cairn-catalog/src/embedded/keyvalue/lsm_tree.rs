@@ -47,9 +47,9 @@ use ::lsm_tree::{
     SequenceNumberCounter, Slice, ValueType,
 };
 use bytes::Bytes;
+use free_space::CompactionLimit;
 use gaps::Gaps;
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use room::Room;
 
 use super::{
     Applied, ForwardRows, KeyValue, KeyValueEngine, KeyValueError, Rows, Snapshot, Statistics, Table, Write, check_batch,
@@ -57,12 +57,12 @@ use super::{
 };
 
 mod background;
+mod free_space;
 mod gaps;
+mod idle_compaction;
 mod leftovers;
 mod reclaiming;
-mod room;
 mod scrub;
-mod settling;
 mod tombstones;
 
 /// The key of the row that holds the applied position. No table has this first byte.
@@ -105,7 +105,7 @@ pub struct LsmTreeOptions {
     /// shorter waits.
     pub table_file_bytes: u64,
     /// A store is idle after this long without a flush. Its sorted runs are then merged.
-    pub quiet_after: Duration,
+    pub idle_after: Duration,
     /// The delay between opening a store and its first scrub.
     pub scrub_after: Duration,
     /// The interval between the end of one scrub and the start of the next.
@@ -128,11 +128,11 @@ impl Default for LsmTreeOptions {
             open_files: 192,
             separation_bytes: 1024,
             table_file_bytes: 16 << 20,
-            quiet_after: Duration::from_secs(10),
+            idle_after: Duration::from_secs(10),
             scrub_after: Duration::from_mins(5),
             scrub_rest: Duration::from_hours(24),
             scrub_bytes_per_second: 4 << 20,
-            free_bytes: room::free_bytes,
+            free_bytes: free_space::free_bytes,
         }
     }
 }
@@ -207,8 +207,8 @@ struct Inner {
     /// Whether a flush or compaction has failed since unreferenced files were last deleted.
     has_leftovers: AtomicBool,
     /// The last corruption found. No other lock is taken while this one is held.
-    damage: Mutex<Option<scrub::Damage>>,
-    room: Room,
+    corruption: Mutex<Option<scrub::Corruption>>,
+    compaction_limit: CompactionLimit,
     background: Mutex<Background>,
     changed: Condvar,
     /// Locked for as long as the files are in use.
@@ -238,12 +238,13 @@ impl LsmTreeStore {
 
         let sequence = SequenceNumberCounter::new(0);
         let unused_visible = SequenceNumberCounter::new(0);
-        let room = Room::new(engine, &tree_directory);
+        let compaction_limit = CompactionLimit::new(engine, &tree_directory);
         // Any blob file that is a quarter garbage may be rewritten during compaction. The library's default rewrites only the
         // oldest files. For large values, that gave a space amplification of 3.4 instead of 1.9, and a write amplification of 1.0
         // instead of 1.26.
-        let separation =
-            KvSeparationOptions::default().separation_threshold(engine.options.separation_bytes).age_cutoff(room.share());
+        let separation = KvSeparationOptions::default()
+            .separation_threshold(engine.options.separation_bytes)
+            .age_cutoff(compaction_limit.fraction());
         let config = Config::new(&tree_directory, sequence.clone(), unused_visible)
             .use_cache(engine.cache.clone())
             // One table per store, because descriptors left open by a closed store would prevent unmounting its disk.
@@ -280,8 +281,8 @@ impl LsmTreeStore {
             gaps: Mutex::default(),
             seeks: AtomicU64::new(0),
             has_leftovers: AtomicBool::new(false),
-            damage: Mutex::new(None),
-            room,
+            corruption: Mutex::new(None),
+            compaction_limit,
             background: Mutex::new(Background { wanted: true, ..Background::default() }),
             changed: Condvar::new(),
             _lock: lock,
@@ -337,14 +338,14 @@ fn caught<Output>(directory: &Path, call: impl FnOnce() -> Result<Output, ::lsm_
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(output)) => Ok(output),
         Ok(Err(error)) => Err(translate(directory, error)),
-        Err(panic) => Err(damage(directory, panic_text(panic.as_ref()))),
+        Err(panic) => Err(corruption(directory, panic_text(panic.as_ref()))),
     }
 }
 
 /// If the error is corruption, identifies the file. This may read the whole store.
 fn located(directory: &Path, error: KeyValueError) -> KeyValueError {
     match error {
-        KeyValueError::Damaged { .. } => manifest::locate_damage(directory).unwrap_or(error),
+        KeyValueError::Damaged { .. } => manifest::locate_corruption(directory).unwrap_or(error),
         other => other,
     }
 }
@@ -359,15 +360,15 @@ fn translate(directory: &Path, error: ::lsm_tree::Error) -> KeyValueError {
         ::lsm_tree::Error::Io(source) => match source.kind() {
             // A missing or truncated file, or a seek before its start, is corruption and not a system failure.
             io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput => {
-                damage(directory, source.to_string())
+                corruption(directory, source.to_string())
             }
             _ => KeyValueError::Io { file: directory.to_owned(), source },
         },
-        error => damage(directory, error.to_string()),
+        error => corruption(directory, error.to_string()),
     }
 }
 
-fn damage(directory: &Path, detail: String) -> KeyValueError {
+fn corruption(directory: &Path, detail: String) -> KeyValueError {
     KeyValueError::Damaged { file: directory.to_owned(), detail }
 }
 
@@ -488,7 +489,7 @@ impl KeyValue for LsmTreeStore {
             inner.seal(&mut writer)?;
             drop(writer);
             inner.wake_background();
-            inner.wait_for_room()?;
+            inner.apply_backpressure()?;
         }
         Ok(())
     }
@@ -504,7 +505,7 @@ impl KeyValue for LsmTreeStore {
         inner.wake_background();
         flushed?;
         // The batches are durable. If compaction has stalled, a later `apply` reports it.
-        if let Err(error) = inner.wait_for_room() {
+        if let Err(error) = inner.apply_backpressure() {
             tracing::warn!(directory = %inner.directory.display(), %error, "compaction is behind");
         }
         Ok(applied)
@@ -525,7 +526,7 @@ impl KeyValue for LsmTreeStore {
     fn statistics(&self) -> Statistics {
         let inner = &self.inner;
         let snapshots = inner.views.lock().open.values().sum::<usize>() as u64;
-        let census = inner.census().unwrap_or_default();
+        let row_counts = inner.row_counts().unwrap_or_default();
         guarded(&inner.directory, || {
             let tree = &inner.tree;
             Ok(Statistics {
@@ -534,8 +535,8 @@ impl KeyValue for LsmTreeStore {
                 table_files: tree.table_count() as u64,
                 blob_files: tree.blob_file_count() as u64,
                 overlapping_runs: tree.l0_run_count() as u64,
-                rows: census.rows,
-                tombstones: census.tombstones,
+                rows: row_counts.rows,
+                tombstones: row_counts.tombstones,
                 seeks: inner.seeks.load(Ordering::Relaxed),
                 snapshots,
             })
@@ -544,7 +545,9 @@ impl KeyValue for LsmTreeStore {
     }
 
     fn trouble(&self) -> Option<KeyValueError> {
-        self.inner.damage_to_heal().or_else(|| self.inner.room.has_changed().then_some(KeyValueError::RoomChanged))
+        self.inner
+            .repairable_corruption()
+            .or_else(|| self.inner.compaction_limit.has_changed().then_some(KeyValueError::RoomChanged))
     }
 }
 
@@ -595,7 +598,7 @@ impl LsmTreeSnapshot {
     }
 
     /// Like [`Self::forward`], and caches the gap before the first row.
-    fn forward_remembering(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> ForwardRows<'_> {
+    fn forward_and_cache(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> ForwardRows<'_> {
         let search = self.inner.gaps.lock().begin(table, from, self.visible);
         let mut rows = self.forward(table, from, to);
         let Some(search) = search else { return rows };
@@ -649,8 +652,8 @@ impl Snapshot for LsmTreeSnapshot {
         let known = self.inner.gaps.lock().end_of(table, from, self.visible);
         let (key, value) = match known {
             Some((key, Some(value))) => (key, value),
-            Some((end, None)) => return self.forward_remembering(table, &end, to),
-            None => return self.forward_remembering(table, from, to),
+            Some((end, None)) => return self.forward_and_cache(table, &end, to),
+            None => return self.forward_and_cache(table, from, to),
         };
         if is_empty_range(Bound::Included(&key), to) {
             return Box::new(std::iter::empty());

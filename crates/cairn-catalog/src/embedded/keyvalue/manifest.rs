@@ -27,12 +27,12 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Verifies the file, passing the length of each piece to `goes_on`. If that returns false, verification is interrupted.
-    pub(super) fn verify(&self, goes_on: impl FnMut(usize) -> bool) -> Result<(), KeyValueError> {
-        match checksum(&self.file, goes_on) {
+    /// Verifies the file, passing the length of each piece to `keep_reading`. If that returns false, verification is interrupted.
+    pub(super) fn verify(&self, keep_reading: impl FnMut(usize) -> bool) -> Result<(), KeyValueError> {
+        match checksum(&self.file, keep_reading) {
             Ok(found) if found == self.checksum => Ok(()),
-            Ok(found) => Err(damaged(&self.file, format!("its checksum is {found:032x}, expected {:032x}", self.checksum))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(damaged(&self.file, "the file is missing")),
+            Ok(found) => Err(corrupt(&self.file, format!("its checksum is {found:032x}, expected {:032x}", self.checksum))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(corrupt(&self.file, "the file is missing")),
             Err(error) => Err(io_error(&self.file, error)),
         }
     }
@@ -42,7 +42,7 @@ fn io_error(file: &Path, source: io::Error) -> KeyValueError {
     KeyValueError::Io { file: file.to_owned(), source }
 }
 
-fn damaged(file: &Path, detail: impl Into<String>) -> KeyValueError {
+fn corrupt(file: &Path, detail: impl Into<String>) -> KeyValueError {
     KeyValueError::Damaged { file: file.to_owned(), detail: detail.into() }
 }
 
@@ -52,7 +52,7 @@ pub(super) fn check(directory: &Path) -> Result<(), KeyValueError> {
     for entry in entries(directory)? {
         match entry.file.metadata() {
             Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(damaged(&entry.file, "the file is missing")),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(corrupt(&entry.file, "the file is missing")),
             Err(error) => return Err(io_error(&entry.file, error)),
         }
     }
@@ -60,18 +60,18 @@ pub(super) fn check(directory: &Path) -> Result<(), KeyValueError> {
 }
 
 /// Returns the error of the first corrupt file. This reads the whole store, so it runs only after an error.
-pub(super) fn locate_damage(directory: &Path) -> Option<KeyValueError> {
+pub(super) fn locate_corruption(directory: &Path) -> Option<KeyValueError> {
     entries(directory).and_then(|entries| entries.iter().try_for_each(|entry| entry.verify(|_| true))).err()
 }
 
-fn checksum(file: &Path, mut goes_on: impl FnMut(usize) -> bool) -> io::Result<u128> {
+fn checksum(file: &Path, mut keep_reading: impl FnMut(usize) -> bool) -> io::Result<u128> {
     let mut opened = File::open(file)?;
     let mut buffer = vec![0; 1 << 18];
     let mut hasher = Xxh3::new();
     loop {
         match opened.read(&mut buffer)? {
             0 => return Ok(hasher.digest128()),
-            length if goes_on(length) => hasher.update(&buffer[..length]),
+            length if keep_reading(length) => hasher.update(&buffer[..length]),
             _ => return Err(io::ErrorKind::Interrupted.into()),
         }
     }
@@ -86,9 +86,9 @@ pub(super) fn blob_bytes(directory: &Path) -> u64 {
 /// The table and blob files that are referenced neither by manifest version `newest` nor by an older version kept for readers.
 /// Nothing may write to the directory during the call. Older versions have no checksum, but all live files are in the one that
 /// has.
-pub(super) fn unlisted(directory: &Path, newest: u64) -> Result<BTreeSet<PathBuf>, KeyValueError> {
+pub(super) fn unreferenced(directory: &Path, newest: u64) -> Result<BTreeSet<PathBuf>, KeyValueError> {
     // The failed operation may already have made its manifest current. Recovery after a crash would then need its files.
-    if current_list(directory)? != Some(directory.join(format!("v{newest}"))) {
+    if current_manifest(directory)? != Some(directory.join(format!("v{newest}"))) {
         return Err(io_error(
             &directory.join(CURRENT),
             io::Error::other("it names a different manifest than the open store uses"),
@@ -114,18 +114,18 @@ fn numbered(directory: &Path, prefix: &str) -> Result<Vec<(u64, PathBuf)>, KeyVa
 }
 
 fn entries(directory: &Path) -> Result<Vec<Entry>, KeyValueError> {
-    current_list(directory)?.map_or_else(|| Ok(Vec::new()), |list| entries_in(directory, &list))
+    current_manifest(directory)?.map_or_else(|| Ok(Vec::new()), |list| entries_in(directory, &list))
 }
 
 /// The current manifest, verified. `None` in a directory without a store.
-fn current_list(directory: &Path) -> Result<Option<PathBuf>, KeyValueError> {
+fn current_manifest(directory: &Path) -> Result<Option<PathBuf>, KeyValueError> {
     let current = directory.join(CURRENT);
     let content = match std::fs::read(&current) {
         Ok(content) => content,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             // Without `current`, the library would create a new store over the existing files.
             if has_files(&directory.join(TABLES))? {
-                return Err(damaged(&current, "the file is missing"));
+                return Err(corrupt(&current, "the file is missing"));
             }
             return Ok(None);
         }
@@ -184,12 +184,12 @@ fn has_files(directory: &Path) -> Result<bool, KeyValueError> {
 fn section(file: &Path, name: &[u8]) -> Result<Vec<u8>, KeyValueError> {
     let reader = sfa::Reader::new(file).map_err(|error| match error {
         sfa::Error::Io(error) => io_error(file, error),
-        error => damaged(file, format!("{error:?}")),
+        error => corrupt(file, format!("{error:?}")),
     })?;
     let section = reader
         .toc()
         .section(name)
-        .ok_or_else(|| damaged(file, format!("section {} is missing", String::from_utf8_lossy(name))))?;
+        .ok_or_else(|| corrupt(file, format!("section {} is missing", String::from_utf8_lossy(name))))?;
     let mut content = Vec::new();
     section.buf_reader(file).and_then(|mut reader| reader.read_to_end(&mut content)).map_err(|error| io_error(file, error))?;
     Ok(content)
@@ -202,7 +202,7 @@ struct Cursor<'a> {
 
 impl Cursor<'_> {
     fn take<const LENGTH: usize>(&mut self) -> Result<[u8; LENGTH], KeyValueError> {
-        let (taken, rest) = self.bytes.split_first_chunk().ok_or_else(|| damaged(self.file, "it is truncated"))?;
+        let (taken, rest) = self.bytes.split_first_chunk().ok_or_else(|| corrupt(self.file, "it is truncated"))?;
         self.bytes = rest;
         Ok(*taken)
     }
@@ -211,7 +211,7 @@ impl Cursor<'_> {
         let file = directory.join(u64::from_le_bytes(self.take()?).to_string());
         let [kind] = self.take()?;
         if kind != 0 {
-            return Err(damaged(self.file, format!("unknown checksum type {kind}")));
+            return Err(corrupt(self.file, format!("unknown checksum type {kind}")));
         }
         Ok(Entry { file, checksum: u128::from_le_bytes(self.take()?) })
     }

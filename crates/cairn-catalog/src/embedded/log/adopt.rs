@@ -24,13 +24,13 @@ use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ZoneIndex, ZoneName};
 
 use super::decide::{Found, Role, Start, decide};
-use super::place::{Looked, Place};
+use super::location::{Location, Probed};
 use super::replicated::ZonePlace;
-use super::start::look_at_all;
+use super::start::probe_all;
 use super::zone_log::LogSettings;
 
 /// How long a zone may take to respond.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(60);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why the adoption was refused. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -54,13 +54,13 @@ pub enum Adopted {
 /// A validated adoption that has not been carried out. It holds the locks of all zones (L10).
 pub struct Adoption {
     environment: Environment,
-    places: [Place; ZONE_COUNT],
-    looked: [Looked; ZONE_COUNT],
+    places: [Location; ZONE_COUNT],
+    probed: [Probed; ZONE_COUNT],
     zones: Vec<(ZoneIndex, Adopted)>,
 }
 
-fn no<T>(words: String) -> Result<T, NotAdopted> {
-    Err(NotAdopted(words))
+fn no<T>(message: String) -> Result<T, NotAdopted> {
+    Err(NotAdopted(message))
 }
 
 /// Checks whether these zones may be admitted without their mounts. Changes nothing.
@@ -70,12 +70,12 @@ pub async fn examine(
     adopted: &[ZoneName],
 ) -> Result<Adoption, NotAdopted> {
     let names = places.each_ref().map(|place| place.name.clone());
-    if let Some(stranger) = adopted.iter().find(|name| !names.contains(name)) {
+    if let Some(foreign) = adopted.iter().find(|name| !names.contains(name)) {
         let known = names.each_ref().map(ZoneName::as_str).join(", ");
-        return no(format!("The store has no zone {stranger}; its zones are {known}."));
+        return no(format!("The store has no zone {foreign}; its zones are {known}."));
     }
     let waived = ZoneIndex::ALL.map(|zone| adopted.contains(&names[zone.get()]));
-    let places = ZoneIndex::ALL.map(|zone| Place {
+    let places = ZoneIndex::ALL.map(|zone| Location {
         zone,
         names: names.clone(),
         path: places[zone.get()].path.clone(),
@@ -83,7 +83,7 @@ pub async fn examine(
         log_settings: LogSettings::default(),
         mount_waived: waived[zone.get()],
     });
-    let (looked, remembered) = look_at_all(&places, Default::default(), LOOK_TIMEOUT).await;
+    let (probed, remembered) = probe_all(&places, Default::default(), PROBE_TIMEOUT).await;
     for zone in ZoneIndex::ALL.into_iter().filter(|zone| waived[zone.get()]) {
         let (name, path) = (&names[zone.get()], places[zone.get()].path.display());
         if environment.disk.is_mount_point(&places[zone.get()].path).await.unwrap_or(false) {
@@ -93,18 +93,18 @@ pub async fn examine(
             return no(format!("{name}: {path} was not a mount point when it was last used, so it does not need to be adopted."));
         }
     }
-    let roles = match decide(&names, &looked.each_ref().map(|looked| looked.found.clone())) {
+    let roles = match decide(&names, &probed.each_ref().map(|probed| probed.found.clone())) {
         Start::Serve { roles, .. } => roles,
         Start::Refuse(refusal) => {
-            let said = refusal.zones.iter().map(|(name, words)| format!("\n  {name}: {words}"));
-            return no(format!("{}{}\n", refusal.reason, said.collect::<String>()));
+            let logged_reason = refusal.zones.iter().map(|(name, message)| format!("\n  {name}: {message}"));
+            return no(format!("{}{}\n", refusal.reason, logged_reason.collect::<String>()));
         }
         Start::Form { .. } => return no("These directories do not hold an initialized store.".to_owned()),
     };
     let mut zones = Vec::new();
-    let mut words = Vec::new();
+    let mut message = Vec::new();
     for zone in ZoneIndex::ALL {
-        let (name, found) = (&names[zone.get()], &looked[zone.get()].found);
+        let (name, found) = (&names[zone.get()], &probed[zone.get()].found);
         match (&roles[zone.get()], found) {
             (Role::Voter, Found::Member(member)) if waived[zone.get()] => {
                 let (batch, incarnation) = (member.last.index, member.identity.incarnation.0);
@@ -113,16 +113,16 @@ pub async fn examine(
             (Role::Voter, _) => {}
             (_, Found::Empty) if waived[zone.get()] => zones.push((zone, Adopted::Empty)),
             (Role::Lost(reason) | Role::RebuildCatalog(reason) | Role::Out(reason), _) => {
-                words.push(format!("\n  {name}: {reason}"));
+                message.push(format!("\n  {name}: {reason}"));
             }
         }
     }
-    if !words.is_empty() {
+    if !message.is_empty() {
         let why = "A zone can be adopted only if all three zones are present, intact and consistent with each other. Otherwise Cairn \
                    cannot verify that the directory is up to date.";
-        return no(format!("{why}{}\n", words.concat()));
+        return no(format!("{why}{}\n", message.concat()));
     }
-    Ok(Adoption { environment: environment.clone(), places, looked, zones })
+    Ok(Adoption { environment: environment.clone(), places, probed, zones })
 }
 
 impl Adoption {
@@ -136,17 +136,17 @@ impl Adoption {
 
     /// Clears the mount-point flags of the adopted zones in every zone's identity.
     pub async fn carry_out(self) -> io::Result<()> {
-        for (place, looked) in self.places.iter().zip(self.looked) {
-            let Found::Member(member) = looked.found else { continue };
+        for (place, probed) in self.places.iter().zip(self.probed) {
+            let Found::Member(member) = probed.found else { continue };
             let disk = self.environment.disk.clone();
             // Fails if the identity has changed since it was examined.
-            let directory = ZoneDirectory::open_with(disk, &place.path, &member.identity, looked.lock).await?;
-            let take_back = |identity: &mut cairn_disk::zone_directory::Identity| {
+            let directory = ZoneDirectory::open_with(disk, &place.path, &member.identity, probed.lock).await?;
+            let clear_flags = |identity: &mut cairn_disk::zone_directory::Identity| {
                 for (zone, _) in &self.zones {
                     identity.mount_points[zone.get()] = false;
                 }
             };
-            directory.update(take_back).await?;
+            directory.update(clear_flags).await?;
         }
         Ok(())
     }

@@ -76,7 +76,7 @@ pub struct Applier {
 }
 
 /// A message from an applier.
-pub(super) enum Told {
+pub(super) enum ApplierEvent {
     /// The response to a takeover request. The sequencer applies all further batches.
     TakenOver {
         /// The number of the request.
@@ -101,14 +101,17 @@ pub(super) struct Parts {
 
 impl Applier {
     /// Returns the handle and the future that runs the applier.
-    pub(super) fn new(parts: Parts, told: impl Fn(Told) + Send + Sync + 'static) -> (Self, impl Future<Output = ()> + Send) {
+    pub(super) fn new(
+        parts: Parts,
+        notify: impl Fn(ApplierEvent) + Send + Sync + 'static,
+    ) -> (Self, impl Future<Output = ()> + Send) {
         let (requests, receiver) = mpsc::unbounded_channel();
         let committed = Arc::new(Latest::default());
         let news = committed.clone();
         let progress = parts.progress.clone();
         let running = async move {
-            if let Err(reason) = run(parts, receiver, &news, &told).await {
-                told(Told::Failed(reason));
+            if let Err(reason) = run(parts, receiver, &news, &notify).await {
+                notify(ApplierEvent::Failed(reason));
             }
         };
         (Self { requests, committed, progress }, running)
@@ -141,7 +144,7 @@ async fn run(
     parts: Parts,
     mut requests: mpsc::UnboundedReceiver<Request>,
     news: &Latest<Committed>,
-    told: &(impl Fn(Told) + Send + Sync),
+    notify: &(impl Fn(ApplierEvent) + Send + Sync),
 ) -> Result<(), Ended> {
     let mut is_primary = false;
     let mut persisted_at_bytes = None;
@@ -149,7 +152,7 @@ async fn run(
         tokio::select! {
             biased;
             request = requests.recv() => match request {
-                Some(request) => is_primary = answer(&parts, request, &requests, told).await?,
+                Some(request) => is_primary = handle(&parts, request, &requests, notify).await?,
                 None => break,
             },
             () = news.changed.notified() => {
@@ -167,7 +170,7 @@ async fn run(
                     tokio::select! {
                         biased;
                         request = requests.recv() => match request {
-                            Some(request) => is_primary = answer(&parts, request, &requests, told).await?,
+                            Some(request) => is_primary = handle(&parts, request, &requests, notify).await?,
                             None => break,
                         },
                         () = tokio::time::sleep(parts.settings.gather) => {}
@@ -181,16 +184,16 @@ async fn run(
 }
 
 /// Handles a request. Returns whether the sequencer applies from now on.
-async fn answer(
+async fn handle(
     parts: &Parts,
     request: Request,
     requests: &mpsc::UnboundedReceiver<Request>,
-    told: &(impl Fn(Told) + Send + Sync),
+    notify: &(impl Fn(ApplierEvent) + Send + Sync),
 ) -> Result<bool, Ended> {
     let Request::TakeOver(index, request) = request else { return Ok(false) };
     if requests.is_empty() {
         take_over(parts, index, requests).await?;
-        told(Told::TakenOver { request, applied: applied_index(parts) });
+        notify(ApplierEvent::TakenOver { request, applied: applied_index(parts) });
     }
     Ok(true)
 }
@@ -208,7 +211,7 @@ fn checkpoint(parts: &Parts) -> Result<(), Ended> {
 
 /// Waits until the zone's log reaches `index` and applies it. Returns early if another request arrives.
 async fn take_over(parts: &Parts, index: u64, requests: &mpsc::UnboundedReceiver<Request>) -> Result<(), Ended> {
-    const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(5);
+    const POLL_INTERVAL: Duration = Duration::from_millis(5);
     while !apply_up_to(parts, index).await? {
         if requests.is_closed() {
             return Err(Ended::Away("the zone was disconnected while its key-value store was catching up".to_owned()));
@@ -216,7 +219,7 @@ async fn take_over(parts: &Parts, index: u64, requests: &mpsc::UnboundedReceiver
         if !requests.is_empty() {
             break;
         }
-        tokio::time::sleep(LOOK_AGAIN_AFTER).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

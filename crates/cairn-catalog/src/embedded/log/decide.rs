@@ -14,7 +14,7 @@ pub enum Found {
     /// An empty or missing directory.
     Empty,
     /// Cairn's files without a readable identity. The zone has lost its data.
-    NoMemory(String),
+    DataLost(String),
     /// The directory cannot be read at the moment.
     Away(String),
     /// A directory that must not be modified: it is foreign, or its file system is not mounted (L9).
@@ -86,8 +86,8 @@ pub struct Refusal {
 impl std::fmt::Display for Refusal {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "{} Nothing was changed.", self.reason)?;
-        for (name, words) in &self.zones {
-            write!(formatter, "\n  {name}: {words}")?;
+        for (name, message) in &self.zones {
+            write!(formatter, "\n  {name}: {message}")?;
         }
         Ok(())
     }
@@ -102,10 +102,10 @@ impl Found {
         }
     }
 
-    fn words(&self) -> String {
+    fn description(&self) -> String {
         match self {
             Self::Empty => "empty".to_owned(),
-            Self::NoMemory(reason) => format!("has lost its data: {reason}"),
+            Self::DataLost(reason) => format!("has lost its data: {reason}"),
             Self::Away(reason) => format!("cannot be read: {reason}"),
             Self::Refused(reason) => format!("refused: {reason}"),
             Self::Member(member) if member.identity.state == ZoneState::Forming => "is not fully initialized".to_owned(),
@@ -116,7 +116,7 @@ impl Found {
 }
 
 fn refuse(reason: String, names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> Start {
-    let zones = names.iter().cloned().zip(found.iter().map(Found::words)).collect();
+    let zones = names.iter().cloned().zip(found.iter().map(Found::description)).collect();
     Start::Refuse(Refusal { reason, zones })
 }
 
@@ -125,7 +125,7 @@ fn refuse(reason: String, names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_C
 #[allow(clippy::match_same_arms, reason = "one line per case")]
 pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> Start {
     let mut found = found.clone();
-    refuse_strangers(names, &mut found);
+    refuse_foreign_zones(names, &mut found);
     let identities: Vec<&Identity> = found.iter().filter_map(Found::identity).collect();
     let forming = |found: &Found| {
         matches!(found, Found::Empty) || found.identity().is_some_and(|identity| identity.state == ZoneState::Forming)
@@ -141,14 +141,14 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
     // Every quorum includes one of any two zones. If two zones hold no batch, nothing was acknowledged, so a wiped zone held
     // nothing either. A single zone proves this only while it is still initializing.
     let proof = |found: &Found| young(found) || found.identity().is_some_and(|identity| identity.state == ZoneState::Forming);
-    let nothing_was_told = found.iter().filter(|found| proof(found)).count() >= 2;
-    if found.iter().all(|found| young(found) || forming(found)) && found.iter().any(forming) && nothing_was_told {
+    let nothing_was_acknowledged = found.iter().filter(|found| proof(found)).count() >= 2;
+    if found.iter().all(|found| young(found) || forming(found)) && found.iter().any(forming) && nothing_was_acknowledged {
         return Start::Form { store: identities.first().map(|identity| identity.store) };
     }
     let Some(store) = identities.first().map(|identity| identity.store) else {
         return refuse("The zone directories are not all empty, but none holds a readable zone.".to_owned(), names, &found);
     };
-    let lost = ZoneIndex::ALL.map(|zone| lost_memory(&found, zone, names));
+    let lost = ZoneIndex::ALL.map(|zone| lost_data(&found, zone, names));
     let votes = |zone: ZoneIndex| match &found[zone.get()] {
         Found::Member(member) if member.identity.state == ZoneState::Formed && lost[zone.get()].is_none() => Some(member),
         Found::Member(member) if !holds(Rule::L8) && lost[zone.get()].is_none() => Some(member),
@@ -184,7 +184,7 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
         (Found::Member(_), None) => Role::RebuildCatalog("its initialization was not finished".to_owned()),
         (Found::Voteless(_, reason), None) => Role::RebuildCatalog(reason.clone()),
         (Found::Empty, None) => Role::Lost("its directory is empty".to_owned()),
-        (Found::NoMemory(reason), None) => Role::Lost(reason.clone()),
+        (Found::DataLost(reason), None) => Role::Lost(reason.clone()),
         (Found::Away(reason) | Found::Refused(reason), None) => Role::Out(reason.clone()),
     });
     Start::Serve { store, source, epoch, roles }
@@ -196,7 +196,7 @@ pub(super) fn rank(last: Position) -> (u64, u64) {
 }
 
 /// Marks zones as refused if they have the wrong name or belong to another store than the majority (L9).
-fn refuse_strangers(names: &[ZoneName; ZONE_COUNT], found: &mut [Found; ZONE_COUNT]) {
+fn refuse_foreign_zones(names: &[ZoneName; ZONE_COUNT], found: &mut [Found; ZONE_COUNT]) {
     if !holds(Rule::L9) {
         return;
     }
@@ -227,7 +227,7 @@ pub(super) fn majority(stores: &[StoreId]) -> Option<StoreId> {
 }
 
 /// L7: describes what this zone lacks according to another zone's marks, if anything.
-fn lost_memory(found: &[Found; ZONE_COUNT], zone: ZoneIndex, names: &[ZoneName; ZONE_COUNT]) -> Option<String> {
+fn lost_data(found: &[Found; ZONE_COUNT], zone: ZoneIndex, names: &[ZoneName; ZONE_COUNT]) -> Option<String> {
     let identity = found[zone.get()].identity()?;
     if !holds(Rule::L7) {
         return None;

@@ -59,12 +59,12 @@ fn edit(found: &mut Found, change: impl FnOnce(&mut Member)) {
 }
 
 #[test]
-fn three_empty_zones_are_formed() {
+fn three_empty_zones_are_initialized() {
     assert_eq!(decide(&names(), &[Found::Empty, Found::Empty, Found::Empty]), Start::Form { store: None });
 }
 
 #[test]
-fn forming_is_finished_with_the_store_id_it_began_with() {
+fn interrupted_initialization_keeps_its_store_id() {
     let mut found = [Found::Empty, Found::Member(member(1, 0, 0)), Found::Empty];
     edit(&mut found[1], |member| member.identity.state = ZoneState::Forming);
     assert_eq!(decide(&names(), &found), Start::Form { store: Some(STORE) });
@@ -76,7 +76,7 @@ fn forming_is_finished_with_the_store_id_it_began_with() {
 
 /// L8: two initialized zones without a batch do not serve while the third may still be initializing.
 #[test]
-fn nothing_is_served_before_all_three_were_seen_formed() {
+fn nothing_is_served_before_all_three_zones_are_initialized() {
     let mut found = members([(0, 0); 3]);
     found[2] = Found::Away("timed out".to_owned());
     assert!(refused(&found).contains("Start once with all three zones"));
@@ -98,13 +98,13 @@ fn nothing_is_served_before_all_three_were_seen_formed() {
 
 /// L8, L9: one initialized zone and two empty ones are a store that lost two zones, not a new store.
 #[test]
-fn two_lost_zones_are_refused_and_nothing_is_formed_anew() {
+fn two_lost_zones_are_refused_and_not_reinitialized() {
     let mut found = members([(3, 10); 3]);
     found[0] = Found::Empty;
     found[1] = Found::Empty;
-    let words = refused(&found);
-    assert!(words.contains("needs two zones that can vote, and 1 can. Nothing was changed."), "{words}");
-    assert!(words.contains("geneva: empty") && words.contains("lucerne: has a log up to batch 10"), "{words}");
+    let message = refused(&found);
+    assert!(message.contains("needs two zones that can vote, and 1 can. Nothing was changed."), "{message}");
+    assert!(message.contains("geneva: empty") && message.contains("lucerne: has a log up to batch 10"), "{message}");
 }
 
 /// L3: the newest epoch wins, not the longest log.
@@ -128,7 +128,7 @@ fn the_epoch_is_above_every_promise() {
 
 /// L7: a zone whose log ends before another zone's mark for it is an old copy.
 #[test]
-fn a_zone_behind_what_was_recorded_has_lost_its_memory() {
+fn a_zone_behind_its_recorded_position_has_lost_data() {
     let mut found = members([(3, 50), (3, 50), (3, 20)]);
     let (_, _, roles) = serve(&found);
     assert!(matches!(&roles[2], Role::Lost(reason) if reason.contains("ends with batch 20")), "{roles:?}");
@@ -139,7 +139,7 @@ fn a_zone_behind_what_was_recorded_has_lost_its_memory() {
 
 /// A truncation in a later epoch may have removed what an older batch recorded. That is not data loss.
 #[test]
-fn a_mark_of_an_older_epoch_does_not_count_after_a_cut() {
+fn marks_of_an_older_epoch_are_ignored_after_a_truncation() {
     let mut found = members([(5, 18), (3, 50), (5, 18)]);
     edit(&mut found[0], |member| member.marks = [mark(1, 17); 3]);
     edit(&mut found[2], |member| member.marks = [mark(1, 17); 3]);
@@ -164,7 +164,7 @@ fn a_retired_incarnation_has_no_vote() {
 
 /// L9: foreign or swapped zones are refused, not rebuilt.
 #[test]
-fn strangers_are_refused_and_left_alone() {
+fn foreign_and_swapped_zones_are_refused() {
     let mut found = members([(3, 50); 3]);
     edit(&mut found[1], |member| member.identity.store = StoreId(2));
     let (_, _, roles) = serve(&found);
@@ -172,8 +172,8 @@ fn strangers_are_refused_and_left_alone() {
 
     let mut found = members([(3, 50); 3]);
     found.swap(0, 1);
-    let words = refused(&found);
-    assert!(words.contains("holds the zone gland, not geneva: were directories swapped?"), "{words}");
+    let message = refused(&found);
+    assert!(message.contains("holds the zone gland, not geneva: were directories swapped?"), "{message}");
 
     let mut found = members([(3, 50); 3]);
     edit(&mut found[0], |member| member.identity.store = StoreId(2));
@@ -186,12 +186,12 @@ fn strangers_are_refused_and_left_alone() {
 }
 
 #[test]
-fn a_damaged_zone_keeps_its_life_and_gets_a_new_catalog() {
+fn a_corrupt_zone_keeps_its_incarnation_and_gets_a_new_catalog() {
     let mut found = members([(3, 50); 3]);
     found[1] = Found::Voteless(identity(1), "the log is damaged".to_owned());
     let (_, _, roles) = serve(&found);
     assert!(matches!(roles[1], Role::RebuildCatalog(_)));
-    found[2] = Found::NoMemory("the file identity is missing".to_owned());
+    found[2] = Found::DataLost("the file identity is missing".to_owned());
     assert!(refused(&found).contains("1 can"));
 }
 
@@ -201,20 +201,20 @@ fn no_combination_serves_with_fewer_than_two_voters() {
     let variants = |zone: usize| {
         let mut old = member(zone, 3, 5);
         old.marks = [mark(1, 4); 3];
-        let mut stranger = member(zone, 3, 50);
-        stranger.identity.store = StoreId(9);
+        let mut foreign = member(zone, 3, 50);
+        foreign.identity.store = StoreId(9);
         let mut forming = member(zone, 0, 0);
         forming.identity.state = ZoneState::Forming;
         [
             Found::Empty,
-            Found::NoMemory(String::new()),
+            Found::DataLost(String::new()),
             Found::Away(String::new()),
             Found::Refused(String::new()),
             Found::Voteless(identity(zone), String::new()),
             Found::Member(member(zone, 3, 50)),
             Found::Member(member(zone, 4, 51)),
             Found::Member(old),
-            Found::Member(stranger),
+            Found::Member(foreign),
             Found::Member(forming),
         ]
     };

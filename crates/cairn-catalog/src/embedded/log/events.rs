@@ -79,7 +79,7 @@ pub struct SequencerSettings {
     /// A zone that does not respond for this long is unlinked.
     pub hang_after: Duration,
     /// Reads and evaluation fail over to another zone if the current one does not respond for this long. It keeps its vote.
-    pub move_after: Duration,
+    pub failover_after: Duration,
     /// Queued commands are rejected once there has been no quorum for this long. Until then they wait, because a zone that is
     /// being reopened returns quickly.
     pub quorum_wait: Duration,
@@ -96,7 +96,7 @@ impl Default for SequencerSettings {
             lag_bytes_max: 64 << 20,
             away_bytes_max: 1 << 30,
             hang_after: Duration::from_secs(10),
-            move_after: Duration::from_secs(1),
+            failover_after: Duration::from_secs(1),
             quorum_wait: Duration::from_secs(2),
             idle_mark_after: Duration::from_millis(500),
         }
@@ -159,13 +159,13 @@ pub(super) enum Ended {
 impl Ended {
     /// Classifies an error of a zone's key-value store.
     pub(super) fn by(error: &KeyValueError) -> Self {
-        let words = format!("its key-value store failed: {error}");
+        let message = format!("its key-value store failed: {error}");
         match error {
-            KeyValueError::Io { .. } | KeyValueError::InUse { .. } | KeyValueError::Stalled { .. } => Self::Away(words),
+            KeyValueError::Io { .. } | KeyValueError::InUse { .. } | KeyValueError::Stalled { .. } => Self::Away(message),
             KeyValueError::RoomChanged => Self::Away(format!("its key-value store is being reopened: {error}")),
             // A committed batch that cannot be applied would be missing permanently.
             KeyValueError::Damaged { .. } | KeyValueError::OutOfOrder { .. } | KeyValueError::TooLong { .. } => {
-                Self::StateLost(words)
+                Self::StateLost(message)
             }
         }
     }
@@ -215,7 +215,7 @@ pub(super) struct Shared {
     /// The latest catalog time in ms (T1).
     pub time_ms: AtomicU64,
     /// Each zone's current incarnation and durable segment position (L7), as reported by its chunk engine.
-    pub lives: [Mutex<Life>; ZONE_COUNT],
+    pub incarnations: [Mutex<IncarnationState>; ZONE_COUNT],
     /// The store format that each zone must record in its identity file (U2).
     pub format: tokio::sync::watch::Sender<StoreFormat>,
     /// For monitoring.
@@ -224,7 +224,7 @@ pub(super) struct Shared {
 
 /// A zone's incarnation and the durable position of its segments in that incarnation.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Life {
+pub(super) struct IncarnationState {
     pub incarnation: Incarnation,
     pub segment_position: u64,
 }

@@ -20,12 +20,12 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use self::copying::Old;
-use super::applier::{Applier, ApplierSettings, Parts, Told};
+use super::applier::{Applier, ApplierEvent, ApplierSettings, Parts};
 use super::batch::{Batch, Position};
 use super::decide::Found;
 use super::events::{Ended, Event, History, Linked, Linking, Machine, Reply, Shared};
+use super::location::{Location, Probed};
 use super::mounts;
-use super::place::{Looked, Place};
 use super::rules::{Rule, holds};
 use super::worker::{LogWorker, Report};
 use super::zone_log::{OpenError, ZoneLog};
@@ -108,17 +108,17 @@ impl Default for KeeperSettings {
 pub(super) enum Task {
     Join(Arc<ZoneDirectory>, ZoneLog),
     /// The zone lost its data and needs a new incarnation, which is given if the old one is already retired.
-    NewLife(String, Option<Incarnation>),
+    NewIncarnation(String, Option<Incarnation>),
     /// The zone keeps its incarnation and gets a new catalog. It cannot vote until then.
     NewCatalog(String),
     /// The zone keeps its incarnation and its vote, and gets a newer catalog: its rows are corrupt, or the batches that it missed
     /// have been trimmed.
     Refresh(String, Old),
-    LookAgain(ZonePhase),
+    Reprobe(ZonePhase),
 }
 
-pub(super) struct Keeper<M: Machine> {
-    pub place: Place,
+pub(super) struct Supervisor<M: Machine> {
+    pub place: Location,
     pub store: StoreId,
     pub settings: KeeperSettings,
     pub applier_settings: ApplierSettings,
@@ -137,7 +137,7 @@ pub(super) struct Keeper<M: Machine> {
     /// Since when the directory has been found empty.
     pub empty_since: Option<Instant>,
     /// The last logged reason why the zone is offline. Cleared when it votes.
-    pub said: Option<String>,
+    pub logged_reason: Option<String>,
     /// The directory of the current task.
     pub directory: Option<Arc<ZoneDirectory>>,
 }
@@ -172,7 +172,7 @@ fn gone<E>(_: E) -> Failure {
     Failure::Retry("the service is stopping".to_owned())
 }
 
-impl<M: Machine> Keeper<M> {
+impl<M: Machine> Supervisor<M> {
     /// Supervises the zone until the sequencer stops.
     pub(super) async fn run(mut self, first: Task) {
         let mut task = first;
@@ -182,9 +182,9 @@ impl<M: Machine> Keeper<M> {
             let zone = self.place.names[self.place.zone.get()].clone();
             let result = match task {
                 Task::Join(directory, log) => self.join(directory, log).await,
-                Task::NewLife(reason, begun) => {
+                Task::NewIncarnation(reason, begun) => {
                     tracing::warn!(%zone, %reason, "the zone has lost its data; rebuilding it from the other zones");
-                    self.new_life(&reason, begun).await
+                    self.new_incarnation(&reason, begun).await
                 }
                 Task::NewCatalog(reason) => {
                     tracing::warn!(%zone, %reason, "rebuilding the zone's catalog from the other zones");
@@ -194,8 +194,8 @@ impl<M: Machine> Keeper<M> {
                     tracing::warn!(%zone, %reason, "replacing the zone's catalog with a copy from another zone");
                     self.refresh(&reason, old).await
                 }
-                Task::LookAgain(phase) => {
-                    self.tell(phase, None);
+                Task::Reprobe(phase) => {
+                    self.publish(phase, None);
                     Err(Failure::Retry(String::new()))
                 }
             };
@@ -205,18 +205,18 @@ impl<M: Machine> Keeper<M> {
             let mut rebuild = None;
             match result {
                 Ok(Ended::Retired(next)) => {
-                    rebuild = Some(Task::NewLife("its segments have lost data".to_owned(), Some(next)));
+                    rebuild = Some(Task::NewIncarnation("its segments have lost data".to_owned(), Some(next)));
                 }
                 Ok(Ended::Away(reason)) => {
                     if began.elapsed() >= self.settings.retry_max {
                         // It was healthy until now, so reset the backoff.
                         pause = self.settings.retry_min;
                     }
-                    self.tell(ZonePhase::Away(reason), None);
+                    self.publish(ZonePhase::Away(reason), None);
                 }
                 Err(Failure::Retry(reason)) if reason.is_empty() => {}
                 Err(Failure::Retry(reason)) => {
-                    self.tell(ZonePhase::Away(reason), None);
+                    self.publish(ZonePhase::Away(reason), None);
                 }
                 Err(Failure::NewCatalog(reason)) => rebuild = Some(Task::NewCatalog(reason)),
                 Ok(Ended::Spared(reason)) => rebuild = Some(Task::Refresh(reason, Old::Usable)),
@@ -236,54 +236,54 @@ impl<M: Machine> Keeper<M> {
                     () = tokio::time::sleep(pause) => {}
                 }
                 pause = (pause * 2).min(self.settings.retry_max);
-                self.look().await
+                self.probe().await
             };
         }
     }
 
     /// Probes the zone's path and decides what to do. The store is serving, so the authoritative log is known.
-    async fn look(&mut self) -> Task {
+    async fn probe(&mut self) -> Task {
         let Ok(history) = self.history().await else {
-            return Task::LookAgain(ZonePhase::Opening);
+            return Task::Reprobe(ZonePhase::Opening);
         };
         let index = self.place.zone.get();
         let was_mount_point = self.mount_points.borrow()[index];
         let progress = AtomicU64::new(0);
-        let Looked { found, lock, log } = self.place.look(Some(self.store), was_mount_point, self.lock.take(), &progress).await;
+        let Probed { found, lock, log } = self.place.probe(Some(self.store), was_mount_point, self.lock.take(), &progress).await;
         self.lock = lock;
-        if !matches!(found, Found::Empty | Found::NoMemory(_)) {
+        if !matches!(found, Found::Empty | Found::DataLost(_)) {
             self.empty_since = None;
         }
         let mark = history.marks[index];
         let identity = match &found {
             Found::Empty => return self.lost("its directory is empty").await,
-            Found::NoMemory(reason) => return self.lost(reason).await,
-            Found::Away(reason) => return Task::LookAgain(ZonePhase::Away(reason.clone())),
-            Found::Refused(reason) => return Task::LookAgain(ZonePhase::Refused(reason.clone())),
+            Found::DataLost(reason) => return self.lost(reason).await,
+            Found::Away(reason) => return Task::Reprobe(ZonePhase::Away(reason.clone())),
+            Found::Refused(reason) => return Task::Reprobe(ZonePhase::Refused(reason.clone())),
             Found::Member(member) => &member.identity,
             Found::Voteless(identity, _) => identity,
         };
         if holds(Rule::L9) {
             if identity.store != self.store {
-                return Task::LookAgain(ZonePhase::Refused(format!("it belongs to another store, {}", identity.store)));
+                return Task::Reprobe(ZonePhase::Refused(format!("it belongs to another store, {}", identity.store)));
             }
             if identity.zone != self.place.names[index] {
                 let own = &self.place.names[index];
-                let words = format!(
+                let message = format!(
                     "it holds the zone {}, not {own}: were directories swapped? Put it back in its place.",
                     identity.zone
                 );
-                return Task::LookAgain(ZonePhase::Refused(words));
+                return Task::Reprobe(ZonePhase::Refused(message));
             }
         }
         if identity.incarnation.0 < mark.incarnation && holds(Rule::L7) {
-            return Task::NewLife(format!("its incarnation {} was retired", identity.incarnation), None);
+            return Task::NewIncarnation(format!("its incarnation {} was retired", identity.incarnation), None);
         }
         match (found, log) {
             (Found::Member(found), Some(log)) => {
                 if found.last.index < mark.log_index && holds(Rule::L7) {
                     let (has, had) = (found.last.index, mark.log_index);
-                    return Task::NewLife(
+                    return Task::NewIncarnation(
                         format!("its log ends with batch {has}, but it once had batch {had}; it may be an old copy"),
                         None,
                     );
@@ -293,12 +293,12 @@ impl<M: Machine> Keeper<M> {
                         self.lock = Some(directory.lock().clone());
                         Task::Join(directory, log)
                     }
-                    Err(OpenError::Io(error)) => Task::LookAgain(ZonePhase::Away(error.to_string())),
+                    Err(OpenError::Io(error)) => Task::Reprobe(ZonePhase::Away(error.to_string())),
                     Err(error) => Task::NewCatalog(error.to_string()),
                 }
             }
             (Found::Voteless(_, reason), _) => Task::NewCatalog(reason),
-            _ => Task::LookAgain(ZonePhase::Opening),
+            _ => Task::Reprobe(ZonePhase::Opening),
         }
     }
 
@@ -307,28 +307,28 @@ impl<M: Machine> Keeper<M> {
     async fn lost(&mut self, reason: &str) -> Task {
         if !self.can_be_spared().await.unwrap_or(false) {
             self.empty_since = None;
-            return Task::LookAgain(ZonePhase::Away(reason.to_owned()));
+            return Task::Reprobe(ZonePhase::Away(reason.to_owned()));
         }
         let since = *self.empty_since.get_or_insert_with(Instant::now);
         if since.elapsed() < self.settings.empty_grace {
-            return Task::LookAgain(ZonePhase::Away(reason.to_owned()));
+            return Task::Reprobe(ZonePhase::Away(reason.to_owned()));
         }
         self.empty_since = None;
-        Task::NewLife(reason.to_owned(), None)
+        Task::NewIncarnation(reason.to_owned(), None)
     }
 
     /// Publishes the zone's status, and logs each new reason for being offline once.
-    fn tell(&mut self, phase: ZonePhase, directory: Option<Arc<ZoneDirectory>>) {
+    fn publish(&mut self, phase: ZonePhase, directory: Option<Arc<ZoneDirectory>>) {
         match &phase {
             ZonePhase::Away(reason) | ZonePhase::Refused(reason) => {
-                if self.said.as_deref() != Some(reason) {
+                if self.logged_reason.as_deref() != Some(reason) {
                     let zone = &self.place.names[self.place.zone.get()];
                     tracing::warn!(%zone, %reason, "the zone is offline; retrying");
-                    self.said = Some(reason.clone());
+                    self.logged_reason = Some(reason.clone());
                 }
             }
             ZonePhase::Voting => {
-                if self.said.take().is_some() {
+                if self.logged_reason.take().is_some() {
                     let zone = &self.place.names[self.place.zone.get()];
                     tracing::info!(%zone, "the zone is back online");
                 }
@@ -339,10 +339,10 @@ impl<M: Machine> Keeper<M> {
     }
 
     /// Sends a request to the sequencer.
-    async fn ask<Answer>(&self, question: impl FnOnce(Reply<Answer>) -> Event<M>) -> Result<Answer, Failure> {
-        let (reply, answer) = oneshot::channel();
-        self.events.send(question(reply)).map_err(gone)?;
-        answer.await.map_err(gone)
+    async fn ask<Response>(&self, request: impl FnOnce(Reply<Response>) -> Event<M>) -> Result<Response, Failure> {
+        let (reply, response) = oneshot::channel();
+        self.events.send(request(reply)).map_err(gone)?;
+        response.await.map_err(gone)
     }
 
     async fn history(&self) -> Result<History, Failure> {
@@ -360,7 +360,7 @@ impl<M: Machine> Keeper<M> {
 
     /// Joins a zone that has its data. Returns the reason when it is unlinked.
     async fn join(&mut self, directory: Arc<ZoneDirectory>, log: ZoneLog) -> Result<Ended, Failure> {
-        self.tell(ZonePhase::Opening, None);
+        self.publish(ZonePhase::Opening, None);
         self.directory = Some(directory.clone());
         let epoch = self.history().await?.epoch;
         directory.update(|identity| identity.promise = identity.promise.max(epoch)).await?;
@@ -373,11 +373,11 @@ impl<M: Machine> Keeper<M> {
                 "its key-value store ends with batch {applied}, its log starts after {base}"
             )));
         }
-        self.take_part(directory, log, state, true).await
+        self.participate(directory, log, state, true).await
     }
 
     /// Catches up, links, and waits until the link ends.
-    async fn take_part(
+    async fn participate(
         &mut self,
         directory: Arc<ZoneDirectory>,
         log: ZoneLog,
@@ -406,7 +406,7 @@ impl<M: Machine> Keeper<M> {
                 drop(worker_ended_sender);
             }),
         );
-        let result = self.take_part_with(&directory, &worker, &mut last, &mut durable, state, has_vote, spares).await;
+        let result = self.participate_with(&directory, &worker, &mut last, &mut durable, state, has_vote, spares).await;
         // The files may be reopened only after the worker has stopped writing to them.
         self.trusted_index = Some(*durable.borrow());
         worker.close();
@@ -417,7 +417,7 @@ impl<M: Machine> Keeper<M> {
     }
 
     #[allow(clippy::too_many_arguments, reason = "one caller")]
-    async fn take_part_with(
+    async fn participate_with(
         &mut self,
         directory: &Arc<ZoneDirectory>,
         worker: &LogWorker,
@@ -439,10 +439,10 @@ impl<M: Machine> Keeper<M> {
             progress: Arc::default(),
             settings: self.applier_settings,
         };
-        let (applier, running) = Applier::new(parts, move |told| {
-            let _ = match told {
-                Told::TakenOver { request, applied } => events.send(Event::TakenOver(zone, request, applied)),
-                Told::Failed(ended) => events.send(Event::Unlink(zone, number, ended)),
+        let (applier, running) = Applier::new(parts, move |notify| {
+            let _ = match notify {
+                ApplierEvent::TakenOver { request, applied } => events.send(Event::TakenOver(zone, request, applied)),
+                ApplierEvent::Failed(ended) => events.send(Event::Unlink(zone, number, ended)),
             };
         });
         executor.spawn_worker(
@@ -457,7 +457,7 @@ impl<M: Machine> Keeper<M> {
             let mut ended = loop {
                 self.catch_up(worker, last, durable).await?;
                 if let Some(applied) = applied.filter(|applied| applied.index > 0)
-                    && !is_of_history(applied, &self.history().await?, worker).await?
+                    && !matches_log(applied, &self.history().await?, worker).await?
                 {
                     let index = applied.index;
                     return Err(Failure::StateLost(format!("its key-value store and its log differ at batch {index}")));
@@ -485,18 +485,18 @@ impl<M: Machine> Keeper<M> {
                 self.events.send(Event::Vote(zone, number)).map_err(gone)?;
                 self.events.send(Event::Hold(zone, None)).map_err(gone)?;
             }
-            self.place.look_at_mount(&self.mount_points).await?;
+            self.place.check_mount(&self.mount_points).await?;
             let mut known = self.mount_points.subscribe();
             let mount_points = *known.borrow_and_update();
             directory.update(|identity| identity.mount_points = mount_points).await?;
-            self.tell(ZonePhase::Voting, Some(directory.clone()));
+            self.publish(ZonePhase::Voting, Some(directory.clone()));
             let making_spares = async {
                 if let Err(error) = spares.run().await {
                     tracing::warn!(%error, "cannot preallocate log files; continuing without them");
                 }
                 std::future::pending::<()>().await;
             };
-            let looking = async {
+            let probing = async {
                 // L6 for an idle zone: notice a missing directory even if nothing is written.
                 loop {
                     tokio::time::sleep(self.settings.look_every).await;
@@ -505,18 +505,18 @@ impl<M: Machine> Keeper<M> {
                     }
                 }
             };
-            let taking_part = async {
+            let participation = async {
                 tokio::select! {
                     biased;
                     reason = &mut ended => Ok(reason.unwrap_or_else(|_| Ended::Away("the service is stopping".to_owned()))),
-                    reason = looking => {
+                    reason = probing => {
                         let _ = self.events.send(Event::Unlink(zone, number, Ended::Away(reason.clone())));
                         Ok(Ended::Away(reason))
                     }
                     () = making_spares => Ok(Ended::Away(String::new())),
                 }
             };
-            mounts::noting(directory, known, self.shared.format.subscribe(), taking_part).await
+            mounts::recording(directory, known, self.shared.format.subscribe(), participation).await
         }
         .await;
         if result.is_err() {
@@ -544,7 +544,7 @@ impl<M: Machine> Keeper<M> {
                 }
                 *last = common;
             }
-            self.tell(ZonePhase::CatchingUp { at: last.index, of: history.last.index }, None);
+            self.publish(ZonePhase::CatchingUp { at: last.index, of: history.last.index }, None);
             let first_recent = history.recent.front().map_or(history.last.index, |batch| batch.position.index - 1);
             if last.index >= first_recent || !holds(Rule::L1) {
                 return Ok(());
@@ -569,9 +569,9 @@ impl<M: Machine> Keeper<M> {
                     return Ok(batches);
                 }
                 Ok(Err(OpenError::Trimmed { .. })) => is_trimmed = true,
-                Ok(Err(OpenError::Damage(damage))) => {
+                Ok(Err(OpenError::Corruption(corruption))) => {
                     let zone = &self.place.names[source.get()];
-                    tracing::warn!(%zone, %damage, "the zone's log is corrupt; reading another zone's log");
+                    tracing::warn!(%zone, %corruption, "the zone's log is corrupt; reading another zone's log");
                 }
                 // Empty or unavailable: try the next zone.
                 Ok(Ok(_) | Err(_)) => {}
@@ -589,8 +589,8 @@ impl<M: Machine> Keeper<M> {
     }
 
     /// Gives the zone a new, empty incarnation and rebuilds its catalog.
-    async fn new_life(&mut self, reason: &str, begun: Option<Incarnation>) -> Result<Ended, Failure> {
-        self.tell(ZonePhase::Rebuilding { reason: reason.to_owned(), rows: 0 }, None);
+    async fn new_incarnation(&mut self, reason: &str, begun: Option<Incarnation>) -> Result<Ended, Failure> {
+        self.publish(ZonePhase::Rebuilding { reason: reason.to_owned(), rows: 0 }, None);
         self.wait_until_serving().await?;
         self.trusted_index = None;
         let history = self.history().await?;
@@ -605,7 +605,7 @@ impl<M: Machine> Keeper<M> {
                 .await?
                 .map_err(|error| Failure::Retry(error.to_string()))?
         };
-        self.place.look_at_mount(&self.mount_points).await?;
+        self.place.check_mount(&self.mount_points).await?;
         self.place.check_own(self.store).await?;
         zone_directory::retire_contents(&*disk, &path, &old.to_string()).await?;
         let format = self.shared.format.borrow().0;
@@ -627,7 +627,7 @@ impl<M: Machine> Keeper<M> {
 
     /// Rebuilds the zone's catalog from the other zones, keeping its incarnation and chunks.
     async fn new_catalog(&mut self, reason: &str) -> Result<Ended, Failure> {
-        self.tell(ZonePhase::Rebuilding { reason: reason.to_owned(), rows: 0 }, None);
+        self.publish(ZonePhase::Rebuilding { reason: reason.to_owned(), rows: 0 }, None);
         self.wait_until_serving().await?;
         self.wait_for_two_voters().await?;
         self.trusted_index = None;
@@ -649,7 +649,7 @@ impl<M: Machine> Keeper<M> {
 
     /// Builds a newer catalog beside the current one. The zone keeps its vote: the old catalog counts until the switch.
     async fn refresh(&mut self, reason: &str, old: Old) -> Result<Ended, Failure> {
-        self.tell(ZonePhase::Rebuilding { reason: reason.to_owned(), rows: 0 }, None);
+        self.publish(ZonePhase::Rebuilding { reason: reason.to_owned(), rows: 0 }, None);
         // Files also appear corrupt if the directory was replaced. The replacement must not be given a catalog (L7, L9).
         let directory = self.directory.take().ok_or_else(|| Failure::Retry("its directory is not open".to_owned()))?;
         directory.check_present().await?;
@@ -691,7 +691,7 @@ impl<M: Machine> Keeper<M> {
 }
 
 /// Whether a store's last applied batch matches the log. A batch that has been trimmed cannot be checked.
-async fn is_of_history(applied: Applied, history: &History, worker: &LogWorker) -> Result<bool, Failure> {
+async fn matches_log(applied: Applied, history: &History, worker: &LogWorker) -> Result<bool, Failure> {
     let known = match worker.position_at(applied.index).await? {
         Some(position) => Some(position),
         None => history.recent.iter().map(|batch| batch.position).find(|position| position.index == applied.index),
@@ -745,14 +745,14 @@ async fn known_position(history: &History, index: u64, timeout: Duration) -> Res
             return Ok(Some(batch.previous));
         }
     }
-    let mut answered = false;
+    let mut responded = false;
     for (_, source) in &history.sources {
         match tokio::time::timeout(timeout, source.position_at(index)).await {
             Ok(Ok(Some(position))) => return Ok(Some(position.checksum)),
-            Ok(Ok(None)) => answered = true,
+            Ok(Ok(None)) => responded = true,
             Ok(Err(_)) | Err(_) => {}
         }
     }
     // If no zone responded, the result is unknown. That must not be mistaken for a missing batch.
-    if answered { Ok(None) } else { Err(Failure::Retry("no other zone's log is available for comparison".to_owned())) }
+    if responded { Ok(None) } else { Err(Failure::Retry("no other zone's log is available for comparison".to_owned())) }
 }

@@ -18,20 +18,20 @@ pub type MountPoints = [bool; ZONE_COUNT];
 /// Keeps a zone's record current while it is linked, because a zone that moves to its own disk may be unmounted at the next
 /// startup.
 ///
-/// A write in progress is not cancelled when `taking_part` ends. A cancelled write could complete after a later one and undo it.
-pub async fn noting<T>(
+/// A write in progress is not cancelled when `participation` ends. A cancelled write could complete after a later one and undo it.
+pub async fn recording<T>(
     directory: &ZoneDirectory,
     mut known: watch::Receiver<MountPoints>,
     mut format: watch::Receiver<StoreFormat>,
-    taking_part: impl Future<Output = T>,
+    participation: impl Future<Output = T>,
 ) -> T {
     let (ending, mut ended) = oneshot::channel::<()>();
-    let taking_part = async {
-        let outcome = taking_part.await;
+    let participation = async {
+        let outcome = participation.await;
         drop(ending);
         outcome
     };
-    let noting = async {
+    let recording = async {
         // The format may have been raised while the zone was offline.
         format.mark_changed();
         loop {
@@ -57,5 +57,5 @@ pub async fn noting<T>(
             }
         }
     };
-    futures::join!(taking_part, noting).0
+    futures::join!(participation, recording).0
 }

@@ -14,13 +14,13 @@ use tokio::time::Instant;
 
 use super::applier::ApplierSettings;
 use super::decide::{Found, Refusal, Role, Start, decide};
-use super::events::{Event, Life, Machine, SequencerSettings, Shared, Unavailable};
-use super::keeper::{Keeper, KeeperSettings, Task, ZonePhase, ZoneStatus};
-use super::place::{Looked, Place};
-use super::sequencer::{Sequencer, Surroundings};
-use super::start::{Ready, form, look_at_all, make_ready, newest};
+use super::events::{Event, IncarnationState, Machine, SequencerSettings, Shared, Unavailable};
+use super::keeper::{KeeperSettings, Supervisor, Task, ZonePhase, ZoneStatus};
+use super::location::{Location, Probed};
+use super::sequencer::{Dependencies, Sequencer};
+use super::start::{Ready, form, make_ready, newest, probe_all};
 use super::statistics::Statistics;
-use super::work::{Slot, watch as watch_sequencer};
+use super::watchdog::{Slot, watch as run_watchdog};
 use super::zone_log::{Base, LogSettings};
 use crate::embedded::keyvalue::{KeyValue, KeyValueEngine};
 
@@ -87,12 +87,12 @@ impl<M: Machine> Replicated<M> {
         machine: M,
     ) -> Result<Self, StartError> {
         let machine = Arc::new(machine);
-        let mut passed_over = [false; ZONE_COUNT];
+        let mut excluded = [false; ZONE_COUNT];
         loop {
             let mut settings = settings.clone();
             settings.log.nonce_seed = environment.random.next_u64();
             let names = places.each_ref().map(|place| place.name.clone());
-            let places = ZoneIndex::ALL.map(|zone| Place {
+            let places = ZoneIndex::ALL.map(|zone| Location {
                 zone,
                 names: names.clone(),
                 path: places[zone.get()].path.clone(),
@@ -100,7 +100,7 @@ impl<M: Machine> Replicated<M> {
                 log_settings: settings.log,
                 mount_waived: false,
             });
-            let decided = Decided::find(&environment, &places, &settings, passed_over).await?;
+            let decided = Decided::find(&environment, &places, &settings, excluded).await?;
             let (source, others) = (decided.source, decided.ready.iter().flatten().count() - 1);
             let replicated = Self::spawn(&environment, places, &settings, &engine, machine.clone(), decided);
             match replicated.establish(source, others >= 2, settings.keeper.look_timeout).await {
@@ -111,7 +111,7 @@ impl<M: Machine> Replicated<M> {
                 Established::WithoutSource(reason) => {
                     // Batches that only this zone has were never acknowledged, so the other two can start without it.
                     tracing::warn!(zone = %names[source.get()], %reason, "the zone with the newest log cannot join");
-                    passed_over[source.get()] = true;
+                    excluded[source.get()] = true;
                     replicated.abandon(source).await;
                 }
             }
@@ -120,17 +120,17 @@ impl<M: Machine> Replicated<M> {
 
     fn spawn(
         environment: &Environment,
-        places: [Place; ZONE_COUNT],
+        places: [Location; ZONE_COUNT],
         settings: &Settings,
         engine: &Arc<dyn KeyValueEngine>,
         machine: Arc<M>,
         decided: Decided,
     ) -> Self {
-        let Decided { store, epoch, history, roles, looked, ready, mount_points, .. } = decided;
+        let Decided { store, epoch, history, roles, probed, ready, mount_points, .. } = decided;
         tracing::info!(%store, epoch, batch = history.position.index, "starting");
-        let lives = history
-            .marks
-            .map(|mark| Mutex::new(Life { incarnation: Incarnation(mark.incarnation), segment_position: mark.segment_position }));
+        let incarnations = history.marks.map(|mark| {
+            Mutex::new(IncarnationState { incarnation: Incarnation(mark.incarnation), segment_position: mark.segment_position })
+        });
         // A raised fence is in two zones, so any two voters include one that has it (U2).
         let format = ready.iter().flatten().map(|(directory, _)| directory.identity().format).max();
         let shared = Arc::new(Shared {
@@ -138,15 +138,15 @@ impl<M: Machine> Replicated<M> {
             trim_floor: Arc::default(),
             applying: Arc::default(),
             time_ms: AtomicU64::new(history.time_ms),
-            lives,
+            incarnations,
             format: watch::Sender::new(format.map_or(StoreFormat::V1, StoreFormat)),
             statistics: Arc::new(Statistics::starting_at(history.position.index)),
         });
         let (commands, command_receiver) = mpsc::channel(settings.queue_length.unwrap_or(QUEUE_LENGTH));
         let (events, event_receiver) = mpsc::unbounded_channel();
         let slot = Arc::new(Slot::new());
-        let watching = watch_sequencer(Arc::downgrade(&slot), settings.sequencer.move_after);
-        let surroundings = Surroundings {
+        let watching = run_watchdog(Arc::downgrade(&slot), settings.sequencer.failover_after);
+        let surroundings = Dependencies {
             machine,
             settings: settings.sequencer.clone(),
             clock: environment.clock.clone(),
@@ -162,12 +162,12 @@ impl<M: Machine> Replicated<M> {
         let mount_points = watch::Sender::new(mount_points);
         let statuses = [(); ZONE_COUNT].map(|()| watch::Sender::new(ZoneStatus { phase: ZonePhase::Opening, directory: None }));
         let zones = statuses.each_ref().map(watch::Sender::subscribe);
-        let parts = places.into_iter().zip(statuses).zip(looked.into_iter().zip(ready).zip(roles));
-        for ((place, status), ((looked, ready), role)) in parts {
+        let parts = places.into_iter().zip(statuses).zip(probed.into_iter().zip(ready).zip(roles));
+        for ((place, status), ((probed, ready), role)) in parts {
             let name = format!("keep {}", place.names[place.zone.get()]);
-            let lock = ready.as_ref().map(|(directory, _)| directory.lock().clone()).or(looked.lock);
-            let task = first_task(&looked.found, ready, role);
-            let keeper = Keeper {
+            let lock = ready.as_ref().map(|(directory, _)| directory.lock().clone()).or(probed.lock);
+            let task = first_task(&probed.found, ready, role);
+            let keeper = Supervisor {
                 place,
                 store,
                 settings: settings.keeper,
@@ -181,7 +181,7 @@ impl<M: Machine> Replicated<M> {
                 trusted_index: None,
                 lock,
                 empty_since: None,
-                said: None,
+                logged_reason: None,
                 directory: None,
             };
             environment.executor.spawn_worker(&name, Box::pin(keeper.run(task)));
@@ -242,10 +242,10 @@ impl<M: Machine> Replicated<M> {
     /// Evaluates a command and returns its outcome once it is durable in two zones and readable. If the future is dropped, the
     /// command may still take effect.
     pub async fn submit(&self, command: M::Command) -> Result<M::Outcome, Unavailable> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let stopping = || Unavailable::Refused("the service is stopping".to_owned());
         self.commands.send(Event::Command(command, reply)).await.map_err(|_| stopping())?;
-        answer.await.unwrap_or_else(|_| Err(Unavailable::Unknown("the service stopped".to_owned())))
+        response.await.unwrap_or_else(|_| Err(Unavailable::Unknown("the service stopped".to_owned())))
     }
 
     /// The state that includes every acknowledged command (R1). Call this again for each request.
@@ -325,12 +325,12 @@ impl<M: Machine> Replicated<M> {
 
     /// A zone's current incarnation.
     pub fn incarnation(&self, zone: ZoneIndex) -> Incarnation {
-        self.shared.lives[zone.get()].lock().incarnation
+        self.shared.incarnations[zone.get()].lock().incarnation
     }
 
     /// Reports the durable position of a zone's segments in this incarnation. The next batches record it (L7).
     pub fn set_segment_position(&self, zone: ZoneIndex, incarnation: Incarnation, position: u64) {
-        let mut life = self.shared.lives[zone.get()].lock();
+        let mut life = self.shared.incarnations[zone.get()].lock();
         if life.incarnation == incarnation {
             life.segment_position = life.segment_position.max(position);
         }
@@ -338,25 +338,25 @@ impl<M: Machine> Replicated<M> {
 
     /// The highest durable position of a zone's segments in this incarnation that any batch recorded (L7).
     pub fn recorded_segment_position(&self, zone: ZoneIndex, incarnation: Incarnation) -> u64 {
-        let life = self.shared.lives[zone.get()].lock();
+        let life = self.shared.incarnations[zone.get()].lock();
         if life.incarnation == incarnation { life.segment_position } else { 0 }
     }
 
     /// Retires the incarnation of a zone whose segments lost data, and returns the current one. Changes nothing if the
     /// incarnation is already retired.
     pub async fn retire(&self, zone: ZoneIndex, incarnation: Incarnation) -> Result<Incarnation, Unavailable> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let stopping = || Unavailable::Refused("the service is stopping".to_owned());
         self.events.send(Event::Retire(zone, incarnation, reply)).map_err(|_| stopping())?;
-        answer.await.unwrap_or_else(|_| Err(stopping()))
+        response.await.unwrap_or_else(|_| Err(stopping()))
     }
 
     /// Finishes the commands in flight and stops.
     pub async fn stop(&self) {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         if self.events.send(Event::Stop(reply)).is_ok() {
             // Without a quorum, commands in flight never finish.
-            if tokio::time::timeout(STOP_TIMEOUT, answer).await.is_err() {
+            if tokio::time::timeout(STOP_TIMEOUT, response).await.is_err() {
                 let _ = self.events.send(Event::Abandon);
             }
         }
@@ -375,7 +375,7 @@ struct Decided {
     source: ZoneIndex,
     history: Base,
     roles: [Role; ZONE_COUNT],
-    looked: [Looked; ZONE_COUNT],
+    probed: [Probed; ZONE_COUNT],
     ready: [Option<Ready>; ZONE_COUNT],
     mount_points: [bool; ZONE_COUNT],
 }
@@ -391,36 +391,36 @@ impl Decided {
     /// Probes the zones and decides before it modifies any of them.
     async fn find(
         environment: &Environment,
-        places: &[Place; ZONE_COUNT],
+        places: &[Location; ZONE_COUNT],
         settings: &Settings,
-        passed_over: [bool; ZONE_COUNT],
+        excluded: [bool; ZONE_COUNT],
     ) -> Result<Self, StartError> {
         let limit = settings.keeper.look_timeout;
         let names = &places[0].names;
-        let (mut looked, mut mount_points) = look_at_all(places, Default::default(), limit).await;
-        let mut start = decide(names, &looked.each_ref().map(|looked| looked.found.clone()));
+        let (mut probed, mut mount_points) = probe_all(places, Default::default(), limit).await;
+        let mut start = decide(names, &probed.each_ref().map(|probed| probed.found.clone()));
         if let Start::Form { store } = start {
-            let locks = looked.map(|looked| looked.lock);
+            let locks = probed.map(|probed| probed.lock);
             let formed = form(environment.clone(), places.clone(), locks, store, FORM_TIMEOUT).await;
             let locks = formed.map_err(|error| StartError::Failed(error.to_string()))?;
-            (looked, mount_points) = look_at_all(places, locks, limit).await;
-            start = decide(names, &looked.each_ref().map(|looked| looked.found.clone()));
+            (probed, mount_points) = probe_all(places, locks, limit).await;
+            start = decide(names, &probed.each_ref().map(|probed| probed.found.clone()));
         }
         let (store, epoch, mut roles) = match start {
             Start::Serve { store, epoch, roles, .. } => (store, epoch, roles),
             Start::Refuse(refusal) => return Err(StartError::Refused(refusal)),
             Start::Form { .. } => return Err(StartError::Failed("the store was initialized but then not found".to_owned())),
         };
-        for (role, _) in roles.iter_mut().zip(passed_over).filter(|(role, passed_over)| *passed_over && **role == Role::Voter) {
+        for (role, _) in roles.iter_mut().zip(excluded).filter(|(role, excluded)| *excluded && **role == Role::Voter) {
             *role = Role::Out("it could not join with the newest log".to_owned());
         }
-        let mut logs = looked.each_mut().map(|looked| looked.log.take());
+        let mut logs = probed.each_mut().map(|probed| probed.log.take());
         let mut making = Vec::new();
         for place in places {
             let index = place.zone.get();
             let log = logs[index].take();
             if roles[index] == Role::Voter {
-                let Looked { found, lock, .. } = &looked[index];
+                let Probed { found, lock, .. } = &probed[index];
                 making.push(async move { (index, make_ready(place, found, lock.clone(), log, epoch, limit).await) });
             }
         }
@@ -437,7 +437,7 @@ impl Decided {
         }
         match newest(&ready) {
             Some((source, history)) if ready.iter().flatten().count() >= 2 => {
-                Ok(Self { store, epoch, source, history, roles, looked, ready, mount_points })
+                Ok(Self { store, epoch, source, history, roles, probed, ready, mount_points })
             }
             _ => Err(StartError::Failed(format!("the new epoch could not be promised in two zones: {}", reasons.join("; ")))),
         }
@@ -447,12 +447,12 @@ impl Decided {
 fn first_task(found: &Found, ready: Option<Ready>, role: Role) -> Task {
     match (role, ready) {
         (Role::Voter, Some((directory, log))) => Task::Join(directory, log),
-        (Role::Voter, None) => Task::LookAgain(ZonePhase::Opening),
+        (Role::Voter, None) => Task::Reprobe(ZonePhase::Opening),
         // Probe it again before rebuilding it.
-        (Role::Lost(reason), _) if matches!(found, Found::Empty | Found::NoMemory(_)) => Task::LookAgain(ZonePhase::Away(reason)),
-        (Role::Lost(reason), _) => Task::NewLife(reason, None),
+        (Role::Lost(reason), _) if matches!(found, Found::Empty | Found::DataLost(_)) => Task::Reprobe(ZonePhase::Away(reason)),
+        (Role::Lost(reason), _) => Task::NewIncarnation(reason, None),
         (Role::RebuildCatalog(reason), _) => Task::NewCatalog(reason),
-        (Role::Out(reason), _) if matches!(found, Found::Refused(_)) => Task::LookAgain(ZonePhase::Refused(reason)),
-        (Role::Out(reason), _) => Task::LookAgain(ZonePhase::Away(reason)),
+        (Role::Out(reason), _) if matches!(found, Found::Refused(_)) => Task::Reprobe(ZonePhase::Refused(reason)),
+        (Role::Out(reason), _) => Task::Reprobe(ZonePhase::Away(reason)),
     }
 }

@@ -5,15 +5,15 @@
 //! waits for others, and concurrent writers share one sync. Each batch is evaluated on a state that includes all earlier batches,
 //! so no command sees uncommitted data.
 //!
-//! All calls that may block on a zone's key-value store go through [`super::work`], which lets the sequencer continue without
+//! All calls that may block on a zone's key-value store go through [`super::watchdog`], which lets the sequencer continue without
 //! them. Reads and evaluation then fail over to another zone. The unresponsive zone keeps its vote and follows the log.
 //!
 //! A zone participates through a *link*. The sequencer sends batches over every link and drops a link that fails, hangs or lags.
 //! The zone's supervisor then reopens the zone, catches up and links it again. [`quorum`] handles the loss of the quorum, and
 //! [`corruption`] handles zones with a corrupt store.
 
+mod corruption;
 mod quorum;
-mod trouble;
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -31,9 +31,9 @@ use super::applier::{Applier, Committed};
 use super::batch::{Batch, Marks, Position};
 use super::catalog_time::CatalogTime;
 pub use super::events::{Context, Machine, SequencerSettings, Unavailable};
-use super::events::{Copyable, Ended, Event, History, Life, Linked, Linking, Reply, Shared, Source};
+use super::events::{Copyable, Ended, Event, History, IncarnationState, Linked, Linking, Reply, Shared, Source};
 use super::rules::{Rule, holds};
-use super::work::{Done, Evaluate, Evaluated, Slot, Work};
+use super::watchdog::{Done, Evaluate, Evaluated, Slot, Work};
 use super::worker::{LogWorker, Report};
 use super::zone_log::Base;
 use crate::embedded::keyvalue::{Applied, KeyValue, Write};
@@ -49,7 +49,7 @@ struct Link {
     waiting_since: Option<Instant>,
     ended: Option<oneshot::Sender<Ended>>,
     /// When reads and evaluation last failed over from this zone.
-    moved_at: Option<Instant>,
+    failed_over_at: Option<Instant>,
     /// Its applier's progress at the last check.
     seen_progress: u64,
 }
@@ -130,7 +130,7 @@ pub(super) struct Sequencer<M: Machine> {
 }
 
 /// The sequencer's dependencies.
-pub(super) struct Surroundings<M: Machine> {
+pub(super) struct Dependencies<M: Machine> {
     pub machine: Arc<M>,
     pub settings: SequencerSettings,
     pub clock: Arc<dyn Clock>,
@@ -142,8 +142,8 @@ pub(super) struct Surroundings<M: Machine> {
 }
 
 impl<M: Machine> Sequencer<M> {
-    pub(super) fn new(surroundings: Surroundings<M>, store: StoreId, epoch: u64, history: Base) -> Self {
-        let Surroundings { machine, settings, clock, executor, shared, slot, commands, events } = surroundings;
+    pub(super) fn new(surroundings: Dependencies<M>, store: StoreId, epoch: u64, history: Base) -> Self {
+        let Dependencies { machine, settings, clock, executor, shared, slot, commands, events } = surroundings;
         let time = CatalogTime::resume(history.time_ms, clock.monotonic());
         Self {
             machine,
@@ -200,7 +200,7 @@ impl<M: Machine> Sequencer<M> {
                 let slot = self.slot.clone();
                 let ticket = slot.park(self);
                 let done = work.run();
-                let Some(taken) = slot.take_back(ticket) else { return };
+                let Some(taken) = slot.reclaim(ticket) else { return };
                 self = taken;
                 self.done(done);
                 continue;
@@ -216,7 +216,7 @@ impl<M: Machine> Sequencer<M> {
                     Some(event) => self.handle(event),
                     None => break,
                 },
-                _ = tick.tick() => self.look_for_hung_zones(),
+                _ = tick.tick() => self.check_zones(),
                 () = async { tokio::time::sleep_until(idle.unwrap_or_else(Instant::now)).await }, if idle.is_some() => self.mark_idle(),
             }
         }
@@ -254,8 +254,8 @@ impl<M: Machine> Sequencer<M> {
             Event::Command(command, reply) => {
                 if self.stopping.is_some() {
                     let _ = reply.send(Err(Unavailable::Refused("the service is stopping".to_owned())));
-                } else if let Some(words) = self.without_quorum() {
-                    let _ = reply.send(Err(Unavailable::Refused(words)));
+                } else if let Some(message) = self.without_quorum() {
+                    let _ = reply.send(Err(Unavailable::Refused(message)));
                 } else if !reply.is_closed() {
                     // Commands whose caller has gone away are dropped.
                     self.waiting.push_back((Arc::new(command), reply));
@@ -281,7 +281,7 @@ impl<M: Machine> Sequencer<M> {
                     link.votes = true;
                     self.count();
                     self.choose_primary();
-                    self.look_for_quorum();
+                    self.update_quorum();
                 }
             }
             Event::Unlink(zone, number, ended) => {
@@ -328,7 +328,7 @@ impl<M: Machine> Sequencer<M> {
         tracing::debug!(%zone, last = last.index, votes, "linked");
         let (ended, receiver) = oneshot::channel();
         self.unlink(zone, Ended::Away("it was reopened".to_owned()));
-        let (durable, moved_at) = (last.index, None);
+        let (durable, failed_over_at) = (last.index, None);
         let link = Link {
             number,
             worker,
@@ -338,7 +338,7 @@ impl<M: Machine> Sequencer<M> {
             votes,
             waiting_since,
             ended: Some(ended),
-            moved_at,
+            failed_over_at,
             seen_progress: 0,
         };
         self.links[zone.get()] = Some(link);
@@ -346,11 +346,11 @@ impl<M: Machine> Sequencer<M> {
         self.marks[zone.get()].log_index = last.index;
         self.shared.statistics.durable(zone, last.index);
         if self.established {
-            self.tell_committed();
+            self.publish_committed();
         }
         self.count();
         self.choose_primary();
-        self.look_for_quorum();
+        self.update_quorum();
         Linked::Yes(receiver)
     }
 
@@ -369,15 +369,15 @@ impl<M: Machine> Sequencer<M> {
             *self.shared.reader.write() = None;
             self.choose_primary();
         }
-        self.look_for_quorum();
+        self.update_quorum();
         self.refuse_retirements();
     }
 
     /// Fails reads and evaluation over from an unresponsive zone, which stays linked.
-    fn move_away(&mut self, zone: ZoneIndex) {
+    fn fail_over(&mut self, zone: ZoneIndex) {
         let Some(link) = self.links[zone.get()].as_mut() else { return };
         tracing::warn!(%zone, "the zone does not respond; moving catalog reads to another zone");
-        link.moved_at = Some(Instant::now());
+        link.failed_over_at = Some(Instant::now());
         link.applier.follow();
         self.primary = Primary::None;
         *self.shared.reader.write() = None;
@@ -392,7 +392,7 @@ impl<M: Machine> Sequencer<M> {
         let is_primary = |link: &Link| Arc::ptr_eq(&link.state, state);
         let better = |other: &ZoneIndex| *other != zone && self.links[other.get()].as_ref().is_some_and(|link| link.votes);
         if self.links[zone.get()].as_ref().is_some_and(is_primary) && ZoneIndex::ALL.iter().any(better) {
-            self.move_away(zone);
+            self.fail_over(zone);
         }
     }
 
@@ -430,12 +430,12 @@ impl<M: Machine> Sequencer<M> {
         self.committed = in_flight.batch.position;
         if !self.established {
             self.established = true;
-            self.tell_committed();
+            self.publish_committed();
             self.finish();
             self.choose_primary();
             return;
         }
-        self.tell_committed();
+        self.publish_committed();
     }
 
     /// Releases the outcomes of the batch in flight, which is now durable and readable.
@@ -455,7 +455,7 @@ impl<M: Machine> Sequencer<M> {
         }
         // Prefer a zone that has not hung, then the one with the longest durable log, because only durable batches can be
         // applied.
-        let rank = |link: &Link| (Reverse(link.moved_at), link.durable, Reverse(link.number));
+        let rank = |link: &Link| (Reverse(link.failed_over_at), link.durable, Reverse(link.number));
         let voting = |zone: &ZoneIndex| self.links[zone.get()].as_ref().filter(|link| link.votes).map(rank);
         let candidate = ZoneIndex::ALL.into_iter().filter(|zone| voting(zone).is_some());
         let Some(zone) = candidate.max_by_key(|zone| (voting(zone), Reverse(zone.get()))) else {
@@ -532,16 +532,16 @@ impl<M: Machine> Sequencer<M> {
     }
 
     /// Continues without a call that has not returned in time.
-    pub(super) fn call_hangs(&mut self) {
+    pub(super) fn abandon_call(&mut self) {
         match self.calling.take() {
             Some(Calling::Evaluate(zone, commands, retirements)) => {
                 self.put_back(commands, retirements);
-                self.move_away(zone);
+                self.fail_over(zone);
             }
-            Some(Calling::Apply(zone)) => self.move_away(zone),
+            Some(Calling::Apply(zone)) => self.fail_over(zone),
             Some(Calling::Snapshot(_)) => {
                 if let Primary::Ready(zone) = self.primary {
-                    self.move_away(zone);
+                    self.fail_over(zone);
                 }
             }
             None => {}
@@ -560,11 +560,11 @@ impl<M: Machine> Sequencer<M> {
             incarnations: self.marks.map(|mark| Incarnation(mark.incarnation)),
             index: self.last.index + 1,
         };
-        let mut lives = context.incarnations;
+        let mut incarnations = context.incarnations;
         let retirements = self.next_retirements();
         let mut ending = Vec::new();
         for (zone, incarnation, _) in &retirements {
-            let life = &mut lives[zone.get()];
+            let life = &mut incarnations[zone.get()];
             if *life == *incarnation {
                 *life = Incarnation(incarnation.0 + 1);
                 ending.push((*zone, *life));
@@ -624,7 +624,7 @@ impl<M: Machine> Sequencer<M> {
                 }
                 let next = Incarnation(incarnation.0 + 1);
                 (mark.incarnation, mark.log_index, mark.segment_position) = (next.0, 0, 0);
-                *self.shared.lives[zone.get()].lock() = Life { incarnation: next, segment_position: 0 };
+                *self.shared.incarnations[zone.get()].lock() = IncarnationState { incarnation: next, segment_position: 0 };
                 ended.push((zone, next));
             }
             let now = Incarnation(mark.incarnation);
@@ -680,7 +680,7 @@ impl<M: Machine> Sequencer<M> {
     fn append_batch(&mut self, writes: Arc<Vec<Write>>, payload: &[u8], releases: Vec<Release>) {
         self.last_time_ms = self.now_ms();
         for zone in ZoneIndex::ALL {
-            let life = *self.shared.lives[zone.get()].lock();
+            let life = *self.shared.incarnations[zone.get()].lock();
             let mark = &mut self.marks[zone.get()];
             if mark.incarnation == life.incarnation.0 {
                 mark.segment_position = mark.segment_position.max(life.segment_position);
@@ -729,7 +729,7 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
-    fn look_for_hung_zones(&mut self) {
+    fn check_zones(&mut self) {
         let now = Instant::now();
         for zone in ZoneIndex::ALL {
             let hung = self.links[zone.get()]
@@ -737,21 +737,21 @@ impl<M: Machine> Sequencer<M> {
                 .and_then(|link| link.waiting_since)
                 .is_some_and(|since| now.duration_since(since) >= self.settings.hang_after);
             if hung {
-                let words = format!("it has not responded for {} s", self.settings.hang_after.as_secs());
-                self.unlink(zone, Ended::Away(words));
+                let message = format!("it has not responded for {} s", self.settings.hang_after.as_secs());
+                self.unlink(zone, Ended::Away(message));
             }
         }
-        self.look_for_trouble();
-        self.move_away_if_slow(now);
+        self.check_stores();
+        self.fail_over_if_slow(now);
         self.refuse_without_quorum();
         self.publish_trim_floor();
         self.now_ms();
     }
 
     /// Fails over from a primary that is slow to catch up or whose log does not respond, if another voting zone is responsive.
-    fn move_away_if_slow(&mut self, now: Instant) {
-        let move_after = self.settings.move_after;
-        let since = |link: &Link| link.waiting_since.is_some_and(|since| now.duration_since(since) >= move_after);
+    fn fail_over_if_slow(&mut self, now: Instant) {
+        let failover_after = self.settings.failover_after;
+        let since = |link: &Link| link.waiting_since.is_some_and(|since| now.duration_since(since) >= failover_after);
         if let Primary::TakingOver(zone, _, since) = &mut self.primary
             && let Some(link) = self.links[zone.get()].as_mut()
             && std::mem::replace(&mut link.seen_progress, link.applier.progress()) != link.applier.progress()
@@ -761,13 +761,13 @@ impl<M: Machine> Sequencer<M> {
         }
         let (zone, slow) = match self.primary {
             Primary::None => return,
-            Primary::TakingOver(zone, _, since) => (zone, now.duration_since(since) >= move_after),
+            Primary::TakingOver(zone, _, since) => (zone, now.duration_since(since) >= failover_after),
             Primary::Ready(zone) => (zone, self.links[zone.get()].as_ref().is_some_and(since)),
         };
         let better =
             |other: ZoneIndex| other != zone && self.links[other.get()].as_ref().is_some_and(|link| link.votes && !since(link));
         if slow && ZoneIndex::ALL.into_iter().any(better) {
-            self.move_away(zone);
+            self.fail_over(zone);
         }
     }
 
@@ -781,7 +781,7 @@ impl<M: Machine> Sequencer<M> {
         self.shared.trim_floor.store(linked.min(held), Ordering::Release);
     }
 
-    fn tell_committed(&self) {
+    fn publish_committed(&self) {
         let committed = Committed { index: self.committed.index, appended_bytes: self.appended_bytes };
         for link in self.links.iter().flatten() {
             link.applier.committed(committed);

@@ -15,7 +15,7 @@ use cairn_types::{Incarnation, StoreFormat, StoreId, ZoneIndex};
 use tokio::sync::oneshot;
 
 use super::decide::{Found, majority, rank};
-use super::place::{Looked, Place};
+use super::location::{Location, Probed};
 use super::rules::{Rule, holds};
 use super::zone_log::{Base, LogFound, ZoneLog};
 
@@ -39,7 +39,7 @@ async fn bounded<T: Send + 'static>(
     loop {
         let before = progress.load(Ordering::Relaxed);
         match tokio::time::timeout(limit, &mut receiver).await {
-            Ok(answer) => return answer.ok(),
+            Ok(response) => return response.ok(),
             Err(_) if progress.load(Ordering::Relaxed) == before => return None,
             Err(_) => {}
         }
@@ -51,12 +51,12 @@ fn hangs(limit: Duration) -> String {
 }
 
 /// Probes all zones, and returns which of them any zone recorded as mount points. Changes nothing.
-pub(super) async fn look_at_all(
-    places: &[Place; ZONE_COUNT],
+pub(super) async fn probe_all(
+    places: &[Location; ZONE_COUNT],
     locks: Locks,
     limit: Duration,
-) -> ([Looked; ZONE_COUNT], [bool; ZONE_COUNT]) {
-    let inspect = async |place: &Place| {
+) -> ([Probed; ZONE_COUNT], [bool; ZONE_COUNT]) {
+    let inspect = async |place: &Location| {
         let (executor, place) = (place.environment.executor.clone(), place.clone());
         let name = format!("probe {}", place.names[place.zone.get()]);
         bounded(&executor, &name, limit, Arc::default(), async move { place.inspect().await }).await
@@ -68,34 +68,34 @@ pub(super) async fn look_at_all(
     for inspection in &inspections {
         if let Some(Ok(Inspection::Identity(identity))) = inspection {
             stores.push(identity.store);
-            for (known, told) in mount_points.iter_mut().zip(identity.mount_points) {
-                *known |= told;
+            for (known, recorded) in mount_points.iter_mut().zip(identity.mount_points) {
+                *known |= recorded;
             }
         }
     }
     let store = majority(&stores);
     let [first_lock, second_lock, third_lock] = locks;
-    let look = async |place: &Place, lock: Option<Arc<ZoneLock>>| {
+    let probe = async |place: &Location, lock: Option<Arc<ZoneLock>>| {
         let index = place.zone.get();
         if inspections[index].is_none() {
-            return Looked::away(hangs(limit));
+            return Probed::away(hangs(limit));
         }
         let (executor, place) = (place.environment.executor.clone(), place.clone());
         let (progress, was_mount_point) = (Arc::new(AtomicU64::new(0)), mount_points[index]);
         let name = format!("probe {}", place.names[index]);
         let seen = progress.clone();
-        let looking = async move { place.look(store, was_mount_point, lock, &seen).await };
-        bounded(&executor, &name, limit, progress, looking).await.unwrap_or_else(|| Looked::away(hangs(limit)))
+        let probing = async move { place.probe(store, was_mount_point, lock, &seen).await };
+        bounded(&executor, &name, limit, progress, probing).await.unwrap_or_else(|| Probed::away(hangs(limit)))
     };
-    let looked = futures::join!(look(first, first_lock), look(second, second_lock), look(third, third_lock));
-    (looked.into(), mount_points)
+    let probed = futures::join!(probe(first, first_lock), probe(second, second_lock), probe(third, third_lock));
+    (probed.into(), mount_points)
 }
 
 /// Initializes a store (L8). Every zone is durably `Forming` before any is `Formed`, and all are `Formed` before anything is
 /// acknowledged.
 pub(super) async fn form(
     environment: Environment,
-    places: [Place; ZONE_COUNT],
+    places: [Location; ZONE_COUNT],
     locks: Locks,
     store: Option<StoreId>,
     limit: Duration,
@@ -108,7 +108,7 @@ pub(super) async fn form(
 
 async fn form_now(
     environment: Environment,
-    places: [Place; ZONE_COUNT],
+    places: [Location; ZONE_COUNT],
     mut locks: Locks,
     store: Option<StoreId>,
 ) -> io::Result<Locks> {
@@ -163,7 +163,7 @@ async fn form_now(
 
 /// Opens a voting zone and records its promise for the epoch. Two zones must promise before the epoch's first batch (L2).
 pub(super) async fn make_ready(
-    place: &Place,
+    place: &Location,
     found: &Found,
     lock: Option<Arc<ZoneLock>>,
     log: Option<LogFound>,

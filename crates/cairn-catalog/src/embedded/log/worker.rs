@@ -84,9 +84,9 @@ impl LogWorker {
 
     async fn call<T>(&self, request: impl FnOnce(oneshot::Sender<Result<T, OpenError>>) -> Request) -> Result<T, OpenError> {
         let closed = || OpenError::Io(std::io::Error::other(Closed));
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.requests.send(request(reply)).map_err(|_| closed())?;
-        answer.await.map_err(|_| closed())?
+        response.await.map_err(|_| closed())?
     }
 }
 

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn writes_come_back_and_cut_payloads_are_refused() {
+    fn writes_round_trip_and_truncated_payloads_are_rejected() {
         let table = Table::new(3);
         let writes = vec![
             Write::Put { table, key: Bytes::from_static(b"key"), value: Bytes::from_static(b"value") },

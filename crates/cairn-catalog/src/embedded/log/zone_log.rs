@@ -71,7 +71,7 @@ pub struct Base {
 /// A corrupt log. The zone loses its vote and is rebuilt (L5).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the log file {file} is corrupt at byte {offset}: {what}")]
-pub struct Damage {
+pub struct Corruption {
     /// The file's name.
     pub file: String,
     /// The byte offset in the file.
@@ -88,7 +88,7 @@ pub enum OpenError {
     Io(#[from] io::Error),
     /// The log is corrupt.
     #[error(transparent)]
-    Damage(#[from] Damage),
+    Corruption(#[from] Corruption),
     /// There is no log at all.
     #[error("the zone has no log")]
     Missing,
@@ -122,10 +122,10 @@ pub struct LogFound {
     last_marks: Marks,
     /// Whether frames follow the torn one.
     stale: bool,
-    vouched_index: u64,
+    recorded_sync_index: u64,
     generation_next: u64,
     /// Files that are not part of the log because they are incomplete or superseded.
-    useless: Vec<String>,
+    obsolete: Vec<String>,
 }
 
 impl LogFound {
@@ -222,12 +222,12 @@ impl ZoneLog {
         settings: LogSettings,
         trusted_index: Option<u64>,
     ) -> Result<Self, OpenError> {
-        let found = Self::look(&**directory.disk(), directory.log_path(), directory.identity().store, &AtomicU64::new(0)).await?;
+        let found = Self::scan(&**directory.disk(), directory.log_path(), directory.identity().store, &AtomicU64::new(0)).await?;
         Self::take(directory, settings, trusted_index, found).await
     }
 
     /// Reads and verifies the log in this directory and changes nothing. `progress` increases while it reads.
-    pub async fn look(disk: &dyn Disk, path: PathBuf, store: StoreId, progress: &AtomicU64) -> Result<LogFound, OpenError> {
+    pub async fn scan(disk: &dyn Disk, path: PathBuf, store: StoreId, progress: &AtomicU64) -> Result<LogFound, OpenError> {
         let names = match disk.read_directory(&path).await {
             Ok(names) => names,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(OpenError::Missing),
@@ -235,7 +235,7 @@ impl ZoneLog {
         };
         let mut generations: Vec<u64> = names.iter().filter_map(|name| generation_of(name)).collect();
         generations.sort_unstable();
-        let mut useless: Vec<String> = names.into_iter().filter(|name| name.strip_suffix(".new").is_some()).collect();
+        let mut obsolete: Vec<String> = names.into_iter().filter(|name| name.strip_suffix(".new").is_some()).collect();
         let generation_next = generations.last().map_or(1, |generation| generation.saturating_add(1));
         let mut scans: Vec<Scan> = Vec::new();
         for generation in generations.iter().copied() {
@@ -244,7 +244,7 @@ impl ZoneLog {
             let scan = scan_file(file, name.clone(), generation, progress).await?;
             // A crash during truncation can leave two files with the same base.
             if let Some(before) = scans.pop_if(|before| before.file.header.base.index >= scan.file.header.base.index) {
-                useless.push(before.file.name);
+                obsolete.push(before.file.name);
             }
             // A frame is corrupt, or the file is shorter than the next file's base proves it was.
             if let Some(before) = scans.last()
@@ -255,25 +255,25 @@ impl ZoneLog {
                     scan.file.header.base.index,
                     before.end().index
                 );
-                return Err(damage(&before.file.name, before.file.end, &what).into());
+                return Err(corruption(&before.file.name, before.file.end, &what).into());
             }
             scans.push(scan);
         }
         let Some(last_scan) = scans.last() else {
             return Err(OpenError::Missing);
         };
-        if last_scan.vouched_index > last_scan.end().index && holds(Rule::L5) {
+        if last_scan.recorded_sync_index > last_scan.end().index && holds(Rule::L5) {
             let what = format!("batch {} was synced but cannot be read", last_scan.end().index + 1);
-            return Err(damage(&last_scan.file.name, last_scan.file.end, &what).into());
+            return Err(corruption(&last_scan.file.name, last_scan.file.end, &what).into());
         }
-        if let Some(stranger) = scans.iter().find(|scan| scan.file.header.store != store) {
-            return Err(damage(&stranger.file.name, 0, "the file belongs to another store").into());
+        if let Some(foreign) = scans.iter().find(|scan| scan.file.header.store != store) {
+            return Err(corruption(&foreign.file.name, 0, "the file belongs to another store").into());
         }
         let (last, last_time_ms, last_marks, stale) =
             (last_scan.end(), last_scan.time_ms, last_scan.marks, last_scan.stale_follows);
-        let vouched_index = last_scan.vouched_index;
+        let recorded_sync_index = last_scan.recorded_sync_index;
         let files = scans.into_iter().map(|scan| scan.file).collect();
-        Ok(LogFound { path, files, last, last_time_ms, last_marks, stale, vouched_index, generation_next, useless })
+        Ok(LogFound { path, files, last, last_time_ms, last_marks, stale, recorded_sync_index, generation_next, obsolete })
     }
 
     /// Opens a scanned log for writing: truncates a torn tail and makes the rest durable.
@@ -284,8 +284,9 @@ impl ZoneLog {
         found: LogFound,
     ) -> Result<Self, OpenError> {
         let disk = directory.disk().clone();
-        let LogFound { path, files, last, last_time_ms, last_marks, stale, vouched_index, generation_next, useless } = found;
-        for name in useless {
+        let LogFound { path, files, last, last_time_ms, last_marks, stale, recorded_sync_index, generation_next, obsolete } =
+            found;
+        for name in obsolete {
             disk.remove_file(&path.join(name)).await?;
         }
         let spares = Spares::find(disk.clone(), path.clone(), settings).await?;
@@ -303,7 +304,7 @@ impl ZoneLog {
         }
         // After a kill or a failed sync, the page cache may hold frames and directory entries that were never synced. Rewriting
         // the frames marks their pages dirty, so that the sync below really writes them.
-        log.write_again_above(vouched_index).await?;
+        log.write_again_above(recorded_sync_index).await?;
         disk.sync_directory(&log.path).await?;
         log.sync().await?;
         tracing::debug!(log = %log.path.display(), last = log.last.index, scanned = last.index, stale, "opened a log");
@@ -427,9 +428,9 @@ impl ZoneLog {
                     }
                     _ => Err("the frame's header cannot be read".to_owned()),
                 };
-                let batch = batch.map_err(|what| damage(&file.name, offset, &what))?;
+                let batch = batch.map_err(|what| corruption(&file.name, offset, &what))?;
                 if batch.position.index != first + number as u64 {
-                    return Err(damage(&file.name, offset, "the frame holds the wrong batch").into());
+                    return Err(corruption(&file.name, offset, "the frame holds the wrong batch").into());
                 }
                 bytes += batch.frame_length();
                 batches.push(Arc::new(batch));
@@ -444,7 +445,7 @@ impl ZoneLog {
             return Ok(());
         }
         let keep =
-            self.position_at(index).await?.ok_or_else(|| damage("log", 0, "cannot truncate before the start of the log"))?;
+            self.position_at(index).await?.ok_or_else(|| corruption("log", 0, "cannot truncate before the start of the log"))?;
         let kept_batch = match self.read(index, 1).await {
             Ok(batches) => batches.into_iter().next(),
             Err(OpenError::Trimmed { .. }) => None,
@@ -585,8 +586,8 @@ impl ZoneLog {
     }
 }
 
-fn damage(file: &str, offset: u64, what: &str) -> Damage {
-    Damage { file: file.to_owned(), offset, what: what.to_owned() }
+fn corruption(file: &str, offset: u64, what: &str) -> Corruption {
+    Corruption { file: file.to_owned(), offset, what: what.to_owned() }
 }
 
 async fn new_file(
@@ -628,7 +629,7 @@ struct Scan {
     time_ms: u64,
     marks: Marks,
     /// The highest synced index recorded by any frame of this file, including frames after an invalid one (L5).
-    vouched_index: u64,
+    recorded_sync_index: u64,
     /// Whether frames of this generation follow the last good one.
     stale_follows: bool,
 }
@@ -649,17 +650,19 @@ async fn scan_file(file: Arc<dyn File>, name: String, generation: u64, progress:
         FileHeader::decode(&file.read_at(0, FILE_HEADER_LENGTH as usize).await?).filter(|header| header.generation == generation);
     let Some(header) = header else {
         // A file is renamed into place only after its header is durable.
-        return Err(damage(&name, 0, "the file's header cannot be read").into());
+        return Err(corruption(&name, 0, "the file's header cannot be read").into());
     };
     if generation > COUNT_MAX || header.base.index > COUNT_MAX {
-        return Err(damage(&name, 0, &format!("the generation or the base index {} is out of range", header.base.index)).into());
+        return Err(
+            corruption(&name, 0, &format!("the generation or the base index {} is out of range", header.base.index)).into()
+        );
     }
     let mut scan = Scan {
         file: LogFile { name, header, file: file.clone(), starts: Vec::new(), end: FILE_HEADER_LENGTH, length },
         last: header.base,
         time_ms: header.base_time_ms,
         marks: header.base_marks,
-        vouched_index: header.base.index,
+        recorded_sync_index: header.base.index,
         stale_follows: false,
     };
     let mut window = Window { file: &*file, start: 0, bytes: Bytes::new() };
@@ -672,7 +675,7 @@ async fn scan_file(file: Arc<dyn File>, name: String, generation: u64, progress:
         let Some(frame) = FrameHeader::decode(&frame, header.nonce).filter(|frame| frame.generation == generation) else {
             break;
         };
-        scan.vouched_index = scan.vouched_index.max(frame.synced_index);
+        scan.recorded_sync_index = scan.recorded_sync_index.max(frame.synced_index);
         let Some(encoded) = window.get(offset + FRAME_HEADER_LENGTH as u64, frame.batch_length as usize).await? else {
             break;
         };
@@ -689,7 +692,7 @@ async fn scan_file(file: Arc<dyn File>, name: String, generation: u64, progress:
     }
     if let Some(vouched) = later_frames(&*file, scan.file.end, length, header, progress).await? {
         scan.stale_follows = true;
-        scan.vouched_index = scan.vouched_index.max(vouched);
+        scan.recorded_sync_index = scan.recorded_sync_index.max(vouched);
     }
     Ok(scan)
 }

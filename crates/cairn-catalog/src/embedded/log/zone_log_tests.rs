@@ -65,7 +65,7 @@ async fn check(log: &ZoneLog, model: &BTreeMap<u64, Arc<Batch>>, context: &str) 
 
 /// A recycled file holds old bytes. An append must write whole blocks, so that none has to be read from the disk first.
 #[test]
-fn an_append_ends_with_its_block_whatever_the_file_held() {
+fn an_append_pads_its_last_block_with_zeros() {
     simulate(async {
         let disk = SimDisk::new(3);
         let mut log = create(&disk).await;
@@ -181,7 +181,7 @@ async fn run(seed: u64, rounds: usize) -> Result<(), String> {
 }
 
 #[test]
-fn what_was_synced_survives_crashes_and_nothing_stale_comes_back() {
+fn synced_batches_survive_crashes_and_stale_frames_never_return() {
     let seeds = if std::env::var_os("CAIRN_LONG").is_some() { 2000 } else { 150 };
     for seed in 0..seeds {
         simulate(run(seed, 12)).unwrap();
@@ -199,7 +199,7 @@ fn a_missing_sync_is_noticed() {
 
 /// L5: a flipped bit in synced data is reported as corruption, and is never truncated as a torn tail.
 #[test]
-fn rot_in_what_was_synced_is_damage_not_a_torn_tail() {
+fn corruption_of_synced_data_is_not_a_torn_tail() {
     let mut damaged = 0;
     for seed in 0..300 {
         simulate(async {
@@ -220,7 +220,7 @@ fn rot_in_what_was_synced_is_damage_not_a_torn_tail() {
             let (name, length) = &files[random.random_range(0..files.len())];
             disk.flip_bit(name, random.random_range(0..length * 8));
             match open(&disk).await {
-                Err(OpenError::Damage(_)) => damaged += 1,
+                Err(OpenError::Corruption(_)) => damaged += 1,
                 Err(error) => panic!("seed {seed}: {error}"),
                 Ok(log) => {
                     assert!(log.last().index >= vouched, "seed {seed}: {} of {vouched}", log.last().index);
@@ -265,8 +265,8 @@ fn batches_are_accepted_in_order_only() {
         let second = batch(&mut random, first.position, 1);
         assert!(log.append(std::slice::from_ref(&second)).await.is_err());
         log.append(&[first]).await.unwrap();
-        let stranger = batch(&mut random, Position { checksum: 5, ..log.last() }, 1);
-        assert!(log.append(&[stranger]).await.is_err());
+        let foreign = batch(&mut random, Position { checksum: 5, ..log.last() }, 1);
+        assert!(log.append(&[foreign]).await.is_err());
         log.append(&[second]).await.unwrap();
     });
 }

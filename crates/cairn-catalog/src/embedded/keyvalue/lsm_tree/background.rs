@@ -17,12 +17,12 @@ const RETRY_FACTOR_MAX: u32 = 64;
 /// Why the last round of background work failed.
 pub(super) struct Failure {
     detail: String,
-    is_damage: bool,
+    is_corruption: bool,
 }
 
 impl From<&KeyValueError> for Failure {
     fn from(error: &KeyValueError) -> Self {
-        Self { detail: error.to_string(), is_damage: matches!(error, KeyValueError::Damaged { .. }) }
+        Self { detail: error.to_string(), is_corruption: matches!(error, KeyValueError::Damaged { .. }) }
     }
 }
 
@@ -33,7 +33,7 @@ impl Inner {
     }
 
     /// Blocks while the background thread is too far behind.
-    pub(super) fn wait_for_room(&self) -> Result<(), KeyValueError> {
+    pub(super) fn apply_backpressure(&self) -> Result<(), KeyValueError> {
         loop {
             let full = guarded(&self.directory, || {
                 Ok(self.tree.sealed_memtable_count() > self.options.sealed_memtables
@@ -43,10 +43,10 @@ impl Inner {
                 return Ok(());
             }
             let mut background = self.background.lock();
-            if let Some(Failure { detail, is_damage }) = &background.failure {
+            if let Some(Failure { detail, is_corruption }) = &background.failure {
                 // Report corruption as such, because reopening the store would not help.
-                let damage = self.damage_to_heal().filter(|_| *is_damage);
-                return Err(damage.unwrap_or_else(|| KeyValueError::Stalled { detail: detail.clone() }));
+                let corruption = self.repairable_corruption().filter(|_| *is_corruption);
+                return Err(corruption.unwrap_or_else(|| KeyValueError::Stalled { detail: detail.clone() }));
             }
             background.wanted = true;
             self.changed.notify_all();
@@ -58,30 +58,31 @@ impl Inner {
     pub(super) fn work(&self) {
         let strategies = Strategies::new(&self.options);
         // After idle compaction there is nothing to do until more work is requested or disk space runs low.
-        let mut is_settled = false;
+        let mut is_compacted = false;
         let mut retry_factor = 1;
         loop {
-            let is_quiet = {
+            let is_idle = {
                 let mut background = self.background.lock();
-                let mut is_quiet = false;
-                while !background.wanted && !background.stop && !is_quiet {
-                    is_quiet = self.changed.wait_for(&mut background, self.options.quiet_after).timed_out();
+                let mut is_idle = false;
+                while !background.wanted && !background.stop && !is_idle {
+                    is_idle = self.changed.wait_for(&mut background, self.options.idle_after).timed_out();
                 }
                 if background.stop {
                     return;
                 }
-                is_quiet &= !background.wanted;
+                is_idle &= !background.wanted;
                 background.wanted = false;
-                is_quiet
+                is_idle
             };
-            if is_quiet && is_settled && !self.needs_room_of_deletions() {
+            if is_idle && is_compacted && !self.needs_space_from_deletions() {
                 continue;
             }
-            is_settled = is_quiet;
-            let worked = if is_quiet { self.settle(&strategies) } else { self.work_off(&strategies) };
+            is_compacted = is_idle;
+            let worked = if is_idle { self.compact_idle(&strategies) } else { self.flush_and_compact(&strategies) };
             self.remove_leftovers();
-            let failure = worked.err().map(|error| self.with_bad_sector_found(error)).inspect(|error| self.note(error));
-            self.look_at_room(failure.as_ref());
+            let failure =
+                worked.err().map(|error| self.with_bad_sector_found(error)).inspect(|error| self.record_corruption(error));
+            self.check_free_space(failure.as_ref());
             self.background.lock().failure = failure.as_ref().map(Failure::from);
             self.changed.notify_all();
             if let Some(error) = failure {
@@ -89,7 +90,7 @@ impl Inner {
                 self.wait_to_retry(retry_factor);
                 retry_factor = RETRY_FACTOR_MAX.min(2 * retry_factor);
                 self.background.lock().wanted = true;
-            } else if is_quiet {
+            } else if is_idle {
                 // Reset only here: a successful flush does not show that idle compaction works.
                 retry_factor = 1;
             }
@@ -98,14 +99,14 @@ impl Inner {
 
     fn wait_to_retry(&self, factor: u32) {
         for _ in 0..factor {
-            if !self.rest(RETRY) || self.has_sealed().unwrap_or(false) {
+            if !self.sleep(RETRY) || self.has_sealed().unwrap_or(false) {
                 return;
             }
         }
     }
 
     /// Sleeps for this long or until the store is closed. Returns whether it is still open.
-    pub(super) fn rest(&self, time: Duration) -> bool {
+    pub(super) fn sleep(&self, time: Duration) -> bool {
         let mut background = self.background.lock();
         self.changed.wait_while_for(&mut background, |background| !background.stop, time);
         !background.stop
@@ -116,7 +117,7 @@ impl Inner {
     }
 
     /// Flushes and compacts until there is nothing left to do.
-    pub(super) fn work_off(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
+    pub(super) fn flush_and_compact(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
         let _merging = self.merging.lock();
         loop {
             if self.has_sealed()? {
@@ -128,9 +129,9 @@ impl Inner {
             }
             let compacted = self.close_gap()?
                 || self.compact(&strategies.by_size)?
-                || self.is_burdened()? && self.compact(&strategies.to_the_last)?;
+                || self.has_too_many_tombstones()? && self.compact(&strategies.to_the_last)?;
             if !compacted {
-                return self.drop_hollow();
+                return self.drop_tombstone_files();
             }
         }
     }

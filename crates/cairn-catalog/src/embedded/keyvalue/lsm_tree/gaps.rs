@@ -161,7 +161,7 @@ mod tests {
     const TABLE: Table = Table::new(1);
 
     #[test]
-    fn what_is_found_beside_writes_is_remembered_as_far_as_they_leave_it_true() {
+    fn a_gap_is_cached_up_to_the_first_concurrent_write() {
         let put = |table, key: &'static str| Write::Put { table, key: key.into(), value: Bytes::new() };
         for (writes, end) in [
             (vec![put(TABLE, "a"), put(TABLE, "z"), put(Table::new(2), "d")], "m"),
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_many_gaps_of_one_table_leave_those_of_another_alone() {
+    fn one_table_does_not_evict_the_gaps_of_another() {
         let mut gaps = Gaps::default();
         for number in 0..30_000_u32 {
             let (table, key) = (if number == 0 { TABLE } else { Table::new(2) }, number.to_be_bytes());

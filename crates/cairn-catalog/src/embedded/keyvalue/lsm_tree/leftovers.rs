@@ -26,7 +26,7 @@ impl Inner {
     /// Deletes leftover files, if there may be any.
     pub(super) fn remove_leftovers(&self) {
         if self.has_leftovers.swap(false, Ordering::AcqRel)
-            && let Err(error) = self.while_no_files_are_made(|newest| self.remove_unlisted(newest))
+            && let Err(error) = self.with_files_frozen(|newest| self.remove_unreferenced(newest))
         {
             tracing::warn!(%error, "cannot delete the key-value store's unfinished files; retrying later");
             self.has_leftovers.store(true, Ordering::Release);
@@ -34,18 +34,15 @@ impl Inner {
     }
 
     /// Runs `work` while no flush or compaction is in progress, passing it the newest manifest version.
-    pub(super) fn while_no_files_are_made(
-        &self,
-        work: impl FnOnce(u64) -> Result<(), KeyValueError>,
-    ) -> Result<(), KeyValueError> {
+    pub(super) fn with_files_frozen(&self, work: impl FnOnce(u64) -> Result<(), KeyValueError>) -> Result<(), KeyValueError> {
         let _merging = self.merging.lock();
         let (_no_flush, newest) =
             guarded(&self.directory, || Ok((self.tree.get_flush_lock(), self.tree.current_version().id())))?;
         work(newest)
     }
 
-    fn remove_unlisted(&self, newest: u64) -> Result<(), KeyValueError> {
-        for file in manifest::unlisted(&self.directory, newest)? {
+    fn remove_unreferenced(&self, newest: u64) -> Result<(), KeyValueError> {
+        for file in manifest::unreferenced(&self.directory, newest)? {
             // Truncate first: the library keeps blob files open, so deleting them would not free their space.
             std::fs::write(&file, [])
                 .and_then(|()| std::fs::remove_file(&file))

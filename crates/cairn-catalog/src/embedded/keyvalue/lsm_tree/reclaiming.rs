@@ -6,12 +6,12 @@
 
 use ::lsm_tree::AbstractTree;
 
-use super::{Inner, guarded, room::Fit, settling::SHARE, tombstones::Strategies};
+use super::{Inner, free_space::Fit, guarded, idle_compaction::MERGE_RATIO, tombstones::Strategies};
 use crate::embedded::keyvalue::KeyValueError;
 
 /// Totals from the files' metadata.
 #[derive(Clone, Copy)]
-struct Holdings {
+struct FileTotals {
     row_bytes: u64,
     values: u64,
     value_bytes: u64,
@@ -24,16 +24,16 @@ impl Inner {
     pub(super) fn reclaim(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
         let mut before = None;
         while !self.is_wanted() {
-            let now = self.holdings()?;
+            let now = self.file_totals()?;
             let gained = before.replace((now.value_bytes, now.dead_bytes)) != Some((now.value_bytes, now.dead_bytes));
             if !gained || !self.is_worth_reclaiming(now)? {
                 break;
             }
-            match self.room_to_merge(now.row_bytes) {
+            match self.space_to_compact(now.row_bytes) {
                 Fit::Enough => {}
                 Fit::TooLittleForRows => break,
                 Fit::TooLittleForValues => {
-                    self.room.ask_for_smaller_share();
+                    self.compaction_limit.request_smaller_fraction();
                     break;
                 }
             }
@@ -43,32 +43,32 @@ impl Inner {
             self.seal(&mut writer)?;
             drop(writer);
             self.flush()?;
-            self.bring_down(strategies)?;
+            self.merge_into_last_level(strategies)?;
             self.release_files()?;
         }
         Ok(())
     }
 
     /// Whether disk space is low and the memtable holds deletions, which may be too few to trigger a flush.
-    pub(super) fn needs_room_of_deletions(&self) -> bool {
+    pub(super) fn needs_space_from_deletions(&self) -> bool {
         let has_deletions = self.writer.lock().deletions > 0;
-        has_deletions && self.has_room_for_all().is_ok_and(|has_room| !has_room)
+        has_deletions && self.has_space_for_a_copy().is_ok_and(|has_space| !has_space)
     }
 
     /// Whether a quarter of the values may be dead, which is the library's threshold for rewriting a file, and the gain is
     /// significant compared with the rows to be compacted. Any uncompacted deletion may hide a value.
-    fn is_worth_reclaiming(&self, holdings: Holdings) -> Result<bool, KeyValueError> {
-        let Holdings { row_bytes, values, value_bytes, dead_bytes } = holdings;
-        let deletions = self.census()?.tombstones_above + self.writer.lock().deletions as u64;
+    fn is_worth_reclaiming(&self, file_totals: FileTotals) -> Result<bool, KeyValueError> {
+        let FileTotals { row_bytes, values, value_bytes, dead_bytes } = file_totals;
+        let deletions = self.row_counts()?.tombstones_above + self.writer.lock().deletions as u64;
         let hidden_bytes = deletions.min(values) * value_bytes.checked_div(values).unwrap_or(0);
-        Ok(dead_bytes + hidden_bytes >= self.options.table_file_bytes.max(value_bytes / 4).max(row_bytes / SHARE))
+        Ok(dead_bytes + hidden_bytes >= self.options.table_file_bytes.max(value_bytes / 4).max(row_bytes / MERGE_RATIO))
     }
 
     #[allow(clippy::redundant_closure_for_method_calls, reason = "the library does not name these types")]
-    fn holdings(&self) -> Result<Holdings, KeyValueError> {
+    fn file_totals(&self) -> Result<FileTotals, KeyValueError> {
         guarded(&self.directory, || {
             let version = self.tree.current_version();
-            Ok(Holdings {
+            Ok(FileTotals {
                 row_bytes: version.iter_levels().map(|level| level.size()).sum(),
                 values: version.blob_files.iter().map(|file| file.len()).sum(),
                 value_bytes: version.blob_files.on_disk_size(),

@@ -16,14 +16,14 @@ use crate::embedded::keyvalue::{
 };
 
 /// A corrupt file.
-pub(super) struct Damage {
+pub(super) struct Corruption {
     file: PathBuf,
     detail: String,
     /// Whether the disk had space for a second copy of the store when the corruption was last seen.
-    can_be_healed: bool,
+    can_be_rebuilt: bool,
 }
 
-impl Damage {
+impl Corruption {
     fn error(&self) -> KeyValueError {
         KeyValueError::Damaged { file: self.file.clone(), detail: self.detail.clone() }
     }
@@ -37,21 +37,22 @@ impl Inner {
         call: impl FnOnce() -> Result<Output, ::lsm_tree::Error>,
     ) -> Result<Output, KeyValueError> {
         caught(&self.directory, call).map_err(|error| {
-            let known = self.damage.lock().as_ref().filter(|_| matches!(error, KeyValueError::Damaged { .. })).map(Damage::error);
+            let known =
+                self.corruption.lock().as_ref().filter(|_| matches!(error, KeyValueError::Damaged { .. })).map(Corruption::error);
             let error = known.unwrap_or_else(|| located(&self.directory, error));
-            self.note(&error);
+            self.record_corruption(&error);
             error
         })
     }
 
     /// Records an error if it is corruption.
-    pub(super) fn note(&self, error: &KeyValueError) {
+    pub(super) fn record_corruption(&self, error: &KeyValueError) {
         let KeyValueError::Damaged { file, detail } = error else { return };
-        let can_be_healed = self.has_room_for_all().unwrap_or(true);
-        if !can_be_healed {
+        let can_be_rebuilt = self.has_space_for_a_copy().unwrap_or(true);
+        if !can_be_rebuilt {
             tracing::error!(%error, "a zone's catalog is corrupt; free enough disk space for a second copy and it will be rebuilt");
         }
-        *self.damage.lock() = Some(Damage { file: file.clone(), detail: detail.clone(), can_be_healed });
+        *self.corruption.lock() = Some(Corruption { file: file.clone(), detail: detail.clone(), can_be_rebuilt });
     }
 
     /// A read error during compaction may be a bad sector or a transient failure. This reads all files to find out.
@@ -59,22 +60,22 @@ impl Inner {
         if !is_unreadable(&error) {
             return error;
         }
-        manifest::locate_damage(&self.directory).map_or(error, unreadable_is_damaged)
+        manifest::locate_corruption(&self.directory).map_or(error, unreadable_as_corrupt)
     }
 
     /// The recorded corruption, unless rebuilding the store could fill the disk.
-    pub(super) fn damage_to_heal(&self) -> Option<KeyValueError> {
-        self.damage.lock().as_ref().filter(|damage| damage.can_be_healed).map(Damage::error)
+    pub(super) fn repairable_corruption(&self) -> Option<KeyValueError> {
+        self.corruption.lock().as_ref().filter(|corruption| corruption.can_be_rebuilt).map(Corruption::error)
     }
 
     /// The scrub thread. Runs until the store is closed.
     pub(super) fn scrub(&self) {
         let mut pause = self.options.scrub_after;
-        while self.rest(pause) {
+        while self.sleep(pause) {
             pause = self.options.scrub_rest;
             if let Err(error) = self.scrub_once() {
                 tracing::error!(%error, "the scrub could not verify a file of the key-value store");
-                self.note(&error);
+                self.record_corruption(&error);
                 pause = pause.min(self.options.scrub_after);
             }
         }
@@ -88,17 +89,17 @@ impl Inner {
         files.rotate_left(usize::try_from(first).unwrap_or(0));
         let per_second = self.options.scrub_bytes_per_second.max(1);
         for entry in files {
-            let verified = entry.verify(|bytes| self.rest(Duration::from_secs(bytes as u64) / per_second));
+            let verified = entry.verify(|bytes| self.sleep(Duration::from_secs(bytes as u64) / per_second));
             if self.background.lock().stop {
                 return Ok(());
             }
             if let Err(error) = verified
                 && self.files()?.contains(&entry)
             {
-                return Err(unreadable_is_damaged(error));
+                return Err(unreadable_as_corrupt(error));
             }
         }
-        self.while_no_files_are_made(|_| manifest::check(&self.directory)).map_err(unreadable_is_damaged)
+        self.with_files_frozen(|_| manifest::check(&self.directory)).map_err(unreadable_as_corrupt)
     }
 
     /// The store's live files.
@@ -120,10 +121,10 @@ fn is_unreadable(error: &KeyValueError) -> bool {
     matches!(error, KeyValueError::Io { source, .. } if Errno::from_io_error(source) == Some(Errno::IO))
 }
 
-fn unreadable_is_damaged(error: KeyValueError) -> KeyValueError {
-    let is_damage = is_unreadable(&error);
+fn unreadable_as_corrupt(error: KeyValueError) -> KeyValueError {
+    let is_corruption = is_unreadable(&error);
     match error {
-        KeyValueError::Io { file, source } if is_damage => KeyValueError::Damaged { file, detail: source.to_string() },
+        KeyValueError::Io { file, source } if is_corruption => KeyValueError::Damaged { file, detail: source.to_string() },
         other => other,
     }
 }

@@ -1,6 +1,6 @@
 //! Tests specific to the on-disk engine.
 
-mod trouble;
+mod background_checks;
 
 use super::{tombstones::Strategies, *};
 
@@ -35,12 +35,12 @@ fn filled(directory: &Path, engine: &LsmTreeEngine) {
 }
 
 /// Compacts fully, so that reopening the store does not change its files.
-fn settle(directory: &Path, engine: &LsmTreeEngine) {
+fn compact_idle(directory: &Path, engine: &LsmTreeEngine) {
     let strategies = Strategies::new(&engine.options);
     loop {
         let before = files(&directory.join("tree").join("tables"));
         let store = LsmTreeStore::open(engine, directory).unwrap();
-        store.inner.work_off(&strategies).unwrap();
+        store.inner.flush_and_compact(&strategies).unwrap();
         drop(store);
         if files(&directory.join("tree").join("tables")) == before {
             return;
@@ -105,7 +105,7 @@ fn a_second_opener_is_refused() {
 }
 
 #[test]
-fn the_directory_of_a_zone_that_is_gone_is_not_made_anew() {
+fn a_missing_zone_directory_is_not_recreated() {
     let data = tempfile::tempdir().unwrap();
     let zone = data.path().join("gland");
     assert!(matches!(small().open(&zone.join("checkpoint-0")), Err(KeyValueError::Io { .. })));
@@ -125,11 +125,11 @@ fn snapshots_outlive_the_store() {
 }
 
 #[test]
-fn damage_names_the_file() {
+fn corruption_errors_name_the_file() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("store");
     filled(&directory, &small());
-    settle(&directory, &small());
+    compact_idle(&directory, &small());
     let whole = read_all(&small(), &directory).unwrap();
     assert!(whole > 50);
     let tree = directory.join("tree");
@@ -192,10 +192,10 @@ impl Deleting {
     }
 
     /// Flushes and compacts fully, and returns the row counts.
-    fn settled(&self) -> tombstones::Census {
+    fn compacted(&self) -> tombstones::RowCounts {
         self.store.persist().unwrap();
-        self.store.inner.work_off(&self.strategies).unwrap();
-        self.store.inner.census().unwrap()
+        self.store.inner.flush_and_compact(&self.strategies).unwrap();
+        self.store.inner.row_counts().unwrap()
     }
 
     fn rows(&self) -> Vec<u32> {
@@ -221,13 +221,13 @@ fn deletions_leave_little_behind() {
     for (name, is_alive) in sorts {
         let mut deleting = Deleting::new();
         deleting.apply((0..50_000).map(|number| put(number, 60)));
-        assert!(deleting.settled().rows >= 50_000);
+        assert!(deleting.compacted().rows >= 50_000);
         deleting.apply((0..50_000).filter(|number| !is_alive(*number)).map(delete));
-        let census = deleting.settled();
+        let row_counts = deleting.compacted();
         let alive: Vec<u32> = (0..50_000).filter(|number| is_alive(*number)).collect();
         // At most one tombstone per sixteen rows, or a thousand, plus the rows that they hide.
-        let left = 1000.max(census.rows / 16);
-        assert!(census.tombstones <= left && census.rows <= alive.len() as u64 + 2 * left + 10, "{name}: {census:?}");
+        let left = 1000.max(row_counts.rows / 16);
+        assert!(row_counts.tombstones <= left && row_counts.rows <= alive.len() as u64 + 2 * left + 10, "{name}: {row_counts:?}");
         assert_eq!(deleting.rows(), alive, "{name}");
     }
 }
@@ -244,10 +244,10 @@ fn deletions_do_not_pile_up_in_memory() {
 
 /// The library moves tombstones to the last level unchanged if no file there overlaps them.
 #[test]
-fn tombstones_of_nothing_go_too() {
+fn tombstones_that_hide_no_row_are_dropped() {
     let mut deleting = Deleting::new();
     deleting.apply((1..=3_000).map(|number| put(number * 100_000, 900)));
-    deleting.settled();
+    deleting.compacted();
     let last_of_first_file = {
         let version = deleting.store.inner.tree.current_version();
         let tables: Vec<_> = version.iter_tables().map(|table| table.metadata.key_range.max().to_vec()).collect();
@@ -255,25 +255,25 @@ fn tombstones_of_nothing_go_too() {
         keys.min().unwrap()
     };
     deleting.apply((1..60_000).map(|behind| delete(last_of_first_file + behind)));
-    let census = deleting.settled();
-    assert!(census.tombstones <= 2_000, "{census:?}");
+    let row_counts = deleting.compacted();
+    assert!(row_counts.tombstones <= 2_000, "{row_counts:?}");
     // Tombstones that sort before all existing rows.
     deleting.apply((1..60_000).map(delete));
-    let census = deleting.settled();
-    assert!(census.tombstones <= 2_000, "{census:?}");
+    let row_counts = deleting.compacted();
+    assert!(row_counts.tombstones <= 2_000, "{row_counts:?}");
     assert_eq!(deleting.rows(), (1..=3_000).map(|number| number * 100_000).collect::<Vec<_>>());
 }
 
 /// A store whose rows were all deleted is nearly empty.
 #[test]
-fn nothing_is_left_of_everything() {
+fn deleting_all_rows_leaves_almost_nothing() {
     let mut deleting = Deleting::new();
     for _ in 0..3 {
         deleting.apply((0..30_000).map(|number| put(number, 60)));
         deleting.apply((0..30_000).map(delete));
     }
-    let census = deleting.settled();
-    assert!(census.rows <= 2_000, "{census:?}");
+    let row_counts = deleting.compacted();
+    assert!(row_counts.rows <= 2_000, "{row_counts:?}");
     assert!(deleting.rows().is_empty());
 }
 
@@ -282,24 +282,24 @@ fn nothing_is_left_of_everything() {
 fn a_reader_sees_what_is_compacted_away() {
     let mut deleting = Deleting::new();
     deleting.apply((0..20_000).map(|number| put(number, 60)));
-    deleting.settled();
+    deleting.compacted();
     let before = deleting.store.snapshot();
     deleting.apply((0..20_000).map(delete));
-    deleting.settled();
+    deleting.compacted();
     deleting.apply((0..100).map(|number| put(number, 61)));
-    deleting.settled();
+    deleting.compacted();
     let seen = before.range(Table::new(1), Bound::Unbounded, Bound::Unbounded);
     assert_eq!(seen.map(|row| row.unwrap().1.len()).filter(|length| *length == 60).count(), 20_000);
     drop(before);
     deleting.apply([delete(50)].into_iter());
-    let census = deleting.settled();
-    assert!(census.rows <= 100 + 2 * 1000 + 10, "{census:?}");
+    let row_counts = deleting.compacted();
+    assert!(row_counts.rows <= 100 + 2 * 1000 + 10, "{row_counts:?}");
     assert_eq!(deleting.rows().len(), 99);
 }
 
 /// A store with many sorted runs that becomes idle after this long.
-fn scattered(quiet_after: Duration) -> (tempfile::TempDir, LsmTreeStore, Strategies) {
-    let engine = LsmTreeEngine::new(LsmTreeOptions { quiet_after, ..small().options });
+fn scattered(idle_after: Duration) -> (tempfile::TempDir, LsmTreeStore, Strategies) {
+    let engine = LsmTreeEngine::new(LsmTreeOptions { idle_after, ..small().options });
     let directory = tempfile::tempdir().unwrap();
     let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
     // Every batch overlaps all the others.
@@ -320,22 +320,22 @@ fn numbers(store: &LsmTreeStore) -> Vec<u32> {
 /// Leveled compaction leaves several runs and idle compaction leaves one. Small later writes form a single second run, and large
 /// ones are merged into the first.
 #[test]
-fn a_settled_store_has_one_run() {
+fn idle_compaction_leaves_one_run() {
     let (directory, store, strategies) = scattered(Duration::from_secs(100_000));
     let inner = &store.inner;
-    inner.work_off(&strategies).unwrap();
+    inner.flush_and_compact(&strategies).unwrap();
     let runs = || inner.runs().iter().sum::<usize>();
-    assert!(runs() > 1 && inner.is_scattered().unwrap(), "there is nothing to settle: {}", runs());
+    assert!(runs() > 1 && inner.has_large_upper_levels().unwrap(), "there is nothing to settle: {}", runs());
     let before = numbers(&store);
     assert_eq!(before.len(), 90 * 200);
-    let settle = || {
+    let compact_idle = || {
         // Let the background thread finish first.
         while inner.background.lock().wanted {
             std::thread::yield_now();
         }
-        inner.settle(&strategies).unwrap();
+        inner.compact_idle(&strategies).unwrap();
     };
-    settle();
+    compact_idle();
     assert_eq!(runs(), 1);
     assert_eq!(numbers(&store), before);
     let tables = files(&directory.path().join("tree").join("tables"));
@@ -345,8 +345,8 @@ fn a_settled_store_has_one_run() {
         let writes: Vec<_> = (0..rows).map(|row| put(row * 100, 60)).collect();
         store.apply(&writes, at(u64::from(index))).unwrap();
         store.persist().unwrap();
-        inner.work_off(&strategies).unwrap();
-        settle();
+        inner.flush_and_compact(&strategies).unwrap();
+        compact_idle();
     };
     let last_level = || {
         inner
@@ -373,9 +373,9 @@ fn a_settled_store_has_one_run() {
 
 /// Idle compaction starts by itself. The previous test shows that leveled compaction alone would leave several runs.
 #[test]
-fn a_quiet_store_settles() {
+fn idle_compaction_starts_by_itself() {
     let (_directory, store, _) = scattered(Duration::from_millis(20));
-    while store.inner.is_scattered().unwrap() {
+    while store.inner.has_large_upper_levels().unwrap() {
         std::thread::sleep(Duration::from_millis(5));
     }
     assert_eq!(numbers(&store).len(), 90 * 200);
@@ -383,14 +383,14 @@ fn a_quiet_store_settles() {
 
 /// `skip_to` stops at its sentinel row and does not step over tombstones beyond it. The test makes those unreadable.
 #[test]
-fn a_skip_ends_before_what_is_dead_behind_its_end() {
+fn a_skip_does_not_scan_tombstones_beyond_its_end() {
     let directory = tempfile::tempdir().unwrap();
     let store = LsmTreeStore::open(&small(), directory.path()).unwrap();
     let dead = (10..3_000).map(delete);
     store.apply(&[put(1, 10), put(2, 10)].into_iter().chain(dead).collect::<Vec<_>>(), at(1)).unwrap();
     store.persist().unwrap();
     drop(store);
-    spoil_the_middle(directory.path());
+    corrupt_table_file(directory.path());
 
     let store = LsmTreeStore::open(&small(), directory.path()).unwrap();
     let snapshot = store.snapshot();
@@ -408,7 +408,7 @@ fn a_skip_ends_before_what_is_dead_behind_its_end() {
 
 /// A batch becomes visible only after the gaps that it affects are invalidated. Otherwise a reader could get a stale gap.
 #[test]
-fn a_batch_is_seen_after_what_it_changes_is_forgotten() {
+fn a_batch_is_visible_only_after_its_gaps_are_invalidated() {
     let directory = tempfile::tempdir().unwrap();
     let store = LsmTreeStore::open(&small(), directory.path()).unwrap();
     store.apply(&[put(5, 10)], at(1)).unwrap();
@@ -443,10 +443,10 @@ fn a_store_that_was_closed_holds_no_file_open() {
 
 /// Tombstones before the head of a queue are stepped over once. The test makes them unreadable afterwards.
 #[test]
-fn what_is_dead_before_a_queue_is_walked_over_once() {
+fn tombstones_before_a_queue_are_scanned_once() {
     let directory = tempfile::tempdir().unwrap();
     let engine =
-        LsmTreeEngine::new(LsmTreeOptions { cache_bytes: 0, quiet_after: Duration::from_secs(100_000), ..small().options });
+        LsmTreeEngine::new(LsmTreeOptions { cache_bytes: 0, idle_after: Duration::from_secs(100_000), ..small().options });
     let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
     store.apply(&(0..3_000).map(delete).chain([put(3_000, 10), put(3_001, 10)]).collect::<Vec<_>>(), at(1)).unwrap();
     store.persist().unwrap();
@@ -455,7 +455,7 @@ fn what_is_dead_before_a_queue_is_walked_over_once() {
         row.map(|row| u32::from_be_bytes(row.unwrap().0[..].try_into().unwrap()))
     };
     assert_eq!(head(), Some(3_000));
-    spoil_the_middle(directory.path());
+    corrupt_table_file(directory.path());
     assert!(store.snapshot().range(Table::new(1), Bound::Unbounded, Bound::Unbounded).next().unwrap().is_err());
     let steps = [(delete(3_000), Some(3_001)), (delete(3_001), None), (delete(7), None), (put(3_002, 2_000), Some(3_002))];
     for (index, (write, expected)) in (2..).zip(steps) {
@@ -467,7 +467,7 @@ fn what_is_dead_before_a_queue_is_walked_over_once() {
 }
 
 /// Flips a bit in the only table file.
-fn spoil_the_middle(directory: &Path) {
+fn corrupt_table_file(directory: &Path) {
     let tables = files(&directory.join("tree").join("tables"));
     let [table] = tables.as_slice() else { panic!("one file was expected: {tables:?}") };
     let mut content = std::fs::read(table).unwrap();
@@ -478,7 +478,7 @@ fn spoil_the_middle(directory: &Path) {
 
 /// A failed flush leaves no files, and the cleanup deletes nothing that the store or an open snapshot needs.
 #[test]
-fn what_broke_off_leaves_no_files() {
+fn a_failed_flush_leaves_no_files() {
     let (directory, store, strategies) = scattered(Duration::from_secs(100_000));
     let (inner, tree) = (&store.inner, directory.path().join("tree"));
     let reader = store.snapshot();
@@ -486,7 +486,7 @@ fn what_broke_off_leaves_no_files() {
         store.apply(&[put(index, 2_000)], at(index.into())).unwrap();
         store.persist().unwrap();
     }
-    inner.work_off(&strategies).unwrap();
+    inner.flush_and_compact(&strategies).unwrap();
     let all = || [files(&tree.join("tables")), files(&tree.join("blobs"))];
     let before = all();
     assert!(before[0].len() > inner.tree.table_count(), "no file is kept for the reader alone");
@@ -512,7 +512,7 @@ fn what_broke_off_leaves_no_files() {
     std::fs::remove_dir(&next_list).unwrap();
     assert_eq!(store.persist().unwrap(), Some(at(100)));
     let newest = inner.tree.current_version().id();
-    assert!(manifest::unlisted(&tree, newest - 1).is_err(), "the files of a list that is in force were called unlisted");
+    assert!(manifest::unreferenced(&tree, newest - 1).is_err(), "the files of a list that is in force were called unlisted");
     drop((reader, store));
     assert_eq!(read_all(&small(), directory.path()).unwrap(), 90 * 200 + 10);
 }

@@ -41,7 +41,7 @@ impl Strategies {
 
 /// Row counts from the files' metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Census {
+pub(super) struct RowCounts {
     /// All rows, including superseded ones and tombstones.
     pub(super) rows: u64,
     pub(super) tombstones: u64,
@@ -50,26 +50,26 @@ pub(super) struct Census {
 }
 
 impl Inner {
-    pub(super) fn census(&self) -> Result<Census, KeyValueError> {
+    pub(super) fn row_counts(&self) -> Result<RowCounts, KeyValueError> {
         guarded(&self.directory, || {
             let version = self.tree.current_version();
             let last = version.level_count().saturating_sub(1);
-            let mut census = Census::default();
+            let mut row_counts = RowCounts::default();
             for (number, level) in version.iter_levels().enumerate() {
                 for table in level.iter().flat_map(|run| run.iter()) {
-                    census.rows += table.metadata.item_count;
-                    census.tombstones += table.tombstone_count();
-                    census.tombstones_above += if number < last { table.tombstone_count() } else { 0 };
+                    row_counts.rows += table.metadata.item_count;
+                    row_counts.tombstones += table.tombstone_count();
+                    row_counts.tombstones_above += if number < last { table.tombstone_count() } else { 0 };
                 }
             }
-            Ok(census)
+            Ok(row_counts)
         })
     }
 
     /// Whether there are enough tombstones above the last level to compact them down.
-    pub(super) fn is_burdened(&self) -> Result<bool, KeyValueError> {
-        let census = self.census()?;
-        Ok(census.tombstones_above > self.options.tombstones_min.max(census.rows / ROWS_FOR_EACH))
+    pub(super) fn has_too_many_tombstones(&self) -> Result<bool, KeyValueError> {
+        let row_counts = self.row_counts()?;
+        Ok(row_counts.tombstones_above > self.options.tombstones_min.max(row_counts.rows / ROWS_FOR_EACH))
     }
 
     /// Moves a level into the empty level below it, which is free, or merges it into an empty last level, which drops tombstones.
@@ -91,15 +91,16 @@ impl Inner {
     /// unchanged if nothing overlaps them, and never compacts them again.
     ///
     /// The caller must hold the compaction lock.
-    pub(super) fn drop_hollow(&self) -> Result<(), KeyValueError> {
+    pub(super) fn drop_tombstone_files(&self) -> Result<(), KeyValueError> {
         let dropped = guarded(&self.directory, || {
             // `drop_range` drops every file within the range, so no flush may add one in the meantime.
             let _no_flush = self.tree.get_flush_lock();
             let version = self.tree.current_version();
             let last = version.iter_levels().last().into_iter().flat_map(|level| level.iter());
-            let hollow = last.flat_map(|run| run.iter()).filter(|table| table.tombstone_count() == table.metadata.item_count);
+            let only_tombstones =
+                last.flat_map(|run| run.iter()).filter(|table| table.tombstone_count() == table.metadata.item_count);
             let mut dropped = false;
-            for range in hollow.map(|table| &table.metadata.key_range) {
+            for range in only_tombstones.map(|table| &table.metadata.key_range) {
                 if version.iter_tables().filter(|table| is_within(&table.metadata.key_range, range)).count() == 1 {
                     self.tree.drop_range(range.min().clone()..=range.max().clone())?;
                     dropped = true;

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use cairn_disk::zone_directory::ZoneDirectory;
 use tokio::time::Instant;
 
-use super::{Batch, Ended, Event, Failure, Keeper, Machine, ZoneLog, ZonePhase, gone};
+use super::{Batch, Ended, Event, Failure, Machine, Supervisor, ZoneLog, ZonePhase, gone};
 use crate::embedded::keyvalue::{Applied, KeyValue, KeyValueError, Table, Write};
 use crate::embedded::log::events::{Source, View};
 use crate::embedded::log::writes;
@@ -40,7 +40,7 @@ struct Copying<'copy> {
     directory: &'copy ZoneDirectory,
     reason: &'copy str,
     /// Whether to abandon the copy as soon as writes need this zone's vote.
-    gives_way: bool,
+    is_optional: bool,
     /// When that was last checked.
     asked: Instant,
     rows: u64,
@@ -57,7 +57,7 @@ enum Stop {
     Closed,
 }
 
-impl<M: Machine> Keeper<M> {
+impl<M: Machine> Supervisor<M> {
     /// Builds the new catalog and joins with it. Returns the reason when the zone is unlinked.
     pub(super) async fn copy_catalog(&mut self, directory: Arc<ZoneDirectory>, reason: &str, old: Old) -> Result<Ended, Failure> {
         self.directory = Some(directory.clone());
@@ -86,7 +86,7 @@ impl<M: Machine> Keeper<M> {
         // The switch updates one file, so a crash leaves either the old catalog or the new one in use.
         directory.update(|identity| identity.catalog = catalog).await?;
         directory.remove_other_catalogs().await?;
-        self.take_part(directory, log, state, old != Old::Voteless).await
+        self.participate(directory, log, state, old != Old::Voteless).await
     }
 
     async fn make_catalog(
@@ -99,8 +99,8 @@ impl<M: Machine> Keeper<M> {
         let (view, base) = self.snapshot().await?;
         let epoch = self.history().await?.epoch;
         let state = self.open_state(&directory.path().join(format!("checkpoint-{catalog}")))?;
-        let (gives_way, place) = (old == Old::Usable, (Table::MINIMUM, None));
-        let mut copying = Copying { state: &*state, directory, reason, gives_way, asked: Instant::now(), rows: 0, place };
+        let (is_optional, place) = (old == Old::Usable, (Table::MINIMUM, None));
+        let mut copying = Copying { state: &*state, directory, reason, is_optional, asked: Instant::now(), rows: 0, place };
         let base = self.copy_state(&mut copying, view, base).await?;
         let position = base.position;
         state
@@ -144,7 +144,7 @@ impl<M: Machine> Keeper<M> {
                 Some((_, base)) if base.position.index < index => {}
                 taken => return Ok(taken),
             }
-            self.give_way(copying).await?;
+            self.yield_to_writes(copying).await?;
             tokio::time::sleep(self.settings.retry_min).await;
         }
         Ok(None)
@@ -218,15 +218,15 @@ impl<M: Machine> Keeper<M> {
     /// Writes rows to the copy and checks that it may continue.
     async fn write(&mut self, copying: &mut Copying<'_>, writes: &[Write]) -> Result<(), Failure> {
         copying.state.apply(writes, UNFINISHED).map_err(failed)?;
-        self.tell(ZonePhase::Rebuilding { reason: copying.reason.to_owned(), rows: copying.rows }, None);
+        self.publish(ZonePhase::Rebuilding { reason: copying.reason.to_owned(), rows: copying.rows }, None);
         copying.directory.check_present().await?;
         tokio::task::yield_now().await;
-        self.give_way(copying).await
+        self.yield_to_writes(copying).await
     }
 
     /// Abandons an optional copy if writes need this zone's vote.
-    async fn give_way(&self, copying: &mut Copying<'_>) -> Result<(), Failure> {
-        if copying.gives_way && copying.asked.elapsed() >= self.settings.retry_min {
+    async fn yield_to_writes(&self, copying: &mut Copying<'_>) -> Result<(), Failure> {
+        if copying.is_optional && copying.asked.elapsed() >= self.settings.retry_min {
             copying.asked = Instant::now();
             if !self.can_be_spared().await? {
                 return Err(Failure::Retry("the catalog copy is postponed because writes need this zone's vote".to_owned()));
@@ -249,7 +249,7 @@ impl<M: Machine> Keeper<M> {
 
     /// Returns batches starting at `next`, from memory or another zone's log. If it returns none, the caller retries.
     async fn batches_from(&self, copying: &mut Copying<'_>, next: u64, copy_bytes: &mut u64) -> Result<Vec<Arc<Batch>>, Failure> {
-        self.give_way(copying).await?;
+        self.yield_to_writes(copying).await?;
         let history = self.history().await?;
         let recent: Vec<_> = history.recent.iter().skip_while(|batch| batch.position.index != next).cloned().collect();
         if !recent.is_empty() {

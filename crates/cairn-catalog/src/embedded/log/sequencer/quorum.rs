@@ -20,7 +20,7 @@ impl<M: Machine> Sequencer<M> {
     }
 
     /// Records whether there is a quorum. Call it whenever that may have changed.
-    pub(super) fn look_for_quorum(&mut self) {
+    pub(super) fn update_quorum(&mut self) {
         if self.voters() >= 2 {
             self.without_quorum_since = None;
         } else {
@@ -39,9 +39,9 @@ impl<M: Machine> Sequencer<M> {
 
     /// Rejects the queued commands.
     pub(super) fn refuse_without_quorum(&mut self) {
-        let Some(words) = self.without_quorum() else { return };
+        let Some(message) = self.without_quorum() else { return };
         for (_, reply) in self.waiting.drain(..) {
-            let _ = reply.send(Err(Unavailable::Refused(words.clone())));
+            let _ = reply.send(Err(Unavailable::Refused(message.clone())));
         }
     }
 

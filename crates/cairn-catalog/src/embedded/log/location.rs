@@ -20,7 +20,7 @@ use super::zone_log::{LogFound, LogSettings, OpenError, ZoneLog};
 
 /// A zone's path, and what is needed to open it.
 #[derive(Clone)]
-pub(super) struct Place {
+pub(super) struct Location {
     pub zone: ZoneIndex,
     pub names: [ZoneName; ZONE_COUNT],
     pub path: PathBuf,
@@ -31,33 +31,33 @@ pub(super) struct Place {
 }
 
 /// The result of probing a zone.
-pub(super) struct Looked {
+pub(super) struct Probed {
     pub found: Found,
     /// Excludes other processes (L10). `None` if there is no zone yet.
     pub lock: Option<Arc<ZoneLock>>,
     pub log: Option<LogFound>,
 }
 
-impl Looked {
+impl Probed {
     pub(super) fn away(reason: String) -> Self {
         Self { found: Found::Away(reason), lock: None, log: None }
     }
 }
 
-impl Place {
+impl Location {
     pub(super) async fn inspect(&self) -> io::Result<Inspection> {
         zone_directory::inspect(&*self.environment.disk, &self.path).await
     }
 
     /// Probes the zone and changes nothing. `was_mount_point` is what the other zones recorded for it (L9), and `held` is the
     /// lock that this process already has. `progress` increases while the log is read.
-    pub(super) async fn look(
+    pub(super) async fn probe(
         &self,
         store: Option<StoreId>,
         was_mount_point: bool,
         held: Option<Arc<ZoneLock>>,
         progress: &AtomicU64,
-    ) -> Looked {
+    ) -> Probed {
         let disk = &*self.environment.disk;
         let lock = match held {
             Some(lock) if lock.is_on(disk, &self.path).await => Some(lock),
@@ -66,22 +66,22 @@ impl Place {
                 drop(held);
                 match ZoneLock::take_existing(disk, &self.path).await {
                     Ok(lock) => lock,
-                    Err(error) => return Looked::away(error.to_string()),
+                    Err(error) => return Probed::away(error.to_string()),
                 }
             }
         };
-        match self.look_locked(store, was_mount_point, progress).await {
-            Ok((found, log)) => Looked { found, lock, log },
-            Err(error) => Looked { found: Found::Away(error.to_string()), lock, log: None },
+        match self.probe_locked(store, was_mount_point, progress).await {
+            Ok((found, log)) => Probed { found, lock, log },
+            Err(error) => Probed { found: Found::Away(error.to_string()), lock, log: None },
         }
     }
 
     /// Records that the zone's path is a mount point. If it no longer is one, this fails: the disk has dropped off since the
     /// probe, and nothing may be written in its place (L9).
-    pub(super) async fn look_at_mount(&self, known: &watch::Sender<MountPoints>) -> io::Result<()> {
+    pub(super) async fn check_mount(&self, known: &watch::Sender<MountPoints>) -> io::Result<()> {
         let is_mounted = match self.environment.disk.is_mount_point(&self.path).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
-            looked => looked?,
+            probed => probed?,
         };
         let index = self.zone.get();
         if !is_mounted && known.borrow()[index] && !self.mount_waived && holds(Rule::L9) {
@@ -106,7 +106,7 @@ impl Place {
         identity.zone == self.names[self.zone.get()] && store.is_none_or(|store| store == identity.store)
     }
 
-    async fn look_locked(
+    async fn probe_locked(
         &self,
         store: Option<StoreId>,
         was_mount_point: bool,
@@ -130,7 +130,7 @@ impl Place {
             Inspection::Identity(identity) => identity,
             Inspection::Foreign(reason) => return only(Found::Refused(reason)),
             Inspection::Empty { .. } => return only(Found::Empty),
-            Inspection::NoIdentity(reason) => return only(Found::NoMemory(reason)),
+            Inspection::NoIdentity(reason) => return only(Found::DataLost(reason)),
         };
         if !self.is_named_by(&identity, store) {
             // The caller refuses it because of its identity (L9). Its log must not be opened.
@@ -140,7 +140,7 @@ impl Place {
             return only(Found::Voteless(identity, "its rebuild was not finished".to_owned()));
         }
         let path = self.path.join(format!("log-{}", identity.catalog));
-        match ZoneLog::look(disk, path, identity.store, progress).await {
+        match ZoneLog::scan(disk, path, identity.store, progress).await {
             Ok(log) => {
                 let member = Member { identity, last: log.last(), cut_epoch: log.cut_epoch(), marks: log.last_marks() };
                 Ok((Found::Member(member), Some(log)))

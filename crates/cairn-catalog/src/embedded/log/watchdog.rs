@@ -158,7 +158,7 @@ impl<M: Machine> Slot<M> {
         Self { inner: Mutex::new(Waits { ticket: 0, waiting: None }), ended: tokio::sync::watch::Sender::new(()) }
     }
 
-    /// Leaves the sequencer here until [`Slot::take_back`].
+    /// Leaves the sequencer here until [`Slot::reclaim`].
     pub(super) fn park(&self, sequencer: Box<Sequencer<M>>) -> u64 {
         let now = Instant::now();
         let call = Call { began: now, worked: now, effort: Effort::of_this_thread() };
@@ -169,7 +169,7 @@ impl<M: Machine> Slot<M> {
     }
 
     /// Returns `None` if the call took too long and the sequencer continued without it.
-    pub(super) fn take_back(&self, ticket: u64) -> Option<Box<Sequencer<M>>> {
+    pub(super) fn reclaim(&self, ticket: u64) -> Option<Box<Sequencer<M>>> {
         let mut inner = self.inner.lock();
         if inner.ticket != ticket {
             return None;
@@ -202,7 +202,7 @@ pub(super) async fn watch<M: Machine>(slot: Weak<Slot<M>>, hang_after: Duration)
     let Some(mut ended) = slot.upgrade().map(|slot| slot.ended.subscribe()) else { return };
     while let Some(slot) = slot.upgrade() {
         if let Some(mut sequencer) = slot.take_hung(hang_after) {
-            sequencer.call_hangs();
+            sequencer.abandon_call();
             let executor = sequencer.executor.clone();
             executor.spawn_worker("sequencer", Box::pin(sequencer.run()));
         }

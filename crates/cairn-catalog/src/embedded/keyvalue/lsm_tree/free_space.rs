@@ -27,7 +27,7 @@ const ALL: u16 = 1000;
 const STORES: u64 = cairn_types::ids::ZONE_COUNT as u64;
 
 /// A store's compaction limit.
-pub(super) struct Room {
+pub(super) struct CompactionLimit {
     /// The fraction that the store was opened with.
     thousandths: u16,
     has_changed: AtomicBool,
@@ -43,7 +43,7 @@ pub(super) enum Fit {
     TooLittleForValues,
 }
 
-impl Room {
+impl CompactionLimit {
     pub(super) fn new(engine: &LsmTreeEngine, directory: &Path) -> Self {
         let met_full_disk = engine.met_full_disk.clone();
         let thousandths = if met_full_disk.load(Ordering::Acquire) { fitting(&engine.options, directory) } else { ALL };
@@ -51,7 +51,7 @@ impl Room {
     }
 
     /// The fraction of eligible blob files that one compaction rewrites, from 0 to 1.
-    pub(super) fn share(&self) -> f32 {
+    pub(super) fn fraction(&self) -> f32 {
         f32::from(self.thousandths) / f32::from(ALL)
     }
 
@@ -61,7 +61,7 @@ impl Room {
     }
 
     /// Requests that the store be reopened with the fraction that fits then.
-    pub(super) fn ask_for_smaller_share(&self) {
+    pub(super) fn request_smaller_fraction(&self) {
         self.met_full_disk.store(true, Ordering::Release);
         self.has_changed.store(true, Ordering::Release);
     }
@@ -86,17 +86,19 @@ fn fitting_into(free_bytes: u64, directory: &Path) -> u16 {
 impl Inner {
     /// Whether this many bytes of rows can be compacted now, together with the rewritten values, of which at most three quarters
     /// are live.
-    pub(super) fn room_to_merge(&self, row_bytes: u64) -> Fit {
+    pub(super) fn space_to_compact(&self, row_bytes: u64) -> Fit {
         match (self.options.free_bytes)(&self.directory) {
-            Ok(free) if 4 * fitting_into(free, &self.directory) < 3 * self.room.thousandths => Fit::TooLittleForValues,
+            Ok(free) if 4 * fitting_into(free, &self.directory) < 3 * self.compaction_limit.thousandths => {
+                Fit::TooLittleForValues
+            }
             Ok(free) if free / STORES >= row_bytes => Fit::Enough,
             _ => Fit::TooLittleForRows,
         }
     }
 
     /// Checks whether the fraction should change. Runs after each round of background work, once leftover files are deleted.
-    pub(super) fn look_at_room(&self, failure: Option<&KeyValueError>) {
-        let Room { thousandths, has_changed, met_full_disk } = &self.room;
+    pub(super) fn check_free_space(&self, failure: Option<&KeyValueError>) {
+        let CompactionLimit { thousandths, has_changed, met_full_disk } = &self.compaction_limit;
         let is_full = matches!(failure, Some(KeyValueError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull);
         let fitting = || fitting(&self.options, &self.directory);
         met_full_disk.fetch_or(is_full, Ordering::AcqRel);

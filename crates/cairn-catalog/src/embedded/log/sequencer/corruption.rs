@@ -13,14 +13,14 @@ use crate::embedded::keyvalue::{KeyValue, KeyValueError};
 
 /// After a failed read, no zone is unlinked for corruption for this long. If all zones are corrupt, they would otherwise go
 /// offline in turn.
-const COPIES_REST: Duration = Duration::from_mins(5);
+const COPY_BACKOFF: Duration = Duration::from_mins(5);
 
 impl<M: Machine> Sequencer<M> {
     /// Classifies an error from reading a zone's store.
     pub(super) fn ended_by_reading(&self, zone: ZoneIndex, error: &KeyValueError) -> Ended {
         match Ended::by(error) {
-            Ended::StateLost(words) if self.can_spare(zone) => Ended::Spared(words),
-            Ended::StateLost(words) => Ended::Away(words),
+            Ended::StateLost(message) if self.can_spare(zone) => Ended::Spared(message),
+            Ended::StateLost(message) => Ended::Away(message),
             ended => ended,
         }
     }
@@ -37,12 +37,12 @@ impl<M: Machine> Sequencer<M> {
     }
 
     /// Unlinks a zone whose store reports that it should be closed, one zone at a time.
-    pub(super) fn look_for_trouble(&mut self) {
-        let copies_rest = self.unreadable_at.is_some_and(|at| at.elapsed() < COPIES_REST);
+    pub(super) fn check_stores(&mut self) {
+        let is_backing_off = self.unreadable_at.is_some_and(|at| at.elapsed() < COPY_BACKOFF);
         for zone in ZoneIndex::ALL {
             let link = self.links[zone.get()].as_ref().filter(|link| link.votes && self.can_spare(zone));
             match link.and_then(|link| link.state.trouble()) {
-                Some(KeyValueError::Damaged { .. }) if copies_rest => {}
+                Some(KeyValueError::Damaged { .. }) if is_backing_off => {}
                 Some(trouble) => self.unlink(zone, self.ended_by_reading(zone, &trouble)),
                 None => {}
             }

@@ -19,31 +19,31 @@ use crate::embedded::keyvalue::KeyValueError;
 
 /// The upper levels are merged into the last one when they reach its size divided by this. Write amplification from idle
 /// compaction is therefore at most this plus one.
-pub(super) const SHARE: u64 = 16;
+pub(super) const MERGE_RATIO: u64 = 16;
 
 impl Inner {
     /// Merges sorted runs if that is worthwhile, until other work is requested.
-    pub(super) fn settle(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
+    pub(super) fn compact_idle(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
         let _merging = self.merging.lock();
-        if self.damage.lock().is_some() {
+        if self.corruption.lock().is_some() {
             return Ok(());
         }
         self.reclaim(strategies)?;
-        if !self.has_room_for_all()? {
+        if !self.has_space_for_a_copy()? {
             return Ok(());
         }
-        if self.is_scattered()? {
-            self.bring_down(strategies)?;
-        } else if !self.gather()? {
+        if self.has_large_upper_levels()? {
+            self.merge_into_last_level(strategies)?;
+        } else if !self.merge_upper_levels()? {
             return Ok(());
         }
         self.release_files()
     }
 
     /// Merges everything into the last level. A partial merge would leave an additional run.
-    pub(super) fn bring_down(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
+    pub(super) fn merge_into_last_level(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
         while !self.is_wanted() && (self.close_gap()? || self.compact(&strategies.to_the_last)?) {}
-        self.drop_hollow()
+        self.drop_tombstone_files()
     }
 
     /// The library keeps the files of the previous manifest version until it writes another. In an idle store that may take long,
@@ -54,27 +54,27 @@ impl Inner {
 
     /// Merges the runs above the last level into one. They are so much smaller than the last level that this is cheap. Returns
     /// whether anything was merged.
-    fn gather(&self) -> Result<bool, KeyValueError> {
-        let mut gathered = false;
+    fn merge_upper_levels(&self) -> Result<bool, KeyValueError> {
+        let mut merged = false;
         loop {
             let runs = guarded(&self.directory, || Ok(self.runs()))?;
             // The target is the second-to-last level. Merge the lowest level first, because newer rows must never end up below
             // older ones.
-            let [higher @ .., to, _] = runs.as_slice() else { return Ok(gathered) };
+            let [higher @ .., to, _] = runs.as_slice() else { return Ok(merged) };
             let is_several = higher.iter().sum::<usize>() + to > 1;
             let from = higher.iter().rposition(|runs| *runs > 0).filter(|_| is_several && !self.is_wanted());
             let levels = from.and_then(|from| Some((u8::try_from(from).ok()?, u8::try_from(higher.len()).ok()?)));
-            let Some((from, to)) = levels else { return Ok(gathered) };
+            let Some((from, to)) = levels else { return Ok(merged) };
             if !self.compact(&Arc::new(PullDown(from, to)))? {
-                return Ok(gathered);
+                return Ok(merged);
             }
-            gathered = true;
+            merged = true;
         }
     }
 
     /// Whether the disk has space for a second copy of the store, which a merge may need. An optional compaction must not fill
     /// the disk.
-    pub(super) fn has_room_for_all(&self) -> Result<bool, KeyValueError> {
+    pub(super) fn has_space_for_a_copy(&self) -> Result<bool, KeyValueError> {
         let needed = guarded(&self.directory, || Ok(self.tree.disk_space()))?.saturating_add(LEFT_FOR_DELETIONS_BYTES);
         Ok((self.options.free_bytes)(&self.directory).is_ok_and(|free| free >= needed))
     }
@@ -85,7 +85,7 @@ impl Inner {
     }
 
     /// Whether the upper levels hold enough to be worth merging down.
-    pub(super) fn is_scattered(&self) -> Result<bool, KeyValueError> {
+    pub(super) fn has_large_upper_levels(&self) -> Result<bool, KeyValueError> {
         guarded(&self.directory, || {
             let version = self.tree.current_version();
             let (mut above, mut last) = (0, 0);
@@ -93,7 +93,7 @@ impl Inner {
                 above += last;
                 last = level.size();
             }
-            Ok(above > 0 && above >= last / SHARE)
+            Ok(above > 0 && above >= last / MERGE_RATIO)
         })
     }
 

@@ -16,7 +16,7 @@ fn flip(file: &Path) {
     File::options().write(true).open(file).unwrap().write_all_at(&[content[place] ^ 0x40], place as u64).unwrap();
 }
 
-fn damaged_file(store: &dyn KeyValue) -> PathBuf {
+fn corrupt_file(store: &dyn KeyValue) -> PathBuf {
     let trouble = (0..1200).find_map(|_| {
         std::thread::sleep(WAIT);
         store.trouble()
@@ -28,18 +28,18 @@ fn damaged_file(store: &dyn KeyValue) -> PathBuf {
 }
 
 #[test]
-fn l11_damage_is_found_in_files_that_nobody_reads() {
+fn l11_corruption_is_found_in_unread_files() {
     for sort in ["tables", "blobs", "list"] {
         let directory = tempfile::tempdir().unwrap();
         filled(directory.path(), &small());
-        settle(directory.path(), &small());
+        compact_idle(directory.path(), &small());
         let store = LsmTreeStore::open(&scrubbing(), directory.path()).unwrap();
         store.inner.scrub_once().unwrap();
         let tree = &store.inner.directory;
         let list = || tree.join(format!("v{}", store.inner.tree.current_version().id()));
         let victim = if sort == "list" { list() } else { files(&tree.join(sort)).pop().unwrap() };
         flip(&victim);
-        assert_eq!(damaged_file(&store), victim);
+        assert_eq!(corrupt_file(&store), victim);
         store.apply(&[put(1, 10)], at(100)).expect("it keeps serving");
     }
 }
@@ -47,10 +47,10 @@ fn l11_damage_is_found_in_files_that_nobody_reads() {
 /// The first page of a process's memory is unmapped, so reading it fails like a bad sector.
 #[cfg(target_os = "linux")]
 #[test]
-fn l11_a_sector_that_cannot_be_read_is_damage() {
+fn l11_an_unreadable_sector_is_corruption() {
     let directory = tempfile::tempdir().unwrap();
     filled(directory.path(), &small());
-    settle(directory.path(), &small());
+    compact_idle(directory.path(), &small());
     let store = LsmTreeStore::open(&small(), directory.path()).unwrap();
     let merge_fails = || KeyValueError::Io { file: directory.path().to_owned(), source: rustix::io::Errno::IO.into() };
     assert!(matches!(store.inner.with_bad_sector_found(merge_fails()), KeyValueError::Io { .. }), "all files can be read");
@@ -66,24 +66,24 @@ fn l11_a_sector_that_cannot_be_read_is_damage() {
 }
 
 #[test]
-fn l11_no_copy_is_asked_for_that_could_fill_the_disk() {
+fn l11_no_rebuild_is_requested_that_could_fill_the_disk() {
     static FREE_BYTES: AtomicU64 = AtomicU64::new(LEFT_FOR_DELETIONS_BYTES);
     let directory = tempfile::tempdir().unwrap();
     filled(directory.path(), &small());
-    settle(directory.path(), &small());
+    compact_idle(directory.path(), &small());
     let engine =
         LsmTreeEngine::new(LsmTreeOptions { free_bytes: |_| Ok(FREE_BYTES.load(Ordering::Relaxed)), ..scrubbing().options });
     let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
     let victim = files(&store.inner.directory.join("blobs")).pop().unwrap();
     flip(&victim);
-    store.inner.note(&store.inner.scrub_once().unwrap_err());
+    store.inner.record_corruption(&store.inner.scrub_once().unwrap_err());
     assert!(store.trouble().is_none());
     FREE_BYTES.store(2 * LEFT_FOR_DELETIONS_BYTES, Ordering::Relaxed);
-    assert_eq!(damaged_file(&store), victim);
+    assert_eq!(corrupt_file(&store), victim);
 }
 
 #[test]
-fn files_that_are_merged_away_or_rewritten_are_no_damage() {
+fn files_removed_by_compaction_are_not_corruption() {
     let directory = tempfile::tempdir().unwrap();
     // Slow enough that files are compacted away before the scrub reaches them.
     let engine = LsmTreeEngine::new(LsmTreeOptions { scrub_bytes_per_second: 4 << 20, ..scrubbing().options });
@@ -97,10 +97,10 @@ fn files_that_are_merged_away_or_rewritten_are_no_damage() {
 }
 
 #[test]
-fn the_scrub_keeps_its_pace_and_does_not_hold_up_closing() {
+fn the_scrub_is_rate_limited_and_does_not_delay_closing() {
     let directory = tempfile::tempdir().unwrap();
     filled(directory.path(), &small());
-    settle(directory.path(), &small());
+    compact_idle(directory.path(), &small());
     let engine = LsmTreeEngine::new(LsmTreeOptions { scrub_bytes_per_second: 1, ..scrubbing().options });
     let store = engine.open(directory.path()).unwrap();
     for file in files(&directory.path().join("tree").join("blobs")) {
@@ -112,7 +112,7 @@ fn the_scrub_keeps_its_pace_and_does_not_hold_up_closing() {
 
 /// If it were reported as stalled, it would be reopened unchanged forever.
 #[test]
-fn l11_a_store_that_cannot_merge_for_damage_says_so() {
+fn l11_corruption_that_blocks_compaction_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let store = LsmTreeStore::open(&small(), directory.path()).unwrap();
     let rows: Vec<_> = (0..400).map(|row| put(row, 200)).collect();
@@ -122,11 +122,11 @@ fn l11_a_store_that_cannot_merge_for_damage_says_so() {
     flip(&victim);
     let refused = (2..1000).find_map(|index| store.apply(&rows, at(index)).err());
     assert!(matches!(refused, Some(KeyValueError::Damaged { .. })), "{refused:?}");
-    assert_eq!(damaged_file(&store), victim);
+    assert_eq!(corrupt_file(&store), victim);
 }
 
 #[test]
-fn l11_damage_that_a_reader_has_met_is_remembered() {
+fn l11_corruption_found_by_a_read_is_recorded() {
     for by_key in [false, true] {
         let directory = tempfile::tempdir().unwrap();
         let store = LsmTreeStore::open(&small(), directory.path()).unwrap();
@@ -145,7 +145,7 @@ fn l11_damage_that_a_reader_has_met_is_remembered() {
 
 /// A second search would report the corrupt manifest instead.
 #[test]
-fn only_the_first_reader_that_meets_damage_looks_for_the_file() {
+fn only_the_first_failed_read_searches_for_the_corrupt_file() {
     let directory = tempfile::tempdir().unwrap();
     let store = LsmTreeStore::open(&small(), directory.path()).unwrap();
     store.apply(&[put(1, 20_000)], at(1)).unwrap();
@@ -168,36 +168,36 @@ fn with_values(engine: &LsmTreeEngine, directory: &Path) -> LsmTreeStore {
         store.apply(&(first..first + 40).map(|row| put(row, 2_000)).collect::<Vec<_>>(), at(u64::from(first) + 1)).unwrap();
         store.persist().unwrap();
     }
-    store.inner.work_off(&Strategies::new(&engine.options)).unwrap();
+    store.inner.flush_and_compact(&Strategies::new(&engine.options)).unwrap();
     store
 }
 
 /// Waits for the background thread, then runs idle compaction.
-fn be_quiet(store: &LsmTreeStore) {
+fn run_idle_compaction(store: &LsmTreeStore) {
     let strategies = Strategies::new(&store.inner.options);
     while store.inner.is_wanted() {
         std::thread::sleep(WAIT);
     }
-    store.inner.settle(&strategies).unwrap();
+    store.inner.compact_idle(&strategies).unwrap();
 }
 
 /// No write follows the deletions, and they are too few to trigger a flush.
 #[test]
-fn a_quiet_store_gives_back_the_space_of_deleted_values() {
+fn an_idle_store_reclaims_deleted_values() {
     for stride in [2, VALUES] {
         let engine = LsmTreeEngine::new(LsmTreeOptions {
             memtable_bytes: 1 << 20,
-            quiet_after: Duration::from_hours(1),
+            idle_after: Duration::from_hours(1),
             ..small().options
         });
         let directory = tempfile::tempdir().unwrap();
         let store = with_values(&engine, directory.path());
         store.apply(&(0..VALUES).filter(|row| row % stride != 0).map(delete).collect::<Vec<_>>(), at(VALUES.into())).unwrap();
-        be_quiet(&store);
+        run_idle_compaction(&store);
         let (taken, alive) = (manifest::blob_bytes(&store.inner.directory), u64::from(VALUES / stride) * 2_000);
         assert!(taken < alive * 11 / 10 + 1_000, "{taken} bytes for {alive}");
         let list = store.inner.tree.current_version().id();
-        be_quiet(&store);
+        run_idle_compaction(&store);
         assert_eq!(store.inner.tree.current_version().id(), list, "it merges for nothing");
         drop(store);
         let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
@@ -206,9 +206,9 @@ fn a_quiet_store_gives_back_the_space_of_deleted_values() {
 }
 
 #[test]
-fn few_deletions_wake_a_settled_store_whose_disk_is_nearly_full() {
+fn few_deletions_wake_an_idle_store_whose_disk_is_nearly_full() {
     let free_bytes = |_: &Path| Ok(LEFT_FOR_DELETIONS_BYTES);
-    let engine = LsmTreeEngine::new(LsmTreeOptions { free_bytes, memtable_bytes: 1 << 20, quiet_after: WAIT, ..small().options });
+    let engine = LsmTreeEngine::new(LsmTreeOptions { free_bytes, memtable_bytes: 1 << 20, idle_after: WAIT, ..small().options });
     let directory = tempfile::tempdir().unwrap();
     let store = with_values(&engine, directory.path());
     std::thread::sleep(20 * WAIT);
@@ -221,17 +221,17 @@ fn few_deletions_wake_a_settled_store_whose_disk_is_nearly_full() {
 }
 
 #[test]
-fn with_little_room_it_gives_them_back_a_few_files_at_a_time() {
-    let options = LsmTreeOptions { free_bytes: |_| Ok(1_500_000), quiet_after: Duration::from_hours(1), ..small().options };
+fn a_nearly_full_disk_is_reclaimed_a_few_files_at_a_time() {
+    let options = LsmTreeOptions { free_bytes: |_| Ok(1_500_000), idle_after: Duration::from_hours(1), ..small().options };
     let (directory, engine) = (tempfile::tempdir().unwrap(), LsmTreeEngine::new(options));
     let store = with_values(&engine, directory.path());
     store.apply(&(0..VALUES).step_by(2).map(delete).collect::<Vec<_>>(), at(VALUES.into())).unwrap();
     store.persist().unwrap();
-    be_quiet(&store);
+    run_idle_compaction(&store);
     assert!(matches!(store.trouble(), Some(KeyValueError::RoomChanged)), "2 MB at once do not fit");
     drop(store);
     let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
-    be_quiet(&store);
+    run_idle_compaction(&store);
     let taken = manifest::blob_bytes(&store.inner.directory);
     assert!(taken < 2_000_000 * 4 / 3 + 100_000, "{taken} bytes");
 }
@@ -240,7 +240,7 @@ fn with_little_room_it_gives_them_back_a_few_files_at_a_time() {
 fn on_a_disk_that_was_full_a_merge_rewrites_what_fits() {
     static FREE_BYTES: AtomicU64 = AtomicU64::new(0);
     let free_bytes = |_: &Path| Ok(FREE_BYTES.load(Ordering::Relaxed));
-    let options = LsmTreeOptions { free_bytes, quiet_after: Duration::from_hours(1), ..small().options };
+    let options = LsmTreeOptions { free_bytes, idle_after: Duration::from_hours(1), ..small().options };
     let (directory, engine) = (tempfile::tempdir().unwrap(), LsmTreeEngine::new(options));
     let blobs = directory.path().join("tree").join("blobs");
     // Compacts everything and returns the size of the new blob files.
@@ -259,19 +259,19 @@ fn on_a_disk_that_was_full_a_merge_rewrites_what_fits() {
     assert_eq!(merge(&store), 0, "this one only finds that they are dead");
 
     FREE_BYTES.store(1_500_000, Ordering::Relaxed);
-    store.inner.look_at_room(None);
+    store.inner.check_free_space(None);
     assert!(store.trouble().is_none(), "low disk space matters only once the disk was full");
-    store.inner.look_at_room(Some(&KeyValueError::Io { file: blobs.clone(), source: io::ErrorKind::StorageFull.into() }));
+    store.inner.check_free_space(Some(&KeyValueError::Io { file: blobs.clone(), source: io::ErrorKind::StorageFull.into() }));
     assert!(matches!(store.trouble(), Some(KeyValueError::RoomChanged)));
     drop(store);
 
     let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
     let rewritten = merge(&store);
     assert!((1..500_000).contains(&rewritten), "{rewritten} bytes, and a third of 1.5 MB is this zone's");
-    store.inner.look_at_room(None);
+    store.inner.check_free_space(None);
     assert!(store.trouble().is_none());
     FREE_BYTES.store(1 << 30, Ordering::Relaxed);
-    store.inner.look_at_room(None);
+    store.inner.check_free_space(None);
     assert!(matches!(store.trouble(), Some(KeyValueError::RoomChanged)));
     drop(store);
 

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use crate::faults::{ALL, all_vote, away, identity_of, some_appends, start};
 use crate::machine::{Append, Lists};
-use crate::trouble::{ALL, all_vote, away, identity_of, some_appends, start};
-use crate::world::{Life, World, ZONES, append, path, places, settings};
+use crate::world::{Process, World, ZONES, append, path, places, settings};
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::{
     Applied, KeyValue, KeyValueEngine, KeyValueError, Rows, Snapshot, Statistics, Table, Write,
@@ -134,10 +134,10 @@ fn torn(change: fn(&mut Vec<u8>)) {
 fn a_start_does_not_wait_for_a_hung_zone() {
     simulate(async {
         let mut world = World::new(2);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
-        some_appends(&world, &life, 5).await;
-        world.end(life, true).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
+        some_appends(&world, &process, 5).await;
+        world.end(process, true).await;
         world.disk.hang(&path(2), &ALL);
         let started = tokio::time::timeout(Duration::from_secs(600), world.start()).await;
         assert!(started.is_ok(), "not started after ten minutes, two zones are healthy");
@@ -158,20 +158,20 @@ impl KeyValueEngine for BrokenIn {
 
 /// Leaves Geneva with one extra, unacknowledged batch.
 async fn geneva_is_ahead(world: &mut World) {
-    let life = start(world).await;
-    all_vote(&life.store).await;
-    some_appends(world, &life, 5).await;
+    let process = start(world).await;
+    all_vote(&process.store).await;
+    some_appends(world, &process, 5).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     for zone in [1, 2] {
         world.disk.hang(&path(zone), &[Operation::Write]);
     }
-    append(&life.store, &world.told, 0).await;
-    world.end(life, true).await;
+    append(&process.store, &world.responses, 0).await;
+    world.end(process, true).await;
 }
 
 /// The zone with the longest log has a corrupt key-value store, and the other two hold everything.
 #[test]
-fn a_start_survives_a_source_whose_checkpoint_is_damaged() {
+fn a_start_survives_a_source_whose_checkpoint_is_corrupt() {
     simulate(async {
         let mut world = World::new(3);
         geneva_is_ahead(&mut world).await;
@@ -266,7 +266,7 @@ impl Snapshot for LockedSnapshot {
 
 /// One zone is lost, another fails briefly during a read, and the process restarts. Two zones must still hold everything.
 #[test]
-fn a_zone_in_use_does_not_give_its_vote_away() {
+fn a_zone_in_use_keeps_its_vote() {
     simulate(async {
         let mut world = World::new(5);
         let executor = SimExecutor::default();
@@ -274,20 +274,20 @@ fn a_zone_in_use_does_not_give_its_vote_away() {
         let inner = world.engine.boot(&world.disk);
         let engine = Arc::new(Locking { inner, open: Mutex::default() });
         let store = Arc::new(Replicated::open(environment, places(), settings(), engine, Lists).await.unwrap());
-        let life = Life { store, executor };
-        all_vote(&life.store).await;
-        some_appends(&world, &life, 10).await;
+        let process = Process { store, executor };
+        all_vote(&process.store).await;
+        some_appends(&world, &process, 10).await;
 
         // Lucerne's disk is replaced by an empty one that does not respond yet.
         world.wipe(2);
         let _lucerne = away(&world, 2);
-        some_appends(&world, &life, 3).await;
+        some_appends(&world, &process, 3).await;
         // A slow listing, or a copy to Lucerne, holds Geneva's store while one of its syncs fails.
-        let listing = life.store.reader().unwrap();
+        let listing = process.store.reader().unwrap();
         let bad = world.disk.fail(&path(0).join("log-0"), &[Operation::Sync], ErrorKind::TimedOut, 1);
-        let store = life.store.clone();
-        let told = world.told.clone();
-        let writer = tokio::spawn(async move { append(&store, &told, 1).await });
+        let store = process.store.clone();
+        let responses = world.responses.clone();
+        let writer = tokio::spawn(async move { append(&store, &responses, 1).await });
         tokio::time::sleep(Duration::from_millis(50)).await;
         world.disk.lift(bad);
         world.disk.set_delay_max(Duration::from_millis(2));
@@ -301,10 +301,10 @@ fn a_zone_in_use_does_not_give_its_vote_away() {
         drop(listing);
         writer.abort();
         let state = identity_of(&world, 0).state;
-        world.end(life, false).await;
+        world.end(process, false).await;
         world.wipe(2);
         match world.start().await {
-            Ok(life) => world.check(&life).await.unwrap(),
+            Ok(process) => world.check(&process).await.unwrap(),
             Err(error) => panic!("geneva is {state:?}: {error}"),
         }
     });
@@ -312,7 +312,7 @@ fn a_zone_in_use_does_not_give_its_vote_away() {
 
 /// A zone with one divergent batch truncates it instead of copying the whole catalog.
 #[test]
-fn a_divergent_batch_is_cut_and_nothing_copied() {
+fn a_divergent_batch_is_truncated_without_a_copy() {
     one_divergent_batch(10);
     one_divergent_batch(600);
 }
@@ -320,36 +320,36 @@ fn a_divergent_batch_is_cut_and_nothing_copied() {
 fn one_divergent_batch(before: u32) {
     simulate(async move {
         let mut world = World::new(7);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
-        some_appends(&world, &life, before).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
+        some_appends(&world, &process, before).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         let hung = [1, 2].map(|zone| world.disk.hang(&path(zone), &[Operation::Write]));
-        append(&life.store, &world.told, 0).await;
-        world.end(life, true).await;
+        append(&process.store, &world.responses, 0).await;
+        world.end(process, true).await;
         hung.iter().for_each(|fault| world.disk.lift(*fault));
         let geneva = away(&world, 0);
-        let life = start(&mut world).await;
-        some_appends(&world, &life, 3).await;
+        let process = start(&mut world).await;
+        some_appends(&world, &process, 3).await;
         world.disk.lift(geneva);
-        all_vote(&life.store).await;
+        all_vote(&process.store).await;
         assert_eq!(identity_of(&world, 0).catalog, 0, "geneva's whole catalog was copied for one batch (after {before})");
     });
 }
 
 /// A corrupt old frame in one zone does not stop another from catching up with the third.
 #[test]
-fn catching_up_goes_round_a_damaged_log() {
+fn catching_up_avoids_a_corrupt_log() {
     simulate(async {
         let mut world = World::new(8);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
-        some_appends(&world, &life, 3).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
+        some_appends(&world, &process, 3).await;
         tokio::time::sleep(Duration::from_millis(300)).await;
         let lucerne = away(&world, 2);
-        some_appends(&world, &life, 1).await;
+        some_appends(&world, &process, 1).await;
         let last = world.batches(2).iter().map(|position| position.index).max().unwrap();
-        some_appends(&world, &life, 33).await;
+        some_appends(&world, &process, 33).await;
         // Corrupt Geneva's copy of a batch that Lucerne lacks.
         let mut flipped = false;
         for (name, content) in world.disk.backup(&path(0)) {
@@ -371,32 +371,32 @@ fn catching_up_goes_round_a_damaged_log() {
         assert!(flipped);
         world.disk.lift(lucerne);
         tokio::time::sleep(Duration::from_secs(120)).await;
-        let phases: Vec<_> = life.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
+        let phases: Vec<_> = process.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
         assert_eq!(phases[2], ZonePhase::Voting, "gland's log is whole: {phases:?}");
     });
 }
 
 /// A zone that is catching up is not blocked by a hung zone while the third is healthy.
 #[test]
-fn catching_up_goes_round_a_hung_zone() {
+fn catching_up_avoids_a_hung_zone() {
     simulate(async {
         let mut world = World::new(9);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
         let lucerne = away(&world, 2);
-        some_appends(&world, &life, 34).await;
+        some_appends(&world, &process, 34).await;
         // Geneva hangs, and Lucerne returns before that is detected.
         world.disk.hang(&path(0), &ALL);
-        let (store, told) = (life.store.clone(), world.told.clone());
-        let _writer = tokio::spawn(async move { append(&store, &told, 1).await });
+        let (store, responses) = (process.store.clone(), world.responses.clone());
+        let _writer = tokio::spawn(async move { append(&store, &responses, 1).await });
         world.disk.lift(lucerne);
         tokio::time::sleep(Duration::from_secs(120)).await;
-        let answer = tokio::time::timeout(Duration::from_secs(60), life.store.submit(Append { list: 3, number: 9999 })).await;
-        let phases: Vec<_> = life.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
+        let answer = tokio::time::timeout(Duration::from_secs(60), process.store.submit(Append { list: 3, number: 9999 })).await;
+        let phases: Vec<_> = process.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
         assert!(
             matches!(answer, Ok(Ok(_))),
             "gland and lucerne are healthy: {answer:?} {phases:?} reader {}",
-            life.store.reader().is_ok()
+            process.store.reader().is_ok()
         );
     });
 }
@@ -406,29 +406,29 @@ fn catching_up_goes_round_a_hung_zone() {
 fn a_zone_comes_back_while_another_hangs_catching_up() {
     simulate(async {
         let mut world = World::new(10);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
         let lucerne = away(&world, 2);
-        some_appends(&world, &life, 34).await;
+        some_appends(&world, &process, 34).await;
         // Lucerne returns and hangs in its first write.
         world.disk.hang(&path(2), &[Operation::Write]);
         world.disk.lift(lucerne);
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let phases: Vec<_> = life.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
+        let phases: Vec<_> = process.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
         println!("{phases:?}");
         // Gland hangs for a second.
         let gland = world.disk.hang(&path(1), &[Operation::Sync]);
-        let (store, told) = (life.store.clone(), world.told.clone());
-        let _writer = tokio::spawn(async move { append(&store, &told, 1).await });
+        let (store, responses) = (process.store.clone(), world.responses.clone());
+        let _writer = tokio::spawn(async move { append(&store, &responses, 1).await });
         tokio::time::sleep(Duration::from_secs(1)).await;
         world.disk.lift(gland);
         tokio::time::sleep(Duration::from_secs(60)).await;
-        let answer = tokio::time::timeout(Duration::from_secs(60), life.store.submit(Append { list: 3, number: 9999 })).await;
-        let phases: Vec<_> = life.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
+        let answer = tokio::time::timeout(Duration::from_secs(60), process.store.submit(Append { list: 3, number: 9999 })).await;
+        let phases: Vec<_> = process.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
         assert!(
             matches!(answer, Ok(Ok(_))),
             "geneva and gland are healthy: {answer:?} {phases:?} reader {}",
-            life.store.reader().is_ok()
+            process.store.reader().is_ok()
         );
     });
 }
@@ -438,37 +438,37 @@ fn a_zone_comes_back_while_another_hangs_catching_up() {
 fn a_zone_comes_back_after_a_moments_hang() {
     simulate(async {
         let mut world = World::new(16);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
         let lucerne = away(&world, 2);
-        some_appends(&world, &life, 3).await;
+        some_appends(&world, &process, 3).await;
         world.disk.lift(lucerne);
-        all_vote(&life.store).await;
+        all_vote(&process.store).await;
         for zone in [0, 1] {
             let hung = world.disk.hang(&path(zone), &[Operation::Sync]);
-            some_appends(&world, &life, 1).await;
+            some_appends(&world, &process, 1).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
             world.disk.lift(hung);
             tokio::time::sleep(Duration::from_secs(60)).await;
         }
-        let answer = tokio::time::timeout(Duration::from_secs(60), life.store.submit(Append { list: 3, number: 9999 })).await;
+        let answer = tokio::time::timeout(Duration::from_secs(60), process.store.submit(Append { list: 3, number: 9999 })).await;
         assert!(matches!(answer, Ok(Ok(_))), "all three disks are healthy: {answer:?}");
     });
 }
 
 #[test]
-fn a_stop_ends_under_load() {
+fn shutdown_finishes_under_load() {
     simulate(async {
         let mut world = World::new(11);
         world.disk.set_delay_max(Duration::from_millis(1));
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
         let _clients: Vec<_> = (0..64)
             .map(|list| {
-                let (store, told) = (life.store.clone(), world.told.clone());
+                let (store, responses) = (process.store.clone(), world.responses.clone());
                 tokio::spawn(async move {
                     loop {
-                        append(&store, &told, list % 4).await;
+                        append(&store, &responses, list % 4).await;
                         tokio::time::sleep(Duration::from_micros(u64::from(list) * 37)).await;
                         if store.reader().is_err() {
                             return;
@@ -478,29 +478,29 @@ fn a_stop_ends_under_load() {
             })
             .collect();
         tokio::time::sleep(Duration::from_millis(100)).await;
-        let stopped = tokio::time::timeout(Duration::from_secs(30), life.store.stop()).await;
+        let stopped = tokio::time::timeout(Duration::from_secs(30), process.store.stop()).await;
         assert!(stopped.is_ok(), "not stopped after half a minute");
     });
 }
 
 #[test]
-fn a_stop_ends_without_a_quorum() {
+fn shutdown_finishes_without_a_quorum() {
     simulate(async {
         let mut world = World::new(12);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
         let _away = [1, 2].map(|zone| away(&world, zone));
-        let (store, told) = (life.store.clone(), world.told.clone());
-        let _writer = tokio::spawn(async move { append(&store, &told, 1).await });
+        let (store, responses) = (process.store.clone(), world.responses.clone());
+        let _writer = tokio::spawn(async move { append(&store, &responses, 1).await });
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let stopped = tokio::time::timeout(Duration::from_secs(120), life.store.stop()).await;
+        let stopped = tokio::time::timeout(Duration::from_secs(120), process.store.stop()).await;
         assert!(stopped.is_ok(), "not stopped after two minutes");
     });
 }
 
 /// The log is retained for an offline zone, up to `away_bytes_max`.
 #[test]
-fn log_is_kept_for_a_zone_that_goes_away() {
+fn the_log_is_retained_for_an_offline_zone() {
     simulate(async {
         let world = World::new(13);
         let mut own = settings();
@@ -522,28 +522,28 @@ fn log_is_kept_for_a_zone_that_goes_away() {
 fn an_old_zone_under_an_unmounted_file_system_is_refused() {
     simulate(async {
         let mut world = World::new(14);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
-        some_appends(&world, &life, 5).await;
-        life.store.stop().await;
-        world.end(life, true).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
+        some_appends(&world, &process, 5).await;
+        process.store.stop().await;
+        world.end(process, true).await;
         // The administrator copies the zone to a new disk and mounts it over the old files.
         let below = world.disk.backup(&path(2));
         world.disk.mount(&path(2));
         for _ in 0..2 {
-            let life = start(&mut world).await;
-            all_vote(&life.store).await;
-            some_appends(&world, &life, 5).await;
+            let process = start(&mut world).await;
+            all_vote(&process.store).await;
+            some_appends(&world, &process, 5).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
-            life.store.stop().await;
-            world.end(life, true).await;
+            process.store.stop().await;
+            world.end(process, true).await;
         }
         world.disk.unmount(&path(2));
         world.disk.restore(&path(2), &below);
-        let life = start(&mut world).await;
-        some_appends(&world, &life, 5).await;
+        let process = start(&mut world).await;
+        some_appends(&world, &process, 5).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let phase = life.store.zones()[2].borrow().phase.clone();
+        let phase = process.store.zones()[2].borrow().phase.clone();
         assert!(matches!(phase, ZonePhase::Refused(_)), "{phase:?}, incarnation {}", identity_of(&world, 2).incarnation);
     });
 }
@@ -553,25 +553,25 @@ fn an_old_zone_under_an_unmounted_file_system_is_refused() {
 fn a_disk_that_was_replaced_in_service_is_missed_at_the_next_start() {
     simulate(async {
         let mut world = World::new(16);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
-        some_appends(&world, &life, 5).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
+        some_appends(&world, &process, 5).await;
         let first = identity_of(&world, 2).incarnation;
         world.wipe(2);
         world.disk.mount(&path(2));
-        let mut lucerne = life.store.zones()[2].clone();
+        let mut lucerne = process.store.zones()[2].clone();
         lucerne.wait_for(|status| status.phase != ZonePhase::Voting).await.unwrap();
-        all_vote(&life.store).await;
+        all_vote(&process.store).await;
         assert_ne!(identity_of(&world, 2).incarnation, first);
-        some_appends(&world, &life, 5).await;
+        some_appends(&world, &process, 5).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
-        life.store.stop().await;
-        world.end(life, true).await;
+        process.store.stop().await;
+        world.end(process, true).await;
         world.disk.unmount(&path(2));
-        let life = start(&mut world).await;
-        some_appends(&world, &life, 5).await;
+        let process = start(&mut world).await;
+        some_appends(&world, &process, 5).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let phase = life.store.zones()[2].borrow().phase.clone();
+        let phase = process.store.zones()[2].borrow().phase.clone();
         assert!(matches!(phase, ZonePhase::Refused(_)), "{phase:?}");
         assert!(world.disk.files(&path(2)).is_empty(), "something was written on the parent's file system");
     });
@@ -638,7 +638,7 @@ fn a_start_has_time_to_copy_a_catalog() {
 
 /// L5: after a truncation, corruption before the truncation point is not treated as a torn tail.
 #[test]
-fn rot_in_a_rewritten_file_is_damage() {
+fn corruption_in_a_rewritten_file_is_not_a_torn_tail() {
     simulate(async {
         let disk = SimDisk::new(1);
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());

@@ -16,20 +16,20 @@ use cairn_testkit::sim_disk::Operation;
 use cairn_testkit::sim_environment::{SimExecutor, environment_with, simulate};
 use cairn_types::{Incarnation, ZoneIndex};
 
+use crate::faults::{Faults, FaultyEngine, all_vote, identity_of, zone_read_from};
 use crate::machine::{Append, Lists, read};
-use crate::trouble::{Trouble, TroubleIn, all_vote, identity_of, zone_read_from};
 use crate::world::{World, ZONES, path, places, settings};
 
 /// Three voting zones on real files and threads, with their fault switches.
-async fn troubled_lists(directory: &Path) -> (Replicated<Lists>, [Arc<Trouble>; 3]) {
+async fn lists_with_faults(directory: &Path) -> (Replicated<Lists>, [Arc<Faults>; 3]) {
     let places = ZONES.map(|zone| ZonePlace { name: zone.parse().unwrap(), path: directory.join(zone) });
-    let troubles = places.each_ref().map(|place| (place.path.clone(), Arc::<Trouble>::default()));
-    let engine = Arc::new(TroubleIn(ModelEngine::new(), troubles.to_vec()));
+    let zone_faults = places.each_ref().map(|place| (place.path.clone(), Arc::<Faults>::default()));
+    let engine = Arc::new(FaultyEngine(ModelEngine::new(), zone_faults.to_vec()));
     let mut own = Settings { sequencer: Settings::default().sequencer, ..settings() };
     own.keeper.empty_grace = Duration::from_hours(1);
     let store = Replicated::open(Environment::real(), places, own, engine, Lists).await.unwrap();
     all_vote(&store).await;
-    (store, troubles.map(|(_, trouble)| trouble))
+    (store, zone_faults.map(|(_, faults)| faults))
 }
 
 /// The number of the catalog that a zone uses.
@@ -45,13 +45,13 @@ async fn until_copied(store: &Replicated<Lists>, zone: usize) {
 
 /// L11: writes need the corrupt zone while another zone is offline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_zone_votes_until_it_can_be_spared() {
+async fn a_corrupt_zone_votes_until_the_others_do() {
     let directory = tempfile::tempdir().unwrap();
-    let (store, troubles) = troubled_lists(directory.path()).await;
+    let (store, zone_faults) = lists_with_faults(directory.path()).await;
     let (home, aside) = (directory.path().join(ZONES[2]), directory.path().join("aside"));
     std::fs::rename(&home, &aside).unwrap();
     store.zones()[2].clone().wait_for(|status| status.phase != ZonePhase::Voting).await.unwrap();
-    troubles[0].found_damage.store(true, Ordering::Release);
+    zone_faults[0].found_corruption.store(true, Ordering::Release);
     for number in 0..10 {
         store.submit(Append { list: 0, number }).await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -65,10 +65,10 @@ async fn a_damaged_zone_votes_until_it_can_be_spared() {
 const LIST_COUNT: u8 = 6;
 
 /// Three voting zones on the simulated disk, with their fault switches and one row per list. Copies proceed one row at a time.
-async fn troubled_zones(world: &World, sequencer: SequencerSettings) -> (Replicated<Lists>, [Arc<Trouble>; 3]) {
-    let troubles = [0, 1, 2].map(|zone| (path(zone), Arc::<Trouble>::default()));
+async fn zones_with_faults(world: &World, sequencer: SequencerSettings) -> (Replicated<Lists>, [Arc<Faults>; 3]) {
+    let zone_faults = [0, 1, 2].map(|zone| (path(zone), Arc::<Faults>::default()));
     let environment = environment_with(&world.disk, world.clock.clone(), 7, SimExecutor::default());
-    let engine = Arc::new(TroubleIn(world.engine.boot(&world.disk), troubles.to_vec()));
+    let engine = Arc::new(FaultyEngine(world.engine.boot(&world.disk), zone_faults.to_vec()));
     let mut own = Settings { sequencer, ..settings() };
     (own.keeper.copy_rows, own.keeper.retry_min) = (1, Duration::from_millis(10));
     let store = Replicated::open(environment, places(), own, engine, Lists).await.unwrap();
@@ -77,13 +77,13 @@ async fn troubled_zones(world: &World, sequencer: SequencerSettings) -> (Replica
         store.submit(Append { list, number: 0 }).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
-    (store, troubles.map(|(_, trouble)| trouble))
+    (store, zone_faults.map(|(_, faults)| faults))
 }
 
-/// Like [`troubled_zones`], returning only the first zone's switches.
-async fn troubled_geneva(world: &World) -> (Replicated<Lists>, Arc<Trouble>) {
-    let (store, [trouble, ..]) = troubled_zones(world, SequencerSettings::default()).await;
-    (store, trouble)
+/// Like [`zones_with_faults`], returning only the first zone's switches.
+async fn geneva_with_faults(world: &World) -> (Replicated<Lists>, Arc<Faults>) {
+    let (store, [faults, ..]) = zones_with_faults(world, SequencerSettings::default()).await;
+    (store, faults)
 }
 
 /// All lists in a zone's current catalog.
@@ -96,13 +96,14 @@ fn lists_in(world: &World, zone: usize) -> Vec<Vec<u32>> {
 /// L11: one zone is lost, and each of the other two has unreadable rows. Every row changes after the first is copied, so the
 /// second source is newer. The batches in between are either in memory or only in the logs.
 #[test]
-fn a_lost_zone_is_copied_from_two_that_are_damaged_in_different_rows() {
+fn a_lost_zone_is_copied_from_two_that_are_corrupt_in_different_rows() {
     for recent_bytes_max in [1 << 20, 1] {
         simulate(async {
             let world = World::new(8);
-            let (store, troubles) = troubled_zones(&world, SequencerSettings { recent_bytes_max, ..Default::default() }).await;
-            *troubles[1].rotten_keys.lock() = vec![2, 4];
-            *troubles[2].rotten_keys.lock() = vec![3, 5];
+            let (store, zone_faults) =
+                zones_with_faults(&world, SequencerSettings { recent_bytes_max, ..Default::default() }).await;
+            *zone_faults[1].corrupt_keys.lock() = vec![2, 4];
+            *zone_faults[2].corrupt_keys.lock() = vec![3, 5];
             store.retire(ZoneIndex(0), Incarnation(1)).await.unwrap();
             let mut status = store.zones()[0].clone();
             status.wait_for(|status| matches!(status.phase, ZonePhase::Rebuilding { rows: 1.., .. })).await.unwrap();
@@ -124,9 +125,9 @@ fn a_lost_zone_is_copied_from_two_that_are_damaged_in_different_rows() {
 fn reads_leave_a_source_that_a_copy_could_not_read() {
     simulate(async {
         let world = World::new(10);
-        let (store, troubles) = troubled_zones(&world, SequencerSettings::default()).await;
+        let (store, zone_faults) = zones_with_faults(&world, SequencerSettings::default()).await;
         let source = zone_read_from(&store);
-        troubles[source].rotten_keys.lock().push(2);
+        zone_faults[source].corrupt_keys.lock().push(2);
         store.retire(ZoneIndex::ALL[(source + 1) % 3], Incarnation(1)).await.unwrap();
         tokio::time::sleep(Duration::from_secs(10)).await;
         all_vote(&store).await;
@@ -137,10 +138,10 @@ fn reads_leave_a_source_that_a_copy_could_not_read() {
 /// L11: a snapshot keeps a store's files locked. If the copy held on to it, a source that was briefly offline could not vote
 /// until the copy ended, and the store would have no quorum.
 #[test]
-fn a_copy_lets_go_of_a_source_that_was_closed() {
+fn a_copy_releases_a_closed_source() {
     simulate(async {
         let world = World::new(11);
-        let (store, troubles) = troubled_zones(&world, SequencerSettings::default()).await;
+        let (store, zone_faults) = zones_with_faults(&world, SequencerSettings::default()).await;
         let source = zone_read_from(&store);
         let lost = (source + 1) % 3;
         store.retire(ZoneIndex::ALL[lost], Incarnation(1)).await.unwrap();
@@ -152,11 +153,11 @@ fn a_copy_lets_go_of_a_source_that_was_closed() {
         let slow = world.disk.hang(&path(lost), &[Operation::Lookup]);
         let away = world.disk.fail(&path(source), &[Operation::Lookup], ErrorKind::TimedOut, 1);
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let walked = troubles[source].rows_walked.load(Ordering::SeqCst);
+        let scanned = zone_faults[source].rows_scanned.load(Ordering::SeqCst);
         world.disk.lift(slow);
         world.disk.lift(away);
         all_vote(&store).await;
-        assert_eq!(troubles[source].rows_walked.load(Ordering::SeqCst), walked, "the copy kept reading the closed source");
+        assert_eq!(zone_faults[source].rows_scanned.load(Ordering::SeqCst), scanned, "the copy kept reading the closed source");
         assert_eq!(lists_in(&world, lost), vec![vec![0]; LIST_COUNT.into()]);
     });
 }
@@ -164,23 +165,23 @@ fn a_copy_lets_go_of_a_source_that_was_closed() {
 /// L11: a row that neither source can read ends the copy. The zone votes again, and is not repeatedly unlinked for a copy that
 /// cannot succeed.
 #[test]
-fn after_a_copy_that_found_no_source_a_damaged_zone_votes_for_a_while() {
+fn a_corrupt_zone_keeps_voting_after_a_failed_copy() {
     simulate(async {
         let world = World::new(9);
-        let (store, [own, sources @ ..]) = troubled_zones(&world, SequencerSettings::default()).await;
+        let (store, [own, sources @ ..]) = zones_with_faults(&world, SequencerSettings::default()).await;
         for source in &sources {
-            source.rotten_keys.lock().push(3);
+            source.corrupt_keys.lock().push(3);
         }
-        own.found_damage.store(true, Ordering::Release);
+        own.found_corruption.store(true, Ordering::Release);
         let mut status = store.zones()[0].clone();
         let fails = status.wait_for(|status| matches!(&status.phase, ZonePhase::Away(why) if why.contains("cannot be read")));
         assert!(tokio::time::timeout(Duration::from_secs(60), fails).await.is_ok(), "the copy does not end");
         status.wait_for(|status| status.phase == ZonePhase::Voting).await.unwrap();
         assert_eq!(identity_of(&world, 0).catalog, 0);
 
-        own.found_damage.store(true, Ordering::Release);
+        own.found_corruption.store(true, Ordering::Release);
         assert!(tokio::time::timeout(Duration::from_mins(4), status.changed()).await.is_err(), "it was unlinked again");
-        sources[0].rotten_keys.lock().clear();
+        sources[0].corrupt_keys.lock().clear();
         tokio::time::sleep(Duration::from_secs(30)).await;
         until_copied(&store, 0).await;
         assert_eq!(lists_in(&world, 0), vec![vec![0]; LIST_COUNT.into()]);
@@ -192,12 +193,12 @@ fn after_a_copy_that_found_no_source_a_damaged_zone_votes_for_a_while() {
 fn a_zone_with_a_new_catalog_does_not_pass_for_an_old_copy() {
     simulate(async {
         let world = World::new(5);
-        let (store, trouble) = troubled_geneva(&world).await;
+        let (store, faults) = geneva_with_faults(&world).await;
         let slow = [1, 2].map(|zone| world.disk.hang(&path(zone), &[Operation::Write]));
         let interrupting = async {
             tokio::time::sleep(Duration::from_millis(100)).await;
             let stays = world.disk.fail(&path(0).join("log-0"), &[Operation::Name], ErrorKind::TimedOut, 1);
-            trouble.found_damage.store(true, Ordering::Release);
+            faults.found_corruption.store(true, Ordering::Release);
             tokio::time::sleep(Duration::from_secs(3)).await;
             assert_eq!(identity_of(&world, 0).catalog, 1);
             slow.into_iter().chain([stays]).for_each(|fault| world.disk.lift(fault));
@@ -211,11 +212,11 @@ fn a_zone_with_a_new_catalog_does_not_pass_for_an_old_copy() {
 
 /// L11: another zone goes offline while the corrupt one is being copied.
 #[test]
-fn a_copy_that_can_wait_gives_way_to_writes() {
+fn an_optional_copy_yields_to_writes() {
     simulate(async {
         let world = World::new(6);
-        let (store, trouble) = troubled_geneva(&world).await;
-        trouble.found_damage.store(true, Ordering::Release);
+        let (store, faults) = geneva_with_faults(&world).await;
+        faults.found_corruption.store(true, Ordering::Release);
         let mut status = store.zones()[0].clone();
         status.wait_for(|status| matches!(status.phase, ZonePhase::Rebuilding { rows: 1.., .. })).await.unwrap();
         let slow = world.disk.hang(&path(0), &[Operation::Lookup]);
@@ -234,10 +235,10 @@ fn a_copy_that_can_wait_gives_way_to_writes() {
 fn no_catalog_is_copied_into_a_directory_that_was_swapped_in() {
     simulate(async {
         let world = World::new(7);
-        let (store, trouble) = troubled_geneva(&world).await;
+        let (store, faults) = geneva_with_faults(&world).await;
         let other = world.disk.backup(&path(1));
         let slow = world.disk.hang(&path(0), &[Operation::Lookup, Operation::Read]);
-        trouble.found_damage.store(true, Ordering::Release);
+        faults.found_corruption.store(true, Ordering::Release);
         tokio::time::sleep(Duration::from_secs(1)).await;
         world.disk.restore(&path(0), &other);
         world.disk.lift(slow);

@@ -18,7 +18,7 @@ use cairn_disk::zone_directory::Identity;
 use cairn_testkit::sim_disk::{FaultId, Operation};
 use parking_lot::Mutex;
 
-use crate::world::{Life, World, append, path};
+use crate::world::{Process, World, append, path};
 
 /// All disk operations.
 pub const ALL: [Operation; 5] = [Operation::Lookup, Operation::Name, Operation::Read, Operation::Write, Operation::Sync];
@@ -28,13 +28,13 @@ pub fn away(world: &World, zone: usize) -> FaultId {
     world.disk.fail(&path(zone), &ALL, ErrorKind::TimedOut, 1)
 }
 
-pub async fn start(world: &mut World) -> Life {
+pub async fn start(world: &mut World) -> Process {
     world.start().await.unwrap_or_else(|error| panic!("{error}"))
 }
 
-pub async fn some_appends(world: &World, life: &Life, count: u32) {
+pub async fn some_appends(world: &World, process: &Process, count: u32) {
     for number in 0..count {
-        append(&life.store, &world.told, (number % 3) as u8).await;
+        append(&process.store, &world.responses, (number % 3) as u8).await;
     }
 }
 
@@ -57,29 +57,29 @@ pub fn zone_read_from<M: Machine>(store: &Replicated<M>) -> usize {
 
 /// The fault switches of a store.
 #[derive(Default)]
-pub struct Trouble {
+pub struct Faults {
     pub reads_hang: AtomicBool,
     /// Scans hang after reading a row.
-    pub walks_hang: AtomicBool,
+    pub scans_hang: AtomicBool,
     /// The number of hung scans. Each blocks a thread.
-    pub walks_held: AtomicUsize,
+    pub scans_blocked: AtomicUsize,
     /// Rows returned by scans.
-    pub rows_walked: AtomicUsize,
+    pub rows_scanned: AtomicUsize,
     /// Scans use CPU without returning a row.
-    pub walks_toil: AtomicBool,
+    pub scans_spin: AtomicBool,
     pub applies_hang: AtomicBool,
     pub applies_fail: AtomicBool,
     /// The store reports a wrong checksum for its last batch.
-    pub lies: AtomicBool,
+    pub wrong_checksum: AtomicBool,
     /// The store reports corruption until it is reopened.
-    pub found_damage: AtomicBool,
+    pub found_corruption: AtomicBool,
     /// Scans fail at the rows with these keys.
-    pub rotten_keys: Mutex<Vec<u8>>,
+    pub corrupt_keys: Mutex<Vec<u8>>,
 }
 
-struct Troubled(Arc<dyn KeyValue>, Arc<Trouble>, u64);
+struct FaultyStore(Arc<dyn KeyValue>, Arc<Faults>, u64);
 
-fn damaged() -> KeyValueError {
+fn corruption() -> KeyValueError {
     KeyValueError::Damaged { file: "table".into(), detail: "a bit".to_owned() }
 }
 
@@ -90,15 +90,15 @@ fn wait_while(switch: &AtomicBool) {
     }
 }
 
-impl KeyValue for Troubled {
+impl KeyValue for FaultyStore {
     fn applied(&self) -> Option<Applied> {
-        let lie = u128::from(self.1.lies.load(Ordering::Acquire));
+        let lie = u128::from(self.1.wrong_checksum.load(Ordering::Acquire));
         self.0.applied().map(|applied| Applied { checksum: applied.checksum ^ lie, ..applied })
     }
     fn apply(&self, writes: &[Write], applied: Applied) -> Result<(), KeyValueError> {
         wait_while(&self.1.applies_hang);
         if self.1.applies_fail.load(Ordering::Acquire) {
-            return Err(damaged());
+            return Err(corruption());
         }
         self.0.apply(writes, applied)
     }
@@ -110,10 +110,10 @@ impl KeyValue for Troubled {
         self.0.get(table, key)
     }
     fn snapshot(&self) -> Box<dyn Snapshot> {
-        Box::new(TroubledView(self.0.snapshot(), self.1.clone()))
+        Box::new(FaultySnapshot(self.0.snapshot(), self.1.clone()))
     }
     fn trouble(&self) -> Option<KeyValueError> {
-        self.1.found_damage.load(Ordering::Acquire).then(damaged)
+        self.1.found_corruption.load(Ordering::Acquire).then(corruption)
     }
     /// Reports the zone's number as `table_files`.
     fn statistics(&self) -> Statistics {
@@ -121,9 +121,9 @@ impl KeyValue for Troubled {
     }
 }
 
-struct TroubledView(Box<dyn Snapshot>, Arc<Trouble>);
+struct FaultySnapshot(Box<dyn Snapshot>, Arc<Faults>);
 
-impl Snapshot for TroubledView {
+impl Snapshot for FaultySnapshot {
     fn applied(&self) -> Option<Applied> {
         self.0.applied()
     }
@@ -132,35 +132,35 @@ impl Snapshot for TroubledView {
         self.0.get(table, key)
     }
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Rows<'_> {
-        let trouble = &self.1;
-        while trouble.walks_toil.load(Ordering::Acquire) {
+        let faults = &self.1;
+        while faults.scans_spin.load(Ordering::Acquire) {
             std::hint::spin_loop();
         }
         let rows = self.0.range(table, from, to).map(|row| match row {
-            Ok((key, _)) if trouble.rotten_keys.lock().iter().any(|rotten| *key == [*rotten]) => Err(damaged()),
+            Ok((key, _)) if faults.corrupt_keys.lock().iter().any(|corrupt| *key == [*corrupt]) => Err(corruption()),
             row => row,
         });
         Box::new(rows.inspect(move |_| {
-            trouble.rows_walked.fetch_add(1, Ordering::SeqCst);
-            trouble.walks_held.fetch_add(1, Ordering::SeqCst);
-            wait_while(&trouble.walks_hang);
-            trouble.walks_held.fetch_sub(1, Ordering::SeqCst);
+            faults.rows_scanned.fetch_add(1, Ordering::SeqCst);
+            faults.scans_blocked.fetch_add(1, Ordering::SeqCst);
+            wait_while(&faults.scans_hang);
+            faults.scans_blocked.fetch_sub(1, Ordering::SeqCst);
         }))
     }
 }
 
 /// An engine with separate fault switches for the stores under each directory.
-pub struct TroubleIn<E>(pub E, pub Vec<(PathBuf, Arc<Trouble>)>);
+pub struct FaultyEngine<E>(pub E, pub Vec<(PathBuf, Arc<Faults>)>);
 
-impl<E: KeyValueEngine> KeyValueEngine for TroubleIn<E> {
+impl<E: KeyValueEngine> KeyValueEngine for FaultyEngine<E> {
     fn open(&self, directory: &Path) -> Result<Arc<dyn KeyValue>, KeyValueError> {
         let inner = self.0.open(directory)?;
         let place = self.1.iter().position(|(path, _)| directory.starts_with(path));
         Ok(match place {
             Some(number) => {
-                let trouble = self.1[number].1.clone();
-                trouble.found_damage.store(false, Ordering::Release);
-                Arc::new(Troubled(inner, trouble, number as u64))
+                let faults = self.1[number].1.clone();
+                faults.found_corruption.store(false, Ordering::Release);
+                Arc::new(FaultyStore(inner, faults, number as u64))
             }
             None => inner,
         })
