@@ -386,6 +386,7 @@ fn idle_compaction_starts_by_itself() {
 fn a_skip_does_not_scan_tombstones_beyond_its_end() {
     let directory = tempfile::tempdir().unwrap();
     let store = LsmTreeStore::open(&small(), directory.path()).unwrap();
+    stop_compaction(&store);
     let dead = (10..3_000).map(delete);
     store.apply(&[put(1, 10), put(2, 10)].into_iter().chain(dead).collect::<Vec<_>>(), at(1)).unwrap();
     store.persist().unwrap();
@@ -448,6 +449,7 @@ fn tombstones_before_a_queue_are_scanned_once() {
     let engine =
         LsmTreeEngine::new(LsmTreeOptions { cache_bytes: 0, idle_after: Duration::from_secs(100_000), ..small().options });
     let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
+    stop_compaction(&store);
     store.apply(&(0..3_000).map(delete).chain([put(3_000, 10), put(3_001, 10)]).collect::<Vec<_>>(), at(1)).unwrap();
     store.persist().unwrap();
     let head = || {
@@ -464,6 +466,13 @@ fn tombstones_before_a_queue_are_scanned_once() {
         let rows = store.snapshot().range(Table::new(1), Bound::Included(&[0]), Bound::Unbounded).collect::<Result<Vec<_>, _>>();
         assert_eq!(rows.unwrap().len(), usize::from(expected.is_some()));
     }
+}
+
+/// Stops the background thread, so that tombstones stay in the file that they are flushed to.
+fn stop_compaction(store: &LsmTreeStore) {
+    store.inner.background.lock().stop = true;
+    // Waits for a round that has already started.
+    drop(store.inner.merging.lock());
 }
 
 /// Flips a bit in the only table file.
