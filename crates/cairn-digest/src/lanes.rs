@@ -1,18 +1,18 @@
-//! MD5 (RFC 1321) and SHA-256 (FIPS 180-4) of eight bodies at once: each of the processor's vectors holds the same word of all of them.
+//! MD5 (RFC 1321) and SHA-256 (FIPS 180-4) of eight bodies at once. Each SIMD vector holds the same word of all eight.
 
-#![allow(clippy::inline_always, reason = "what is not inlined is not built for the processor that was found")]
-#![allow(clippy::many_single_char_names, reason = "they are the names that the standards give")]
+#![allow(clippy::inline_always, reason = "only inlined code is compiled for the detected CPU features")]
+#![allow(clippy::many_single_char_names, reason = "the standards use these names")]
 
 use fearless_simd::{Level, Simd, SimdBase, SimdFrom, dispatch, u32x8};
 
-/// How many bodies at once.
+/// The number of bodies hashed at once.
 pub const LANES: usize = 8;
-/// What is hashed at a time.
+/// The block size of both algorithms.
 pub type Block = [u8; 64];
 
-/// What each step of MD5 adds.
+/// The round constants of MD5.
 #[rustfmt::skip]
-const MD5_ADDED: [u32; 64] = [
+const MD5_CONSTANTS: [u32; 64] = [
     0xd76a_a478, 0xe8c7_b756, 0x2420_70db, 0xc1bd_ceee, 0xf57c_0faf, 0x4787_c62a, 0xa830_4613, 0xfd46_9501,
     0x6980_98d8, 0x8b44_f7af, 0xffff_5bb1, 0x895c_d7be, 0x6b90_1122, 0xfd98_7193, 0xa679_438e, 0x49b4_0821,
     0xf61e_2562, 0xc040_b340, 0x265e_5a51, 0xe9b6_c7aa, 0xd62f_105d, 0x0244_1453, 0xd8a1_e681, 0xe7d3_fbc8,
@@ -23,9 +23,9 @@ const MD5_ADDED: [u32; 64] = [
     0x6fa8_7e4f, 0xfe2c_e6e0, 0xa301_4314, 0x4e08_11a1, 0xf753_7e82, 0xbd3a_f235, 0x2ad7_d2bb, 0xeb86_d391,
 ];
 
-/// What each step of SHA-256 adds.
+/// The round constants of SHA-256.
 #[rustfmt::skip]
-const SHA256_ADDED: [u32; 64] = [
+const SHA256_CONSTANTS: [u32; 64] = [
     0x428a_2f98, 0x7137_4491, 0xb5c0_fbcf, 0xe9b5_dba5, 0x3956_c25b, 0x59f1_11f1, 0x923f_82a4, 0xab1c_5ed5,
     0xd807_aa98, 0x1283_5b01, 0x2431_85be, 0x550c_7dc3, 0x72be_5d74, 0x80de_b1fe, 0x9bdc_06a7, 0xc19b_f174,
     0xe49b_69c1, 0xefbe_4786, 0x0fc1_9dc6, 0x240c_a1cc, 0x2de9_2c6f, 0x4a74_84aa, 0x5cb0_a9dc, 0x76f9_88da,
@@ -36,12 +36,12 @@ const SHA256_ADDED: [u32; 64] = [
     0x748f_82ee, 0x78a5_636f, 0x84c8_7814, 0x8cc7_0208, 0x90be_fffa, 0xa450_6ceb, 0xbef9_a3f7, 0xc671_78f2,
 ];
 
-/// Adds so many blocks of each body to its state, whose words stand beside those of the others.
+/// Hashes `count` blocks of each body with MD5. `states` is indexed by word, then by lane.
 pub fn md5(level: Level, states: &mut [[u32; LANES]; 4], blocks: [&[Block]; LANES], count: usize) {
     dispatch!(level, simd => md5_in(simd, states, blocks, count));
 }
 
-/// The same for SHA-256.
+/// Like [`md5`], for SHA-256.
 pub fn sha256(level: Level, states: &mut [[u32; LANES]; 8], blocks: [&[Block]; LANES], count: usize) {
     dispatch!(level, simd => sha256_in(simd, states, blocks, count));
 }
@@ -51,7 +51,7 @@ fn rotated_left<S: Simd>(word: u32x8<S>, count: u32) -> u32x8<S> {
     (word << count) | (word >> (32 - count))
 }
 
-/// Eight words of each body, in the order of bytes that the algorithm has, so that the first vector has the first word of all of them.
+/// Loads eight words of each body in the algorithm's byte order, transposed so that vector n holds word n of every body.
 #[inline(always)]
 fn words<S: Simd>(
     simd: S,
@@ -69,7 +69,7 @@ fn words<S: Simd>(
     shuffled(shuffled(shuffled(rows)))
 }
 
-/// A third of a transposition.
+/// One of the three steps of an 8x8 transposition.
 #[inline(always)]
 fn shuffled<S: Simd>(rows: [u32x8<S>; 8]) -> [u32x8<S>; 8] {
     let [a, b, c, d, e, f, g, h] = rows;
@@ -83,16 +83,16 @@ fn md5_in<S: Simd>(simd: S, states: &mut [[u32; LANES]; 4], blocks: [&[Block]; L
     for index in 0..count {
         let (first, second) =
             (words(simd, blocks, index, 0, u32::from_le_bytes), words(simd, blocks, index, 1, u32::from_le_bytes));
-        let word = |place: usize| if place < 8 { first[place] } else { second[place - 8] };
+        let word = |at: usize| if at < 8 { first[at] } else { second[at - 8] };
         let before = (a, b, c, d);
         macro_rules! steps {
-            ($function:expr, $place:expr, $from:expr, $rotations:expr) => {
+            ($function:expr, $order:expr, $from:expr, $rotations:expr) => {
                 let function = $function;
-                let place = $place;
+                let order = $order;
                 let rotations: [u32; 4] = $rotations;
                 macro_rules! step {
                     ($at:expr, $a:ident, $b:ident, $c:ident, $d:ident) => {
-                        let sum = $a + function($b, $c, $d) + word(place($at) % 16) + MD5_ADDED[$from + $at];
+                        let sum = $a + function($b, $c, $d) + word(order($at) % 16) + MD5_CONSTANTS[$from + $at];
                         $a = $b + rotated_left(sum, rotations[$at % 4]);
                     };
                 }
@@ -125,7 +125,7 @@ fn sha256_in<S: Simd>(simd: S, states: &mut [[u32; LANES]; 8], blocks: [&[Block]
     for index in 0..count {
         let (first, second) =
             (words(simd, blocks, index, 0, u32::from_be_bytes), words(simd, blocks, index, 1, u32::from_be_bytes));
-        let mut words: [u32x8<S>; 16] = std::array::from_fn(|place| if place < 8 { first[place] } else { second[place - 8] });
+        let mut words: [u32x8<S>; 16] = std::array::from_fn(|at| if at < 8 { first[at] } else { second[at - 8] });
         let [mut a, mut b, mut c, mut d, mut e, mut f, mut g, mut h] = state;
         macro_rules! step {
             ($from:expr, $at:expr, $a:ident, $b:ident, $c:ident, $d:ident, $e:ident, $f:ident, $g:ident, $h:ident) => {
@@ -136,7 +136,7 @@ fn sha256_in<S: Simd>(simd: S, states: &mut [[u32; LANES]; 8], blocks: [&[Block]
                     words[$at] = words[$at] + near + words[($at + 9) % 16] + far;
                 }
                 let sum = rotated_left($e, 26) ^ rotated_left($e, 21) ^ rotated_left($e, 7);
-                let first = $h + sum + ($g ^ ($e & ($f ^ $g))) + words[$at] + SHA256_ADDED[$from + $at];
+                let first = $h + sum + ($g ^ ($e & ($f ^ $g))) + words[$at] + SHA256_CONSTANTS[$from + $at];
                 let sum = rotated_left($a, 30) ^ rotated_left($a, 19) ^ rotated_left($a, 10);
                 $d += first;
                 $h = first + sum + (($a & $b) | ($c & ($a | $b)));

@@ -1,8 +1,8 @@
-//! MD5 and SHA-256 of large bodies that come at the same time, computed together.
+//! Multi-buffer MD5 and SHA-256: hashes concurrent large bodies together with SIMD.
 //!
-//! It is a crate of its own because it is built with optimisation also for tests: without, it would take more time than all that it is tested with.
+//! This is a separate crate so that it is optimized in test builds too. Unoptimized, it would dominate the run time of the tests.
 
 mod lanes;
-mod together;
+mod scheduler;
 
-pub use together::{BODY_BYTES_MIN, BodyDigests, DigestThreads, Finished};
+pub use scheduler::{BODY_BYTES_MIN, BodyDigests, DigestThreads, Finished};

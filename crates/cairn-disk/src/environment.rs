@@ -1,4 +1,4 @@
-//! Time, randomness and threads, injected so that a simulation can own them.
+//! Time, randomness and threads, injected so that a simulation can control them.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,21 +10,21 @@ use rand::{RngCore, SeedableRng};
 
 use crate::Disk;
 
-/// What a component needs from the world around it.
+/// A component's access to the operating system.
 #[derive(Clone)]
 pub struct Environment {
-    /// The files.
+    /// The file system.
     pub disk: Arc<dyn Disk>,
-    /// The time.
+    /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// The randomness.
+    /// The source of randomness.
     pub random: Arc<dyn Random>,
-    /// Who runs the workers.
+    /// Runs workers that block on the disk.
     pub executor: Arc<dyn Executor>,
 }
 
 impl Environment {
-    /// The real disk, clock, randomness and threads. Call within a tokio runtime: workers use its timers.
+    /// The real disk, clock, randomness and threads. Call it within a tokio runtime, whose timers the workers use.
     #[must_use]
     pub fn real() -> Self {
         Self {
@@ -36,15 +36,15 @@ impl Environment {
     }
 }
 
-/// Tells the time. Waiting goes through `tokio::time`, which a simulation pauses.
+/// A source of time. Sleeps use `tokio::time`, which a simulation pauses.
 pub trait Clock: Send + Sync {
-    /// Time since some fixed moment of this process; never goes back, unaffected by clock changes.
+    /// Time since a fixed moment of this process. It never decreases and is unaffected by clock changes.
     fn monotonic(&self) -> Duration;
     /// Wall time since 1970-01-01T00:00:00Z; may jump.
     fn wall(&self) -> Duration;
 }
 
-/// Gives random bytes.
+/// A source of random bytes.
 pub trait Random: Send + Sync {
     /// 64 random bits, from a cryptographic generator.
     fn next_u64(&self) -> u64;
@@ -54,13 +54,13 @@ pub trait Random: Send + Sync {
 
 /// Runs workers that block on the disk.
 pub trait Executor: Send + Sync {
-    /// Runs a worker for as long as its future lives: on a thread of its own in production, as a task in a simulation.
+    /// Runs a long-lived worker: on its own thread in production, and as a task in a simulation.
     fn spawn_worker(&self, name: &str, future: BoxFuture<'static, ()>);
-    /// Runs a short piece of disk work off the tasks that serve requests.
+    /// Runs a short blocking job outside the tasks that serve requests.
     fn spawn_blocking(&self, future: BoxFuture<'static, ()>);
 }
 
-/// The machine's clocks.
+/// The system clocks.
 #[derive(Debug)]
 pub struct SystemClock {
     start: std::time::Instant,
@@ -122,7 +122,7 @@ impl Random for SystemRandom {
     }
 }
 
-/// Workers on threads of their own, short work on tokio's blocking pool.
+/// Runs workers on dedicated threads, and short jobs on tokio's blocking pool.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ThreadExecutor;
 
@@ -131,7 +131,7 @@ impl Executor for ThreadExecutor {
         let runtime = tokio::runtime::Handle::current();
         let spawned = std::thread::Builder::new().name(name.chars().take(15).collect()).spawn(move || runtime.block_on(future));
         if let Err(error) = spawned {
-            // The worker's channel closes with its future, and every caller sees that: nothing waits for ever.
+            // Dropping the future closes the worker's channel, so no caller waits forever.
             tracing::error!(%error, worker = name, "could not start a thread");
         }
     }

@@ -1,4 +1,4 @@
-//! The machine's own file systems.
+//! [`Disk`] on the real file system.
 
 mod read_buffers;
 
@@ -16,15 +16,15 @@ use rustix::fs::{FallocateFlags, FlockOperation};
 use crate::{Disk, File, LockGuard, Metadata, OpenMode};
 use read_buffers::ReadBuffers;
 
-/// One for the process: the zones' disks read in turns.
+/// Shared by all zones of the process.
 static READ_BUFFERS: LazyLock<ReadBuffers> = LazyLock::new(ReadBuffers::default);
 
-/// [`Disk`] on the machine's file systems. Its futures block.
+/// [`Disk`] on the real file system. Its futures block.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealDisk;
 
 impl RealDisk {
-    /// A handle; it holds nothing.
+    /// Creates a stateless handle.
     #[must_use]
     pub fn new() -> Self {
         Self
@@ -36,7 +36,7 @@ struct RealFile {
 }
 
 struct RealLock {
-    // The kernel drops the lock with the last descriptor, so also when the process is killed (L10).
+    // The kernel releases the lock when the last descriptor closes, including when the process is killed (L10).
     _descriptor: OwnedFd,
 }
 
@@ -78,7 +78,7 @@ impl Disk for RealDisk {
         Box::pin(async move {
             let mut names = Vec::new();
             for entry in fs::read_dir(path)? {
-                // A name that is not UTF-8 is not one of ours.
+                // Cairn creates only UTF-8 names.
                 if let Ok(name) = entry?.file_name().into_string() {
                     names.push(name);
                 }
@@ -154,7 +154,7 @@ impl File for RealFile {
 
     fn write_at<'a>(&'a self, offset: u64, pieces: &'a [Bytes]) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
-            // The kernel takes at most 1,024 pieces a call (UIO_MAXIOV).
+            // The kernel accepts at most 1,024 pieces per call (`UIO_MAXIOV`).
             const PIECES_MAX: usize = 1024;
             let mut offset = offset;
             for group in pieces.chunks(PIECES_MAX) {

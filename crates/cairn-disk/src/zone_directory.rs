@@ -1,9 +1,9 @@
-//! A zone's directory: whose it is, which life it is in, and whether it is still there.
+//! A zone's directory: its identity, its lock, and checks that it still exists.
 //!
-//! The file `identity` names the store, the zone and its incarnation, says whether the zone may vote, and keeps its promise of an
-//! epoch (L2). It is replaced atomically (written beside, synced, renamed, directory synced), so it is always old or new, never half.
-//! [`ZoneDirectory::check_present`] is rule L6: after a sync it tells whether the directory that we wrote to is still the one that
-//! a restart would find.
+//! The file `identity` names the store, the zone and its incarnation, records whether the zone may vote, and holds its epoch
+//! promise (L2). It is replaced atomically (write a temporary file, sync, rename, sync the directory).
+//! [`ZoneDirectory::check_present`] implements L6: after a sync, it verifies that a restart would find the directory that was
+//! written to.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,27 +20,27 @@ use crate::{Disk, File, LockGuard, OpenMode};
 
 /// The newest format in an identity file that this build accepts.
 pub const IDENTITY_FORMAT: u32 = cairn_types::StoreFormat::CURRENT.0;
-/// An identity is short; a longer file is not one of ours.
+/// The maximum length of an identity file.
 const IDENTITY_LENGTH_MAX: usize = 64 * 1024;
-/// What a zone directory of ours may hold besides its identity; anything else means the directory is somebody else's.
+/// What a zone directory may contain besides its identity. Anything else makes it foreign.
 const OWN_NAMES: [&str; 3] = ["lock", "segments", "identity.new"];
 const OWN_PREFIXES: [&str; 4] = ["log-", "checkpoint-", "key-share-", RETIRED];
-/// How the names of directories begin that hold what a zone held in an earlier life.
+/// The prefix of the directories that hold the contents of earlier incarnations.
 const RETIRED: &str = "retired-";
 
 /// Whether the zone may vote and serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ZoneState {
-    /// The store is being made; nothing has been acknowledged (L8).
+    /// The store is being initialized, and nothing has been acknowledged (L8).
     Forming,
     /// A full member.
     Formed,
-    /// Its catalog is being rebuilt from the other zones: no vote, no reads (L7).
+    /// Its catalog is being rebuilt from the other zones. It neither votes nor serves reads (L7).
     Rebuilding,
 }
 
-/// What the file `identity` says.
+/// The contents of the file `identity`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The store format that a binary must support to open this zone (U2).
@@ -53,42 +53,42 @@ pub struct Identity {
     pub zones: [ZoneName; ZONE_COUNT],
     /// Which of the zones were mount points when this was written (L9).
     pub mount_points: [bool; ZONE_COUNT],
-    /// The zone's life.
+    /// The zone's incarnation.
     pub incarnation: Incarnation,
     /// Whether the zone may vote and serve.
     pub state: ZoneState,
     /// The highest epoch that this zone has promised (L2).
     pub promise: u64,
-    /// Which of its catalogs is in force: the directories `log-N` and `checkpoint-N`. A copy is made beside it under the next number and
-    /// takes its place with this file, at once or not at all.
+    /// The number N of the current catalog, in the directories `log-N` and `checkpoint-N`. A copy is built under the next number,
+    /// and updating this field switches to it atomically.
     pub catalog: u64,
 }
 
 /// What is found at a zone's path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Inspection {
-    /// No directory, or one with nothing in it: it has no memory.
+    /// A missing or empty directory.
     Empty {
         /// Whether a directory of this name exists.
         exists: bool,
     },
     /// A zone of some store.
     Identity(Identity),
-    /// Our files without a readable identity: the zone has lost its memory (L7).
+    /// Cairn's files without a readable identity. The zone has lost its data (L7).
     NoIdentity(String),
-    /// Something that is not ours. It is left alone.
+    /// Foreign contents, which must not be modified.
     Foreign(String),
 }
 
-/// Keeps other processes out of a zone's directory for as long as it lives (L10), also between two openings of the directory.
+/// Excludes other processes from a zone's directory until it is dropped (L10), even while the directory is being reopened.
 pub struct ZoneLock {
-    /// Of the lock's file: a directory that was emptied has another one, or none.
+    /// The inode of the lock file. An emptied directory has a different one or none.
     inode: u64,
     _guard: Box<dyn LockGuard>,
 }
 
 impl ZoneLock {
-    /// Locks the directory; makes the lock's file where there is none. `WouldBlock` when another process holds it.
+    /// Locks the directory, creating the lock file if necessary. Fails with `WouldBlock` if another process holds it.
     pub async fn take(disk: &dyn Disk, path: &Path) -> io::Result<Arc<Self>> {
         let file = path.join("lock");
         let guard = disk.lock(&file).await.map_err(|error| match error.kind() {
@@ -99,7 +99,7 @@ impl ZoneLock {
         Ok(Arc::new(Self { inode, _guard: guard }))
     }
 
-    /// [`ZoneLock::take`] where the lock's file exists; `None` where it does not, and then nobody holds it.
+    /// Like [`ZoneLock::take`], but returns `None` if the lock file does not exist, in which case no process holds it.
     pub async fn take_existing(disk: &dyn Disk, path: &Path) -> io::Result<Option<Arc<Self>>> {
         match disk.metadata(&path.join("lock")).await {
             Ok(_) => Self::take(disk, path).await.map(Some),
@@ -108,7 +108,7 @@ impl ZoneLock {
         }
     }
 
-    /// Whether the lock is on the directory that is at this path now.
+    /// Whether this lock belongs to the directory that is now at this path.
     pub async fn is_on(&self, disk: &dyn Disk, path: &Path) -> bool {
         disk.metadata(&path.join("lock")).await.is_ok_and(|metadata| metadata.inode == self.inode)
     }
@@ -119,26 +119,26 @@ pub struct ZoneDirectory {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     identity: Mutex<Identity>,
-    /// Of the identity file: tells whether the path still leads to what we wrote.
+    /// The inode of the identity file, to detect that the directory was replaced.
     inode: AtomicU64,
-    /// Of the identity file that is about to take the other's place; equal to `inode` otherwise.
+    /// The inode of the identity file that is about to replace it. Otherwise equal to `inode`.
     inode_next: AtomicU64,
     device: AtomicU64,
     lock: Arc<ZoneLock>,
 }
 
-/// Why a file is no identity that this build can read.
+/// Why an identity file cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// Nothing is known of the zone.
+    /// The file is corrupt.
     #[error("{0}")]
     Unreadable(String),
-    /// The file is whole; a newer build wrote it, and knows the zone.
+    /// The file is intact, but a newer version wrote it.
     #[error("its format is {0}, this build reads {IDENTITY_FORMAT}: a newer version of Cairn wrote it")]
     Newer(u64),
 }
 
-/// What every version of the identity has.
+/// The field that every format of the identity has.
 #[derive(Deserialize)]
 struct Versioned {
     format: u64,
@@ -152,9 +152,9 @@ impl Identity {
         Ok(Bytes::from(text))
     }
 
-    /// Reads an identity; the error says in words what is wrong with it.
+    /// Decodes an identity file and verifies its checksum.
     pub fn decode(bytes: &[u8]) -> Result<Self, IdentityError> {
-        let unreadable = |words: &str| IdentityError::Unreadable(words.to_owned());
+        let unreadable = |reason: &str| IdentityError::Unreadable(reason.to_owned());
         let text = std::str::from_utf8(bytes).map_err(|_| unreadable("it is not text"))?;
         let (body, checksum) = text.rsplit_once("\ncrc32c ").ok_or_else(|| unreadable("its checksum is missing"))?;
         let expected = u32::from_str_radix(checksum.trim_end(), 16).map_err(|_| unreadable("its checksum is not a number"))?;
@@ -174,7 +174,7 @@ fn is_own(name: &str) -> bool {
     OWN_NAMES.contains(&name) || OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Looks at a zone's path and changes nothing.
+/// Inspects a zone's path and changes nothing.
 pub async fn inspect(disk: &dyn Disk, path: &Path) -> io::Result<Inspection> {
     let names = match disk.read_directory(path).await {
         Ok(names) => names,
@@ -189,18 +189,18 @@ pub async fn inspect(disk: &dyn Disk, path: &Path) -> io::Result<Inspection> {
         let bytes = file.read_at(0, IDENTITY_LENGTH_MAX).await?;
         return Ok(match Identity::decode(&bytes) {
             Ok(identity) => Inspection::Identity(identity),
-            // A build that cannot read what a newer one wrote must not take it for nothing.
+            // A newer format must not be mistaken for data loss.
             Err(error @ IdentityError::Newer(_)) => Inspection::Foreign(format!("the file identity cannot be read: {error}")),
             Err(error) => Inspection::NoIdentity(format!("the file identity cannot be read: {error}")),
         });
     }
-    // A file system's own directory, and a lock taken before forming, are not memory.
+    // `lost+found` and the files created before initialization do not count as contents.
     let mut meaningful = names.iter().filter(|name| !matches!(name.as_str(), "lost+found" | "lock" | "identity.new")).peekable();
     if meaningful.peek().is_none() {
         return Ok(Inspection::Empty { exists: true });
     }
     if let Some(foreign) = meaningful.find(|name| !is_own(name)) {
-        return Ok(Inspection::Foreign(format!("it holds {foreign:?}, which is not a zone's")));
+        return Ok(Inspection::Foreign(format!("it holds {foreign:?}, which does not belong in a zone")));
     }
     Ok(Inspection::NoIdentity("the file identity is missing".to_owned()))
 }
@@ -223,7 +223,7 @@ async fn write_identity(disk: &dyn Disk, path: &Path, identity: &Identity, inode
     Ok(inode)
 }
 
-/// The lock given, where it is on this directory; else a new one.
+/// Returns `held` if it belongs to this directory, and otherwise takes a new lock.
 async fn lock_for(disk: &dyn Disk, path: &Path, held: Option<Arc<ZoneLock>>) -> io::Result<Arc<ZoneLock>> {
     if let Some(lock) = held {
         if lock.is_on(disk, path).await {
@@ -235,12 +235,12 @@ async fn lock_for(disk: &dyn Disk, path: &Path, held: Option<Arc<ZoneLock>>) -> 
 }
 
 impl ZoneDirectory {
-    /// Makes a zone in an empty or emptied directory, or writes another identity over the one that is there.
+    /// Creates a zone in an empty directory, or overwrites an existing identity.
     pub async fn create(disk: Arc<dyn Disk>, path: &Path, identity: Identity) -> io::Result<Self> {
         Self::create_with(disk, path, identity, None).await
     }
 
-    /// [`ZoneDirectory::create`] under a lock that this process may hold already.
+    /// Like [`ZoneDirectory::create`], with a lock that this process may already hold.
     pub async fn create_with(
         disk: Arc<dyn Disk>,
         path: &Path,
@@ -251,7 +251,7 @@ impl ZoneDirectory {
         let ancestors = path.ancestors().skip(1).filter(|ancestor| !ancestor.as_os_str().is_empty());
         for (height, ancestor) in ancestors.enumerate() {
             match disk.sync_directory(ancestor).await {
-                // Further up may be what this user cannot open, and did not make.
+                // Higher ancestors may be unreadable for this user, who then did not create them.
                 Err(error) if height == 0 || error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
                 _ => {}
             }
@@ -261,12 +261,12 @@ impl ZoneDirectory {
         Self::new(disk, path, identity, inode, lock).await
     }
 
-    /// Takes a zone whose identity was inspected; fails when it has changed since.
+    /// Opens an inspected zone. Fails if its identity has changed since.
     pub async fn open(disk: Arc<dyn Disk>, path: &Path, expected: &Identity) -> io::Result<Self> {
         Self::open_with(disk, path, expected, None).await
     }
 
-    /// [`ZoneDirectory::open`] under a lock that this process may hold already.
+    /// Like [`ZoneDirectory::open`], with a lock that this process may already hold.
     pub async fn open_with(
         disk: Arc<dyn Disk>,
         path: &Path,
@@ -274,7 +274,7 @@ impl ZoneDirectory {
         lock: Option<Arc<ZoneLock>>,
     ) -> io::Result<Self> {
         let lock = lock_for(&*disk, path, lock).await?;
-        // A name that is found need not be durable: a process may have ended, or a sync failed, right after it was made.
+        // An existing entry may not be durable yet, if a process exited or a sync failed just after creating it.
         disk.sync_directory(path).await?;
         if let Some(parent) = path.parent() {
             disk.sync_directory(parent).await?;
@@ -299,12 +299,12 @@ impl ZoneDirectory {
         })
     }
 
-    /// What keeps other processes out.
+    /// The lock that excludes other processes.
     pub fn lock(&self) -> &Arc<ZoneLock> {
         &self.lock
     }
 
-    /// Where the zone is.
+    /// The zone's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -314,22 +314,22 @@ impl ZoneDirectory {
         &self.disk
     }
 
-    /// What its identity says now.
+    /// Its current identity.
     pub fn identity(&self) -> Identity {
         self.identity.lock().clone()
     }
 
-    /// Where the log of the catalog in force is.
+    /// The directory of the current catalog's log.
     pub fn log_path(&self) -> PathBuf {
         self.path.join(format!("log-{}", self.identity.lock().catalog))
     }
 
-    /// Where the key-value store of the catalog in force is.
+    /// The directory of the current catalog's key-value store.
     pub fn checkpoint_path(&self) -> PathBuf {
         self.path.join(format!("checkpoint-{}", self.identity.lock().catalog))
     }
 
-    /// Removes catalogs that are not in force: those that a copy has replaced, and copies that were not finished.
+    /// Deletes all catalogs except the current one: superseded catalogs and unfinished copies.
     pub async fn remove_other_catalogs(&self) -> io::Result<()> {
         self.check_present().await?;
         let kept = [self.log_path(), self.checkpoint_path()];
@@ -342,7 +342,7 @@ impl ZoneDirectory {
         self.disk.sync_directory(&self.path).await
     }
 
-    /// Changes the identity, durably on return. One caller at a time.
+    /// Durably changes the identity. Calls must not overlap.
     pub async fn update(&self, change: impl FnOnce(&mut Identity)) -> io::Result<()> {
         self.check_present().await?;
         let mut identity = self.identity();
@@ -353,8 +353,8 @@ impl ZoneDirectory {
         Ok(())
     }
 
-    /// Rule L6: whether the path still leads to the identity file that this process wrote or opened. To be asked after a sync and
-    /// before its answer counts.
+    /// L6: checks that the path still leads to the identity file that this process wrote or opened. Call it after a sync and
+    /// before acknowledging.
     pub async fn check_present(&self) -> io::Result<()> {
         let metadata = self.disk.metadata(&self.path.join("identity")).await.map_err(|error| {
             io::Error::new(error.kind(), format!("the zone's directory {} is gone: {error}", self.path.display()))
@@ -366,7 +366,7 @@ impl ZoneDirectory {
         Ok(())
     }
 
-    /// Rule L6 for a synced file: the directory is present and the file still has its name.
+    /// L6 for a synced file: checks that the directory is present and the file is still linked.
     pub async fn check_linked(&self, file: &dyn File) -> io::Result<()> {
         self.check_present().await?;
         if file.metadata().await?.links == 0 {
@@ -376,8 +376,8 @@ impl ZoneDirectory {
     }
 }
 
-/// Moves a zone's old contents out of the way, into a directory `retired-…` beside them, so that a rebuild starts from nothing and nothing is destroyed
-/// before the zone is whole again. The identity goes first: without it the rest has no vote.
+/// Moves a zone's old contents into a `retired-…` subdirectory. A rebuild then starts empty, and nothing is destroyed before the
+/// zone is fully replicated again.
 pub async fn retire_contents(disk: &dyn Disk, path: &Path, label: &str) -> io::Result<()> {
     let names = match disk.read_directory(path).await {
         Ok(names) => names,
@@ -393,7 +393,7 @@ pub async fn retire_contents(disk: &dyn Disk, path: &Path, label: &str) -> io::R
             Ok(_) => number += 1,
         }
     };
-    // The identity first: from then on the rest has no vote.
+    // Move the identity first, because without it the rest cannot vote.
     let mut moved: Vec<&String> = names.iter().filter(|name| *name == "identity").collect();
     let rest = |name: &&String| is_own(name) && !name.starts_with(RETIRED) && *name != "lock" && *name != "identity.new";
     moved.extend(names.iter().filter(rest));
@@ -408,7 +408,7 @@ pub async fn retire_contents(disk: &dyn Disk, path: &Path, label: &str) -> io::R
     disk.sync_directory(path).await
 }
 
-/// The directories that [`retire_contents`] made of earlier contents, the oldest first.
+/// The directories created by [`retire_contents`], oldest first.
 pub async fn retired(disk: &dyn Disk, path: &Path) -> io::Result<Vec<String>> {
     let mut names = match disk.read_directory(path).await {
         Ok(names) => names,
@@ -416,16 +416,16 @@ pub async fn retired(disk: &dyn Disk, path: &Path) -> io::Result<Vec<String>> {
         Err(error) => return Err(error),
     };
     names.retain(|name| name.starts_with(RETIRED));
-    // By numbers: `retired-10-0` is younger than `retired-9-1`.
+    // Sort numerically: `retired-10-0` is newer than `retired-9-1`.
     let age = |name: &String| name.split('-').skip(1).map(|part| part.parse::<u64>().unwrap_or(0)).collect::<Vec<_>>();
     names.sort_by_key(age);
     Ok(names)
 }
 
-/// Removes one of [`retired`]. Cut short, it leaves a part under the same name.
+/// Deletes one of the [`retired`] directories. If interrupted, it leaves a remainder under the same name.
 pub async fn remove_retired(disk: &dyn Disk, path: &Path, name: &str) -> io::Result<()> {
     if !name.starts_with(RETIRED) {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{name:?} is not what a zone held before")));
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{name:?} is not a retired directory")));
     }
     disk.remove_directory_all(&path.join(name)).await?;
     disk.sync_directory(path).await

@@ -7,19 +7,19 @@ use crate::HistogramSnapshot;
 /// The media type of the text.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// What sort of number a family holds.
+/// The type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Only rises, from 0 at the start of the process.
+    /// Starts at 0 with the process and only increases.
     Counter,
-    /// As it is now.
+    /// A current value.
     Gauge,
-    /// Counts in classes, with their sum.
+    /// Counts per bucket, and their sum.
     Histogram,
 }
 
 impl Kind {
-    /// As the format names it.
+    /// The name of the type in the text format.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -30,33 +30,33 @@ impl Kind {
     }
 }
 
-/// Numbers of one name.
+/// A metric family: all samples with one name.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Family {
-    /// The name; a counter's ends in `_total`.
+    /// The name. A counter's name ends in `_total`.
     pub name: &'static str,
-    /// What sort.
+    /// The type.
     pub kind: Kind,
     /// The labels that each sample has, in order.
     pub labels: &'static [&'static str],
-    /// What the number says, one line.
+    /// A one-line description.
     pub help: &'static str,
 }
 
-/// The text as it grows: a family is begun, then its samples follow.
+/// Builds the text, one family after another.
 #[derive(Debug, Default)]
 pub struct Exposition {
     text: String,
 }
 
 impl Exposition {
-    /// An empty one.
+    /// Creates an empty exposition.
     #[must_use]
     pub fn new() -> Self {
         Self { text: String::with_capacity(32 << 10) }
     }
 
-    /// Begins a family. Each is begun once.
+    /// Starts a family. Call it once per family.
     pub fn family(&mut self, family: &'static Family) -> Samples<'_> {
         let Family { name, kind, help, .. } = family;
         self.text.push_str("# HELP ");
@@ -67,7 +67,7 @@ impl Exposition {
         Samples { text: &mut self.text, family }
     }
 
-    /// A family with one sample and no labels.
+    /// Writes a family with one sample and no labels.
     pub fn single(&mut self, family: &'static Family, value: impl Display) {
         self.family(family).sample(&[], value);
     }
@@ -86,20 +86,20 @@ pub struct Samples<'a> {
 }
 
 impl Samples<'_> {
-    /// Adds a sample; `values` are those of the family's labels, in order.
+    /// Adds a sample. `values` are the values of the family's labels, in order.
     pub fn sample(&mut self, values: &[&str], value: impl Display) -> &mut Self {
         self.line("", values, None, value);
         self
     }
 
-    /// Adds a histogram's samples. Its bounds and sum are divided by `unit`: 1,000,000 makes seconds of microseconds.
+    /// Adds a histogram's samples. Its bounds and sum are divided by `unit`: 1,000,000 converts microseconds to seconds.
     #[allow(clippy::cast_precision_loss, reason = "a sum above 2^53 may lose its last digits")]
     pub fn histogram(&mut self, values: &[&str], snapshot: &HistogramSnapshot, unit: u32) -> &mut Self {
         let unit = f64::from(unit);
         let mut count = 0;
-        for (class, in_class) in snapshot.counts.iter().enumerate() {
-            count += in_class;
-            let bound = snapshot.bounds.get(class).map(|bound| (*bound as f64 / unit).to_string());
+        for (bucket, in_bucket) in snapshot.counts.iter().enumerate() {
+            count += in_bucket;
+            let bound = snapshot.bounds.get(bucket).map(|bound| (*bound as f64 / unit).to_string());
             self.line("_bucket", values, Some(bound.as_deref().unwrap_or("+Inf")), count);
         }
         self.line("_sum", values, None, snapshot.sum as f64 / unit);
@@ -128,7 +128,7 @@ impl Samples<'_> {
     }
 }
 
-/// Label values escape `\`, `"` and the line feed; help texts the first and the last.
+/// Escapes `\` and line feeds, and in label values also `"`.
 fn escape(text: &mut String, value: &str, is_label: bool) {
     for character in value.chars() {
         match character {
@@ -151,7 +151,7 @@ mod tests {
     static UP: Family = Family { name: "up", kind: Kind::Gauge, labels: &[], help: "Whether." };
 
     #[test]
-    fn the_format_is_what_its_page_says() {
+    fn the_text_follows_the_exposition_format() {
         let histogram = Histogram::new(&[250, 1_000_000]);
         for value in [250, 300, 2_000_000] {
             histogram.observe(value);

@@ -1,12 +1,12 @@
-//! How often something was how large.
+//! Lock-free histograms with fixed buckets.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The most bounds that a histogram has.
+/// The maximum number of bucket bounds.
 pub const BOUNDS_MAX: usize = 23;
 
-/// Counts of values in classes: one below each bound (that included), and one for what is larger than all.
+/// Counts values in buckets: one for each inclusive upper bound, and one for larger values.
 #[derive(Debug)]
 pub struct Histogram {
     bounds: &'static [u64],
@@ -17,29 +17,29 @@ pub struct Histogram {
 /// A histogram at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistogramSnapshot {
-    /// The upper bounds, rising.
+    /// The upper bounds in increasing order.
     pub bounds: &'static [u64],
-    /// How many values lay in each class, one more than there are bounds.
+    /// The count of each bucket, including the overflow bucket. Counts are not cumulative.
     pub counts: Vec<u64>,
     /// The sum of all values.
     pub sum: u64,
 }
 
 impl Histogram {
-    /// Bounds for times, microseconds: from a quarter of a millisecond to half a minute.
+    /// Bounds for latencies in microseconds, from 250 µs to 30 s.
     pub const TIME_BOUNDS_US: &'static [u64] = &[
         250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000, 5_000_000,
         10_000_000, 30_000_000,
     ];
 
-    /// An empty one with these upper bounds, which must rise. Of more than [`BOUNDS_MAX`], those that are too many are left out.
+    /// An empty histogram with these increasing upper bounds. Bounds beyond [`BOUNDS_MAX`] are ignored.
     #[must_use]
     pub const fn new(bounds: &'static [u64]) -> Self {
         let bounds = if bounds.len() > BOUNDS_MAX { bounds.split_at(BOUNDS_MAX).0 } else { bounds };
         Self { bounds, counts: [const { AtomicU64::new(0) }; BOUNDS_MAX + 1], sum: AtomicU64::new(0) }
     }
 
-    /// An empty one for times; see [`Histogram::observe_time`].
+    /// An empty latency histogram; see [`Histogram::observe_time`].
     #[must_use]
     pub const fn of_times() -> Self {
         Self::new(Self::TIME_BOUNDS_US)
@@ -47,19 +47,19 @@ impl Histogram {
 
     /// Counts a value.
     pub fn observe(&self, value: u64) {
-        let class = self.bounds.partition_point(|bound| *bound < value);
-        if let Some(count) = self.counts.get(class) {
+        let bucket = self.bounds.partition_point(|bound| *bound < value);
+        if let Some(count) = self.counts.get(bucket) {
             count.fetch_add(1, Ordering::Relaxed);
             self.sum.fetch_add(value, Ordering::Relaxed);
         }
     }
 
-    /// Counts a time, in microseconds.
+    /// Records a duration in microseconds.
     pub fn observe_time(&self, time: Duration) {
         self.observe(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
     }
 
-    /// As it is now. Values that are counted meanwhile may be in the counts and not yet in the sum.
+    /// The current counts. A concurrent observation may be in the counts but not yet in the sum.
     #[must_use]
     pub fn snapshot(&self) -> HistogramSnapshot {
         let counts = self.counts.iter().take(self.bounds.len() + 1).map(|count| count.load(Ordering::Relaxed)).collect();
@@ -68,7 +68,7 @@ impl Histogram {
 }
 
 impl HistogramSnapshot {
-    /// Counts the values of another with the same bounds, too.
+    /// Adds the counts of another snapshot with the same bounds.
     pub fn add(&mut self, other: &Self) {
         for (count, more) in self.counts.iter_mut().zip(&other.counts) {
             *count += more;
@@ -76,7 +76,7 @@ impl HistogramSnapshot {
         self.sum += other.sum;
     }
 
-    /// How many values there were.
+    /// The number of observations.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bound_belongs_to_the_class_below_it() {
+    fn upper_bounds_are_inclusive() {
         let histogram = Histogram::new(&[10, 20]);
         for value in [0, 10, 11, 20, 21, 1_000] {
             histogram.observe(value);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_microseconds_and_none_is_left_out() {
+    fn durations_are_recorded_in_microseconds() {
         let histogram = Histogram::of_times();
         histogram.observe_time(Duration::from_micros(250));
         histogram.observe_time(Duration::from_micros(251));
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn more_bounds_than_there_is_room_for_are_left_out() {
+    fn excess_bounds_are_ignored() {
         static MANY: [u64; 40] = {
             let mut many = [0; 40];
             let mut at = 0;

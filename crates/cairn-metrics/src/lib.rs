@@ -1,8 +1,8 @@
-//! Counting on hot paths, and Prometheus's text format.
+//! Metrics for hot paths, and the Prometheus text format.
 //!
-//! What it guarantees: to count is one or two relaxed atomic additions, never a lock and never an allocation; what is read of a
-//! [`Histogram`] adds up (the count is the sum of the buckets); what an [`Exposition`] writes follows the text format 0.0.4
-//! (Prometheus, "Exposition formats"), whatever label values hold.
+//! Recording a value costs one or two relaxed atomic additions, with no lock and no allocation. A [`Histogram`]'s count always
+//! equals the sum of its buckets. An [`Exposition`] is valid text format 0.0.4 (Prometheus, "Exposition formats") for any label
+//! values.
 
 mod exposition;
 mod histogram;
@@ -12,18 +12,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub use exposition::{CONTENT_TYPE, Exposition, Family, Kind};
 pub use histogram::{BOUNDS_MAX, Histogram, HistogramSnapshot};
 
-/// A number that only rises.
+/// A monotonic counter.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// From 0.
+    /// Creates a counter at 0.
     #[must_use]
     pub const fn new() -> Self {
         Self(AtomicU64::new(0))
     }
 
-    /// Adds.
+    /// Increments the counter.
     pub fn add(&self, amount: u64) {
         self.0.fetch_add(amount, Ordering::Relaxed);
     }
@@ -35,17 +35,17 @@ impl Counter {
     }
 }
 
-/// A number as it is now.
+/// A value that can go up and down.
 #[derive(Debug, Default)]
 pub struct Gauge(AtomicU64);
 
 impl Gauge {
-    /// Says what it is now.
+    /// Sets the value.
     pub fn set(&self, value: u64) {
         self.0.store(value, Ordering::Relaxed);
     }
 
-    /// As it was last said.
+    /// The last value set.
     #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)

@@ -1,24 +1,22 @@
-//! The binary form of the records that the catalog keeps on disk.
+//! The binary encoding of the catalog's records.
 //!
-//! Every record begins with the number of its format, one byte; the fields follow in their order, without names. Whole numbers
-//! are LEB128 varints, so that small ones take one byte; texts and bytes have their length in front. A change to a record takes
-//! the next format number and keeps the older ones readable: fixtures of every released format are opened in the tests for ever
-//! (design, invariant 8).
+//! A record starts with a one-byte format number, followed by its fields in order, without names. Integers are LEB128 varints,
+//! and strings and byte strings are length-prefixed. A change to a record takes the next format number and keeps the older
+//! formats readable. The tests decode fixtures of every released format (invariant 8).
 //!
-//! Why not a serialisation framework: rows are decoded on every request and by the thousand in listings, which need only the
-//! first half of a row ([`crate::records::VersionSummary`]); long values are taken out of the row without a copy; and the format
-//! cannot change by an edit to a type that looks harmless.
+//! There is no serialization framework, for three reasons. Listings decode thousands of rows but need only the first half of each
+//! ([`crate::records::VersionSummary`]). Long values are sliced out of the row without a copy. And a harmless-looking edit to a
+//! type cannot change the format.
 //!
-//! Decoding never panics, whatever the bytes are; what is left over behind a record is an error too. A record has one encoding: what
-//! decodes is encoded to the same bytes.
+//! Decoding never panics, and trailing bytes are an error. Encodings are canonical: a decoded record encodes to the same bytes.
 
 use bytes::{Buf, Bytes};
 
-/// Bytes that are not the record they should be: damage, or a record of a newer version of the program.
+/// A record that is corrupt or was written by a newer version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a damaged {record} record: {problem}")]
+#[error("corrupt {record} record: {problem}")]
 pub struct DecodeError {
-    /// Which record.
+    /// The type of the record.
     pub record: &'static str,
     /// What is wrong with it.
     pub problem: Problem,
@@ -28,42 +26,43 @@ pub struct DecodeError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
     /// The bytes end in the middle of a field.
-    #[error("it is cut short")]
+    #[error("it is truncated")]
     Short,
-    /// Bytes follow behind the last field.
-    #[error("bytes follow behind its end")]
+    /// Bytes follow the last field.
+    #[error("it has trailing bytes")]
     Long,
-    /// A format number that this program does not know.
-    #[error("format {0} is not known to this version of the program")]
+    /// The format number is unknown.
+    #[error("this version of Cairn does not know format {0}")]
     Format(u8),
-    /// A field's value is not one that the field can have.
-    #[error("the value of {0} is impossible")]
+    /// A field has an invalid value.
+    #[error("the value of {0} is invalid")]
     Value(&'static str),
 }
 
-/// A record with a format number, or a field of one.
+/// A value that can be encoded as part of a record.
 pub trait Field: Sized {
     /// Appends the field.
     fn write(&self, out: &mut Vec<u8>);
-    /// Takes the field from the front.
+    /// Consumes the field from the start of `from`.
     fn read(from: &mut Bytes) -> Result<Self, Problem>;
 }
 
-/// A value that stands alone in a row.
+/// The value of a row: a format number and fields.
 pub trait Record: Sized {
-    /// What errors call it.
+    /// The record's name in errors.
     const NAME: &'static str;
     /// The newest format.
     const FORMAT: u8;
 
-    /// The format that [`Record::encode`] writes: the oldest that can say all of it, so that a program of the version before reads what it has words for.
+    /// The format that [`Record::encode`] writes: the oldest one that can represent this value, so that older versions can read
+    /// whatever they support.
     fn format(&self) -> u8 {
         Self::FORMAT
     }
 
     /// Appends the fields, without the format number.
     fn write_fields(&self, out: &mut Vec<u8>);
-    /// Takes the fields of a record of this format from the front.
+    /// Consumes the fields of a record of this format.
     fn read_fields(format: u8, from: &mut Bytes) -> Result<Self, Problem>;
 
     /// The record's bytes.
@@ -74,7 +73,7 @@ pub trait Record: Sized {
         Bytes::from(out)
     }
 
-    /// The inverse of [`Record::encode`], for every format there ever was.
+    /// Decodes a record of any known format.
     fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
         let mut from = bytes.clone();
         let mut read = || {
@@ -86,7 +85,7 @@ pub trait Record: Sized {
     }
 }
 
-/// Makes a struct a [`Field`]: its fields in the order given here, which is the order on disk.
+/// Implements [`Field`] for a struct. The order given here is the order on disk.
 macro_rules! fields {
     ($type:ty { $($field:ident),* $(,)? }) => {
         impl $crate::codec::Field for $type {
@@ -101,7 +100,7 @@ macro_rules! fields {
     };
 }
 
-/// Makes a [`Field`] a [`Record`] of format 1, the only one so far.
+/// Implements [`Record`] for a [`Field`] that has only format 1.
 macro_rules! record {
     ($type:ty, $name:literal) => {
         impl $crate::codec::Record for $type {
@@ -122,7 +121,7 @@ macro_rules! record {
     };
 }
 
-/// Makes an enum without contents a [`Field`] of one byte.
+/// Implements [`Field`] for a fieldless enum, as one byte.
 macro_rules! numbered {
     ($type:ty, $name:literal { $($number:literal => $variant:ident),* $(,)? }) => {
         impl $crate::codec::Field for $type {
@@ -142,14 +141,14 @@ macro_rules! numbered {
 
 pub(crate) use {fields, numbered, record};
 
-/// One byte from the front.
+/// Consumes one byte.
 pub(crate) fn take_byte(from: &mut Bytes) -> Result<u8, Problem> {
     let byte = *from.first().ok_or(Problem::Short)?;
     from.advance(1);
     Ok(byte)
 }
 
-/// So many bytes from the front, without a copy.
+/// Consumes `length` bytes without a copy.
 fn take(from: &mut Bytes, length: usize) -> Result<Bytes, Problem> {
     if length > from.len() { Err(Problem::Short) } else { Ok(from.split_to(length)) }
 }
@@ -169,13 +168,13 @@ impl Field for u64 {
         for shift in (0..64).step_by(7) {
             let byte = take_byte(from)?;
             let bits = u64::from(byte & 0x7f);
-            // The tenth byte holds the one bit that is left.
+            // The tenth byte holds only the top bit.
             if shift == 63 && bits > 1 {
                 return Err(Problem::Value("a number"));
             }
             value |= bits << shift;
             if byte & 0x80 == 0 {
-                // A last byte of zero would be a longer form of the same number.
+                // A final zero byte would be a non-canonical encoding.
                 return if byte == 0 && shift > 0 { Err(Problem::Value("a number")) } else { Ok(value) };
             }
         }
@@ -212,7 +211,7 @@ impl Field for bool {
         match take_byte(from)? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(Problem::Value("a truth value")),
+            _ => Err(Problem::Value("a boolean")),
         }
     }
 }
@@ -237,7 +236,7 @@ impl Field for String {
 
     fn read(from: &mut Bytes) -> Result<Self, Problem> {
         let bytes = Bytes::read(from)?;
-        std::str::from_utf8(&bytes).map(str::to_owned).map_err(|_| Problem::Value("a text"))
+        std::str::from_utf8(&bytes).map(str::to_owned).map_err(|_| Problem::Value("a string"))
     }
 }
 
@@ -275,7 +274,7 @@ impl<T: Field> Field for Vec<T> {
 
     fn read(from: &mut Bytes) -> Result<Self, Problem> {
         let count = usize::try_from(u64::read(from)?).map_err(|_| Problem::Short)?;
-        // Every value takes at least a byte: a damaged count cannot make us reserve more than the row is long.
+        // Every value takes at least one byte, so a corrupt count cannot cause an allocation beyond the row's length.
         if count > from.len() {
             return Err(Problem::Short);
         }

@@ -1,8 +1,8 @@
-//! The form of a chunk's stored bytes: frames that can be read and verified alone.
+//! The stored format of a chunk: frames that can be read and verified independently.
 //!
-//! A chunk of data is cut into frames of [`FRAME_DATA_LENGTH`] bytes, the last one shorter where the data ends; each frame is
-//! followed by its tag. There is no header: the chunk's shape ([`ChunkShape`]: kind and data length) stands on the blob's record,
-//! so that a range is one read of the zone, and every bit of the shape goes into each tag, so that a wrong shape cannot verify.
+//! A chunk is split into frames of [`FRAME_DATA_LENGTH`] bytes, of which the last may be shorter. Each frame is followed by its
+//! tag. There is no header: the chunk's shape ([`ChunkShape`]: kind and data length) is in the blob's record, so a range needs
+//! only one read from the zone. The tags cover the whole shape, so a wrong shape fails verification.
 //!
 //! ```text
 //! stored  = frame*            frame = data (64 KiB, the last one 1 byte to 64 KiB) tag
@@ -10,17 +10,22 @@
 //! binding = version 1, kind 1, chunk id 20, frame index 4 BE, data length 4 BE, last 1     (31 bytes)
 //! ```
 //!
-//! What the binding makes impossible to miss, short of a collision of CRC32C:
-//! - a frame of another chunk (an engine that reissued an id, a misdirected write): the chunk's id;
-//! - frames swapped within a chunk, or read from the wrong offset: the index (a difference within 32 bits never collides);
-//! - a chunk cut at a frame's end, or one with frames appended: the flag of the last frame, together with the shape;
-//! - a frame cut within: its length; a hole of zeros: the binding is never all zeros, so the tag of zeros is not zero.
+//! Barring a CRC32C collision, the binding detects:
 //!
-//! CRC32C finds accidents. It keeps no secret and stops no adversary who can write to a zone; a kind with a 16-byte AEAD tag (and a
-//! CRC over the sealed bytes beside it, so that scrub and repair need no key) has its number reserved: [`FrameKind::tag_length`]
-//! is all that the arithmetic here knows of a kind.
+//! | fault | detected by |
+//! |---|---|
+//! | a frame of another chunk (a reissued id, a misdirected write) | the chunk id |
+//! | swapped frames, or a read at the wrong offset | the index; a difference within 32 bits never collides |
+//! | a chunk truncated at a frame boundary, or with frames appended | the last-frame flag, together with the shape |
+//! | a truncated frame | its length |
+//! | a range of zeros | the binding is never all zeros, so the tag of zeros is not zero |
 //!
-//! The binding comes after the data, so that the data can be summed as it arrives, before it is known whether the frame is the last.
+//! CRC32C detects accidents. It does not encrypt, and does not stop an attacker who can write to a zone. A kind number is
+//! reserved for a 16-byte AEAD tag, plus a CRC of the ciphertext so that scrub and repair need no key. The arithmetic here
+//! depends only on [`FrameKind::tag_length`].
+//!
+//! The binding follows the data, so the checksum can be computed as data arrives, before it is known whether the frame is the
+//! last.
 
 use std::ops::Range;
 
@@ -31,23 +36,23 @@ use crate::ChunkId;
 /// Data bytes of every frame but a chunk's last.
 pub const FRAME_DATA_LENGTH: usize = 64 * 1024;
 
-/// The longest chunk, stored bytes: data and tags.
+/// The maximum stored length of a chunk, including tags.
 pub const CHUNK_STORED_LENGTH_MAX: usize = 8 * 1024 * 1024;
 
-/// Pieces shorter than this are copied together while encoding: a body that arrives in crumbs would otherwise pin the buffers it
-/// was cut from, and cost more in slices than in bytes.
+/// The encoder copies shorter pieces together. A body that arrives in tiny pieces would otherwise pin their buffers and spend
+/// more memory on slices than on data.
 pub const PIECE_LENGTH_MIN: usize = 4 * 1024;
 
-/// The version that goes into every tag. A change to this module's format takes the next number and keeps this one readable.
+/// The version in every tag. A change to this format takes the next number and keeps this one readable.
 const BINDING_VERSION: u8 = 1;
 
 /// Bytes of a binding.
 const BINDING_LENGTH: usize = 1 + 1 + ChunkId::ENCODED_LENGTH + 4 + 4 + 1;
 
-/// Bytes of a CRC32C behind its frame.
+/// Length of a CRC32C tag in bytes.
 const CRC_TAG_LENGTH: usize = 4;
 
-/// How frames are protected. The number stands in blob records: numbers are never used again.
+/// How frames are protected. Blob records store the kind's number, so numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum FrameKind {
@@ -80,7 +85,7 @@ impl FrameKind {
         }
     }
 
-    /// The most data whose stored form takes no more than `stored_length` bytes.
+    /// The maximum data length that fits in `stored_length` stored bytes.
     #[must_use]
     pub fn data_length_within(self, stored_length: usize) -> usize {
         let frame = FRAME_DATA_LENGTH + self.tag_length();
@@ -90,56 +95,56 @@ impl FrameKind {
     }
 }
 
-/// Why stored bytes are not the chunk they should be, or were asked for in a way that no chunk can answer.
+/// Why a chunk failed verification, or a request for it is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The record names a kind of frame that this version does not know.
-    #[error("unknown kind of frame: {0}")]
+    /// The record names a frame kind that this version does not know.
+    #[error("unknown frame kind {0}")]
     UnknownKind(u8),
     /// A chunk holds at least 1 byte, and at most what fits in [`CHUNK_STORED_LENGTH_MAX`].
-    #[error("no chunk holds {0} bytes of data")]
+    #[error("invalid chunk length of {0} bytes")]
     DataLength(u64),
-    /// The range is empty or passes the chunk's end.
-    #[error("range {start}..{end} of a chunk of {data_length} bytes")]
+    /// The range is empty or extends beyond the chunk.
+    #[error("invalid range {start}..{end} for a chunk of {data_length} bytes")]
     Range {
-        /// Where the range starts, data bytes.
+        /// The start of the range in data bytes.
         start: u64,
-        /// Where it ends, data bytes.
+        /// The end of the range in data bytes.
         end: u64,
-        /// What the chunk holds, data bytes.
+        /// The chunk's length in data bytes.
         data_length: u64,
     },
-    /// The zone returned more or fewer stored bytes than were asked for.
-    #[error("{got} stored bytes where {expected} were asked for")]
+    /// The zone returned a different number of bytes than requested.
+    #[error("expected {expected} stored bytes, got {got}")]
     StoredLength {
         /// Stored bytes of the span.
         expected: u64,
-        /// Stored bytes that came.
+        /// Stored bytes received.
         got: u64,
     },
-    /// A frame's tag does not fit its data, its place, or its chunk.
-    #[error("frame {index} is damaged")]
+    /// A frame's tag does not match its data, position or chunk.
+    #[error("frame {index} is corrupt")]
     Damaged {
         /// The frame's index within its chunk.
         index: u32,
     },
 }
 
-/// All that is needed to find and verify any frame of a chunk: it stands on the blob's record.
+/// Everything needed to locate and verify a chunk's frames. It is stored in the blob's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ChunkShape {
     kind: FrameKind,
     data_length: u32,
 }
 
-/// A run of whole frames that holds a range of a chunk's data.
+/// The whole frames that cover a range of a chunk's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
     /// The frames.
     pub frames: Range<u32>,
-    /// Where they stand in the chunk's stored bytes.
+    /// Their range in the chunk's stored bytes.
     pub stored: Range<u64>,
-    /// The range of the chunk's data that was asked for.
+    /// The requested range of the chunk's data.
     pub data: Range<u64>,
 }
 
@@ -152,7 +157,7 @@ impl Span {
 }
 
 impl ChunkShape {
-    /// A chunk of `data_length` bytes; refused when empty or too long to be stored.
+    /// A chunk of `data_length` bytes. Fails if that is zero or too long.
     pub fn new(kind: FrameKind, data_length: u64) -> Result<Self, FrameError> {
         let most = kind.data_length_within(CHUNK_STORED_LENGTH_MAX) as u64;
         match u32::try_from(data_length) {
@@ -173,7 +178,7 @@ impl ChunkShape {
         u64::from(self.data_length)
     }
 
-    /// Frames, at least 1.
+    /// The number of frames, at least 1.
     #[must_use]
     pub fn frame_count(self) -> u32 {
         self.data_length.div_ceil(FRAME_DATA_LENGTH as u32)
@@ -210,13 +215,13 @@ impl ChunkShape {
         Ok(Span { frames: frames.start as u32..frames.end as u32, stored, data })
     }
 
-    /// Verifies every frame of a span (B1) and returns the data that was asked for, as slices of `stored`. Nothing is returned
-    /// when any frame is damaged.
+    /// Verifies every frame of a span (B1) and returns the requested data as slices of `stored`. Returns no data if any frame is
+    /// corrupt.
     pub fn verify(self, id: ChunkId, span: &Span, stored: &Bytes) -> Result<Vec<Bytes>, FrameError> {
         self.verify_pieces(id, span, std::slice::from_ref(stored))
     }
 
-    /// As [`ChunkShape::verify`], of stored bytes in several pieces, wherever they were cut.
+    /// Like [`ChunkShape::verify`], for stored bytes split into arbitrary pieces.
     pub fn verify_pieces(self, id: ChunkId, span: &Span, stored: &[Bytes]) -> Result<Vec<Bytes>, FrameError> {
         let got: usize = stored.iter().map(Bytes::len).sum();
         if got != span.stored_length() {
@@ -252,15 +257,15 @@ impl ChunkShape {
     }
 }
 
-/// Stored bytes on their way through verification.
+/// A cursor over stored bytes in several pieces.
 struct Runs<'a> {
     pieces: &'a [Bytes],
-    /// Of the last piece that was begun.
+    /// The remainder of the current piece.
     rest: Bytes,
 }
 
 impl Runs<'_> {
-    /// The next bytes of one piece, at most so many and at least one; `None` at the end.
+    /// Returns 1 to `length_max` bytes of the current piece, or `None` at the end.
     fn next(&mut self, length_max: usize) -> Option<Bytes> {
         while self.rest.is_empty() {
             let (next, rest) = self.pieces.split_first()?;
@@ -273,16 +278,16 @@ impl Runs<'_> {
 /// A chunk as zones store it.
 #[derive(Debug, Clone)]
 pub struct EncodedChunk {
-    /// The chunk's name, which its tags are bound to.
+    /// The chunk's id, which its tags are bound to.
     pub id: ChunkId,
-    /// What the record must say.
+    /// The shape to store in the blob's record.
     pub shape: ChunkShape,
     /// Data and tags in order; cloning them copies no data.
     pub pieces: Vec<Bytes>,
 }
 
-/// Cuts one chunk's data into frames as it arrives. Data is summed once, and not copied except for crumbs (see
-/// [`PIECE_LENGTH_MIN`]).
+/// Splits a chunk's data into frames as it arrives. Data is checksummed once, and only pieces shorter than [`PIECE_LENGTH_MIN`]
+/// are copied.
 #[derive(Debug)]
 pub struct ChunkEncoder {
     id: ChunkId,
@@ -290,16 +295,16 @@ pub struct ChunkEncoder {
     data_length: usize,
     data_length_max: usize,
     frame_index: u32,
-    /// Data bytes in the current frame; a full frame is closed only when it is known whether more follows.
+    /// Data bytes in the current frame. A full frame is closed only once it is known whether more data follows.
     frame_fill: usize,
     frame_checksum: u32,
     pieces: Vec<Bytes>,
-    crumbs: BytesMut,
+    small_pieces: BytesMut,
     tags: BytesMut,
 }
 
 impl ChunkEncoder {
-    /// A chunk of at most `data_length_max` bytes of data, cut to what [`CHUNK_STORED_LENGTH_MAX`] allows, and at least 1.
+    /// Starts a chunk of at most `data_length_max` bytes, clamped between 1 and what [`CHUNK_STORED_LENGTH_MAX`] allows.
     #[must_use]
     pub fn new(id: ChunkId, kind: FrameKind, data_length_max: usize) -> Self {
         let data_length_max = data_length_max.clamp(1, kind.data_length_within(CHUNK_STORED_LENGTH_MAX));
@@ -312,7 +317,7 @@ impl ChunkEncoder {
             frame_fill: 0,
             frame_checksum: 0,
             pieces: Vec::new(),
-            crumbs: BytesMut::new(),
+            small_pieces: BytesMut::new(),
             tags: BytesMut::new(),
         }
     }
@@ -329,7 +334,7 @@ impl ChunkEncoder {
         self.data_length_max - self.data_length
     }
 
-    /// Takes what fits of `data`; what is left of it belongs to the next chunk.
+    /// Consumes as much of `data` as fits. The rest belongs to the next chunk.
     pub fn push(&mut self, data: &mut Bytes) {
         let mut taken = data.split_to(self.room().min(data.len()));
         while !taken.is_empty() {
@@ -341,15 +346,15 @@ impl ChunkEncoder {
             self.frame_fill += part.len();
             self.data_length += part.len();
             if part.len() < PIECE_LENGTH_MIN {
-                self.crumbs.extend_from_slice(&part);
+                self.small_pieces.extend_from_slice(&part);
             } else {
-                self.flush_crumbs();
+                self.flush_small_pieces();
                 self.pieces.push(part);
             }
         }
     }
 
-    /// The chunk; `None` when no data came.
+    /// Returns the chunk, or `None` if it is empty.
     #[must_use]
     pub fn finish(mut self) -> Option<EncodedChunk> {
         let shape = ChunkShape::new(self.kind, self.data_length as u64).ok()?;
@@ -357,14 +362,14 @@ impl ChunkEncoder {
         Some(EncodedChunk { id: self.id, shape, pieces: self.pieces })
     }
 
-    fn flush_crumbs(&mut self) {
-        if !self.crumbs.is_empty() {
-            self.pieces.push(self.crumbs.split().freeze());
+    fn flush_small_pieces(&mut self) {
+        if !self.small_pieces.is_empty() {
+            self.pieces.push(self.small_pieces.split().freeze());
         }
     }
 
     fn close_frame(&mut self, last: bool) {
-        self.flush_crumbs();
+        self.flush_small_pieces();
         let tag = crc_tag(self.frame_checksum, self.kind, self.id, self.frame_index, self.frame_fill as u32, last);
         if self.tags.capacity() < tag.len() {
             let frames_left = self.room().div_ceil(FRAME_DATA_LENGTH) + 1;
@@ -378,7 +383,7 @@ impl ChunkEncoder {
     }
 }
 
-/// The tag of a frame whose data sums to `data_checksum`.
+/// The tag of a frame whose data has this checksum.
 fn crc_tag(data_checksum: u32, kind: FrameKind, id: ChunkId, index: u32, length: u32, last: bool) -> [u8; CRC_TAG_LENGTH] {
     let mut binding = [0; BINDING_LENGTH];
     binding[0] = BINDING_VERSION;
@@ -390,7 +395,7 @@ fn crc_tag(data_checksum: u32, kind: FrameKind, id: ChunkId, index: u32, length:
     crc32c::crc32c_append(data_checksum, &binding).to_le_bytes()
 }
 
-/// Entry for fuzzing: arbitrary bytes as a record's shape, a range and stored bytes. Panics on a broken promise only.
+/// Fuzz target: interprets the input as a shape, a range and stored bytes. Panics only if a guarantee is violated.
 #[doc(hidden)]
 pub fn fuzz_verify(input: &[u8]) {
     let Some((head, stored)) = input.split_at_checked(33) else { return };
@@ -401,7 +406,7 @@ pub fn fuzz_verify(input: &[u8]) {
     let Some(id) = head.get(13..33).and_then(|id| id.try_into().ok()).map(ChunkId::decode) else { return };
     if let Ok(slices) = shape.verify(id, &span, &Bytes::copy_from_slice(stored)) {
         let length: usize = slices.iter().map(Bytes::len).sum();
-        assert_eq!(length as u64, span.data.end - span.data.start, "verified data has another length than was asked for");
+        assert_eq!(length as u64, span.data.end - span.data.start, "verified data differs from the requested length");
     }
 }
 

@@ -5,15 +5,15 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// How many zones a store has. Every store has three; the type system would gain nothing from making this variable.
+/// The number of zones, which is the same for every store.
 pub const ZONE_COUNT: usize = 3;
 
-/// The identity of a whole store, made once when it is formed. A zone of another store is refused.
+/// The id of a store, generated at initialization. A zone of another store is refused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct StoreId(#[serde(with = "hex_u128")] pub u128);
 
-/// Which of the three zones: its place in the store's configuration, 0 to 2.
+/// A zone's position in the store's configuration, 0 to 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ZoneIndex(pub u8);
@@ -29,19 +29,19 @@ impl ZoneIndex {
     }
 }
 
-/// A zone's life between losses of its memory. It only rises; 0 is never used by a formed zone.
+/// A zone's incarnation, which increases each time the zone loses its data. An initialized zone never has 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Incarnation(pub u64);
 
-/// A gateway's right to write (rules S1, S2). Session identifiers only rise.
+/// A writer session, which lets a gateway write (S1, S2). Session ids only increase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SessionId(pub u64);
 
-/// A bucket's identity within its store. Names can be used again, identifiers never.
+/// A bucket's id within its store. Names can be reused, but ids never are.
 ///
-/// Its highest bits say which of the store's catalog databases keeps what is in it (ADR 16): 0, the first, where there is one only.
+/// The highest bits give the catalog database that holds the bucket's contents (ADR 16). They are 0 in an unsharded catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct BucketId(pub u64);
@@ -49,25 +49,25 @@ pub struct BucketId(pub u64);
 impl BucketId {
     /// How many catalog databases a store may have.
     pub const DATABASES_MAX: usize = 64;
-    /// Where the database's number begins. What is below suffices for a million numbers a second over two thousand years, and all of it fits into a signed number.
+    /// The bit position of the database number. The lower bits last two thousand years at a million ids per second, and the whole
+    /// id fits a signed 64-bit integer.
     const DATABASE_SHIFT: u32 = 56;
 
-    /// The bucket of this number that the database gives; `None` where either is too high.
+    /// The id of bucket `number` in this database, or `None` if either is too large.
     #[must_use]
     pub fn in_database(database: usize, number: u64) -> Option<Self> {
         let fits = database < Self::DATABASES_MAX && number >> Self::DATABASE_SHIFT == 0;
         fits.then_some(Self((database as u64) << Self::DATABASE_SHIFT | number))
     }
 
-    /// Which of the store's databases keeps what is in it.
+    /// The database that holds the bucket's contents.
     #[must_use]
     pub fn database(self) -> usize {
         (self.0 >> Self::DATABASE_SHIFT) as usize
     }
 }
 
-/// A blob: the session that wrote it and a counter within that session. So every blob tells which session it belongs to,
-/// and no coordination is needed to make one.
+/// A blob's id: the session that wrote it, and a counter within that session. Creating one needs no coordination.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BlobId {
     /// The writer session that stored the blob's chunks.
@@ -76,7 +76,7 @@ pub struct BlobId {
     pub counter: u64,
 }
 
-/// A chunk: its blob and its ordinal in it. The collector finds the blob from the chunk's name alone.
+/// A chunk's id: its blob and its ordinal. Garbage collection finds the blob from the id alone.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ChunkId {
     /// The blob the chunk is a part of.
@@ -133,15 +133,15 @@ impl ChunkId {
     }
 }
 
-/// Where a zone keeps a chunk: opaque bytes that only that zone reads. Never longer than [`Locator::LENGTH_MAX`].
+/// A chunk's address in a zone: at most [`Locator::LENGTH_MAX`] opaque bytes that only that zone interprets.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Locator(Bytes);
 
 impl Locator {
-    /// The longest locator a zone may return, bytes.
+    /// The maximum length of a locator in bytes.
     pub const LENGTH_MAX: usize = 64;
 
-    /// Takes a zone's bytes; `None` when they are longer than [`Locator::LENGTH_MAX`].
+    /// Wraps a zone's bytes. Returns `None` if they are longer than [`Locator::LENGTH_MAX`].
     #[must_use]
     pub fn new(bytes: Bytes) -> Option<Self> {
         (bytes.len() <= Self::LENGTH_MAX).then_some(Self(bytes))
@@ -159,9 +159,9 @@ impl Locator {
 #[serde(try_from = "String", into = "String")]
 pub struct ZoneName(String);
 
-/// A text that is not a [`ZoneName`].
+/// An invalid [`ZoneName`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a zone's name has 1 to 32 characters of a-z, 0-9 and '-', and does not start or end with '-'; got {0:?}")]
+#[error("a zone name must have 1 to 32 characters of a-z, 0-9 and '-', and must not start or end with '-'; got {0:?}")]
 pub struct InvalidZoneName(pub String);
 
 impl ZoneName {
@@ -250,7 +250,7 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// JSON has no 128-bit numbers that every reader keeps whole, so the store's id is written as 32 hexadecimal digits.
+/// Serializes a store id as 32 hexadecimal digits, because many JSON parsers cannot represent 128-bit numbers.
 mod hex_u128 {
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
 

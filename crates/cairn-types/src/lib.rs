@@ -1,7 +1,7 @@
-//! Validated names, identifiers and versioned records of Cairn.
+//! Cairn's validated names, identifiers and versioned records.
 //!
-//! This crate does no I/O and knows no clock and no randomness: everything here is a value. A type that can be constructed has
-//! been validated; parsing untrusted bytes returns an error and never panics.
+//! This crate contains only values: no I/O, clock or randomness. Every constructed value is valid, and parsing untrusted bytes
+//! returns an error instead of panicking.
 
 pub mod codec;
 mod format;

@@ -1,20 +1,19 @@
-//! The values that describe buckets, objects and uploads: names, versions, entity tags, checksums, metadata.
+//! The values that describe buckets, objects and uploads: names, versions, ETags, checksums and metadata.
 //!
-//! They are shared by the catalog that keeps them, the store that works on them and the front that speaks S3. None of them knows
-//! XML or HTTP; what a text form is accepted or shown as is S3's.
+//! The catalog, the store and the S3 layer share them. They do not depend on XML or HTTP, but their text forms are those of S3.
 
 use std::fmt;
 
 use bytes::Bytes;
 
-/// A scope for bucket names (design, section 2). 0 is the tenant that every store has.
+/// A tenant: a namespace for bucket names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct TenantId(pub u64);
 
 impl TenantId {
     /// The tenant that every store has.
     pub const DEFAULT: TenantId = TenantId(0);
-    /// Where buckets are that were deleted with what they held. Nobody else is there: it has no name, no accounts and no keys.
+    /// Holds the buckets in the trash. It has no name, accounts or keys.
     pub const TRASH: TenantId = TenantId(u64::MAX);
 }
 
@@ -22,15 +21,15 @@ impl TenantId {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AccountId(pub [u8; 32]);
 
-/// A bucket's name: 3 to 63 bytes of `a-z`, `0-9`, `-` and `.`, that starts and ends with a letter or digit, has no `..`, `.-` or `-.`, and does not look
-/// like an IPv4 address (AWS, "General purpose bucket naming rules").
+/// A bucket's name: 3 to 63 bytes of `a-z`, `0-9`, `-` and `.`. It starts and ends with a letter or digit, contains no `..`, `.-`
+/// or `-.`, and is not an IPv4 address (AWS, "General purpose bucket naming rules").
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketName(Box<str>);
 
-/// A text that is not a [`BucketName`].
+/// An invalid [`BucketName`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a bucket's name has 3 to 63 characters of a-z, 0-9, '-' and '.', starts and ends with a letter or digit, and is not like an IP address"
+    "a bucket name must have 3 to 63 characters of a-z, 0-9, '-' and '.', start and end with a letter or digit, and not be an IP address"
 )]
 pub struct InvalidBucketName;
 
@@ -38,21 +37,21 @@ pub struct InvalidBucketName;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey(Box<str>);
 
-/// Why a text is not an [`ObjectKey`].
+/// Why an [`ObjectKey`] is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidObjectKey {
-    /// No bytes at all.
-    #[error("an object's key is not empty")]
+    /// The key is empty.
+    #[error("an object key must not be empty")]
     Empty,
     /// More than [`ObjectKey::LENGTH_MAX`] bytes.
-    #[error("an object's key has at most {} bytes, this one has {length}", ObjectKey::LENGTH_MAX)]
+    #[error("an object key may have at most {} bytes; this one has {length}", ObjectKey::LENGTH_MAX)]
     TooLong {
-        /// Bytes in the text.
+        /// The key's length in bytes.
         length: usize,
     },
 }
 
-/// Which version of a key. What the bytes mean is the store's; S3 clients see 32 hexadecimal digits, or `null`.
+/// A version id. Its bytes are internal to the store; S3 clients see 32 hexadecimal digits or `null`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum VersionId {
     /// The version that a bucket keeps while versioning was never enabled or is suspended.
@@ -61,20 +60,20 @@ pub enum VersionId {
     Id([u8; 16]),
 }
 
-/// A multipart upload; clients see 32 hexadecimal digits. Not guessable.
+/// An unguessable multipart upload id. Clients see 32 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UploadId(pub [u8; 16]);
 
-/// An object's entity tag: MD5 of the bytes, or of the parts' MD5 values with the number of parts, as S3 has it.
+/// An object's ETag, as in S3: the MD5 of its bytes, or the MD5 of its parts' MD5s with the number of parts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ETag {
-    /// MD5 of the bytes; of the parts' digests one after the other when `part_count` is not 0.
+    /// The MD5 of the bytes or, if `part_count` is not 0, of the concatenated digests of the parts.
     pub digest: [u8; 16],
-    /// 0: not made by a multipart upload. Else 1 to 10,000, shown behind a `-`.
+    /// 0 unless the object is a multipart upload. Otherwise 1 to 10,000, shown after a `-`.
     pub part_count: u32,
 }
 
-/// The checksums that S3 knows.
+/// The checksum algorithms of S3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ChecksumAlgorithm {
     /// CRC-32 (ISO-HDLC, as in zip), 4 bytes big-endian.
@@ -89,7 +88,7 @@ pub enum ChecksumAlgorithm {
     Sha256,
     /// SHA-512, 64 bytes.
     Sha512,
-    /// MD5, 16 bytes: kept as a checksum, beside the entity tag.
+    /// MD5, 16 bytes, stored as a checksum in addition to the ETag.
     Md5,
     /// XXH64 without a seed, 8 bytes big-endian.
     Xxhash64,
@@ -104,7 +103,7 @@ pub enum ChecksumAlgorithm {
 pub enum ChecksumType {
     /// The object's bytes.
     FullObject,
-    /// The parts' checksums one after the other.
+    /// The concatenated checksums of the parts.
     Composite,
 }
 
@@ -112,12 +111,12 @@ pub enum ChecksumType {
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Checksum {
     algorithm: ChecksumAlgorithm,
-    /// 0: over the bytes (full object). Else over the checksums of so many parts (composite), shown behind a `-`.
+    /// 0 for a full-object checksum. For a composite one, the number of parts, shown after a `-`.
     part_count: u32,
     value: [u8; ChecksumAlgorithm::LENGTH_MAX],
 }
 
-/// The headers that an object keeps and gives back. Values are the header's bytes as they came.
+/// The headers that are stored with an object, with their values as received.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ObjectMetadata {
     /// `Content-Type`.
@@ -134,7 +133,7 @@ pub struct ObjectMetadata {
     pub expires: Option<Bytes>,
     /// `x-amz-website-redirect-location`.
     pub website_redirect_location: Option<Bytes>,
-    /// `x-amz-meta-*`: name without that prefix in lower case, and value, in the order of the names.
+    /// `x-amz-meta-*`: lowercase names without the prefix, and values, sorted by name.
     pub user: Vec<(Bytes, Bytes)>,
     /// Typed records that Cairn keeps with the version, such as an ACL or encryption parameters. They are not headers, and a copy
     /// does not inherit them.
@@ -148,7 +147,7 @@ impl BucketName {
         &self.0
     }
 
-    /// Whether the text is a bucket's name.
+    /// Whether the text is a valid bucket name.
     #[must_use]
     pub fn is_valid(text: &str) -> bool {
         let bytes = text.as_bytes();
@@ -177,7 +176,7 @@ impl fmt::Display for BucketName {
 }
 
 impl ObjectKey {
-    /// The longest key, bytes (AWS, "Naming Amazon S3 objects").
+    /// The maximum length of a key in bytes (AWS, "Naming Amazon S3 objects").
     pub const LENGTH_MAX: usize = 1024;
 
     /// The key as text.
@@ -186,7 +185,7 @@ impl ObjectKey {
         &self.0
     }
 
-    /// The key's bytes. Listings are in the order of these.
+    /// The key's bytes, which determine the listing order.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
@@ -226,7 +225,7 @@ impl fmt::Debug for ObjectKey {
 }
 
 impl VersionId {
-    /// The id behind S3's text: `null`, or 32 hexadecimal digits in lower case; else `None`.
+    /// Parses `null` or 32 lowercase hexadecimal digits.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if text == "null" { Some(Self::Null) } else { parse_hexadecimal(text).map(Self::Id) }
@@ -234,7 +233,7 @@ impl VersionId {
 }
 
 impl UploadId {
-    /// The id behind S3's text, 32 hexadecimal digits in lower case; else `None`.
+    /// Parses 32 lowercase hexadecimal digits.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         parse_hexadecimal(text).map(Self)
@@ -242,7 +241,7 @@ impl UploadId {
 }
 
 impl AccountId {
-    /// The id behind 64 hexadecimal digits in lower case; else `None`.
+    /// Parses 64 lowercase hexadecimal digits.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         parse_hexadecimal(text).map(Self)
@@ -250,13 +249,13 @@ impl AccountId {
 }
 
 impl ETag {
-    /// The tag of bytes that were written in one piece.
+    /// The ETag of an object that is not a multipart upload.
     #[must_use]
     pub fn of_bytes(md5: [u8; 16]) -> Self {
         Self { digest: md5, part_count: 0 }
     }
 
-    /// The tag behind S3's text without its quotes: 32 hexadecimal digits, perhaps `-` and a number of parts; else `None`.
+    /// Parses an unquoted ETag: 32 hexadecimal digits, optionally followed by `-` and the number of parts.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (digest, part_count) = match text.split_once('-') {
@@ -331,13 +330,13 @@ impl ChecksumType {
 }
 
 impl Checksum {
-    /// A checksum over bytes; `None` when the value has not the algorithm's length.
+    /// A full-object checksum, or `None` if the value has the wrong length.
     #[must_use]
     pub fn full_object(algorithm: ChecksumAlgorithm, value: &[u8]) -> Option<Self> {
         Self::new(algorithm, value, 0)
     }
 
-    /// A checksum over the checksums of `part_count` parts; `None` when the value has not the algorithm's length, or for 0 parts.
+    /// A composite checksum of `part_count` parts, or `None` if the value has the wrong length or there are no parts.
     #[must_use]
     pub fn composite(algorithm: ChecksumAlgorithm, value: &[u8], part_count: u32) -> Option<Self> {
         if part_count == 0 { None } else { Self::new(algorithm, value, part_count) }
@@ -352,7 +351,7 @@ impl Checksum {
         Some(Self { algorithm, part_count, value: own })
     }
 
-    /// How it was computed.
+    /// The algorithm.
     #[must_use]
     pub fn algorithm(&self) -> ChecksumAlgorithm {
         self.algorithm
@@ -370,7 +369,7 @@ impl Checksum {
         self.part_count
     }
 
-    /// The value, as many bytes as the algorithm has.
+    /// The value, in the algorithm's length.
     #[must_use]
     pub fn value(&self) -> &[u8] {
         self.value.get(..self.algorithm.length()).unwrap_or_default()
@@ -456,7 +455,7 @@ fn parse_hexadecimal<const LENGTH: usize>(text: &str) -> Option<[u8; LENGTH]> {
 
 fn write_hexadecimal(formatter: &mut fmt::Formatter<'_>, bytes: &[u8]) -> fmt::Result {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    // One `write_str` of up to 32 bytes at a time: entity tags are shown on every answer.
+    // One `write_str` per 32 bytes, because an ETag is formatted for every response.
     let mut buffer = [0_u8; 64];
     for piece in bytes.chunks(32) {
         let mut length = 0;

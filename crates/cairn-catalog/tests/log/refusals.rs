@@ -106,7 +106,7 @@ fn a_refused_start_changes_nothing() {
         world.disk.restore(&path(0), &zones[1]);
         world.disk.restore(&path(1), &zones[0]);
     });
-    refused(&["1 can", "gland: refused: it holds \"photos\", which is not a zone's"], |world, _| {
+    refused(&["1 can", "gland: refused: it holds \"photos\", which does not belong in a zone"], |world, _| {
         world.wipe(0);
         world.disk.restore(&path(1), &[("photos".into(), b"of the lake".to_vec())].into());
     });

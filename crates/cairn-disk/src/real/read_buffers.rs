@@ -1,59 +1,59 @@
-//! Memory for large reads, used again: a fresh buffer of a mebibyte costs as much processor time for its zeros and its page faults as
-//! the read itself. What is kept is bounded; a buffer goes back when the last piece of it is dropped.
+//! A bounded pool of buffers for large reads. Zeroing and faulting in a fresh 1 MiB buffer costs as much CPU time as the read
+//! itself. A buffer returns to the pool when its last slice is dropped.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// Shorter reads get memory of their own: the allocator has it at hand, bytes.
+/// Shorter reads are allocated directly, which is cheap.
 const LENGTH_MIN: usize = 64 << 10;
-/// Longer reads are rare, and what they took goes back to the system, bytes.
+/// Longer reads are rare, so their buffers are not pooled.
 const LENGTH_MAX: usize = 2 << 20;
-/// Buffers are this long or a multiple of it, so that one serves reads of many lengths, bytes.
+/// Buffer lengths are multiples of this, so that one buffer fits reads of many lengths.
 const STEP: usize = 64 << 10;
-/// What may be kept that nobody uses, bytes.
-const KEPT_BYTES_MAX: usize = 16 << 20;
+/// The limit on the bytes of idle buffers.
+const POOL_BYTES_MAX: usize = 16 << 20;
 
-/// Buffers that nobody uses now.
+/// The pool of idle buffers.
 #[derive(Debug, Default)]
 pub(super) struct ReadBuffers {
-    kept: Arc<Mutex<Kept>>,
+    pool: Arc<Mutex<Pool>>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct Pool {
     buffers: Vec<Vec<u8>>,
     bytes: usize,
 }
 
-/// A buffer that somebody reads from.
-struct Lent {
+/// A buffer in use.
+struct PooledBuffer {
     buffer: Vec<u8>,
-    /// How much of it was read; what lies behind is of an earlier read, and nobody sees it.
+    /// The number of valid bytes. The rest is left over from an earlier read and is never exposed.
     filled: usize,
-    kept: Arc<Mutex<Kept>>,
+    pool: Arc<Mutex<Pool>>,
 }
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
         self.buffer.get(..self.filled).unwrap_or_default()
     }
 }
 
-impl Drop for Lent {
+impl Drop for PooledBuffer {
     fn drop(&mut self) {
         let buffer = std::mem::take(&mut self.buffer);
-        let mut kept = self.kept.lock();
-        if kept.bytes + buffer.len() <= KEPT_BYTES_MAX {
-            kept.bytes += buffer.len();
-            kept.buffers.push(buffer);
+        let mut pool = self.pool.lock();
+        if pool.bytes + buffer.len() <= POOL_BYTES_MAX {
+            pool.bytes += buffer.len();
+            pool.buffers.push(buffer);
         }
     }
 }
 
 impl ReadBuffers {
-    /// Memory for a read of up to `length` bytes, filled by `fill`, which says how many it filled.
+    /// Calls `fill` with a buffer of `length` bytes, and returns as many bytes as it reports filled.
     ///
     /// # Errors
     /// Those of `fill`.
@@ -64,25 +64,26 @@ impl ReadBuffers {
             buffer.truncate(filled);
             return Ok(Bytes::from(buffer));
         }
-        let mut lent = Lent { buffer: self.take(length), filled: 0, kept: Arc::clone(&self.kept) };
-        let filled = match lent.buffer.get_mut(..length) {
+        let mut pooled = PooledBuffer { buffer: self.take(length), filled: 0, pool: Arc::clone(&self.pool) };
+        let filled = match pooled.buffer.get_mut(..length) {
             Some(wanted) => fill(wanted)?.min(length),
             None => 0,
         };
-        lent.filled = filled;
-        Ok(Bytes::from_owner(lent))
+        pooled.filled = filled;
+        Ok(Bytes::from_owner(pooled))
     }
 
-    /// A buffer of at least this length: one that is kept, unless it is so long that a short read would hold on to much memory.
+    /// Returns a buffer of at least this length. A much longer pooled buffer is not used, so that a short read pins little
+    /// memory.
     fn take(&self, length: usize) -> Vec<u8> {
         let needed = length.next_multiple_of(STEP);
-        let mut kept = self.kept.lock();
-        if let Some(place) = kept.buffers.iter().rposition(|buffer| (needed..=needed + STEP).contains(&buffer.len())) {
-            let buffer = kept.buffers.swap_remove(place);
-            kept.bytes -= buffer.len();
+        let mut pool = self.pool.lock();
+        if let Some(place) = pool.buffers.iter().rposition(|buffer| (needed..=needed + STEP).contains(&buffer.len())) {
+            let buffer = pool.buffers.swap_remove(place);
+            pool.bytes -= buffer.len();
             return buffer;
         }
-        drop(kept);
+        drop(pool);
         vec![0; needed]
     }
 }

@@ -27,7 +27,7 @@ fn joined(pieces: &[Bytes]) -> Bytes {
     pieces.concat().into()
 }
 
-/// CRC32C bit by bit, from its definition (RFC 3720, appendix B.4), to judge the codec by something other than itself.
+/// An independent bitwise CRC32C, from its definition (RFC 3720, appendix B.4).
 fn slow_crc32c(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0_u32, |mut crc, byte| {
         crc ^= u32::from(*byte);
@@ -59,7 +59,7 @@ fn stored_form_is_as_documented() {
     assert_eq!(stored, expected);
 }
 
-/// Version 1, kind 1, as first released: must verify for ever.
+/// Version 1, kind 1, as first released. It must always verify.
 #[test]
 fn golden_of_version_1_verifies() {
     let stored = Bytes::from_static(include_bytes!("../../fixtures/frame/v1-crc32c.bin"));
@@ -92,15 +92,15 @@ fn full_encoder_leaves_the_rest() {
 }
 
 #[test]
-fn large_pieces_are_not_copied_and_crumbs_are_joined() {
+fn large_pieces_are_not_copied_and_small_ones_are_merged() {
     let data = pattern(3 * FRAME_DATA_LENGTH);
     let whole = encode(chunk_id(1, 0), &data, usize::MAX);
     assert_eq!(whole.pieces[0].as_ptr(), data.as_ptr());
     assert_eq!(whole.pieces.len(), 6);
-    assert_eq!(encode(chunk_id(1, 0), &data, 3).pieces.len(), 6, "one piece of crumbs and one tag a frame");
+    assert_eq!(encode(chunk_id(1, 0), &data, 3).pieces.len(), 6, "one merged piece and one tag per frame");
 }
 
-/// Truncation, extension, swapping, other chunks and zeros: each is found although every byte of data is in order.
+/// Truncation, swapped frames, frames of other chunks and zeros are all detected, even if the data bytes are intact.
 #[test]
 fn frames_out_of_place_do_not_verify() {
     let frame = FRAME_DATA_LENGTH + 4;

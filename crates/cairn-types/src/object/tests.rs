@@ -24,7 +24,7 @@ fn keys_are_kept_as_they_are() {
 }
 
 #[test]
-fn texts_come_back() {
+fn text_forms_round_trip() {
     let tag = ETag { digest: [0xab; 16], part_count: 12 };
     assert_eq!(tag.to_string(), format!("{}-12", "ab".repeat(16)));
     assert_eq!(ETag::parse(&tag.to_string()), Some(tag));

@@ -181,7 +181,7 @@ fn foreign_and_swapped_zones_are_refused() {
     assert!(refused(&found).contains("another store"));
 
     let mut found = members([(3, 50); 3]);
-    found[0] = Found::Refused("it holds \"photos\", which is not a zone's".to_owned());
+    found[0] = Found::Refused("it holds \"photos\", which does not belong in a zone".to_owned());
     assert!(matches!(serve(&found).2[0], Role::Out(_)));
 }
 

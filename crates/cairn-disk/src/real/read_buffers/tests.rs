@@ -1,4 +1,4 @@
-use super::{KEPT_BYTES_MAX, LENGTH_MAX, LENGTH_MIN, ReadBuffers};
+use super::{LENGTH_MAX, LENGTH_MIN, POOL_BYTES_MAX, ReadBuffers};
 
 fn read(buffers: &ReadBuffers, length: usize, filled: usize, byte: u8) -> bytes::Bytes {
     buffers
@@ -11,7 +11,7 @@ fn read(buffers: &ReadBuffers, length: usize, filled: usize, byte: u8) -> bytes:
 }
 
 #[test]
-fn a_buffer_is_used_again_only_after_its_last_piece_and_shows_nothing_of_what_it_held() {
+fn a_buffer_is_reused_after_its_last_slice_and_hides_old_data() {
     let buffers = ReadBuffers::default();
     let first = read(&buffers, LENGTH_MIN + 1, LENGTH_MIN + 1, 1);
     let piece = first.slice(5..9);
@@ -26,22 +26,22 @@ fn a_buffer_is_used_again_only_after_its_last_piece_and_shows_nothing_of_what_it
 }
 
 #[test]
-fn a_failed_read_gives_its_buffer_back() {
+fn a_failed_read_returns_its_buffer() {
     let buffers = ReadBuffers::default();
     assert!(buffers.read(LENGTH_MIN, |_| Err(std::io::Error::other("no"))).is_err());
-    assert_eq!(buffers.kept.lock().buffers.len(), 1);
+    assert_eq!(buffers.pool.lock().buffers.len(), 1);
 }
 
 #[test]
-fn what_is_kept_is_bounded() {
+fn the_pool_is_bounded() {
     let buffers = ReadBuffers::default();
-    let lent: Vec<_> = (0..KEPT_BYTES_MAX / LENGTH_MAX + 5).map(|_| read(&buffers, LENGTH_MAX, 1, 1)).collect();
-    drop(lent);
-    let kept = buffers.kept.lock();
-    assert_eq!(kept.bytes, KEPT_BYTES_MAX);
-    assert_eq!(kept.bytes, kept.buffers.iter().map(Vec::len).sum::<usize>());
-    drop(kept);
+    let pooled: Vec<_> = (0..POOL_BYTES_MAX / LENGTH_MAX + 5).map(|_| read(&buffers, LENGTH_MAX, 1, 1)).collect();
+    drop(pooled);
+    let pool = buffers.pool.lock();
+    assert_eq!(pool.bytes, POOL_BYTES_MAX);
+    assert_eq!(pool.bytes, pool.buffers.iter().map(Vec::len).sum::<usize>());
+    drop(pool);
     drop(read(&buffers, LENGTH_MIN - 1, 1, 1));
     drop(read(&buffers, LENGTH_MAX + 1, 1, 1));
-    assert_eq!(buffers.kept.lock().bytes, KEPT_BYTES_MAX);
+    assert_eq!(buffers.pool.lock().bytes, POOL_BYTES_MAX);
 }

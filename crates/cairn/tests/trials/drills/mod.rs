@@ -24,7 +24,7 @@ async fn a_zone_is_emptied_while_it_serves() {
     scene.write(&service, "meanwhile", &LENGTHS).await;
     scene.read(&service).await;
     scene.lives[gland] = 2;
-    scene.until_logged("the zone has lost its memory and is rebuilt from the others zone=gland").await;
+    scene.until_logged("the zone has lost its data; rebuilding it from the other zones zone=gland").await;
     scene.until_status("gland    voting  incarnation 2").await;
     scene.whole_in_three(service, gland).await;
 }
@@ -58,7 +58,7 @@ async fn a_zone_is_restored_from_an_older_backup() {
     let service = Service::start(&scene.home).await;
     scene.write(&service, "meanwhile", &LENGTHS).await;
     scene.lives[lucerne] = 2;
-    scene.until_logged("an old copy?").await;
+    scene.until_logged("it may be an old copy").await;
     scene.until_status("lucerne  voting  incarnation 2").await;
     scene.whole_in_three(service, lucerne).await;
 }

@@ -22,23 +22,23 @@ async fn digest(digests: &DigestThreads, body: &Bytes, piece_lengths: &[usize]) 
     poll_fn(|context| digesting.poll_finish(context)).await
 }
 
-/// With both algorithms, whatever this processor gains by.
+/// Enables both algorithms regardless of the CPU.
 fn start(threads: usize) -> DigestThreads {
     let level = Level::new();
     DigestThreads {
-        md5: Together::new(level, threads).unwrap(),
-        sha256: Some(Together::new(level, threads).unwrap()),
+        md5: Pool::new(level, threads).unwrap(),
+        sha256: Some(Pool::new(level, threads).unwrap()),
         sha256_bodies: Arc::new(()),
-        sha256_alone_max: 0,
+        sha256_unbatched_max: 0,
     }
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
-    /// Many bodies at once, of any length, in any pieces; some are given up in between.
+    /// Many concurrent bodies of any length, in any pieces, with some cancelled in between.
     #[test]
-    fn digests_are_those_of_another_implementation(
+    fn digests_match_a_reference_implementation(
         bodies in prop::collection::vec((0_usize..600_000, any::<u8>(), prop::collection::vec(1_usize..200_000, 1..5)), 1..20),
     ) {
         let digests = start(2);
@@ -47,9 +47,9 @@ proptest! {
                 let digests = &digests;
                 scope.spawn(move || {
                     let body: Bytes = (0..*length).map(|at| (at as u8) ^ ((at >> 8) as u8).wrapping_mul(31) ^ seed).collect();
-                    let mut given_up = digests.begin(true, true);
-                    given_up.update(&body);
-                    drop(given_up);
+                    let mut cancelled = digests.begin(true, true);
+                    cancelled.update(&body);
+                    drop(cancelled);
                     let (md5, sha256) = block_on(digest(digests, &body, pieces));
                     assert_eq!(md5.unwrap()[..], md5::Md5::digest(&body)[..]);
                     assert_eq!(sha256.unwrap()[..], sha2::Sha256::digest(&body)[..]);
@@ -71,36 +71,36 @@ fn padding_is_right_at_every_length() {
 }
 
 #[test]
-fn what_waits_is_bounded_and_given_back() {
-    // No thread takes anything.
+fn queued_bytes_are_bounded_and_released() {
+    // Without threads, nothing drains the queue.
     let digests = start(0);
     let waiting = || digests.md5.0.waiting_bytes.load(Ordering::Relaxed);
-    let has_room = |body: &mut BodyDigests| body.poll_room(&mut Context::from_waker(Waker::noop())).is_ready();
-    let give = |body: &mut BodyDigests, bytes: usize| body.update(&Bytes::from(vec![0; bytes]));
+    let has_capacity = |body: &mut BodyDigests| body.poll_room(&mut Context::from_waker(Waker::noop())).is_ready();
+    let submit = |body: &mut BodyDigests, bytes: usize| body.update(&Bytes::from(vec![0; bytes]));
     let mut few = digests.begin(true, false);
-    give(&mut few, HANDED_BYTES_MIN - 1);
-    assert!(has_room(&mut few) && waiting() == 0);
+    submit(&mut few, HANDOVER_BYTES_MIN - 1);
+    assert!(has_capacity(&mut few) && waiting() == 0);
 
     let mut many = Vec::new();
     while waiting() <= ALL_WAITING_BYTES_MAX {
         let mut body = digests.begin(true, false);
-        give(&mut body, WAITING_BYTES_MAX - 1);
-        assert_eq!(has_room(&mut body), waiting() <= ALL_WAITING_BYTES_MAX);
-        give(&mut body, PIECE_BYTES_MIN);
-        assert!(!has_room(&mut body));
+        submit(&mut body, WAITING_BYTES_MAX - 1);
+        assert_eq!(has_capacity(&mut body), waiting() <= ALL_WAITING_BYTES_MAX);
+        submit(&mut body, PIECE_BYTES_MIN);
+        assert!(!has_capacity(&mut body));
         many.push(body);
     }
-    // Who has given less than a thread is called for would wait for ever.
-    assert!(has_room(&mut few));
-    give(&mut few, PIECE_BYTES_MIN);
-    assert!(!has_room(&mut few));
+    // A body below the hand-over threshold must not block, because no thread would wake it.
+    assert!(has_capacity(&mut few));
+    submit(&mut few, PIECE_BYTES_MIN);
+    assert!(!has_capacity(&mut few));
     drop((few, many));
     assert_eq!(waiting(), 0);
 }
 
 #[test]
-fn sha256_is_computed_together_where_more_want_it_than_there_are_processors() {
-    let digests = DigestThreads { sha256_alone_max: 2, ..start(1) };
+fn sha256_is_batched_when_bodies_outnumber_cores() {
+    let digests = DigestThreads { sha256_unbatched_max: 2, ..start(1) };
     let _others: Vec<_> = (0..5).map(|_| digests.begin(true, false)).collect();
     let (one, two, three) = (digests.begin(true, true), digests.begin(false, true), digests.begin(false, true));
     assert_eq!([&one, &two, &three].map(BodyDigests::has_sha256), [false, false, true]);
@@ -111,6 +111,6 @@ fn sha256_is_computed_together_where_more_want_it_than_there_are_processors() {
 }
 
 #[test]
-fn without_threads_there_is_none() {
+fn zero_threads_disable_batching() {
     assert!(DigestThreads::start(Some(0)).unwrap().is_none());
 }
