@@ -1,6 +1,7 @@
-//! What must hold between the rows of the embedded catalog, whatever commands made them.
+//! Checks the invariants between the rows of the catalog.
 //!
-//! Reads the tables by their keys and records alone, with none of the code that wrote them: whoever counts wrong there is found out here.
+//! It reads the tables through their keys and records only. It shares no logic with the code that wrote them, so it detects that
+//! code's counting errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -15,10 +16,10 @@ use cairn_types::records::{
 };
 use cairn_types::{BlobId, BucketId, Incarnation, VersionId, ZoneIndex};
 
-/// Everything that is wrong, in words; empty when nothing is.
+/// Describes every violated invariant.
 ///
 /// # Panics
-/// When rows cannot be read at all.
+/// If a row cannot be read or decoded.
 pub fn violations(snapshot: &dyn Snapshot) -> Vec<String> {
     let mut checker = Checker::read(snapshot);
     checker.check_versions();
@@ -31,7 +32,7 @@ pub fn violations(snapshot: &dyn Snapshot) -> Vec<String> {
     checker.wrong
 }
 
-/// A key's rows: current, others by sequence, the pointer to a `null` version.
+/// A key's rows: the current version, the others by sequence, and the pointer to a `null` version.
 #[derive(Default)]
 struct KeyRows {
     current: Option<VersionRow>,
@@ -55,7 +56,7 @@ struct Checker {
     inline: BTreeMap<InlineId, u64>,
     zones: [ZoneRecord; 3],
     sequence: u64,
-    /// What was found to be there, counted anew.
+    /// The usage recomputed from the rows.
     counted: BTreeMap<BucketId, UsageRecord>,
     named_blobs: BTreeMap<BlobId, u64>,
     named_inline: BTreeMap<InlineId, u64>,
@@ -142,13 +143,15 @@ impl Checker {
                 Extent::Inline { id, length } => {
                     *self.named_inline.entry(*id).or_default() += 1;
                     let there = self.inline.get(id).copied();
-                    self.expect(there == Some(*length), || format!("{id:?} of {length} bytes is named, {there:?} is there"));
+                    self.expect(there == Some(*length), || {
+                        format!("{id:?} is referenced with {length} bytes, but has {there:?}")
+                    });
                 }
                 Extent::Blob { id, offset, length } => {
                     *self.named_blobs.entry(*id).or_default() += 1;
                     let blob = self.blobs.get(id).map(|blob| blob.content.length());
                     let within = blob.is_some_and(|blob| offset + length <= blob && *length > 0);
-                    self.expect(within, || format!("{length} bytes from {offset} of {id:?} are named, {blob:?} are there"));
+                    self.expect(within, || format!("{length} bytes at {offset} of {id:?} are referenced, but it has {blob:?}"));
                 }
             }
         }
@@ -234,13 +237,13 @@ impl Checker {
                 self.wrong.push(format!("the upload {owner:?} is in no bucket"));
             }
             if self.abandoned.contains_key(owner) || self.manifests.contains_key(owner) {
-                self.wrong.push(format!("{owner:?} is open, and something else too"));
+                self.wrong.push(format!("{owner:?} is open but also abandoned or completed"));
             }
         }
         for (owner, owned) in &parts {
             for part in owned.values() {
                 let sum: u64 = part.extents.iter().map(Extent::length).sum();
-                // One that is being taken apart has lost some already.
+                // A part that is being reaped has already lost some extents.
                 let whole = sum == part.length || self.abandoned.contains_key(owner);
                 self.expect(whole, || format!("{part:?} of {owner:?} has {sum} bytes"));
                 self.count_extents(&part.extents);
@@ -248,7 +251,7 @@ impl Checker {
             let upload = self.uploads.get(owner).map(|(bucket, _)| *bucket);
             let bucket = upload.or_else(|| self.abandoned.get(owner).copied().flatten());
             let known = upload.is_some() || self.abandoned.contains_key(owner) || self.manifests.contains_key(owner);
-            self.expect(known, || format!("the parts of {owner:?} are nobody's"));
+            self.expect(known, || format!("the parts of {owner:?} are orphaned"));
             if let Some(bucket) = bucket.filter(|bucket| self.buckets.contains_key(bucket)) {
                 let counted = self.counted.entry(bucket).or_default();
                 counted.parts += owned.len() as u64;
@@ -262,12 +265,12 @@ impl Checker {
         for (id, manifest) in &self.manifests {
             let named = self.named_manifests.get(id).copied().unwrap_or(0);
             if manifest.references != named {
-                self.wrong.push(format!("{id:?} has {} references and is named {named} times", manifest.references));
+                self.wrong.push(format!("{id:?} records {} references but has {named}", manifest.references));
             }
             if (named == 0) != self.abandoned.contains_key(id) {
-                self.wrong.push(format!("{id:?} is named {named} times, abandoned: {}", self.abandoned.contains_key(id)));
+                self.wrong.push(format!("{id:?} has {named} references, abandoned: {}", self.abandoned.contains_key(id)));
             }
-            // The parts of one that is being taken apart go one by one.
+            // An abandoned manifest loses its parts one by one.
             if named > 0 {
                 let listed: Vec<_> = manifest.spans_from_ordinal(0).map(|span| (span.number, span.length)).collect();
                 let there: Vec<_> =
@@ -282,12 +285,12 @@ impl Checker {
     fn check_inline(&mut self) {
         for (id, count) in &self.named_inline {
             if *count != 1 {
-                self.wrong.push(format!("{id:?} is named {count} times"));
+                self.wrong.push(format!("{id:?} has {count} references"));
             }
         }
         for id in self.inline.keys() {
             if !self.named_inline.contains_key(id) {
-                self.wrong.push(format!("{id:?} is nobody's"));
+                self.wrong.push(format!("{id:?} is orphaned"));
             }
             if id.0 > self.sequence {
                 self.wrong.push(format!("{id:?} is from the future"));
@@ -302,24 +305,24 @@ impl Checker {
         for (id, blob) in &self.blobs {
             let named = self.named_blobs.get(id).copied().unwrap_or(0);
             if blob.references != named || blob.condemned.is_some() != (named == 0) {
-                self.wrong.push(format!("{id:?} is named {named} times: {blob:?}"));
+                self.wrong.push(format!("{id:?} has {named} references: {blob:?}"));
             }
             let missing = blob.content.missing(&incarnations);
             if let Some(state) = blob.condemned {
                 let position = cairn_catalog::CondemnedPosition { remaining: state.remaining, due: state.due, blob: *id };
                 condemned.insert(tables::condemned_key(position));
                 if state.remaining.is_empty() {
-                    self.wrong.push(format!("{id:?} waits for nobody"));
+                    self.wrong.push(format!("{id:?} is pending deletion in no zone"));
                 }
                 continue;
             }
-            // What a zone lost with its memory is written down once the walk has passed (B2).
+            // A zone's lost copies are recorded only once the rebuild scan has passed the blob (B2).
             let ahead: ZoneSet = ZoneIndex::ALL
                 .into_iter()
                 .filter(|zone| self.zones[zone.get()].rebuild.as_ref().is_some_and(|cursor| cursor.next <= *id))
                 .collect();
             if blob.indexed_missing.difference(ahead) != missing.difference(ahead) {
-                self.wrong.push(format!("{id:?} lacks {missing:?}, {:?} is written down", blob.indexed_missing));
+                self.wrong.push(format!("{id:?} lacks {missing:?}, but records {:?}", blob.indexed_missing));
             }
             if !blob.indexed_missing.is_empty() {
                 let position = cairn_catalog::IncompletePosition { missing: blob.indexed_missing, blob: *id };
@@ -328,14 +331,14 @@ impl Checker {
         }
         for id in self.named_blobs.keys() {
             if !self.blobs.contains_key(id) {
-                self.wrong.push(format!("{id:?} is named and not there"));
+                self.wrong.push(format!("{id:?} is referenced but missing"));
             }
         }
         if incomplete != self.incomplete {
             self.wrong.push(format!("the index of incomplete blobs is {:?}, not {incomplete:?}", self.incomplete));
         }
         if condemned != self.condemned {
-            self.wrong.push(format!("the queue of condemned blobs is {:?}, not {condemned:?}", self.condemned));
+            self.wrong.push(format!("the queue of blobs pending deletion is {:?}, not {condemned:?}", self.condemned));
         }
     }
 
@@ -344,12 +347,12 @@ impl Checker {
             let usage = self.usage.get(bucket).copied().unwrap_or_default();
             let counted = self.counted.get(bucket).copied().unwrap_or_default();
             if usage != counted {
-                self.wrong.push(format!("{bucket:?} has {counted:?}, written down is {usage:?}"));
+                self.wrong.push(format!("{bucket:?} has {counted:?}, but records {usage:?}"));
             }
         }
         for bucket in self.usage.keys() {
             if !self.buckets.contains_key(bucket) {
-                self.wrong.push(format!("the usage of {bucket:?} is nobody's"));
+                self.wrong.push(format!("the usage of {bucket:?} is orphaned"));
             }
         }
     }
@@ -361,7 +364,7 @@ impl Checker {
             let name = tables::bucket_name_key(bucket.tenant, bucket.name.as_str().as_bytes());
             (name, id.0, id.database() != 0)
         });
-        // The name of a bucket of another database stands in the first one, and its body has none.
+        // A bucket of an additional database has its name row only in the first database.
         let names = names.filter(|(name, id, is_apart)| !is_apart || there.get(name) == Some(id));
         let names: BTreeMap<_, _> = names.map(|(name, id, _)| (name, id)).collect();
         for table in [tables::BUCKET_CONFIG, tables::BUCKET_TAGS, tables::BUCKET_CORS] {
@@ -383,6 +386,6 @@ impl Checker {
             .into_iter()
             .map(|(key, _)| tables::read_due_key(&key).expect("a key").1)
             .collect();
-        self.expect(completed == due, || format!("{completed:?} are completed, {due:?} will be forgotten"));
+        self.expect(completed == due, || format!("{completed:?} are completed, but {due:?} are queued for expiry"));
     }
 }

@@ -1,31 +1,32 @@
-//! Prometheus's text format 0.0.4, read strictly (Prometheus, "Exposition formats"): what its readers would put up with is an error here.
+//! A strict parser of the Prometheus text format 0.0.4 (Prometheus, "Exposition formats"). It rejects what other parsers
+//! tolerate.
 //!
-//! It shares no code with what writes the format, so that one misreading cannot hide in both.
+//! It shares no code with the writer, so the same misreading of the format cannot hide in both.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A line with a number.
+/// One sample.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Sample {
     /// The name, with a histogram's suffix.
     pub name: String,
     /// The labels, in order.
     pub labels: Vec<(String, String)>,
-    /// The number.
+    /// The value.
     pub value: f64,
 }
 
-/// A text that was read.
+/// A parsed exposition.
 #[derive(Debug, Clone, Default)]
 pub struct Exposed {
-    /// Names of families with their sorts, in order.
+    /// The name and type of each family, in order.
     pub families: Vec<(String, String)>,
     /// The samples, in order.
     pub samples: Vec<Sample>,
 }
 
 impl Exposed {
-    /// The number of the sample with this name that has at least these labels; panics where there is not exactly one.
+    /// The value of the sample with this name and at least these labels. Panics unless there is exactly one.
     #[must_use]
     pub fn value(&self, name: &str, labels: &[(&str, &str)]) -> f64 {
         match self.find(name, labels).as_slice() {
@@ -45,10 +46,10 @@ impl Exposed {
     }
 }
 
-/// Reads a text; the error says which line is wrong, and why.
+/// Parses an exposition. The error names the invalid line and the reason.
 pub fn parse(text: &str) -> Result<Exposed, String> {
     if !text.ends_with('\n') {
-        return Err("the text does not end with the end of a line".to_owned());
+        return Err("the text does not end with a newline".to_owned());
     }
     let mut exposed = Exposed::default();
     let mut helped: Option<String> = None;
@@ -62,15 +63,15 @@ pub fn parse(text: &str) -> Result<Exposed, String> {
             }
             helped = Some(name.to_owned());
         } else if let Some(rest) = line.strip_prefix("# TYPE ") {
-            let (name, kind) = rest.split_once(' ').ok_or_else(|| wrong("no sort"))?;
+            let (name, kind) = rest.split_once(' ').ok_or_else(|| wrong("no type"))?;
             if helped.take().as_deref() != Some(name) {
-                return Err(wrong("its help does not stand before it"));
+                return Err(wrong("no preceding HELP line"));
             }
             if !matches!(kind, "counter" | "gauge" | "histogram") || (kind == "counter") != name.ends_with("_total") {
-                return Err(wrong("not a sort that goes with the name"));
+                return Err(wrong("the type does not match the name"));
             }
             if exposed.families.iter().any(|(other, _)| other == name) {
-                return Err(wrong("it was told before"));
+                return Err(wrong("duplicate family"));
             }
             exposed.families.push((name.to_owned(), kind.to_owned()));
         } else {
@@ -82,12 +83,12 @@ pub fn parse(text: &str) -> Result<Exposed, String> {
                 return Err(wrong("not a name of its family"));
             }
             if kind != "gauge" && (sample.value.is_nan() || sample.value < 0.0) {
-                return Err(wrong("a count cannot be so"));
+                return Err(wrong("a count is negative or NaN"));
             }
             let mut labels = sample.labels.clone();
             labels.sort();
             if !seen.insert((sample.name.clone(), labels)) {
-                return Err(wrong("it was told before"));
+                return Err(wrong("duplicate sample"));
             }
             exposed.samples.push(sample);
         }
@@ -96,7 +97,7 @@ pub fn parse(text: &str) -> Result<Exposed, String> {
     Ok(exposed)
 }
 
-/// Classes rise, each includes those before it, and the last one holds all.
+/// Checks that bounds increase, counts are cumulative, and the last bucket holds everything.
 fn check_histograms(exposed: &Exposed) -> Result<(), String> {
     type Series = BTreeMap<Vec<(String, String)>, Vec<(f64, f64)>>;
     for (family, _) in exposed.families.iter().filter(|(_, kind)| kind == "histogram") {
@@ -131,7 +132,7 @@ fn sample(line: &str) -> Option<Sample> {
     if let Some(mut inside) = rest.strip_prefix('{') {
         loop {
             let (label, value) = inside.split_once("=\"")?;
-            // The quote that ends it is the first that is not escaped.
+            // The value ends at the first unescaped quote.
             let mut escaped = false;
             let end = value.char_indices().find_map(|(at, character)| {
                 let ends = character == '"' && !escaped;
@@ -188,7 +189,7 @@ fn number(text: &str) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::float_cmp, reason = "counts are whole")]
+    #![allow(clippy::float_cmp, reason = "counts are integers")]
 
     use super::*;
 

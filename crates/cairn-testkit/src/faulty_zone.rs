@@ -1,8 +1,8 @@
-//! Any [`Zone`] with faults put in by operation.
+//! A [`Zone`] wrapper that injects faults.
 //!
-//! A [`FaultyZone`] passes everything on to the zone it wraps, except where a [`Rule`] says otherwise. Which calls a rule hits is
-//! decided by its counts and by a generator seeded at the start, so a run repeats exactly under tokio's paused clock. Rules are
-//! looked at in the order they were put in; the first that hits is the one.
+//! A [`FaultyZone`] forwards every call unless a [`Rule`] matches. Counters and a seeded generator decide which calls a rule
+//! hits, so a run repeats exactly under tokio's paused clock. Rules are tried in the order of injection, and the first hit
+//! applies.
 //!
 //! ```
 //! # use cairn_testkit::faulty_zone::{Fault, FaultyZone, Operation, Rule};
@@ -10,8 +10,8 @@
 //! # use std::sync::Arc;
 //! let inner = Arc::new(MemoryZone::new(cairn_types::Incarnation(1)));
 //! let zone = FaultyZone::new(inner, 42);
-//! // Every third write, about, is answered with an error though it was done; at most ten of them.
-//! zone.inject(Rule::on(Operation::Write, Fault::ErrorAfter(ZoneError::Away("lost answer".into()))).chance(0.3).times(10));
+//! // About every third write succeeds but returns an error, at most ten times.
+//! zone.inject(Rule::on(Operation::Write, Fault::ErrorAfter(ZoneError::Away("lost response".into()))).chance(0.3).times(10));
 //! ```
 
 use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::watch;
 
-/// What a [`Zone`] can be asked.
+/// An operation of a [`Zone`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
     /// [`Zone::write`].
@@ -49,22 +49,22 @@ impl Operation {
     pub const ALL: [Self; 6] = [Self::Write, Self::Read, Self::Delete, Self::Enumerate, Self::Usage, Self::Acquit];
 }
 
-/// What goes wrong.
+/// A fault.
 #[derive(Debug, Clone)]
 pub enum Fault {
-    /// Nothing is done; this is the answer.
+    /// Returns this error without performing the operation.
     Error(ZoneError),
-    /// The operation is done, and this is the answer: the caller cannot know (a lost answer).
+    /// Performs the operation and then returns this error, like a lost response.
     ErrorAfter(ZoneError),
-    /// Nothing is done and nothing answered until [`FaultyZone::release`]; then it goes on.
+    /// Blocks before the operation until [`FaultyZone::release`].
     Hang,
-    /// The operation is done, but the answer waits for [`FaultyZone::release`]: a straggler.
+    /// Performs the operation but delays the response until [`FaultyZone::release`], like a straggler.
     HangAfter,
-    /// It begins this much later.
+    /// Delays the start of the operation.
     Delay(Duration),
-    /// A read answers with one bit changed, and without a word. Other operations are not touched.
+    /// Silently flips one bit of a read. Other operations are unaffected.
     FlipBit,
-    /// A write is confirmed, and its chunk is gone: what no zone may do. Only for tests that must fail.
+    /// Acknowledges a write and loses its chunk, which no zone may do. Only for tests that must fail.
     LoseAfterAnswer,
 }
 
@@ -92,7 +92,7 @@ impl Rule {
         Self { operations: Operation::ALL.to_vec(), ..Self::on(Operation::Write, fault) }
     }
 
-    /// Hits only calls that name this chunk.
+    /// Hits only calls for this chunk.
     #[must_use]
     pub fn of_chunk(mut self, id: ChunkId) -> Self {
         self.chunk = Some(id);
@@ -106,14 +106,14 @@ impl Rule {
         self
     }
 
-    /// Leaves the first calls alone.
+    /// Skips the first calls.
     #[must_use]
     pub fn after(mut self, calls: u64) -> Self {
         self.skip = calls;
         self
     }
 
-    /// Hits so many calls, then no more.
+    /// Hits at most this many calls.
     #[must_use]
     pub fn times(mut self, calls: u64) -> Self {
         self.times = calls;
@@ -121,7 +121,7 @@ impl Rule {
     }
 }
 
-/// Names a rule for [`FaultyZone::remove`].
+/// Identifies a rule for [`FaultyZone::remove`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RuleId(u64);
 
@@ -130,7 +130,7 @@ pub struct RuleId(u64);
 pub struct FaultyZone {
     inner: Arc<dyn Zone>,
     state: Arc<Mutex<State>>,
-    /// Counts releases; a hanging call waits for the next.
+    /// Counts releases. A hung call waits for the next one.
     released: Arc<watch::Sender<u64>>,
 }
 
@@ -144,7 +144,7 @@ struct State {
     hanging: u64,
 }
 
-/// Counts a hanging call for as long as it hangs, also when its caller gives up.
+/// Counts a call while it hangs, and stops counting if it is cancelled.
 struct Hanging(Arc<Mutex<State>>);
 
 impl Hanging {
@@ -161,7 +161,7 @@ impl Drop for Hanging {
 }
 
 impl FaultyZone {
-    /// Wraps a zone; the seed decides what rules with a chance hit, and which bits flip.
+    /// Wraps a zone. The seed decides which calls probabilistic rules hit, and which bits flip.
     #[must_use]
     pub fn new(inner: Arc<dyn Zone>, seed: u64) -> Self {
         let state = State {
@@ -176,13 +176,13 @@ impl FaultyZone {
         Self { inner, state: Arc::new(Mutex::new(state)), released: Arc::new(watch::Sender::new(0)) }
     }
 
-    /// The zone behind it, without faults.
+    /// The wrapped zone, without faults.
     #[must_use]
     pub fn inner(&self) -> Arc<dyn Zone> {
         self.inner.clone()
     }
 
-    /// Adds a rule behind those that are there.
+    /// Appends a rule.
     pub fn inject(&self, rule: Rule) -> RuleId {
         let mut state = self.state.lock();
         let id = RuleId(state.rule_next);
@@ -191,12 +191,12 @@ impl FaultyZone {
         id
     }
 
-    /// Takes a rule away. Calls that hang by it go on hanging until [`FaultyZone::release`].
+    /// Removes a rule. Calls that it blocked stay blocked until [`FaultyZone::release`].
     pub fn remove(&self, id: RuleId) {
         self.state.lock().rules.retain(|(own, _)| *own != id);
     }
 
-    /// Takes all rules away, brings the zone back and lets hanging calls go on.
+    /// Removes all rules, brings the zone back online and releases hung calls.
     pub fn heal(&self) {
         {
             let mut state = self.state.lock();
@@ -206,13 +206,13 @@ impl FaultyZone {
         self.release();
     }
 
-    /// Lets all calls go on that hang now.
+    /// Releases all hung calls.
     pub fn release(&self) {
         self.released.send_modify(|count| *count += 1);
     }
 
-    /// The zone is away with this reason until [`FaultyZone::come_back`]: every call is [`ZoneError::Away`] and it has no
-    /// incarnation. A call that was under way when the zone went is answered with `Away` too; whether it was done nobody knows.
+    /// Takes the zone offline until [`FaultyZone::come_back`]. It has no incarnation, and every call returns [`ZoneError::Away`].
+    /// That includes calls in progress, whose outcome is unknown.
     pub fn go_away(&self, reason: &str) {
         self.state.lock().away = Some(reason.to_owned());
     }
@@ -222,7 +222,7 @@ impl FaultyZone {
         self.state.lock().away = None;
     }
 
-    /// How often this was asked, faults included. One call of `delete` counts once.
+    /// The number of calls of this operation, including faulted ones. One `delete` call counts once.
     #[must_use]
     pub fn calls(&self, operation: Operation) -> u64 {
         self.state.lock().calls[operation as usize]
@@ -272,11 +272,11 @@ impl FaultyZone {
     async fn hang(&self) {
         let mut released = self.released.subscribe();
         let _counted = Hanging::new(&self.state);
-        // The sender lives as long as `self`: this ends by a release only.
+        // The sender lives as long as `self`, so only a release ends the wait.
         let _ = released.changed().await;
     }
 
-    /// Does `work` with the fault that is chosen for it. `work` may be left undone.
+    /// Runs `work` under a fault, which may prevent it from running.
     async fn with_faults<T>(
         &self,
         fault: Option<&Fault>,

@@ -1,7 +1,8 @@
-//! Ports for programs that tests start, which nobody else takes before they listen there, nor while they are killed and started again.
+//! Reserves loopback ports for programs that tests start, including across their restarts.
 //!
-//! A port that was found free by binding to port 0 is one that the kernel gives to outgoing connections as well, and to the next who asks. These are outside of
-//! that range, and each is held by a locked file until this process ends, so that test programs that run at one time never have the same.
+//! A port found by binding to port 0 is ephemeral, so the kernel may give it to an outgoing connection or to the next caller.
+//! These ports are outside the ephemeral range. A file lock holds each one until this process exits, so concurrent test programs
+//! never share one.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
@@ -10,26 +11,26 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// Where ports are looked for if connections have none of these.
+/// The preferred range, unless it overlaps the ephemeral ports.
 const WANTED: Range<u16> = 12_000..32_000;
-/// What Linux gives to connections unless it is told otherwise.
+/// Linux's default range of ephemeral ports.
 const CONNECTIONS_USUALLY: Range<u16> = 32_768..61_000;
-/// So many ports are enough for all that runs at one time.
+/// Enough ports for all concurrent tests.
 const ENOUGH: usize = 1_000;
 
-/// The files of ports that were given out; each is locked until the process ends.
+/// The lock files of the reserved ports.
 static HELD: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
-/// A port on the loopback that nobody listens on, and that nobody else is given by this function, nor by the kernel, until this process ends.
+/// Reserves an unused loopback port until this process exits.
 ///
 /// # Panics
-/// Where there is none, or no lock can be taken.
+/// If no port is free or the lock directory cannot be created.
 #[must_use]
 pub fn port() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let range = outside_of(connections());
     let count = u32::from(range.end - range.start);
-    // Processes begin elsewhere, so that few of them meet.
+    // Each process starts at a different offset, to reduce contention.
     let begin = std::process::id().wrapping_mul(331);
     for _ in 0..count {
         let next = begin.wrapping_add(NEXT.fetch_add(1, Ordering::SeqCst)) % count;
@@ -44,10 +45,10 @@ pub fn port() -> u16 {
     panic!("no port of {range:?} is free");
 }
 
-/// Locks a port's file, unless somebody else has done so.
+/// Locks a port's file, unless it is already locked.
 fn hold(port: u16) -> Option<File> {
     let path = directory().join(port.to_string());
-    // One of another user cannot be opened: the port is theirs.
+    // Another user's file cannot be opened, which makes the port theirs.
     let file = File::options().create(true).truncate(false).write(true).open(path).ok()?;
     file.try_lock().ok()?;
     Some(file)
@@ -59,7 +60,7 @@ fn directory() -> PathBuf {
     directory
 }
 
-/// The ports that the kernel gives to connections, by `net.ipv4.ip_local_port_range`.
+/// The ephemeral ports, from `net.ipv4.ip_local_port_range`.
 fn connections() -> Range<u16> {
     let said = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
     let mut numbers = said.split_whitespace().map(str::parse::<u16>);
@@ -69,7 +70,7 @@ fn connections() -> Range<u16> {
     }
 }
 
-/// The wanted ports that connections do not have, else the larger rest above the privileged ones.
+/// The non-ephemeral part of the preferred range, or else the larger unprivileged range outside the ephemeral ports.
 fn outside_of(connections: Range<u16>) -> Range<u16> {
     let below = |from: u16, to: u16| from..connections.start.clamp(from, to);
     let wanted = below(WANTED.start, WANTED.end);
@@ -78,7 +79,7 @@ fn outside_of(connections: Range<u16>) -> Range<u16> {
     }
     let (low, high) = (below(1_024, u16::MAX), connections.end..u16::MAX);
     let rest = if low.len() > high.len() { low } else { high };
-    // Where connections have them all, there is no better than what is free now.
+    // If nearly all ports are ephemeral, any free port has to do.
     if rest.len() >= ENOUGH { rest } else { WANTED }
 }
 
@@ -104,9 +105,9 @@ mod tests {
         let taken = connections();
         for port in &given {
             assert!(!taken.contains(port), "{port} is one of {taken:?}");
-            // As another process would be refused: its file is one of its own.
+            // This opens the file again, so it is refused as another process would be.
             assert!(hold(*port).is_none(), "{port} is held");
-            TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).expect("nobody listens there");
+            TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).expect("the port is unused");
         }
     }
 }

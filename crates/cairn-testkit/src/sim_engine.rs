@@ -1,8 +1,8 @@
 //! A key-value engine for the simulated machine: [`ModelEngine`], tied to directories of a [`SimDisk`].
 //!
-//! A store is known by a number in a file of its directory, so it goes where that directory goes: renamed with it, rolled back with it
-//! when names are lost with the power, gone when it is gone. As the real engine does, opening makes durable what is *in* the
-//! directory and not the directory's own name: that is left to whoever made it. Calls of a process that is dead fail.
+//! A file in each store's directory holds the store's number, so the store is renamed, rolled back and deleted with its
+//! directory. As with the real engine, opening makes the directory's contents durable but not its own entry, which is left to the
+//! caller. Calls from a dead process fail.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,7 +28,7 @@ pub struct SimEngine {
 }
 
 impl SimEngine {
-    /// The engine of this process's view of the machine, without any store yet.
+    /// An engine without stores for this process.
     #[must_use]
     pub fn new(disk: &SimDisk) -> Self {
         Self { disk: disk.clone(), model: ModelEngine::new(), number_next: Arc::default() }
@@ -40,8 +40,8 @@ impl SimEngine {
         Self { disk: disk.clone(), ..self.clone() }
     }
 
-    /// The process has ended, with or without the power: of what each store applied since its last persist it keeps a prefix, whose length
-    /// `survivors` draws from 0 to the number given to it.
+    /// Simulates a kill or power loss. Each store keeps a prefix of its unpersisted batches; `survivors` receives their number
+    /// and chooses its length.
     pub fn crash(&self, mut survivors: impl FnMut(usize) -> usize) {
         for number in 0..self.number_next.load(Ordering::Relaxed) {
             let name = name(number);

@@ -1,6 +1,6 @@
-//! Virtual time, seeded randomness and one thread for everything: a store in here does the same again from the same seed.
+//! Virtual time, seeded randomness and a single thread, which make a store deterministic for a given seed.
 //!
-//! Run it on tokio's current-thread runtime with paused time (`#[tokio::test(start_paused = true)]` or [`simulate`]).
+//! Use tokio's current-thread runtime with paused time (`#[tokio::test(start_paused = true)]` or [`simulate`]).
 
 use std::future::Future;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tokio::task::AbortHandle;
 
 use crate::sim_disk::SimDisk;
 
-/// Tokio's paused clock; wall time starts at a date of its own and can be made to jump (T1).
+/// Tokio's paused clock, with a wall time that starts at a fixed date and can jump (T1).
 pub struct SimClock {
     start: tokio::time::Instant,
     wall_at_start: Mutex<Duration>,
@@ -73,14 +73,14 @@ impl Random for SimRandom {
     }
 }
 
-/// Workers as tasks of the simulation's one runtime.
+/// Runs workers as tasks of the simulation's runtime.
 #[derive(Debug, Clone, Default)]
 pub struct SimExecutor {
     tasks: Arc<Mutex<Vec<AbortHandle>>>,
 }
 
 impl SimExecutor {
-    /// Ends every task that was started here, as the end of a process does.
+    /// Aborts all its tasks, as a process exit would.
     pub fn abort_all(&self) {
         for task in self.tasks.lock().drain(..) {
             task.abort();
@@ -104,13 +104,13 @@ impl Executor for SimExecutor {
     }
 }
 
-/// An environment on this disk. Randomness is seeded apart from the disk's.
+/// An environment on this disk. Its randomness is independent of the disk's.
 #[must_use]
 pub fn environment(disk: &SimDisk, clock: Arc<SimClock>, seed: u64) -> Environment {
     environment_with(disk, clock, seed, SimExecutor::default())
 }
 
-/// [`environment`] with an executor whose tasks can be ended.
+/// Like [`environment`], with an executor whose tasks the caller can abort.
 #[must_use]
 pub fn environment_with(disk: &SimDisk, clock: Arc<SimClock>, seed: u64, executor: SimExecutor) -> Environment {
     Environment {
@@ -121,7 +121,7 @@ pub fn environment_with(disk: &SimDisk, clock: Arc<SimClock>, seed: u64, executo
     }
 }
 
-/// Runs a future to its end on one thread with paused time. Tasks it leaves behind are dropped.
+/// Runs a future on one thread with paused time. Tasks that outlive it are dropped.
 pub fn simulate<T>(future: impl Future<Output = T>) -> T {
     let built = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     match built {

@@ -27,7 +27,7 @@ async fn without_faults_it_is_the_zone_it_wraps() {
     run_all(&|| async { subject(None) }.boxed()).await;
 }
 
-/// The suite is worth something only if it notices a zone that is wrong.
+/// The conformance suite must detect an incorrect zone.
 #[tokio::test(start_paused = true)]
 async fn the_suite_notices_loss_flipped_bits_and_lost_answers() {
     let faults = [
@@ -71,7 +71,7 @@ async fn hanging_calls_go_on_when_released() {
     let locator = put(&zone, chunk_id(5), &payload(5, 10)).await;
     let given_up = tokio::time::timeout(Duration::from_secs(1), zone.read(&locator, chunk_id(5), 0, 10)).await;
     assert!(given_up.is_err());
-    assert_eq!(zone.hanging(), 0, "a caller that gave up hangs no more");
+    assert_eq!(zone.hanging(), 0, "a cancelled call no longer counts");
 }
 
 #[tokio::test(start_paused = true)]
@@ -79,7 +79,7 @@ async fn delays_by_the_paused_clock() {
     let zone = fresh(1);
     zone.inject(Rule::on(Operation::Usage, Fault::Delay(Duration::from_secs(90))));
     let start = tokio::time::Instant::now();
-    zone.usage().await.expect("late, but an answer");
+    zone.usage().await.expect("a late response");
     assert_eq!(start.elapsed(), Duration::from_secs(90));
 }
 

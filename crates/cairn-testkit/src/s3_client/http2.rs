@@ -1,6 +1,6 @@
-//! HTTP/2, so that what was written as a request of HTTP/1.1 can be asked by it as well.
+//! Sends requests that were written as HTTP/1.1 over HTTP/2.
 //!
-//! A test says once that HTTP/2 is spoken at an address; all that is sent there as bytes of HTTP/1.1 is then sent as what they mean.
+//! A test registers an address as HTTP/2 once. All HTTP/1.1 bytes sent there are then translated.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,22 +18,22 @@ use super::wire::Answer;
 
 static SPOKEN_AT: Mutex<BTreeSet<SocketAddr>> = Mutex::new(BTreeSet::new());
 
-/// From now on, HTTP/2 is spoken at this address, without TLS.
+/// Uses cleartext HTTP/2 for this address from now on.
 pub fn speak_at(address: SocketAddr) {
     SPOKEN_AT.lock().insert(address);
 }
 
-/// Whether it is.
+/// Whether this address uses HTTP/2.
 #[must_use]
 pub fn is_spoken_at(address: SocketAddr) -> bool {
     SPOKEN_AT.lock().contains(&address)
 }
 
-/// A connection. It is driven by a task of its own, until this and its streams are gone.
+/// A connection. A background task drives it until it and its streams are dropped.
 #[derive(Clone)]
 pub struct Connection(SendRequest<Bytes>);
 
-/// The parts of a request that was written as HTTP/1.1: its head, and its body.
+/// Parses an HTTP/1.1 request into its headers and body.
 pub fn request(bytes: &[u8]) -> io::Result<(Request<()>, Bytes)> {
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n").ok_or_else(|| io::Error::other("no end of the head"))?;
     let head = std::str::from_utf8(&bytes[..end]).map_err(io::Error::other)?;
@@ -44,7 +44,7 @@ pub fn request(bytes: &[u8]) -> io::Result<(Request<()>, Bytes)> {
     let headers: Vec<_> = headers.collect();
     let host = headers.iter().find(|(name, _)| name == "host").map_or("localhost", |(_, value)| *value);
     let mut request = Request::builder().method(method).uri(format!("http://{host}{target}"));
-    // The host is the authority, and the connection is nobody's business.
+    // `Host` becomes the authority, and HTTP/2 forbids connection-specific headers.
     for (name, value) in headers.iter().filter(|(name, _)| !matches!(name.as_str(), "host" | "connection" | "transfer-encoding"))
     {
         request = request.header(name, *value);
@@ -59,28 +59,28 @@ impl Connection {
         Self::over(TcpStream::connect(address).await?).await
     }
 
-    /// Speaks HTTP/2 on a connection that is there.
+    /// Starts HTTP/2 on an existing stream.
     pub async fn over(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> io::Result<Self> {
         let mut builder = h2::client::Builder::new();
-        // So that an answer that a test does not read stops no other.
+        // A large window, so that an unread response does not block the others.
         builder.initial_connection_window_size(16 << 20);
         let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
         tokio::spawn(connection);
         Ok(Self(sender))
     }
 
-    /// Sends a head; the body, if there is one, is sent by the stream.
+    /// Sends the headers. The caller sends any body on the returned stream.
     pub async fn begin(&mut self, head: Request<()>, has_body: bool) -> io::Result<(ResponseFuture, SendStream<Bytes>)> {
         let mut ready = self.0.clone().ready().await.map_err(io::Error::other)?;
         ready.send_request(head, !has_body).map_err(io::Error::other)
     }
 
-    /// Sends a request that was written as HTTP/1.1, and reads the answer.
+    /// Sends a request that was written as HTTP/1.1, and reads the response.
     pub async fn send(&mut self, bytes: &[u8]) -> io::Result<Answer> {
         let (head, body) = request(bytes)?;
         let (answering, mut sending) = self.begin(head, !body.is_empty()).await?;
         let body = async {
-            // A server that has answered may reset what it does not want to read.
+            // A server that has responded may reset the rest of the body.
             let _ = send_all(&mut sending, body).await;
             std::future::pending::<()>().await;
         };
@@ -91,7 +91,7 @@ impl Connection {
     }
 }
 
-/// Sends all of a body, as fast as the server takes it, and its end.
+/// Sends a whole body and ends the stream, subject to flow control.
 pub async fn send_all(stream: &mut SendStream<Bytes>, mut body: Bytes) -> Result<(), h2::Error> {
     while !body.is_empty() {
         stream.reserve_capacity(body.len());
@@ -108,7 +108,7 @@ pub async fn send_all(stream: &mut SendStream<Bytes>, mut body: Bytes) -> Result
     Ok(())
 }
 
-/// Reads an answer to its end.
+/// Reads a whole response.
 pub async fn read_answer(answering: ResponseFuture) -> io::Result<Answer> {
     let (head, mut body) = answering.await.map_err(io::Error::other)?.into_parts();
     let mut answer = head_of(&Response::from_parts(head, ()));
@@ -118,7 +118,7 @@ pub async fn read_answer(answering: ResponseFuture) -> io::Result<Answer> {
     Ok(answer)
 }
 
-/// The next bytes of an answer's body; `None` at its end.
+/// The next bytes of a response body, or `None` at its end.
 pub async fn next_piece(body: &mut RecvStream) -> io::Result<Option<Bytes>> {
     let Some(piece) = body.data().await else { return Ok(None) };
     let piece = piece.map_err(io::Error::other)?;
@@ -126,7 +126,7 @@ pub async fn next_piece(body: &mut RecvStream) -> io::Result<Option<Bytes>> {
     Ok(Some(piece))
 }
 
-/// Status and headers of an answer.
+/// The status and headers of a response.
 #[must_use]
 pub fn head_of(response: &Response<()>) -> Answer {
     let text = |value: &http::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();

@@ -1,7 +1,8 @@
-//! A small S3 client for tests: it signs in every way that S3 knows, and lets a test see and change the very bytes it sends.
+//! A small S3 client for tests. It supports every Signature Version 4 mode, and lets a test inspect and modify the bytes that it
+//! sends.
 //!
-//! It shares no code with the server, so that one misreading of the specification cannot hide in both. One connection per request, unless a
-//! test exchanges raw bytes itself ([`exchange`]).
+//! It shares no code with the server, so the same misreading of the specification cannot hide in both. It opens one connection
+//! per request ([`exchange`]).
 
 pub mod http2;
 mod signing;
@@ -16,16 +17,16 @@ use cairn_disk::Clock;
 pub use signing::{Checksum, encode};
 pub use wire::{Answer, exchange, read_answer, read_head};
 
-/// Who signs, and for whom.
+/// An endpoint and the credentials to sign with.
 #[derive(Clone)]
 pub struct S3Client {
     /// Where the server listens.
     pub address: SocketAddr,
     /// The `Host` header.
     pub host: String,
-    /// The key.
+    /// The access key id.
     pub access_key_id: String,
-    /// Its secret.
+    /// The secret access key.
     pub secret_access_key: String,
     /// The region to sign for.
     pub region: String,
@@ -33,17 +34,17 @@ pub struct S3Client {
     pub clock: Arc<dyn Clock>,
 }
 
-/// How a body is sent and vouched for.
+/// How a body is encoded and signed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum BodyMode {
-    /// By its SHA-256.
+    /// Signed with its SHA-256.
     #[default]
     Signed,
     /// `UNSIGNED-PAYLOAD`.
     Unsigned,
-    /// `aws-chunked`, every chunk signed; so many bytes a chunk.
+    /// `aws-chunked` with signed chunks of this many bytes.
     ChunkedSigned(usize),
-    /// The same with a signed trailer that holds a checksum.
+    /// Like `ChunkedSigned`, with a signed checksum trailer.
     ChunkedSignedTrailer(usize, Checksum),
     /// `aws-chunked`, unsigned, with a checksum in the trailer.
     ChunkedUnsignedTrailer(usize, Checksum),
@@ -54,11 +55,11 @@ pub enum BodyMode {
 pub struct S3Request {
     /// The method.
     pub method: String,
-    /// The path as it is sent, encoded; see [`path`].
+    /// The encoded path; see [`path`].
     pub path: String,
     /// The query, not encoded.
     pub query: Vec<(String, String)>,
-    /// Headers beside those that signing adds.
+    /// Headers in addition to those that signing adds.
     pub headers: Vec<(String, String)>,
     /// The body.
     pub body: Vec<u8>,
@@ -66,7 +67,7 @@ pub struct S3Request {
     pub mode: BodyMode,
 }
 
-/// The path of a bucket or an object, encoded; an empty key is the bucket.
+/// The encoded path of an object, or of the bucket if the key is empty.
 #[must_use]
 pub fn path(bucket: &str, key: &str) -> String {
     if key.is_empty() { format!("/{bucket}") } else { format!("/{bucket}/{}", encode(key, true)) }
@@ -109,23 +110,23 @@ impl S3Request {
 }
 
 impl S3Client {
-    /// Signs a request by header, sends it on a connection of its own, and reads the answer.
+    /// Signs a request in its headers, sends it on a new connection and reads the response.
     pub async fn send(&self, request: &S3Request) -> io::Result<Answer> {
         self.send_raw(&self.signed(request), request.method == "HEAD").await
     }
 
-    /// Sends bytes on a connection of their own and reads one answer.
+    /// Sends bytes on a new connection and reads one response.
     pub async fn send_raw(&self, bytes: &[u8], is_head: bool) -> io::Result<Answer> {
         exchange(self.address, bytes, is_head).await
     }
 
-    /// The bytes of a request that is signed by header.
+    /// The bytes of a request signed in its headers.
     #[must_use]
     pub fn signed(&self, request: &S3Request) -> Vec<u8> {
         signing::signed(self, request)
     }
 
-    /// The bytes of a request that nobody has signed.
+    /// The bytes of an anonymous request.
     #[must_use]
     pub fn anonymous(&self, request: &S3Request) -> Vec<u8> {
         let mut headers = request.headers.clone();
@@ -134,13 +135,13 @@ impl S3Client {
         wire::request_bytes(&request.method, &signing::target(&request.path, &request.query), &headers, &request.body)
     }
 
-    /// The target (path and query) of a presigned URL; headers of the request are signed and must be sent.
+    /// The path and query of a presigned URL. The request's headers are signed and must be sent.
     #[must_use]
     pub fn presigned(&self, request: &S3Request, expires_seconds: u64) -> String {
         signing::presigned(self, request, expires_seconds)
     }
 
-    /// The bytes of a request by a presigned URL.
+    /// The bytes of a request to a presigned URL.
     #[must_use]
     pub fn presigned_request(&self, request: &S3Request, expires_seconds: u64) -> Vec<u8> {
         let mut headers = request.headers.clone();
@@ -149,13 +150,13 @@ impl S3Client {
         wire::request_bytes(&request.method, &self.presigned(request, expires_seconds), &headers, &request.body)
     }
 
-    /// The fields by which a form is signed: a policy with these conditions (JSON, separated by commas), which holds for so long.
+    /// The signature fields of a POST Object upload, for a policy with these conditions (comma-separated JSON) and this lifetime.
     #[must_use]
     pub fn form_fields(&self, conditions: &str, expires_seconds: i64) -> Vec<(String, String)> {
         signing::form_fields(self, conditions, expires_seconds)
     }
 
-    /// As this client, with another key.
+    /// A copy of this client with another access key.
     #[must_use]
     pub fn with_key(&self, access_key_id: &str, secret_access_key: &str) -> Self {
         Self { access_key_id: access_key_id.to_owned(), secret_access_key: secret_access_key.to_owned(), ..self.clone() }

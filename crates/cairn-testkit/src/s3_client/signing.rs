@@ -1,4 +1,4 @@
-//! Signature Version 4, from AWS's pages.
+//! Signature Version 4, implemented from the AWS documentation.
 
 use std::fmt::Write as _;
 
@@ -47,7 +47,7 @@ impl Checksum {
     }
 }
 
-/// Percent-encoding as SigV4 has it.
+/// Percent-encodes text as Signature Version 4 requires.
 #[must_use]
 pub fn encode(text: &str, keep_slash: bool) -> String {
     let mut out = String::new();
@@ -98,7 +98,7 @@ pub(super) fn target(path: &str, query: &[(String, String)]) -> String {
 
 fn canonical_query(query: &[(String, String)]) -> String {
     let mut pairs: Vec<_> = query.iter().map(|(name, value)| (encode(name, false), encode(value, false))).collect();
-    // By name, then value: `select=` stands before `select-type=`, though `-` sorts before `=`.
+    // Sort by name, then value: `select=` precedes `select-type=`, although `-` sorts before `=`.
     pairs.sort();
     pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&")
 }
@@ -126,7 +126,7 @@ impl Moment {
     }
 }
 
-/// Seconds since 1970 as `YYYYMMDDTHHMMSSZ`, day by day: slow and plain.
+/// Formats seconds since 1970 as `YYYYMMDDTHHMMSSZ`.
 fn compact(seconds: u64) -> String {
     let (mut days, of_day) = (seconds / 86_400, seconds % 86_400);
     let is_leap = |year: u64| (year.is_multiple_of(4) && !year.is_multiple_of(100)) || year.is_multiple_of(400);
@@ -174,7 +174,7 @@ pub(super) fn signed(client: &S3Client, request: &S3Request) -> Vec<u8> {
     let moment = Moment::now(client);
     let mut headers = request.headers.clone();
     let mut add = |name: &str, value: String| {
-        // A test that gives a header itself means it.
+        // A header set by the test takes precedence.
         if !headers.iter().any(|(own, _)| own == name) {
             headers.push((name.to_owned(), value));
         }
@@ -266,7 +266,7 @@ pub(super) fn presigned(client: &S3Client, request: &S3Request, expires_seconds:
     target(&request.path, &query)
 }
 
-/// The fields by which a form is signed: a policy with these conditions (JSON, separated by commas), which holds for so long.
+/// See [`S3Client::form_fields`].
 pub(super) fn form_fields(client: &S3Client, conditions: &str, expires_seconds: i64) -> Vec<(String, String)> {
     let moment = Moment::now(client);
     let end = compact(client.clock.wall().as_secs().saturating_add_signed(expires_seconds));

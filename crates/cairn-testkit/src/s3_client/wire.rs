@@ -1,4 +1,4 @@
-//! HTTP/1.1, as far as a test needs it.
+//! A minimal HTTP/1.1 client.
 
 use std::io;
 use std::net::SocketAddr;
@@ -6,19 +6,19 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug, Clone, Default)]
 pub struct Answer {
     /// The status.
     pub status: u16,
-    /// Names in lower case, in their order.
+    /// The headers in order, with lowercase names.
     pub headers: Vec<(String, String)>,
     /// The body.
     pub body: Vec<u8>,
 }
 
 impl Answer {
-    /// The first header of a name.
+    /// The first header with this name.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
@@ -30,13 +30,13 @@ impl Answer {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The text of the first XML element of a name, as it is written.
+    /// The raw text of the first XML element with this name.
     #[must_use]
     pub fn element(&self, name: &str) -> Option<String> {
         self.elements(name).into_iter().next()
     }
 
-    /// The texts of all XML elements of a name, as they are written.
+    /// The raw text of all XML elements with this name.
     #[must_use]
     pub fn elements(&self, name: &str) -> Vec<String> {
         let text = self.text();
@@ -44,7 +44,7 @@ impl Answer {
         text.split(&open).skip(1).filter_map(|rest| rest.split(&close).next()).map(str::to_owned).collect()
     }
 
-    /// The error's code; empty for none.
+    /// The S3 error code, or an empty string.
     #[must_use]
     pub fn code(&self) -> String {
         self.element("Code").unwrap_or_default()
@@ -61,8 +61,8 @@ pub(super) fn request_bytes(method: &str, target: &str, headers: &[(String, Stri
     out
 }
 
-/// Opens a connection, sends bytes, and reads one answer; the server may answer before it has read all. Where HTTP/2 is spoken at the address
-/// ([`super::http2::speak_at`]), what the bytes say is said in it.
+/// Opens a connection, sends bytes and reads one response, which may arrive before everything is sent. If the address uses HTTP/2
+/// ([`super::http2::speak_at`]), the request is translated.
 pub async fn exchange(address: SocketAddr, bytes: &[u8], is_head: bool) -> io::Result<Answer> {
     if super::http2::is_spoken_at(address) {
         return super::http2::exchange(address, bytes).await;
@@ -71,7 +71,7 @@ pub async fn exchange(address: SocketAddr, bytes: &[u8], is_head: bool) -> io::R
     let (reader, mut writer) = stream.into_split();
     let bytes = bytes.to_vec();
     let sending = tokio::spawn(async move {
-        // A server that has answered may close before it has read all.
+        // A server that has responded may close the connection early.
         let _ = writer.write_all(&bytes).await;
         writer
     });
@@ -80,7 +80,7 @@ pub async fn exchange(address: SocketAddr, bytes: &[u8], is_head: bool) -> io::R
     answer
 }
 
-/// Reads one answer; `100 Continue` is passed over.
+/// Reads one response, skipping `100 Continue`.
 pub async fn read_answer(reader: &mut (impl AsyncBufRead + Unpin), is_head: bool) -> io::Result<Answer> {
     loop {
         let mut answer = read_head(reader).await?;
@@ -111,7 +111,7 @@ async fn read_line(reader: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Strin
     Ok(line.trim_end().to_owned())
 }
 
-/// Reads status and headers of an answer, and leaves its body to the caller.
+/// Reads the status and headers of a response, and leaves the body to the caller.
 pub async fn read_head(reader: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Answer> {
     let line = read_line(reader).await?;
     let status = line.split(' ').nth(1).and_then(|status| status.parse().ok());

@@ -18,14 +18,14 @@ use super::{FaultKind, Machine, Operation, SimDisk, dead};
 #[derive(PartialEq, Eq)]
 enum Verdict {
     Proceed,
-    /// A sync that is to do nothing.
+    /// The sync succeeds without effect.
     Ignore,
-    /// A sync that is to fail and to forget what was unsynced.
+    /// The sync fails, and the unsynced data is marked clean.
     Lose,
 }
 
 impl SimDisk {
-    /// Every call passes here first: delays, hangs, faults, and the end of the process.
+    /// Applies delays, hangs, faults and crashes. Every call goes through here first.
     async fn enter(&self, path: &Path, operation: Operation) -> io::Result<Verdict> {
         let delay = {
             let mut machine = self.machine.lock();
@@ -57,7 +57,7 @@ impl SimDisk {
                         FaultKind::Hang(notify) => hang = Some(notify),
                     }
                 }
-                // Registered under the lock: a lift between here and the wait is not missed.
+                // Register under the lock, so that lifting the fault before the wait is not missed.
                 hang.map(tokio::sync::Notify::notified_owned)
             };
             match hang {

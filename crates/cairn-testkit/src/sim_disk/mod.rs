@@ -1,13 +1,13 @@
-//! A simulated machine: file systems that do what [`cairn_disk`] allows a disk to do, at its worst, from a seed.
+//! A seeded, simulated machine whose file systems show the worst behaviour that [`cairn_disk`] allows.
 //!
-//! - Power loss ([`SimDisk::crash`]) loses, keeps or tears every unsynced write, sector by sector and independently, and rolls names
-//!   back to some state between the last directory sync and now.
+//! - Power loss ([`SimDisk::crash`]) loses, keeps or tears each unsynced write, sector by sector, and rolls each directory back
+//!   to some state since its last sync.
 //! - `kill -9` ([`SimDisk::kill`]) keeps everything, synced or not, as the page cache does.
-//! - Faults by path: errors, full disks, hangs, lost syncs (to prove that a test notices a missing one), flipped bits, removed
-//!   and replaced directories, mounted file systems that go away.
+//! - Faults apply by path: errors, full disks, hangs, ignored syncs (to prove that a test detects a missing one), flipped bits,
+//!   removed or replaced directories, and unmounted file systems.
 //!
-//! After a crash or a kill, handles made before it fail, as a dead process's do; [`SimDisk::boot`] gives the next process its view.
-//! Everything is deterministic: the same seed and the same calls give the same bytes.
+//! After a crash or kill, existing handles fail, and [`SimDisk::boot`] returns the next process's handle. The same seed and calls
+//! always produce the same bytes.
 
 mod handle;
 mod state;
@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 
 use state::State;
 
-/// Which calls a fault strikes.
+/// The kinds of call that a fault can affect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
     /// Opening, metadata, listing.
@@ -34,24 +34,24 @@ pub enum Operation {
     Read,
     /// Writing a file, its length or its space.
     Write,
-    /// Giving a part of a file back. A fault of [`Operation::Write`] strikes it, too.
+    /// Punching a hole. Faults on [`Operation::Write`] affect it too.
     Punch,
     /// Syncing a file or a directory.
     Sync,
 }
 
-/// A fault that strikes calls below a path.
+/// A fault that affects calls under a path.
 #[derive(Clone)]
 struct Fault {
     prefix: PathBuf,
     operations: Vec<Operation>,
-    /// Strikes one call in so many.
+    /// Affects one call in this many.
     one_in: u32,
     kind: FaultKind,
 }
 
 impl Fault {
-    /// Whether it is one for such a call.
+    /// Whether it applies to this call.
     fn strikes(&self, path: &Path, operation: Operation) -> bool {
         let is_meant =
             self.operations.contains(&operation) || operation == Operation::Punch && self.operations.contains(&Operation::Write);
@@ -66,18 +66,18 @@ enum FaultKind {
     Slow(Duration),
     /// The call succeeds and nothing is made durable.
     IgnoreSync,
-    /// The same, where this says so.
+    /// Like `IgnoreSync`, for the syncs that the predicate selects.
     IgnoreSyncOf(IsIgnored),
-    /// The call fails, and what was unsynced counts as clean: it stays readable until the power goes, and no later sync writes it.
+    /// The call fails and unsynced data is marked clean. It stays readable until power loss, and no later sync writes it.
     LoseSync,
     Hang(Arc<Notify>),
 }
 
-/// Whether a sync does nothing: of the path of a file, as it was opened, or of a directory; and, for a directory, of the names in it that
-/// the sync would make durable or make durably gone.
+/// Selects the syncs to ignore. It receives the path of the file (as opened) or directory and, for a directory, the added or
+/// removed names that the sync would make durable.
 pub type IsIgnored = Arc<dyn Fn(&Path, &[&str]) -> bool + Send + Sync>;
 
-/// Names a fault, to lift it again.
+/// Identifies a fault for [`SimDisk::lift`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FaultId(u64);
 
@@ -96,7 +96,7 @@ struct Machine {
     fault_next: u64,
     locks: BTreeMap<PathBuf, u64>,
     lock_next: u64,
-    /// Counts down with each write, sync or change of names; at 0 the power goes.
+    /// Counts down with each write, sync or directory change. The power fails at 0.
     crash_countdown: Option<u64>,
     operations: u64,
     /// The longest delay of a call, in virtual time.
@@ -123,22 +123,23 @@ impl SimDisk {
         }
     }
 
-    /// The view of the process that starts after a crash or a kill. Older handles keep failing.
+    /// The handle of the process that starts after a crash or kill. Older handles keep failing.
     #[must_use]
     pub fn boot(&self) -> Self {
         let process = self.machine.lock().process;
         Self { machine: self.machine.clone(), process }
     }
 
-    /// Power loss: unsynced writes and names are lost, kept or torn as the seed has it. Returns the next process's view.
-    #[allow(clippy::must_use_candidate, clippy::return_self_not_must_use, reason = "the next view may not be wanted")]
+    /// Simulates power loss: the seed decides which unsynced writes and names are lost, kept or torn. Returns the next process's
+    /// handle.
+    #[allow(clippy::must_use_candidate, clippy::return_self_not_must_use, reason = "the new handle is optional")]
     pub fn crash(&self) -> Self {
         self.machine.lock().crash();
         self.boot()
     }
 
-    /// `kill -9`: the process is gone, the page cache stays. Returns the next process's view.
-    #[allow(clippy::must_use_candidate, clippy::return_self_not_must_use, reason = "the next view may not be wanted")]
+    /// Simulates `kill -9`: the process dies and the page cache survives. Returns the next process's handle.
+    #[allow(clippy::must_use_candidate, clippy::return_self_not_must_use, reason = "the new handle is optional")]
     pub fn kill(&self) -> Self {
         self.machine.lock().end_process();
         self.boot()
@@ -150,60 +151,59 @@ impl SimDisk {
         self.machine.lock().process == self.process
     }
 
-    /// Lets the power go at the `operations`-th write, sync or change of names from now (1 is the next).
+    /// Schedules a power loss at the `operations`-th write, sync or directory change from now (1 is the next).
     pub fn crash_after(&self, operations: u64) {
         self.machine.lock().crash_countdown = Some(operations.max(1));
     }
 
-    /// Takes back [`SimDisk::crash_after`].
+    /// Cancels [`SimDisk::crash_after`].
     pub fn cancel_crash(&self) {
         self.machine.lock().crash_countdown = None;
     }
 
-    /// How many writes, syncs and changes of names there have been.
+    /// The number of writes, syncs and directory changes so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.machine.lock().operations
     }
 
-    /// Lets every call take a random time up to this, in virtual time.
+    /// Delays every call by a random virtual time up to this.
     pub fn set_delay_max(&self, delay_max: Duration) {
         self.machine.lock().delay_max = delay_max;
     }
 
-    /// Calls of these kinds below the path fail, one in `one_in`.
+    /// Fails one in `one_in` calls of these kinds under the path.
     pub fn fail(&self, prefix: &Path, operations: &[Operation], kind: io::ErrorKind, one_in: u32) -> FaultId {
         self.add_fault(prefix, operations, one_in, FaultKind::Error(kind))
     }
 
-    /// Syncs of files and directories below the path, one in `one_in`, succeed and make nothing durable.
+    /// Ignores one in `one_in` file and directory syncs under the path: they succeed and make nothing durable.
     pub fn ignore_sync(&self, prefix: &Path, one_in: u32) -> FaultId {
         self.add_fault(prefix, &[Operation::Sync], one_in, FaultKind::IgnoreSync)
     }
 
-    /// Syncs succeed and make nothing durable where this says so: what a build does in which that sync was left out.
+    /// Ignores the selected syncs, as if the code had omitted them.
     pub fn ignore_syncs_of(&self, is_ignored: IsIgnored) -> FaultId {
         self.add_fault(Path::new("/"), &[Operation::Sync], 1, FaultKind::IgnoreSyncOf(is_ignored))
     }
 
-    /// Calls of these kinds below the path take a random time up to this, in virtual time.
+    /// Delays calls of these kinds under the path by a random virtual time up to this.
     pub fn slow(&self, prefix: &Path, operations: &[Operation], delay_max: Duration) -> FaultId {
         self.add_fault(prefix, operations, 1, FaultKind::Slow(delay_max))
     }
 
-    /// Syncs of files below the path, one in `one_in`, fail as Linux lets them fail: the pages that could not be written stay in the
-    /// page cache and are no longer dirty. They can be read until the power goes, a later sync succeeds without writing them, and
-    /// only writing them again helps.
+    /// Fails one in `one_in` file syncs under the path as Linux does: the unwritten pages stay in the page cache and are marked
+    /// clean. They can be read until power loss, and a later sync succeeds without writing them unless they are rewritten.
     pub fn fail_sync_and_forget(&self, prefix: &Path, one_in: u32) -> FaultId {
         self.add_fault(prefix, &[Operation::Sync], one_in, FaultKind::LoseSync)
     }
 
-    /// Calls of these kinds below the path wait until the fault is lifted.
+    /// Blocks calls of these kinds under the path until the fault is lifted.
     pub fn hang(&self, prefix: &Path, operations: &[Operation]) -> FaultId {
         self.add_fault(prefix, operations, 1, FaultKind::Hang(Arc::new(Notify::new())))
     }
 
-    /// Ends a fault; what hangs goes on.
+    /// Ends a fault and releases the calls that it blocked.
     pub fn lift(&self, fault: FaultId) {
         if let Some(Fault { kind: FaultKind::Hang(notify), .. }) = self.machine.lock().faults.remove(&fault) {
             notify.notify_waiters();
@@ -218,44 +218,44 @@ impl SimDisk {
         }
     }
 
-    /// Bytes that fit below this path (its own file system from now on); `None` for no bound.
+    /// Makes the path a separate file system with this capacity. `None` is unlimited.
     pub fn set_capacity(&self, prefix: &Path, capacity_bytes: Option<u64>) {
         self.machine.lock().state.set_capacity(prefix, capacity_bytes);
     }
 
-    /// Makes this directory the root of a file system of its own, empty, hiding nothing below it that is kept.
+    /// Makes this directory the root of a separate file system. Existing contents stay.
     pub fn mount(&self, path: &Path) {
         self.machine.lock().state.mount(path);
     }
 
-    /// Takes the mounted file system away: the directory is there, empty, on its parent's file system.
+    /// Unmounts the file system, leaving an empty directory on the parent's file system.
     pub fn unmount(&self, path: &Path) {
         self.machine.lock().state.unmount(path);
     }
 
-    /// `rm -rf` by somebody else's hand, durable at once. Open files keep their content and lose their names.
+    /// Simulates an external, immediately durable `rm -rf`. Open files keep their contents and are unlinked.
     pub fn remove_tree(&self, path: &Path) {
         self.machine.lock().state.remove_tree(path);
     }
 
-    /// A copy of all files below the path as they are now, for [`SimDisk::restore`].
+    /// Copies all files under the path, for [`SimDisk::restore`].
     #[must_use]
     pub fn backup(&self, path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
         self.machine.lock().state.backup(path)
     }
 
-    /// Writes files below the path at once, for engines whose calls do not wait. What is in the directory is durable then; the names that lead
-    /// to it are as durable as they were.
+    /// Writes files under the path synchronously, for engines with a blocking interface. The directory's contents become durable,
+    /// but the path that leads to it does not.
     pub fn write_inside(&self, path: &Path, files: &BTreeMap<PathBuf, Vec<u8>>) {
         self.machine.lock().state.write_inside(path, files);
     }
 
-    /// Replaces everything below the path by a copy, durable at once, the names that lead to it too.
+    /// Durably replaces everything under the path with a copy, including the path that leads to it.
     pub fn restore(&self, path: &Path, files: &BTreeMap<PathBuf, Vec<u8>>) {
         self.machine.lock().state.restore(path, files);
     }
 
-    /// Flips one bit of a file, in what is durable too. False when the file is not that long.
+    /// Flips one bit of a file, in the cache and on the disk. Returns false if the file is too short.
     pub fn flip_bit(&self, path: &Path, bit: u64) -> bool {
         self.machine.lock().state.flip_bit(path, bit)
     }
@@ -296,7 +296,7 @@ impl Machine {
         self.process += 1;
         self.locks.clear();
         self.crash_countdown = None;
-        // A dead process's calls never return; waking them lets their tasks see that they are dead.
+        // Wake the dead process's hung calls, so that their tasks see the failure.
         for fault in self.faults.values() {
             if let FaultKind::Hang(notify) = &fault.kind {
                 notify.notify_waiters();
@@ -305,7 +305,7 @@ impl Machine {
     }
 }
 
-/// The error of every call of a process that is dead.
+/// The error that every call of a dead process returns.
 fn dead() -> io::Error {
     io::Error::other("the simulated process is dead")
 }

@@ -1,4 +1,4 @@
-//! What is on the simulated disks: now, and after power loss.
+//! The contents of the simulated disks, both cached and durable.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,7 +33,7 @@ struct FileNode {
     durable: Vec<u8>,
     /// Changes since the last sync, in order.
     pending: Vec<Change>,
-    /// Ranges given back by `punch_hole` and not written since: they take no space.
+    /// Bytes freed by `punch_hole` and not rewritten since. They take no space.
     punched_bytes: u64,
     links: u64,
 }
@@ -82,7 +82,7 @@ fn apply(content: &mut Vec<u8>, change: &Change) {
     }
 }
 
-/// Cuts a change at sector boundaries: each piece survives or is lost on its own.
+/// Splits a change at sector boundaries. Each piece survives or is lost independently.
 fn sectors(change: &Change) -> Vec<Change> {
     match change {
         Change::Write { offset, bytes } => {
@@ -121,7 +121,7 @@ impl State {
         let random = &mut self.random;
         for file in self.files.values_mut() {
             let pending = std::mem::take(&mut file.pending);
-            // Four kinds of fate, so that seeds visit the extremes as well as the middle.
+            // Four outcomes, so that seeds cover the extremes as well as the mixed cases.
             match random.random_range(0..4) {
                 0 => {}
                 1 => {
@@ -156,7 +156,7 @@ impl State {
             directory.current.clone_from(&directory.durable);
             directory.links = 0;
         }
-        // What no name leads to any more is gone.
+        // Drop unreachable files and directories.
         let mut reached = vec![self.root];
         while let Some(inode) = reached.pop() {
             let Some(directory) = self.directories.get_mut(&inode) else {
@@ -341,7 +341,7 @@ impl State {
         }
     }
 
-    /// The names in this directory that are not durable yet, or not durably gone; none for a file.
+    /// The names whose addition to or removal from this directory is not durable yet. Empty for a file.
     pub(super) fn unsynced_names(&self, path: &Path) -> Vec<&str> {
         let directory = self.lookup(path).ok().and_then(|inode| self.directories.get(&inode));
         let changes = directory.into_iter().flat_map(|directory| &directory.pending);
@@ -404,7 +404,7 @@ impl State {
                 file.pending.push(change);
             }
             if !fits {
-                // A full disk may have taken a part before it said so.
+                // A full disk may accept part of a write before it fails.
                 return Err(io::ErrorKind::StorageFull.into());
             }
         }
@@ -481,7 +481,7 @@ impl State {
         }
     }
 
-    /// Everything below the path, and the names that lead to it; nothing beside it.
+    /// Makes everything under the path durable, and the path itself, but not its siblings.
     fn make_durable(&mut self, path: &Path) {
         let names: Vec<PathBuf> = path.ancestors().map(Path::to_path_buf).collect();
         for ancestor in &names {
@@ -494,7 +494,7 @@ impl State {
         self.make_durable_below(path);
     }
 
-    /// Everything in this directory, and not the names that lead to it.
+    /// Makes this directory's contents durable, but not the path that leads to it.
     fn make_durable_below(&mut self, path: &Path) {
         let Ok(start) = self.lookup(path) else { return };
         let mut waiting = vec![start];
@@ -575,7 +575,7 @@ impl State {
 }
 
 impl DirectoryNode {
-    /// Makes durable what this name refers to now, or that it refers to nothing.
+    /// Makes the current state of one entry durable.
     fn settle(&mut self, name: &str) {
         match self.current.get(name) {
             Some(inode) => self.durable.insert(name.to_owned(), *inode),

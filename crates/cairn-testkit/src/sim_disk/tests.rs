@@ -156,7 +156,7 @@ async fn what_somebody_else_does_in_one_directory_makes_nothing_beside_it_durabl
         let disk = disk.crash();
         lost += usize::from(content_or_empty(&disk).await != expected);
         assert_eq!(disk.files(Path::new("/other")), [("/other/deep/file".into(), 1)]);
-        // What is written inside a directory does not make the directory's own name durable.
+        // Writing inside a directory does not make its own entry durable.
         disk.write_inside(Path::new("/engine/store"), &[("file".into(), vec![7])].into());
         let disk = disk.crash();
         let names = disk.files(Path::new("/engine"));
