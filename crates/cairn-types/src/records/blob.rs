@@ -1,4 +1,4 @@
-//! Blobs: which bytes there are, how often they are referred to, and where their copies stand (rules B2 to B5).
+//! Blobs: their chunks, reference counts and replica locations (rules B2 to B5).
 
 use crate::codec::{Field, Problem, fields, numbered, record, take_byte};
 use crate::ids::{BlobId, Incarnation, Locator, SessionId, ZONE_COUNT, ZoneIndex};
@@ -15,7 +15,7 @@ impl ZoneSet {
     /// All three.
     pub const ALL: Self = Self((1 << ZONE_COUNT) - 1);
 
-    /// The set of these bits, zone 0 the lowest; `None` when there are others.
+    /// The set with these bits, where zone 0 is the lowest. Returns `None` if other bits are set.
     #[must_use]
     pub fn from_bits(bits: u8) -> Option<Self> {
         (bits & !Self::ALL.0 == 0).then_some(Self(bits))
@@ -75,7 +75,7 @@ impl ZoneSet {
     }
 
     fn bit(zone: ZoneIndex) -> u8 {
-        // A zone outside the three is in no set.
+        // An out-of-range zone is in no set.
         1_u8.checked_shl(u32::from(zone.0)).unwrap_or(0) & Self::ALL.0
     }
 }
@@ -111,7 +111,7 @@ pub enum Layout {
 }
 
 impl Layout {
-    /// How many zones must have confirmed a chunk before a commit may name it (B3).
+    /// How many zones must confirm a chunk before a commit may reference it (B3).
     #[must_use]
     pub fn write_quorum(self) -> usize {
         match self {
@@ -122,32 +122,32 @@ impl Layout {
 
 numbered!(Layout, "a layout" { 1 => ThreeCopies });
 
-/// Where one zone has one chunk.
+/// One zone's copy of one chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replica {
-    /// In which life of the zone; of a retired one it counts as absent (B2).
+    /// The zone's incarnation. A copy in a retired incarnation counts as absent (B2).
     pub incarnation: Incarnation,
-    /// Where.
+    /// Its address in the zone.
     pub locator: Locator,
 }
 
 /// One chunk of a blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChunkRecord {
-    /// Bytes of data in it; with the blob's frame kind that tells its stored length ([`crate::frame::ChunkShape`]).
+    /// Its data length. Together with the blob's frame kind, this determines its stored length ([`crate::frame::ChunkShape`]).
     pub data_length: u32,
-    /// Where each zone has it.
+    /// Its copy in each zone.
     pub replicas: [Option<Replica>; ZONE_COUNT],
 }
 
-/// What a blob consists of. Immutable, but for the places of its copies.
+/// The contents of a blob. Only the replica locations can change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlobContent {
-    /// How it is spread, and with it its write quorum.
+    /// Its layout, which determines its write quorum.
     pub layout: Layout,
     /// How its frames are protected: [`crate::frame::FrameKind::number`].
     pub frame_kind: u8,
-    /// The key that its bytes are encrypted under; `None` when they are not.
+    /// The key that encrypts its data, if any.
     pub encryption_key: Option<Bytes>,
     /// Its chunks in the order of their ordinals.
     pub chunks: Vec<ChunkRecord>,
@@ -160,7 +160,7 @@ impl BlobContent {
         self.chunks.iter().map(|chunk| u64::from(chunk.data_length)).sum()
     }
 
-    /// The zones that lack at least one chunk, given the zones' present lives: the inverse of B2's mask.
+    /// The zones that lack at least one chunk, given their current incarnations: the inverse of the mask in B2.
     #[must_use]
     pub fn missing(&self, incarnations: &[Incarnation; ZONE_COUNT]) -> ZoneSet {
         self.chunks.iter().fold(ZoneSet::EMPTY, |missing, chunk| Self::union(missing, chunk.missing(incarnations)))
@@ -172,64 +172,65 @@ impl BlobContent {
 }
 
 impl ChunkRecord {
-    /// The zones that lack this chunk, given the zones' present lives (B2).
+    /// The zones that lack this chunk, given their current incarnations (B2).
     #[must_use]
     pub fn missing(&self, incarnations: &[Incarnation; ZONE_COUNT]) -> ZoneSet {
         ZoneSet::ALL.difference(self.present(incarnations))
     }
 
-    /// The zones that have this chunk, given the zones' present lives (B2).
+    /// The zones that have this chunk, given their current incarnations (B2).
     #[must_use]
     pub fn present(&self, incarnations: &[Incarnation; ZONE_COUNT]) -> ZoneSet {
         ZoneIndex::ALL.into_iter().filter(|zone| self.replica(*zone, incarnations).is_some()).collect()
     }
 
-    /// Where the zone has this chunk in its present life (B2).
+    /// The zone's copy of this chunk, if it belongs to the current incarnation (B2).
     #[must_use]
     pub fn replica(&self, zone: ZoneIndex, incarnations: &[Incarnation; ZONE_COUNT]) -> Option<&Replica> {
         let replica = self.replicas.get(zone.get())?.as_ref()?;
-        // A zone that was never formed has nothing.
+        // An uninitialized zone has nothing.
         let current = incarnations.get(zone.get()).filter(|incarnation| incarnation.0 != 0)?;
         (*current == replica.incarnation).then_some(replica)
     }
 }
 
-/// A blob without references, on its way out (B5).
+/// The state of an unreferenced blob that is pending deletion (B5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Condemned {
-    /// From then on its chunks may be deleted.
+    /// The time from which its chunks may be deleted.
     pub due: CatalogTime,
-    /// The zones that have not yet confirmed the deletion. The record stays until there is none.
+    /// The zones that have not confirmed the deletion. The record stays until all have.
     pub remaining: ZoneSet,
 }
 
 /// A blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlobRecord {
-    /// How many extents of versions and parts name it. A blob with none is condemned.
+    /// The number of extents of versions and parts that reference it. At zero it is pending deletion.
     pub references: u64,
-    /// Set when the last reference went; for ever (B5).
+    /// Set permanently when the last reference is dropped (B5).
     pub condemned: Option<Condemned>,
-    /// The zones that lacked a chunk when this record was last written: its place in the index of incomplete blobs. Since then a zone
-    /// may have lost its memory; whoever needs the truth asks [`BlobContent::missing`].
+    /// The zones that lacked a chunk when this record was last written, which is its key in the index of under-replicated blobs.
+    /// A zone may have lost data since; [`BlobContent::missing`] gives the current state.
     pub indexed_missing: ZoneSet,
-    /// What it consists of.
+    /// Its chunks.
     pub content: BlobContent,
 }
 
 /// A zone's state in the catalog.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ZoneRecord {
-    /// The zone's present life; 0 before it has been formed.
+    /// The zone's current incarnation, or 0 before initialization.
     pub incarnation: Incarnation,
-    /// Set from the retirement of the last incarnation until every blob that lacks the zone stands in the index of incomplete blobs (B2).
+    /// Set from the retirement of an incarnation until every blob that the zone lacks is in the index of under-replicated blobs
+    /// (B2).
     pub rebuild: Option<RebuildCursor>,
 }
 
-/// How far the walk over all blobs has come that follows a zone's loss of memory (B2).
+/// The progress of the scan over all blobs after a zone lost its data (B2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RebuildCursor {
-    /// The first blob not yet looked at.
+    /// The next blob to check.
     pub next: BlobId,
     /// When the old incarnation was retired.
     pub since: CatalogTime,
@@ -238,21 +239,21 @@ pub struct RebuildCursor {
 /// An open writer session (S1, S2). A closed one has no record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionRecord {
-    /// Which gateway, for people.
+    /// The gateway's name, for display.
     pub gateway: String,
     /// When it was opened.
     pub opened: CatalogTime,
-    /// When it was last heard of.
+    /// The time of its last heartbeat.
     pub heartbeat: CatalogTime,
 }
 
-/// Background work that one gateway does for all. It holds for as long as its session is open and heard of: nothing renews it but the session's
-/// heartbeat.
+/// A lease on a background job that one gateway runs for all. It lasts as long as its session, whose heartbeat is the only
+/// renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseRecord {
-    /// Whose it is.
+    /// The holder.
     pub session: SessionId,
-    /// The catalog's sequence when it was taken: above that of every holder before.
+    /// A fencing token: the catalog's sequence number when the lease was taken, which is higher than that of any earlier holder.
     pub token: u64,
     /// When it was taken.
     pub since: CatalogTime,
@@ -303,7 +304,7 @@ impl Field for BlobId {
 
 impl Field for [Option<Replica>; ZONE_COUNT] {
     fn write(&self, out: &mut Vec<u8>) {
-        // One byte says which zones are there.
+        // One byte records which zones have a copy.
         let present: ZoneSet =
             ZoneIndex::ALL.into_iter().filter(|zone| self.get(zone.get()).is_some_and(Option::is_some)).collect();
         present.write(out);

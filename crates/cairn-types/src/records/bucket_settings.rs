@@ -1,9 +1,9 @@
-//! What buckets are told to do beside keeping objects. In rows of their own: a bucket's record is decoded with every request, and these may be
-//! as long as 64 KiB.
+//! Bucket settings that have their own rows, because they can be 64 KiB long and the bucket's record is decoded for every
+//! request.
 
 use crate::codec::{fields, numbered, record};
 
-/// Names and values that people give to objects and buckets, in the order of the names, which differ.
+/// The tags of an object or bucket, sorted by their unique names.
 pub type Tags = Vec<(String, String)>;
 
 /// A bucket's tags. A bucket without any has no row.
@@ -13,7 +13,7 @@ pub struct BucketTagsRecord {
     pub tags: Tags,
 }
 
-/// A method that a rule of CORS allows: those that S3 knows (AWS, "Elements of a CORS configuration").
+/// A method that a CORS rule can allow (AWS, "Elements of a CORS configuration").
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CorsMethod {
     /// `GET`.
@@ -32,7 +32,7 @@ impl CorsMethod {
     /// All methods.
     pub const ALL: [Self; 5] = [Self::Get, Self::Put, Self::Post, Self::Delete, Self::Head];
 
-    /// As it stands in requests and in XML.
+    /// Its name in requests and XML.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -51,24 +51,24 @@ impl CorsMethod {
     }
 }
 
-/// What pages of other origins may do to a bucket's objects by a browser. A pattern is a text with at most one `*`, which stands for any text.
+/// A CORS rule. A pattern may contain one `*`, which matches any text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CorsRule {
-    /// Its name, for people.
+    /// The rule's name.
     pub id: Option<String>,
-    /// Which origins: patterns.
+    /// Patterns of the allowed origins.
     pub allowed_origins: Vec<String>,
-    /// Which methods.
+    /// The allowed methods.
     pub allowed_methods: Vec<CorsMethod>,
-    /// Which headers of requests: patterns, in any case.
+    /// Case-insensitive patterns of the allowed request headers.
     pub allowed_headers: Vec<String>,
-    /// Which headers of answers the page may see.
+    /// The response headers that the page may read.
     pub expose_headers: Vec<String>,
-    /// For how long the browser need not ask again, seconds.
+    /// How long the browser may cache the preflight response.
     pub max_age_seconds: Option<u32>,
 }
 
-/// A bucket's rules of CORS; the first that fits counts. A bucket without any has no row.
+/// A bucket's CORS rules. The first match applies. A bucket without rules has no row.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct CorsRecord {
     /// The rules.

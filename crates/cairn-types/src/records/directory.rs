@@ -1,4 +1,4 @@
-//! Tenants, accounts, access keys, buckets, and what buckets use.
+//! Tenants, accounts, access keys, buckets and bucket usage.
 
 use bytes::Bytes;
 
@@ -8,14 +8,15 @@ use crate::object::{AccountId, BucketName, TenantId};
 use crate::records::lock::{DefaultRetention, LockConfiguration, RetentionMode, RetentionPeriod};
 use crate::time::{CatalogTime, Now};
 
-/// A tenant's name: 1 to 253 characters of `a-z`, `0-9`, `-` and `.`, starting and ending with a letter or digit: it can stand in a host name.
+/// A tenant's name: 1 to 253 characters of `a-z`, `0-9`, `-` and `.`, starting and ending with a letter or digit, so that it can
+/// be part of a host name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TenantName(Box<str>);
 
-/// A text that is not a [`TenantName`].
+/// An invalid [`TenantName`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a tenant's name has 1 to 253 characters of a-z, 0-9, '-' and '.', and starts and ends with a letter or digit; got {0:?}"
+    "a tenant name must have 1 to 253 characters of a-z, 0-9, '-' and '.', and start and end with a letter or digit; got {0:?}"
 )]
 pub struct InvalidTenantName(pub String);
 
@@ -52,11 +53,11 @@ impl std::fmt::Display for TenantName {
 pub struct TenantRecord {
     /// Its name.
     pub name: TenantName,
-    /// The identity behind the name, such as a namespace's UID; a tenant of another one inherits nothing.
+    /// An external identity, such as a namespace's UID. A successor with the same name and another UID inherits nothing.
     pub uid: Option<String>,
-    /// When it was made.
+    /// When it was created.
     pub created: Now,
-    /// How many buckets it may have; as many as it likes where this is not given.
+    /// The limit on its number of buckets, if any.
     pub buckets_max: Option<u64>,
 }
 
@@ -65,42 +66,42 @@ pub struct TenantRecord {
 pub struct AccountRecord {
     /// Its tenant.
     pub tenant: TenantId,
-    /// Its name for people.
+    /// Its display name.
     pub name: String,
-    /// When it was made.
+    /// When it was created.
     pub created: Now,
 }
 
-/// Where a grant holds.
+/// What a grant applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GrantScope {
-    /// Everywhere: every tenant, and administration of the store.
+    /// Every tenant, and the administration of the store.
     Store,
-    /// Every bucket of the key's tenant, those to come included.
+    /// Every current and future bucket of the key's tenant.
     Tenant,
-    /// This bucket; not one that gets its name later.
+    /// This bucket, but not a later one with the same name.
     Bucket(BucketId),
 }
 
-/// What a grant allows; each includes those before it.
+/// What a grant allows. Each level includes the previous ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
     /// Read objects, versions and listings.
     Read,
-    /// Also write and delete objects, and everything about uploads.
+    /// Also write and delete objects, and use multipart uploads.
     Write,
-    /// Also make, configure and remove buckets.
+    /// Also create, configure and delete buckets.
     Administer,
 }
 
 numbered!(Access, "an access right" { 1 => Read, 2 => Write, 3 => Administer });
 
-/// A right that a key has.
+/// A permission of an access key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
-    /// Where.
+    /// What it applies to.
     pub scope: GrantScope,
-    /// What.
+    /// What it allows.
     pub access: Access,
 }
 
@@ -126,29 +127,29 @@ impl Field for GrantScope {
     }
 }
 
-/// An access key. Its row's key is its public half.
+/// An access key. Its row is keyed by the access key id.
 #[derive(Clone, PartialEq, Eq)]
 pub struct AccessKeyRecord {
-    /// The scope in which its requests resolve bucket names.
+    /// The tenant in which its requests resolve bucket names.
     pub tenant: TenantId,
-    /// Who it acts for.
+    /// The account that it acts for.
     pub account: AccountId,
-    /// The secret half, encrypted under the master key (K1): opaque here.
+    /// The secret access key, encrypted with the master key (K1).
     pub sealed_secret: Bytes,
-    /// What it opens; nothing else.
+    /// Its permissions. Everything else is denied.
     pub grants: Vec<Grant>,
-    /// Whether it opens anything at all.
+    /// Whether it can be used.
     pub enabled: bool,
-    /// From then on it opens nothing.
+    /// When it expires.
     pub expires: Option<CatalogTime>,
-    /// For people.
+    /// A description for administrators.
     pub description: String,
-    /// When it was made.
+    /// When it was created.
     pub created: Now,
 }
 
 impl std::fmt::Debug for AccessKeyRecord {
-    // Not even the encrypted secret goes into a log (invariant 7).
+    // Even the encrypted secret is never logged (invariant 7).
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter
             .debug_struct("AccessKeyRecord")
@@ -166,18 +167,18 @@ impl std::fmt::Debug for AccessKeyRecord {
 /// Whether a bucket keeps versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Versioning {
-    /// It never did.
+    /// Versioning was never enabled.
     #[default]
     Unversioned,
-    /// Every write makes a version.
+    /// Every write creates a version.
     Enabled,
-    /// It did; writes now replace the `null` version.
+    /// Versioning was enabled before. Writes now replace the `null` version.
     Suspended,
 }
 
 numbered!(Versioning, "the versioning" { 0 => Unversioned, 1 => Enabled, 2 => Suspended });
 
-/// What a bucket may hold at most; `None` for no bound. What is there already stays, and may be deleted.
+/// A bucket's limits, where `None` means unlimited. Existing objects stay and can be deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Quota {
     /// [`UsageRecord::objects`].
@@ -186,38 +187,38 @@ pub struct Quota {
     pub bytes: Option<u64>,
 }
 
-/// What of public access a bucket was told to block. Nothing is ever public here: it is kept as it was set, and told.
+/// A bucket's public access block. It is only stored and returned, because Cairn has no public access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::struct_excessive_bools, reason = "AWS's four settings, of which each is set by itself")]
+#[allow(clippy::struct_excessive_bools, reason = "AWS's four independent settings")]
 pub struct PublicAccessBlock {
-    /// No access list that grants something to everybody may be set.
+    /// Rejects new public ACLs.
     pub block_public_acls: bool,
-    /// What such lists grant is not granted.
+    /// Ignores existing public ACLs.
     pub ignore_public_acls: bool,
-    /// No policy that grants something to everybody may be set.
+    /// Rejects new public policies.
     pub block_public_policy: bool,
-    /// What such policies grant is granted within the account only.
+    /// Restricts existing public policies to the owner's account.
     pub restrict_public_buckets: bool,
 }
 
 impl PublicAccessBlock {
-    /// What a new bucket has (AWS, "Default settings for new S3 buckets").
+    /// The default of a new bucket (AWS, "Default settings for new S3 buckets").
     pub const ALL: Self =
         Self { block_public_acls: true, ignore_public_acls: true, block_public_policy: true, restrict_public_buckets: true };
 }
 
-/// What a bucket's ownership controls say of who owns what others write (AWS, "Controlling ownership of objects"). Everything in a bucket
-/// belongs to its owner here, and no access list grants anything to anybody else: it is kept as it was set, and told.
+/// A bucket's ownership controls (AWS, "Controlling ownership of objects"). They are only stored and returned: in Cairn the
+/// bucket's owner owns every object, and no ACL grants access to another account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum ObjectOwnership {
-    /// Nothing: the controls were deleted.
+    /// The controls were deleted.
     Undefined,
-    /// The bucket's owner does, and access lists do not count. What a new bucket has.
+    /// The bucket's owner owns all objects and ACLs are disabled. This is the default.
     #[default]
     BucketOwnerEnforced,
-    /// The bucket's owner does, where the writer grants that.
+    /// The bucket's owner owns an object if the writer grants it full control.
     BucketOwnerPreferred,
-    /// Who wrote it does.
+    /// The writer owns the object.
     ObjectWriter,
 }
 
@@ -225,16 +226,16 @@ numbered!(ObjectOwnership, "the ownership of objects" {
     0 => Undefined, 1 => BucketOwnerEnforced, 2 => BucketOwnerPreferred, 3 => ObjectWriter,
 });
 
-/// What a bucket in the trash was.
+/// The original identity of a bucket in the trash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trashed {
-    /// The scope of its name.
+    /// Its original tenant.
     pub tenant: TenantId,
-    /// Its name.
+    /// Its original name.
     pub name: BucketName,
-    /// Since when it is there.
+    /// When it was deleted.
     pub since: Now,
-    /// Whether its time is over: what it holds is being deleted, and it cannot be had back.
+    /// Whether its trash period has ended. Its contents are then being purged, and it cannot be restored.
     pub is_over: bool,
 }
 
@@ -243,29 +244,29 @@ pub struct Trashed {
 pub struct BucketRecord {
     /// Its name.
     pub name: BucketName,
-    /// The scope of its name.
+    /// Its tenant.
     pub tenant: TenantId,
-    /// Who owns it and every version in it.
+    /// The owner of the bucket and of every version in it.
     pub owner: AccountId,
-    /// When it was made.
+    /// When it was created.
     pub created: Now,
     /// Whether it keeps versions.
     pub versioning: Versioning,
-    /// Object Lock; `None` where it is off.
+    /// Its Object Lock configuration, if enabled.
     pub lock: Option<LockConfiguration>,
-    /// `None` where it was deleted.
+    /// `None` if the configuration was deleted.
     pub public_access_block: Option<PublicAccessBlock>,
-    /// What its ownership controls say.
+    /// Its ownership controls.
     pub object_ownership: ObjectOwnership,
-    /// What it may hold.
+    /// Its quota.
     pub quota: Quota,
-    /// Where it is in the trash ([`TenantId::TRASH`]): what it was.
+    /// Set while the bucket is in the trash ([`TenantId::TRASH`]).
     pub trashed: Option<Trashed>,
-    /// Rises with every change of the bucket's settings (R3).
+    /// Increases with every change of the bucket's settings (R3).
     pub revision: u64,
 }
 
-/// What a bucket holds. In the same batch as the change that it counts.
+/// A bucket's usage, updated in the same batch as the change that it counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct UsageRecord {
     /// Current versions that are not delete markers: what ListObjects shows.
@@ -280,14 +281,14 @@ pub struct UsageRecord {
     pub delete_markers: u64,
     /// Open uploads.
     pub uploads: u64,
-    /// Parts of open uploads, and of aborted ones until they are taken apart.
+    /// Parts of open uploads, and of aborted ones until they are reaped.
     pub parts: u64,
     /// Their bytes.
     pub part_bytes: u64,
 }
 
 impl UsageRecord {
-    /// All bytes that the bucket's owner answers for: what a quota counts.
+    /// All bytes that count towards the bucket's quota.
     #[must_use]
     pub fn total_bytes(&self) -> u64 {
         self.object_bytes.saturating_add(self.noncurrent_bytes).saturating_add(self.part_bytes)
@@ -298,7 +299,7 @@ impl Record for TenantRecord {
     const NAME: &'static str = "tenant";
     const FORMAT: u8 = 2;
 
-    /// Format 1 knows no bound.
+    /// Format 1 has no bucket limit.
     fn format(&self) -> u8 {
         if self.buckets_max.is_some() { 2 } else { 1 }
     }
@@ -328,7 +329,8 @@ impl Record for BucketRecord {
     const NAME: &'static str = "bucket";
     const FORMAT: u8 = 2;
 
-    /// Format 1 knows no quotas and no trash. It has words for a lock, and nobody who writes no other format keeps it: such a gateway is to refuse the bucket.
+    /// Format 1 has no quota and no trash. It can encode a lock, but gateways that know only format 1 do not enforce it, so they
+    /// must reject a locked bucket.
     fn format(&self) -> u8 {
         if self.lock.is_some() || self.quota != Quota::default() || self.trashed.is_some() { 2 } else { 1 }
     }
@@ -388,7 +390,7 @@ impl Record for BucketRecord {
             trashed,
             revision,
         };
-        // A record has one encoding.
+        // Reject a non-canonical encoding.
         if format == 1 || record.format() == format { Ok(record) } else { Err(Problem::Value("the format")) }
     }
 }

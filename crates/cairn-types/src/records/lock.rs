@@ -1,4 +1,5 @@
-//! Object Lock: until when a version cannot be removed, and what may change of that (AWS, "Locking objects with Object Lock"; K3).
+//! Object Lock: how long a version is protected, and which changes to that are allowed (AWS, "Locking objects with Object Lock";
+//! K3).
 
 use std::time::Duration;
 
@@ -11,17 +12,17 @@ use crate::time::CatalogTime;
 /// How strictly a version is retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RetentionMode {
-    /// Whoever has the right to may shorten it.
+    /// A caller that may bypass governance retention can shorten it.
     Governance,
-    /// Nobody may.
+    /// It cannot be shortened.
     Compliance,
 }
 
 impl RetentionMode {
-    /// Both.
+    /// Both modes.
     pub const ALL: [Self; 2] = [Self::Governance, Self::Compliance];
 
-    /// As it stands in headers and in XML.
+    /// Its name in headers and XML.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -37,18 +38,18 @@ impl RetentionMode {
     }
 }
 
-/// Until when a version cannot be removed.
+/// The retention of a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// How strictly.
+    /// The retention mode.
     pub mode: RetentionMode,
-    /// Until then, in catalog time (T1, K3).
+    /// The end of the retention, in catalog time (T1, K3).
     pub until: CatalogTime,
 }
 
 impl Retention {
-    /// Whether it may give way to another one, or to none, at this time. Whoever bypasses governance may do everything to a retention in that mode; everybody may
-    /// make one longer. One that is over binds nobody.
+    /// Whether it may be replaced by `other`, or removed, at this time. Any caller may extend a retention or replace an expired
+    /// one. A caller that bypasses governance may change a governance retention freely.
     #[must_use]
     pub fn may_become(self, other: Option<Self>, now: CatalogTime, bypasses_governance: bool) -> bool {
         let is_longer = other.is_some_and(|other| other.mode == self.mode && other.until >= self.until);
@@ -56,28 +57,28 @@ impl Retention {
     }
 }
 
-/// A hold that lasts until it is taken off.
+/// A legal hold, which lasts until it is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum LegalHold {
-    /// There never was one, which S3 tells from one that was taken off.
+    /// No hold was ever set, which S3 distinguishes from a removed one.
     #[default]
     Never,
-    /// It holds.
+    /// The hold is on.
     On,
-    /// It was taken off.
+    /// The hold was removed.
     Off,
 }
 
-/// What Object Lock says of a version.
+/// The Object Lock state of a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct ObjectLock {
-    /// For how long.
+    /// Its retention.
     pub retention: Option<Retention>,
     /// Whether a legal hold is on.
     pub legal_hold: LegalHold,
 }
 
-/// For how long a version is retained by default: as it was set, and told. A year is 365 days (AWS, "Object Lock considerations").
+/// A default retention period, in the unit in which it was set. A year is 365 days (AWS, "Object Lock considerations").
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetentionPeriod {
     /// Days.
@@ -87,10 +88,10 @@ pub enum RetentionPeriod {
 }
 
 impl RetentionPeriod {
-    /// The longest one, days (AWS: 100 years).
+    /// The longest period in days (AWS: 100 years).
     pub const DAYS_MAX: u32 = 36_500;
 
-    /// How many days that are.
+    /// The period in days.
     #[must_use]
     pub fn days(self) -> u32 {
         match self {
@@ -100,32 +101,32 @@ impl RetentionPeriod {
     }
 }
 
-/// What happens to a version that comes without a retention of its own.
+/// The retention of a new version that specifies none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DefaultRetention {
-    /// How strictly it is retained.
+    /// The retention mode.
     pub mode: RetentionMode,
-    /// For how long from when it is written.
+    /// The period, starting when the version is written.
     pub period: RetentionPeriod,
 }
 
-/// A bucket's Object Lock. A bucket that has it keeps every version, and keeps having it.
+/// A bucket's Object Lock configuration. Once it is enabled, neither it nor versioning can be disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct LockConfiguration {
-    /// `None` where versions are only locked by their own headers.
+    /// `None` if versions are locked only by their own headers.
     pub default_retention: Option<DefaultRetention>,
 }
 
-/// What may change of a version that is there.
+/// A change to an existing version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VersionChange {
-    /// Its tags from now on, in the order of their names.
+    /// Replaces its tags, sorted by name.
     Tags(Tags),
-    /// For how long it is retained; `None` for no more.
+    /// Replaces its retention.
     Retention {
-        /// From now on.
+        /// The new retention, or `None` to remove it.
         retention: Option<Retention>,
-        /// Whether a retention in governance mode may be cut short.
+        /// Whether a governance retention may be shortened.
         bypasses_governance: bool,
     },
     /// Whether a legal hold is on.
@@ -134,25 +135,25 @@ pub enum VersionChange {
     Attribute(super::AttributeChange),
 }
 
-/// Why Object Lock stands in the way.
+/// Why Object Lock rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LockRefusal {
-    /// The bucket has none.
+    /// The bucket does not have Object Lock enabled.
     #[error("the bucket has no Object Lock")]
     NotEnabled,
-    /// A retention that is over already.
+    /// The retention date is in the past.
     #[error("the retention would end in the past")]
     InThePast,
-    /// The version must stay.
+    /// The version is protected.
     #[error("the version is locked")]
     Locked {
-        /// Until then; `None`: until its legal hold is taken off.
+        /// The end of its retention, or `None` for a legal hold.
         until: Option<CatalogTime>,
     },
 }
 
 impl ObjectLock {
-    /// Whether a version may be removed at this time, whoever asks (K3). Errors: [`LockRefusal::Locked`].
+    /// Checks that a version may be deleted at this time (K3). Errors: [`LockRefusal::Locked`].
     pub fn check_removal(self, now: CatalogTime, bypasses_governance: bool) -> Result<(), LockRefusal> {
         if self.legal_hold == LegalHold::On {
             return Err(LockRefusal::Locked { until: None });
@@ -165,7 +166,7 @@ impl ObjectLock {
         }
     }
 
-    /// Whether a bucket takes versions that ask to be locked so.
+    /// Checks that the bucket accepts a new version with this lock.
     pub fn check_new(own: Option<Self>, bucket: Option<LockConfiguration>, now: CatalogTime) -> Result<(), LockRefusal> {
         match own {
             Some(_) if bucket.is_none() => Err(LockRefusal::NotEnabled),
@@ -174,7 +175,7 @@ impl ObjectLock {
         }
     }
 
-    /// How a new version is locked: as it asks for itself, and where it names no retention as its bucket does by default.
+    /// The lock of a new version: its own, with the bucket's default retention if it specifies none.
     #[must_use]
     pub fn of_new(own: Option<Self>, bucket: Option<LockConfiguration>, now: CatalogTime) -> Option<Self> {
         let default = bucket?.default_retention;
@@ -186,7 +187,7 @@ impl ObjectLock {
         lock.if_any()
     }
 
-    /// A version's lock behind a change, where that may be.
+    /// A version's lock after a change, if the change is allowed.
     pub fn changed(
         lock: Option<Self>,
         change: &VersionChange,

@@ -1,4 +1,4 @@
-//! The records that the catalog keeps, with their binary forms ([`crate::codec`]).
+//! The catalog's records and their binary encodings ([`crate::codec`]).
 
 mod blob;
 mod bucket_settings;

@@ -7,7 +7,7 @@ use crate::ids::{BlobId, BucketId, Incarnation, Locator, SessionId, ZoneIndex};
 use crate::object::{AccountId, Checksum, ChecksumAlgorithm, ChecksumType, ETag, ObjectMetadata, TenantId, VersionId};
 use crate::time::{CatalogTime, Now, WallTime};
 
-/// Records as they were first written in their formats, one a line: name and bytes.
+/// Records as first written in each format, one per line: name and bytes.
 const FIXTURES: [&str; 2] =
     [include_str!("../../fixtures/records/format-1.txt"), include_str!("../../fixtures/records/format-2.txt")];
 
@@ -109,7 +109,7 @@ fn condemned() -> BlobRecord {
     blob
 }
 
-/// Name, bytes now (`None` where it is written in another format now), and whether the bytes of the fixture decode to the same value.
+/// A name, the current encoding (`None` if the format has changed), and a check that a fixture decodes to the same value.
 type Sample = (&'static str, Option<Bytes>, Box<dyn Fn(&Bytes) -> bool>);
 
 fn sample<R: Record + PartialEq + 'static>(name: &'static str, record: R) -> Sample {
@@ -286,9 +286,9 @@ fn from_hexadecimal(text: &str) -> Bytes {
     (0..text.len() / 2).map(|place| u8::from_str_radix(&text[place * 2..place * 2 + 2], 16).unwrap()).collect()
 }
 
-/// For whoever adds a record: prints the lines of the fixture as this program would write them.
+/// Prints the fixture lines as this version writes them, for adding a record.
 #[test]
-#[ignore = "prints, and judges nothing"]
+#[ignore = "only prints"]
 fn print_the_fixture() {
     for (name, encoded, _) in samples() {
         println!("{name} {}", hexadecimal(&encoded.unwrap_or_default()));
@@ -313,7 +313,7 @@ fn every_format_is_written_and_read_for_ever() {
 fn a_listing_reads_the_first_half_only() {
     let row = VersionRow::Version(version()).encode();
     assert_eq!(VersionRow::decode_summary(&row), Ok(VersionRow::Version(version().summary)));
-    // What is behind the summary is not even looked at.
+    // The bytes after the summary are not read.
     let cut = row.slice(..row.len() - 10);
     assert_eq!(VersionRow::decode_summary(&cut), Ok(VersionRow::Version(version().summary)));
     assert!(VersionRow::<VersionRecord>::decode(&cut).is_err());
@@ -348,9 +348,9 @@ fn retired_incarnations_count_as_absent() {
     let lives = [Incarnation(1), Incarnation(3), Incarnation(200)];
     assert_eq!(blob.content.missing(&lives), zones(&[1]));
     assert_eq!(blob.content.chunks[1].missing(&lives), ZoneSet::EMPTY);
-    // Zone 2 lives anew, zone 1 as well: what they had is gone.
+    // Zones 1 and 2 have new incarnations, so their old copies are absent.
     assert_eq!(blob.content.missing(&[Incarnation(1), Incarnation(4), Incarnation(201)]), zones(&[1, 2]));
-    // A zone that was never formed has nothing, whatever the record says.
+    // An uninitialized zone has nothing, whatever the record says.
     let mut odd = blob.clone();
     odd.content.chunks[1].replicas[0] =
         Some(Replica { incarnation: Incarnation(0), locator: Locator::new(Bytes::new()).unwrap() });
@@ -373,7 +373,7 @@ proptest! {
         let mut row = vec![1];
         row.extend_from_slice(&bytes);
         let newer = Bytes::from([&[2], bytes.as_slice()].concat());
-        // A record has one encoding.
+        // Encodings are canonical.
         prop_assert!(BucketRecord::decode(&newer).map_or(true, |record| record.encode() == newer));
         prop_assert!(UploadRecord::decode(&newer).map_or(true, |record| record.encode() == newer));
         let row = Bytes::from(row);
@@ -419,7 +419,7 @@ proptest! {
             manifest.spans_from_ordinal(ordinal).collect::<Vec<_>>(),
             all.iter().filter(|span| span.ordinal >= ordinal).copied().collect::<Vec<_>>()
         );
-        // Parts without bytes hold no byte, so whether they are shown on the way does not matter.
+        // Empty parts hold no byte, so it does not matter whether they are returned.
         let found: Vec<PartSpan> = manifest.spans_from(offset).filter(|span| span.length > 0).collect();
         let expected: Vec<PartSpan> = all.into_iter().filter(|span| span.length > 0 && span.offset + span.length > offset).collect();
         prop_assert_eq!(found, expected);

@@ -9,7 +9,7 @@ use crate::records::lock::ObjectLock;
 use crate::records::version::{Extent, StorageClass};
 use crate::time::Now;
 
-/// What an upload gives to the version that it becomes.
+/// The attributes that an upload passes on to its version.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct UploadAttributes {
     /// The headers to keep.
@@ -18,35 +18,35 @@ pub struct UploadAttributes {
     pub tags: Vec<(String, String)>,
     /// The storage class.
     pub storage_class: StorageClass,
-    /// Which checksum the parts have, and what the object's will cover.
+    /// The parts' checksum algorithm, and the type of the object's checksum.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
-    /// How it is locked, where the bucket's default does not say.
+    /// Its own Object Lock settings, which override the bucket's default.
     pub lock: Option<ObjectLock>,
 }
 
-/// An open upload. Its row's key has the bucket, the object's key and the upload's number.
+/// An open upload. Its row is keyed by bucket, object key and upload number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UploadRecord {
-    /// What makes its id not guessable.
+    /// Makes its id unguessable.
     pub nonce: [u8; 8],
-    /// Who began it.
+    /// The account that initiated it.
     pub initiator: [u8; 32],
-    /// When.
+    /// When it was initiated.
     pub initiated: Now,
-    /// What it gives to its version.
+    /// The attributes of its future version.
     pub attributes: UploadAttributes,
 }
 
 /// A part of an open upload or of a manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartRecord {
-    /// The catalog's sequence: tells this part from others that had its number.
+    /// The catalog's sequence number, which distinguishes this part from others with the same part number.
     pub sequence: u64,
     /// When it was written.
     pub written: Now,
-    /// Bytes.
+    /// Its length in bytes.
     pub length: u64,
-    /// Its entity tag.
+    /// Its ETag.
     pub etag: ETag,
     /// Its checksum.
     pub checksum: Option<Checksum>,
@@ -54,20 +54,20 @@ pub struct PartRecord {
     pub extents: Vec<Extent>,
 }
 
-/// Parts of equal length that follow each other in an object: their places can be computed. (Their numbers need not follow each other.)
+/// Consecutive parts of equal length, whose offsets can be computed. Their numbers increase by a constant step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartRun {
-    /// How many.
+    /// The number of parts.
     pub count: u32,
     /// The first one's number.
     pub first_number: u32,
-    /// What each number is above the one before; at least 1.
+    /// The difference between consecutive part numbers, at least 1.
     pub step: u32,
     /// Bytes in each.
     pub length: u64,
 }
 
-/// The parts of a completed upload, shared by the versions that have them as their body. Immutable, but for the count.
+/// The parts of a completed upload, shared by all versions with that body. Only the reference count changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ManifestRecord {
     /// How many versions share it. A manifest with none is abandoned.
@@ -79,9 +79,9 @@ pub struct ManifestRecord {
 /// Where a part lies in its object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartSpan {
-    /// Its place among the object's parts, from 0.
+    /// Its position among the object's parts, from 0.
     pub ordinal: u32,
-    /// Its number in the upload, 1 to 10,000; rises with the ordinal, perhaps with gaps.
+    /// Its part number, 1 to 10,000. Numbers increase with the ordinal and may have gaps.
     pub number: u32,
     /// Where it starts in the object.
     pub offset: u64,
@@ -90,13 +90,13 @@ pub struct PartSpan {
 }
 
 impl ManifestRecord {
-    /// A manifest of these parts (number, length), numbers rising, with one reference.
+    /// A manifest with one reference, of (number, length) pairs in increasing order of number.
     #[must_use]
     pub fn new(parts: impl IntoIterator<Item = (u32, u64)>) -> Self {
         let mut runs: Vec<PartRun> = Vec::new();
         for (number, length) in parts {
             if let Some(run) = runs.last_mut().filter(|run| run.length == length) {
-                // Numbers rise, so this does not fall below 0.
+                // Numbers increase, so this does not underflow.
                 let step = number.saturating_sub(run.last_number());
                 if run.count == 1 || run.step == step {
                     run.step = step;
@@ -121,7 +121,7 @@ impl ManifestRecord {
         self.runs.iter().fold(0, |sum, run| sum.saturating_add(run.length.saturating_mul(u64::from(run.count))))
     }
 
-    /// The parts in order, from the one that holds byte `offset` on. Costs O(runs), not O(parts), to begin.
+    /// The parts in order, starting with the one that holds byte `offset`. Finding it costs O(runs), not O(parts).
     pub fn spans_from(&self, offset: u64) -> impl Iterator<Item = PartSpan> {
         self.spans_where(move |run_offset, run| {
             // Skips the parts of a run that end at or before the offset.
@@ -166,35 +166,35 @@ impl PartRun {
     }
 }
 
-/// What an upload has become, kept for a while so that a repeated completion gets the same answer.
+/// The result of a completed upload, kept for a while so that a retried completion gets the same response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompletedRecord {
     /// The bucket.
     pub bucket: BucketId,
     /// The object's key.
     pub key: ObjectKey,
-    /// What makes the upload's id not guessable.
+    /// The nonce of the upload's id.
     pub nonce: [u8; 8],
-    /// A digest over number and sequence of the parts that were named.
+    /// A digest of the numbers and sequences of the listed parts.
     pub parts_digest: [u8; 16],
-    /// The version that was made.
+    /// The version that was created.
     pub version_id: VersionId,
     /// Its sequence.
     pub sequence: u64,
     /// Its length, bytes.
     pub length: u64,
-    /// When.
+    /// When it was completed.
     pub completed: Now,
-    /// Its entity tag.
+    /// Its ETag.
     pub etag: ETag,
     /// Its checksum.
     pub checksum: Option<Checksum>,
 }
 
-/// Parts that nothing refers to any more, to be taken apart a few at a time.
+/// Unreferenced parts, which are reaped a few at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AbandonedRecord {
-    /// The bucket whose usage still counts them; `None` for a manifest's, whose bytes counted with their versions.
+    /// The bucket whose usage still includes them. `None` for a manifest's parts, which were counted with their versions.
     pub bucket: Option<BucketId>,
 }
 
@@ -223,7 +223,7 @@ impl Record for UploadRecord {
     const NAME: &'static str = "upload";
     const FORMAT: u8 = 2;
 
-    /// Format 1 knows no Object Lock.
+    /// Format 1 has no Object Lock.
     fn format(&self) -> u8 {
         if self.attributes.lock.is_some() { 2 } else { 1 }
     }

@@ -1,4 +1,4 @@
-//! Versions of keys, and where their bytes are.
+//! Object versions and the location of their data.
 
 use bytes::Bytes;
 
@@ -8,27 +8,27 @@ use crate::object::{Checksum, ChecksumAlgorithm, ChecksumType, ETag, ObjectMetad
 use crate::records::lock::ObjectLock;
 use crate::time::{CatalogTime, WallTime};
 
-/// A body that stands in the catalog.
+/// The id of a body that is stored in the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InlineId(pub u64);
 
-/// The parts of a completed upload. The same number names the upload's parts before completion.
+/// The id of a completed upload's parts. The upload uses the same number before completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ManifestId(pub u64);
 
-/// A run of an object's or part's bytes.
+/// A range of an object's or part's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Extent {
     /// All bytes of an inline body.
     Inline {
-        /// Which.
+        /// The inline body.
         id: InlineId,
         /// Bytes in it.
         length: u64,
     },
     /// A range of a blob's data.
     Blob {
-        /// Which.
+        /// The blob.
         id: BlobId,
         /// Where in the blob's data it starts.
         offset: u64,
@@ -47,25 +47,25 @@ impl Extent {
     }
 }
 
-/// Where a version's bytes are.
+/// The location of a version's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// There are none.
+    /// The version is empty.
     Empty,
     /// In the catalog.
     Inline(InlineId),
-    /// In these runs, one after the other.
+    /// In these extents, in order.
     Extents(Vec<Extent>),
     /// In the parts of a completed upload, which copies of the object share.
     Manifest {
-        /// Which.
+        /// The manifest.
         id: ManifestId,
         /// How many parts.
         part_count: u32,
     },
 }
 
-/// S3's storage classes. Kept and shown; all of them are stored alike.
+/// The S3 storage classes. A class is stored and returned, but does not affect how data is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum StorageClass {
     /// `STANDARD`, which S3 does not show in headers.
@@ -127,20 +127,21 @@ impl StorageClass {
     }
 }
 
-/// The part of a version that listings show; a row can be decoded so far and no further.
+/// The part of a version that listings show. It can be decoded without the rest of the row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionSummary {
-    /// The catalog's sequence: orders a key's versions, and tells this content from every other that ever had this key and version id.
+    /// The catalog's sequence number. It orders a key's versions, and distinguishes this one from any other with the same key and
+    /// version id.
     pub sequence: u64,
-    /// Its name.
+    /// Its version id.
     pub id: VersionId,
     /// When it was written, for clients.
     pub last_modified: WallTime,
     /// When it was written, for retention and lifecycle (T1).
     pub created: CatalogTime,
-    /// Bytes.
+    /// Its length in bytes.
     pub length: u64,
-    /// Its entity tag.
+    /// Its ETag.
     pub etag: ETag,
     /// Its checksum.
     pub checksum: Option<Checksum>,
@@ -157,7 +158,7 @@ pub struct VersionDetails {
     pub metadata: ObjectMetadata,
     /// Its tags in the order of their names.
     pub tags: Vec<(String, String)>,
-    /// What Object Lock says of it.
+    /// Its Object Lock state.
     pub lock: Option<ObjectLock>,
 }
 
@@ -175,15 +176,15 @@ pub struct VersionRecord {
 pub struct MarkerRecord {
     /// The catalog's sequence.
     pub sequence: u64,
-    /// Its name.
+    /// Its version id.
     pub id: VersionId,
-    /// When it was made, for clients.
+    /// When it was created, for clients.
     pub last_modified: WallTime,
-    /// When it was made, for lifecycle (T1).
+    /// When it was created, for lifecycle (T1).
     pub created: CatalogTime,
 }
 
-/// A row of the tables of versions. Both tables hold the same bytes, so that a version moves between them as it is.
+/// A row of the current or the noncurrent versions table. Both use the same encoding, so a version moves between them unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VersionRow<Version = VersionRecord> {
     /// A version.
@@ -216,7 +217,7 @@ impl VersionRow<VersionSummary> {
         }
     }
 
-    /// Its name.
+    /// Its version id.
     #[must_use]
     pub fn id(&self) -> VersionId {
         match self {
@@ -396,7 +397,7 @@ const HAS_ATTRIBUTES: u8 = 0x80;
 impl Field for ObjectMetadata {
     fn write(&self, out: &mut Vec<u8>) {
         let headers = self.headers();
-        // One byte says which of the headers are there; most objects have one or none.
+        // One byte records which headers are present. Most objects have one or none.
         let bits =
             headers.iter().enumerate().filter(|(_, header)| header.is_some()).fold(0, |bits, (place, _)| bits | 1 << place);
         out.push(if self.attributes.is_empty() { bits } else { bits | HAS_ATTRIBUTES });
