@@ -53,14 +53,14 @@ fn is_done(home: &Home, line: &str, words: &str) {
 }
 
 const OFF_ITS_MOUNT: &str =
-    "its file system is not mounted: the directory was a mount point and now lies on its parent's file system";
+    "its file system is not mounted: the directory used to be a mount point and is now on its parent's file system";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_zone_that_left_its_mount_is_let_in_again() {
     let (mut scene, service) = Scene::new("adopted").await;
     service.stop().await;
     let gland = zone("gland");
-    is_refused(&scene.home, "gland", "was no mount point when it was last used");
+    is_refused(&scene.home, "gland", "was not a mount point when it was last used");
     note_everywhere(&scene.home, &[gland]);
     let service = Service::start(&scene.home).await;
     scene.write(&service, "meanwhile", &LENGTHS).await;
@@ -122,7 +122,7 @@ async fn only_a_zones_own_and_newest_directory_is_let_in() {
     };
 
     lay(&old);
-    is_refused(&scene.home, "gland --confirm", "an old copy?");
+    is_refused(&scene.home, "gland --confirm", "it may be an old copy");
     lay(&scene.home.zone(lucerne));
     is_refused(&scene.home, "gland --confirm", "it holds the zone lucerne, not gland");
     lay(&home.zone(gland));
@@ -130,7 +130,7 @@ async fn only_a_zones_own_and_newest_directory_is_let_in() {
     remove(&place);
     std::fs::create_dir(&place).unwrap();
     std::fs::write(place.join("photos"), "of the lake").unwrap();
-    is_refused(&scene.home, "gland --confirm", "it holds \"photos\", which is not a zone's");
+    is_refused(&scene.home, "gland --confirm", "it holds \"photos\", which does not belong in a zone");
     // Two old copies agree with each other while the up-to-date third zone is offline.
     lay(&old);
     let away = scene.home.beside("away");

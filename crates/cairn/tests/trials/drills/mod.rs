@@ -138,7 +138,7 @@ async fn a_bit_flips_in_the_middle_of_a_log() {
     flip_one_bit(&scene.home.zone(geneva).join("log-0"));
     let service = Service::start(&scene.home).await;
     scene.write(&service, "meanwhile", &LENGTHS).await;
-    scene.until_logged("the zone's catalog is rebuilt from the others zone=geneva").await;
+    scene.until_logged("rebuilding the zone's catalog from the other zones zone=geneva").await;
     // The chunks are intact, so the incarnation stays the same.
     scene.until_status("geneva   voting  incarnation 1").await;
     scene.whole_in_three(service, geneva).await;
@@ -168,7 +168,7 @@ async fn a_small_object_has_rotted_and_nobody_reads_it() {
     scene.stop_and_rot_small_object(service, gland).await;
     let options = ["--scrub-rest-s", "1", "--scrub-mib-per-second", "1000", "--metrics-listen", "127.0.0.1:0"];
     let service = Service::start_with(&scene.home, &options).await;
-    scene.until_logged("the zone's catalog is copied from another zone=gland").await;
+    scene.until_logged("replacing the zone's catalog with a copy from another zone zone=gland").await;
     at_last("chunks are scrubbed again", async || metric(&service, "cairn_scrub_walks_total", &[]).await >= 2).await;
     scene.whole_in_three(service, gland).await;
 }
