@@ -29,7 +29,7 @@ pub fn violations(snapshot: &dyn Snapshot) -> Vec<String> {
     checker.check_blobs();
     checker.check_usage();
     checker.check_directory(snapshot);
-    checker.wrong
+    checker.violations
 }
 
 /// A key's rows: the current version, the others by sequence, and the pointer to a `null` version.
@@ -42,7 +42,7 @@ struct KeyRows {
 
 #[derive(Default)]
 struct Checker {
-    wrong: Vec<String>,
+    violations: Vec<String>,
     buckets: BTreeMap<BucketId, BucketRecord>,
     usage: BTreeMap<BucketId, UsageRecord>,
     keys: BTreeMap<(BucketId, Vec<u8>), KeyRows>,
@@ -58,9 +58,9 @@ struct Checker {
     sequence: u64,
     /// The usage recomputed from the rows.
     counted: BTreeMap<BucketId, UsageRecord>,
-    named_blobs: BTreeMap<BlobId, u64>,
-    named_inline: BTreeMap<InlineId, u64>,
-    named_manifests: BTreeMap<ManifestId, u64>,
+    blob_references: BTreeMap<BlobId, u64>,
+    inline_references: BTreeMap<InlineId, u64>,
+    manifest_references: BTreeMap<ManifestId, u64>,
 }
 
 fn rows(snapshot: &dyn Snapshot, table: cairn_catalog::embedded::keyvalue::Table) -> Vec<(Bytes, Bytes)> {
@@ -111,7 +111,7 @@ impl Checker {
             let (_, owner) = tables::read_due_key(&key).expect("a key");
             let abandoned = AbandonedRecord::decode(&value).expect("abandoned parts");
             if checker.abandoned.insert(owner, abandoned.bucket).is_some() {
-                checker.wrong.push(format!("{owner:?} is abandoned twice"));
+                checker.violations.push(format!("{owner:?} is abandoned twice"));
             }
         }
         for (key, value) in rows(snapshot, tables::BLOBS) {
@@ -133,7 +133,7 @@ impl Checker {
 
     fn expect(&mut self, holds: bool, otherwise: impl FnOnce() -> String) {
         if !holds {
-            self.wrong.push(otherwise());
+            self.violations.push(otherwise());
         }
     }
 
@@ -141,14 +141,14 @@ impl Checker {
         for extent in extents {
             match extent {
                 Extent::Inline { id, length } => {
-                    *self.named_inline.entry(*id).or_default() += 1;
-                    let there = self.inline.get(id).copied();
-                    self.expect(there == Some(*length), || {
-                        format!("{id:?} is referenced with {length} bytes, but has {there:?}")
+                    *self.inline_references.entry(*id).or_default() += 1;
+                    let actual = self.inline.get(id).copied();
+                    self.expect(actual == Some(*length), || {
+                        format!("{id:?} is referenced with {length} bytes, but has {actual:?}")
                     });
                 }
                 Extent::Blob { id, offset, length } => {
-                    *self.named_blobs.entry(*id).or_default() += 1;
+                    *self.blob_references.entry(*id).or_default() += 1;
                     let blob = self.blobs.get(id).map(|blob| blob.content.length());
                     let within = blob.is_some_and(|blob| offset + length <= blob && *length > 0);
                     self.expect(within, || format!("{length} bytes at {offset} of {id:?} are referenced, but it has {blob:?}"));
@@ -168,7 +168,7 @@ impl Checker {
                 self.count_extents(extents);
             }
             Body::Manifest { id, part_count } => {
-                *self.named_manifests.entry(*id).or_default() += 1;
+                *self.manifest_references.entry(*id).or_default() += 1;
                 let manifest = self.manifests.get(id).map(|manifest| (manifest.part_count(), manifest.length()));
                 self.expect(manifest == Some((*part_count, length)), || format!("{version:?} has the manifest {manifest:?}"));
             }
@@ -178,26 +178,28 @@ impl Checker {
     fn check_versions(&mut self) {
         let keys = std::mem::take(&mut self.keys);
         for ((bucket, name), rows) in &keys {
-            let words = || format!("{bucket:?} {:?}", String::from_utf8_lossy(name));
+            let describe = || format!("{bucket:?} {:?}", String::from_utf8_lossy(name));
             let versioning = self.buckets.get(bucket).map(|bucket| bucket.versioning);
-            self.expect(versioning.is_some(), || format!("{} is in no bucket", words()));
+            self.expect(versioning.is_some(), || format!("{} is in no bucket", describe()));
             if versioning == Some(Versioning::Unversioned) {
-                self.expect(rows.noncurrent.is_empty() && rows.null.is_none(), || format!("{} has other versions", words()));
+                self.expect(rows.noncurrent.is_empty() && rows.null.is_none(), || format!("{} has other versions", describe()));
             }
             let mut counted = self.counted.get(bucket).copied().unwrap_or_default();
             let newest_other = rows.noncurrent.last_key_value();
             match &rows.current {
                 Some(VersionRow::Version(version)) => {
                     let newest = newest_other.is_none_or(|(sequence, _)| *sequence < version.summary.sequence);
-                    self.expect(newest, || format!("{}'s current version is not the newest", words()));
-                    self.expect(version.summary.sequence <= self.sequence, || format!("{} is from the future", words()));
+                    self.expect(newest, || format!("{}'s current version is not the newest", describe()));
+                    self.expect(version.summary.sequence <= self.sequence, || format!("{} is from the future", describe()));
                     counted.objects += 1;
                     counted.object_bytes += version.summary.length;
                     self.count_version(version);
                 }
-                Some(VersionRow::Marker(_)) => self.wrong.push(format!("{}'s current version is a delete marker", words())),
+                Some(VersionRow::Marker(_)) => {
+                    self.violations.push(format!("{}'s current version is a delete marker", describe()))
+                }
                 None => self.expect(matches!(newest_other, Some((_, VersionRow::Marker(_)))), || {
-                    format!("{} has no current version, and its newest is no delete marker", words())
+                    format!("{} has no current version, and its newest is no delete marker", describe())
                 }),
             }
             let mut nulls = Vec::new();
@@ -214,17 +216,17 @@ impl Checker {
                         (marker.sequence, marker.id)
                     }
                 };
-                self.expect(own == *sequence, || format!("{} has {own} under {sequence}", words()));
+                self.expect(own == *sequence, || format!("{} has {own} under {sequence}", describe()));
                 if id == VersionId::Null {
                     nulls.push(*sequence);
                 }
             }
             self.expect(nulls.as_slice() == rows.null.as_slice(), || {
-                format!("{} has the null versions {nulls:?}, and a pointer to {:?}", words(), rows.null)
+                format!("{} has the null versions {nulls:?}, and a pointer to {:?}", describe(), rows.null)
             });
             let current_is_null =
                 matches!(&rows.current, Some(VersionRow::Version(version)) if version.summary.id == VersionId::Null);
-            self.expect(!(current_is_null && rows.null.is_some()), || format!("{} has two null versions", words()));
+            self.expect(!(current_is_null && rows.null.is_some()), || format!("{} has two null versions", describe()));
             self.counted.insert(*bucket, counted);
         }
     }
@@ -234,10 +236,10 @@ impl Checker {
         for (owner, (bucket, _)) in &self.uploads {
             self.counted.entry(*bucket).or_default().uploads += 1;
             if !self.buckets.contains_key(bucket) {
-                self.wrong.push(format!("the upload {owner:?} is in no bucket"));
+                self.violations.push(format!("the upload {owner:?} is in no bucket"));
             }
             if self.abandoned.contains_key(owner) || self.manifests.contains_key(owner) {
-                self.wrong.push(format!("{owner:?} is open but also abandoned or completed"));
+                self.violations.push(format!("{owner:?} is open but also abandoned or completed"));
             }
         }
         for (owner, owned) in &parts {
@@ -263,37 +265,38 @@ impl Checker {
 
     fn check_manifests(&mut self) {
         for (id, manifest) in &self.manifests {
-            let named = self.named_manifests.get(id).copied().unwrap_or(0);
-            if manifest.references != named {
-                self.wrong.push(format!("{id:?} records {} references but has {named}", manifest.references));
+            let referenced = self.manifest_references.get(id).copied().unwrap_or(0);
+            if manifest.references != referenced {
+                self.violations.push(format!("{id:?} records {} references but has {referenced}", manifest.references));
             }
-            if (named == 0) != self.abandoned.contains_key(id) {
-                self.wrong.push(format!("{id:?} has {named} references, abandoned: {}", self.abandoned.contains_key(id)));
+            if (referenced == 0) != self.abandoned.contains_key(id) {
+                self.violations
+                    .push(format!("{id:?} has {referenced} references, abandoned: {}", self.abandoned.contains_key(id)));
             }
             // An abandoned manifest loses its parts one by one.
-            if named > 0 {
+            if referenced > 0 {
                 let listed: Vec<_> = manifest.spans_from_ordinal(0).map(|span| (span.number, span.length)).collect();
-                let there: Vec<_> =
+                let actual: Vec<_> =
                     self.parts.get(id).into_iter().flatten().map(|(number, part)| (*number, part.length)).collect();
-                if listed != there {
-                    self.wrong.push(format!("{id:?} lists {listed:?}, {there:?} are there"));
+                if listed != actual {
+                    self.violations.push(format!("{id:?} lists {listed:?}, {actual:?} are there"));
                 }
             }
         }
     }
 
     fn check_inline(&mut self) {
-        for (id, count) in &self.named_inline {
+        for (id, count) in &self.inline_references {
             if *count != 1 {
-                self.wrong.push(format!("{id:?} has {count} references"));
+                self.violations.push(format!("{id:?} has {count} references"));
             }
         }
         for id in self.inline.keys() {
-            if !self.named_inline.contains_key(id) {
-                self.wrong.push(format!("{id:?} is orphaned"));
+            if !self.inline_references.contains_key(id) {
+                self.violations.push(format!("{id:?} is orphaned"));
             }
             if id.0 > self.sequence {
-                self.wrong.push(format!("{id:?} is from the future"));
+                self.violations.push(format!("{id:?} is from the future"));
             }
         }
     }
@@ -303,16 +306,16 @@ impl Checker {
         let mut incomplete = BTreeSet::new();
         let mut condemned = BTreeSet::new();
         for (id, blob) in &self.blobs {
-            let named = self.named_blobs.get(id).copied().unwrap_or(0);
-            if blob.references != named || blob.condemned.is_some() != (named == 0) {
-                self.wrong.push(format!("{id:?} has {named} references: {blob:?}"));
+            let referenced = self.blob_references.get(id).copied().unwrap_or(0);
+            if blob.references != referenced || blob.condemned.is_some() != (referenced == 0) {
+                self.violations.push(format!("{id:?} has {referenced} references: {blob:?}"));
             }
             let missing = blob.content.missing(&incarnations);
             if let Some(state) = blob.condemned {
                 let position = cairn_catalog::CondemnedPosition { remaining: state.remaining, due: state.due, blob: *id };
                 condemned.insert(tables::condemned_key(position));
                 if state.remaining.is_empty() {
-                    self.wrong.push(format!("{id:?} is pending deletion in no zone"));
+                    self.violations.push(format!("{id:?} is pending deletion in no zone"));
                 }
                 continue;
             }
@@ -322,23 +325,23 @@ impl Checker {
                 .filter(|zone| self.zones[zone.get()].rebuild.as_ref().is_some_and(|cursor| cursor.next <= *id))
                 .collect();
             if blob.indexed_missing.difference(ahead) != missing.difference(ahead) {
-                self.wrong.push(format!("{id:?} lacks {missing:?}, but records {:?}", blob.indexed_missing));
+                self.violations.push(format!("{id:?} lacks {missing:?}, but records {:?}", blob.indexed_missing));
             }
             if !blob.indexed_missing.is_empty() {
                 let position = cairn_catalog::IncompletePosition { missing: blob.indexed_missing, blob: *id };
                 incomplete.insert(tables::incomplete_key(position));
             }
         }
-        for id in self.named_blobs.keys() {
+        for id in self.blob_references.keys() {
             if !self.blobs.contains_key(id) {
-                self.wrong.push(format!("{id:?} is referenced but missing"));
+                self.violations.push(format!("{id:?} is referenced but missing"));
             }
         }
         if incomplete != self.incomplete {
-            self.wrong.push(format!("the index of incomplete blobs is {:?}, not {incomplete:?}", self.incomplete));
+            self.violations.push(format!("the index of incomplete blobs is {:?}, not {incomplete:?}", self.incomplete));
         }
         if condemned != self.condemned {
-            self.wrong.push(format!("the queue of blobs pending deletion is {:?}, not {condemned:?}", self.condemned));
+            self.violations.push(format!("the queue of blobs pending deletion is {:?}, not {condemned:?}", self.condemned));
         }
     }
 
@@ -347,25 +350,25 @@ impl Checker {
             let usage = self.usage.get(bucket).copied().unwrap_or_default();
             let counted = self.counted.get(bucket).copied().unwrap_or_default();
             if usage != counted {
-                self.wrong.push(format!("{bucket:?} has {counted:?}, but records {usage:?}"));
+                self.violations.push(format!("{bucket:?} has {counted:?}, but records {usage:?}"));
             }
         }
         for bucket in self.usage.keys() {
             if !self.buckets.contains_key(bucket) {
-                self.wrong.push(format!("the usage of {bucket:?} is orphaned"));
+                self.violations.push(format!("the usage of {bucket:?} is orphaned"));
             }
         }
     }
 
     fn check_directory(&mut self, snapshot: &dyn Snapshot) {
-        let there: BTreeMap<_, _> =
+        let actual: BTreeMap<_, _> =
             rows(snapshot, tables::BUCKET_NAMES).into_iter().map(|(key, value)| (key, number(&value))).collect();
         let names = self.buckets.iter().map(|(id, bucket)| {
             let name = tables::bucket_name_key(bucket.tenant, bucket.name.as_str().as_bytes());
             (name, id.0, id.database() != 0)
         });
         // A bucket of an additional database has its name row only in the first database.
-        let names = names.filter(|(name, id, is_apart)| !is_apart || there.get(name) == Some(id));
+        let names = names.filter(|(name, id, is_apart)| !is_apart || actual.get(name) == Some(id));
         let names: BTreeMap<_, _> = names.map(|(name, id, _)| (name, id)).collect();
         for table in [tables::BUCKET_CONFIG, tables::BUCKET_TAGS, tables::BUCKET_CORS] {
             for (key, _) in rows(snapshot, table) {
@@ -374,7 +377,7 @@ impl Checker {
                 self.expect(is_there, || format!("a setting of {bucket:?} is nobody's"));
             }
         }
-        self.expect(names == there, || format!("the buckets' names are {there:?}, not {names:?}"));
+        self.expect(names == actual, || format!("the buckets' names are {actual:?}, not {names:?}"));
         let completed: BTreeSet<_> = rows(snapshot, tables::COMPLETED)
             .into_iter()
             .map(|(key, value)| {

@@ -206,7 +206,7 @@ t_count 3
 ";
 
     #[test]
-    fn what_is_right_is_read() {
+    fn parses_valid_input() {
         let exposed = parse(GOOD).unwrap();
         assert_eq!(exposed.value("a_total", &[("x", "1"), ("y", "q\"\\\n")]), 7.0);
         assert_eq!(exposed.value("t_count", &[]), 3.0);
@@ -214,7 +214,7 @@ t_count 3
     }
 
     #[test]
-    fn what_is_wrong_is_not() {
+    fn rejects_invalid_input() {
         for (good, bad) in [
             ("3\n", "3"),
             ("# HELP a_total Some.\n", ""),

@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 /// The preferred range, unless it overlaps the ephemeral ports.
-const WANTED: Range<u16> = 12_000..32_000;
+const PREFERRED: Range<u16> = 12_000..32_000;
 /// Linux's default range of ephemeral ports.
-const CONNECTIONS_USUALLY: Range<u16> = 32_768..61_000;
+const DEFAULT_EPHEMERAL: Range<u16> = 32_768..61_000;
 /// Enough ports for all concurrent tests.
-const ENOUGH: usize = 1_000;
+const MINIMUM_COUNT: usize = 1_000;
 
 /// The lock files of the reserved ports.
 static HELD: Mutex<Vec<File>> = Mutex::new(Vec::new());
@@ -28,7 +28,7 @@ static HELD: Mutex<Vec<File>> = Mutex::new(Vec::new());
 #[must_use]
 pub fn port() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
-    let range = outside_of(connections());
+    let range = outside_of(ephemeral_ports());
     let count = u32::from(range.end - range.start);
     // Each process starts at a different offset, to reduce contention.
     let begin = std::process::id().wrapping_mul(331);
@@ -61,26 +61,26 @@ fn directory() -> PathBuf {
 }
 
 /// The ephemeral ports, from `net.ipv4.ip_local_port_range`.
-fn connections() -> Range<u16> {
-    let said = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
-    let mut numbers = said.split_whitespace().map(str::parse::<u16>);
+fn ephemeral_ports() -> Range<u16> {
+    let text = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
+    let mut numbers = text.split_whitespace().map(str::parse::<u16>);
     match (numbers.next(), numbers.next()) {
         (Some(Ok(first)), Some(Ok(last))) if first <= last => first..last.saturating_add(1),
-        _ => CONNECTIONS_USUALLY,
+        _ => DEFAULT_EPHEMERAL,
     }
 }
 
 /// The non-ephemeral part of the preferred range, or else the larger unprivileged range outside the ephemeral ports.
-fn outside_of(connections: Range<u16>) -> Range<u16> {
-    let below = |from: u16, to: u16| from..connections.start.clamp(from, to);
-    let wanted = below(WANTED.start, WANTED.end);
-    if wanted.len() >= ENOUGH {
+fn outside_of(ephemeral_ports: Range<u16>) -> Range<u16> {
+    let below = |from: u16, to: u16| from..ephemeral_ports.start.clamp(from, to);
+    let wanted = below(PREFERRED.start, PREFERRED.end);
+    if wanted.len() >= MINIMUM_COUNT {
         return wanted;
     }
-    let (low, high) = (below(1_024, u16::MAX), connections.end..u16::MAX);
+    let (low, high) = (below(1_024, u16::MAX), ephemeral_ports.end..u16::MAX);
     let rest = if low.len() > high.len() { low } else { high };
     // If nearly all ports are ephemeral, any free port has to do.
-    if rest.len() >= ENOUGH { rest } else { WANTED }
+    if rest.len() >= MINIMUM_COUNT { rest } else { PREFERRED }
 }
 
 #[cfg(test)]
@@ -90,19 +90,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_port_is_one_of_connections() {
+    fn ports_are_outside_the_ephemeral_range() {
         assert_eq!(outside_of(32_768..61_000), 12_000..32_000);
         assert_eq!(outside_of(15_000..65_000), 12_000..15_000);
         assert_eq!(outside_of(10_000..60_000), 1_024..10_000);
         assert_eq!(outside_of(1_100..50_000), 50_000..65_535);
-        assert_eq!(outside_of(1_024..65_535), WANTED);
+        assert_eq!(outside_of(1_024..65_535), PREFERRED);
     }
 
     #[test]
-    fn no_port_is_given_twice_and_none_that_is_listened_on() {
+    fn ports_are_unique_and_not_in_use() {
         let given: Vec<u16> = (0..50).map(|_| port()).collect();
         assert_eq!(given.iter().collect::<BTreeSet<_>>().len(), given.len());
-        let taken = connections();
+        let taken = ephemeral_ports();
         for port in &given {
             assert!(!taken.contains(port), "{port} is one of {taken:?}");
             // This opens the file again, so it is refused as another process would be.

@@ -6,7 +6,7 @@ use cairn_disk::zone_directory::{Inspection, inspect};
 use cairn_testkit::sim_environment::simulate;
 use cairn_types::StoreFormat;
 
-use crate::trouble::{all_vote, away, some_appends, start};
+use crate::faults::{all_vote, away, some_appends, start};
 use crate::world::{World, path};
 
 /// The format in each zone's identity file.
@@ -27,25 +27,25 @@ fn the_fence_is_durable_in_two_zones_and_reaches_the_third() {
     for seed in 0..8 {
         simulate(async move {
             let mut world = World::new(seed);
-            let life = start(&mut world).await;
-            all_vote(&life.store).await;
-            world.end(life, true).await;
-            let life = start(&mut world).await;
-            all_vote(&life.store).await;
+            let process = start(&mut world).await;
+            all_vote(&process.store).await;
+            world.end(process, true).await;
+            let process = start(&mut world).await;
+            all_vote(&process.store).await;
             assert_eq!(formats(&world).await, [1, 1, 1]);
 
             away(&world, 0);
-            some_appends(&world, &life, 3).await;
-            life.store.raise_fence(StoreFormat::V2).await;
-            world.end(life, true).await;
+            some_appends(&world, &process, 3).await;
+            process.store.raise_fence(StoreFormat::V2).await;
+            world.end(process, true).await;
             assert_eq!(formats(&world).await, [1, 2, 2]);
 
             // Only one of the two voters has the fence.
             let offline = away(&world, 1);
-            let life = start(&mut world).await;
-            assert_eq!(life.store.fence(), StoreFormat::V2);
+            let process = start(&mut world).await;
+            assert_eq!(process.store.fence(), StoreFormat::V2);
             world.disk.lift(offline);
-            all_vote(&life.store).await;
+            all_vote(&process.store).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
             assert_eq!(formats(&world).await, [2, 2, 2]);
         });
@@ -57,17 +57,17 @@ fn the_fence_is_durable_in_two_zones_and_reaches_the_third() {
 fn a_rebuilt_zone_gets_the_fence() {
     simulate(async {
         let mut world = World::new(1);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
-        life.store.raise_fence(StoreFormat::V2).await;
-        world.end(life, true).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
+        process.store.raise_fence(StoreFormat::V2).await;
+        world.end(process, true).await;
         world.wipe(2);
-        let life = start(&mut world).await;
+        let process = start(&mut world).await;
         while !matches!(inspect(&world.disk, &path(2)).await, Ok(Inspection::Identity(_))) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert_eq!(formats(&world).await[2], 2);
-        all_vote(&life.store).await;
+        all_vote(&process.store).await;
     });
 }
 
@@ -76,10 +76,10 @@ fn a_rebuilt_zone_gets_the_fence() {
 fn the_fence_needs_two_zones() {
     simulate(async {
         let mut world = World::new(1);
-        let life = start(&mut world).await;
-        all_vote(&life.store).await;
+        let process = start(&mut world).await;
+        all_vote(&process.store).await;
         away(&world, 0);
         away(&world, 1);
-        assert!(tokio::time::timeout(Duration::from_secs(30), life.store.raise_fence(StoreFormat::V2)).await.is_err());
+        assert!(tokio::time::timeout(Duration::from_secs(30), process.store.raise_fence(StoreFormat::V2)).await.is_err());
     });
 }

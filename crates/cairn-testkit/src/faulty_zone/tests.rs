@@ -23,13 +23,13 @@ fn subject(rule: Option<Rule>) -> Box<dyn Subject> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_faults_it_is_the_zone_it_wraps() {
+async fn delegates_when_there_are_no_faults() {
     run_all(&|| async { subject(None) }.boxed()).await;
 }
 
 /// The conformance suite must detect an incorrect zone.
 #[tokio::test(start_paused = true)]
-async fn the_suite_notices_loss_flipped_bits_and_lost_answers() {
+async fn conformance_detects_loss_bit_flips_and_lost_responses() {
     let faults = [
         Rule::on(Operation::Write, Fault::LoseAfterAnswer).after(40).times(1),
         Rule::on(Operation::Read, Fault::FlipBit).after(9).times(1),
@@ -48,7 +48,7 @@ async fn the_suite_notices_loss_flipped_bits_and_lost_answers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hanging_calls_go_on_when_released() {
+async fn hung_calls_resume_when_released() {
     let zone = fresh(1);
     zone.inject(Rule::on(Operation::Write, Fault::Hang).times(1));
     zone.inject(Rule::on(Operation::Write, Fault::HangAfter).times(1));
@@ -84,7 +84,7 @@ async fn delays_by_the_paused_clock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_away_zone_has_no_incarnation_and_does_nothing() {
+async fn offline_zone_has_no_incarnation_and_fails_calls() {
     let zone = fresh(1);
     let bytes = payload(1, 100);
     let locator = put(&zone, chunk_id(1), &bytes).await;

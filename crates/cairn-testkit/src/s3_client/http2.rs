@@ -16,17 +16,17 @@ use tokio::net::TcpStream;
 
 use super::wire::Answer;
 
-static SPOKEN_AT: Mutex<BTreeSet<SocketAddr>> = Mutex::new(BTreeSet::new());
+static HTTP2_ADDRESSES: Mutex<BTreeSet<SocketAddr>> = Mutex::new(BTreeSet::new());
 
 /// Uses cleartext HTTP/2 for this address from now on.
 pub fn speak_at(address: SocketAddr) {
-    SPOKEN_AT.lock().insert(address);
+    HTTP2_ADDRESSES.lock().insert(address);
 }
 
 /// Whether this address uses HTTP/2.
 #[must_use]
 pub fn is_spoken_at(address: SocketAddr) -> bool {
-    SPOKEN_AT.lock().contains(&address)
+    HTTP2_ADDRESSES.lock().contains(&address)
 }
 
 /// A connection. A background task drives it until it and its streams are dropped.

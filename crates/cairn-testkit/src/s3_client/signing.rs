@@ -103,14 +103,14 @@ fn canonical_query(query: &[(String, String)]) -> String {
     pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&")
 }
 
-struct Moment {
+struct SigningTime {
     /// `YYYYMMDDTHHMMSSZ`.
     text: String,
     scope: String,
     key: Vec<u8>,
 }
 
-impl Moment {
+impl SigningTime {
     fn now(client: &S3Client) -> Self {
         let text = compact(client.clock.wall().as_secs());
         let date = text[..8].to_owned();
@@ -159,7 +159,7 @@ fn canonical_headers(headers: &[(String, String)]) -> (String, String) {
 }
 
 fn seed_signature(
-    moment: &Moment,
+    signing_time: &SigningTime,
     request: &S3Request,
     query: &[(String, String)],
     headers: &[(String, String)],
@@ -167,11 +167,11 @@ fn seed_signature(
 ) -> (String, String) {
     let (lines, names) = canonical_headers(headers);
     let canonical = format!("{}\n{}\n{}\n{lines}\n{names}\n{payload}", request.method, request.path, canonical_query(query));
-    (moment.sign("AWS4-HMAC-SHA256", &sha256(canonical.as_bytes())), names)
+    (signing_time.sign("AWS4-HMAC-SHA256", &sha256(canonical.as_bytes())), names)
 }
 
 pub(super) fn signed(client: &S3Client, request: &S3Request) -> Vec<u8> {
-    let moment = Moment::now(client);
+    let signing_time = SigningTime::now(client);
     let mut headers = request.headers.clone();
     let mut add = |name: &str, value: String| {
         // A header set by the test takes precedence.
@@ -180,7 +180,7 @@ pub(super) fn signed(client: &S3Client, request: &S3Request) -> Vec<u8> {
         }
     };
     add("host", client.host.clone());
-    add("x-amz-date", moment.text.clone());
+    add("x-amz-date", signing_time.text.clone());
     let payload = match request.mode {
         BodyMode::Signed => sha256(&request.body),
         BodyMode::Unsigned => "UNSIGNED-PAYLOAD".to_owned(),
@@ -200,19 +200,22 @@ pub(super) fn signed(client: &S3Client, request: &S3Request) -> Vec<u8> {
         headers.iter().find(|(name, _)| name == "x-amz-content-sha256").map(|(_, value)| value.clone()).unwrap_or_default();
     let unsigned = ["content-length", "expect", "transfer-encoding", "connection"];
     let to_sign: Vec<_> = headers.iter().filter(|(name, _)| !unsigned.contains(&name.as_str())).cloned().collect();
-    let (seed, names) = seed_signature(&moment, request, &request.query, &to_sign, &payload);
-    let body = encode_body(&moment, request, &seed);
+    let (seed, names) = seed_signature(&signing_time, request, &request.query, &to_sign, &payload);
+    let body = encode_body(&signing_time, request, &seed);
     if !headers.iter().any(|(name, _)| name == "content-length" || name == "transfer-encoding") {
         headers.push(("content-length".to_owned(), body.len().to_string()));
     }
     headers.push((
         "authorization".to_owned(),
-        format!("AWS4-HMAC-SHA256 Credential={}/{},SignedHeaders={names},Signature={seed}", client.access_key_id, moment.scope),
+        format!(
+            "AWS4-HMAC-SHA256 Credential={}/{},SignedHeaders={names},Signature={seed}",
+            client.access_key_id, signing_time.scope
+        ),
     ));
     wire::request_bytes(&request.method, &target(&request.path, &request.query), &headers, &body)
 }
 
-fn encode_body(moment: &Moment, request: &S3Request, seed: &str) -> Vec<u8> {
+fn encode_body(signing_time: &SigningTime, request: &S3Request, seed: &str) -> Vec<u8> {
     let (chunk_bytes, is_signed, trailer) = match request.mode {
         BodyMode::Signed | BodyMode::Unsigned => return request.body.clone(),
         BodyMode::ChunkedSigned(chunk) => (chunk, true, None),
@@ -223,7 +226,7 @@ fn encode_body(moment: &Moment, request: &S3Request, seed: &str) -> Vec<u8> {
     let mut previous = seed.to_owned();
     for chunk in request.body.chunks(chunk_bytes.max(1)).chain([&b""[..]]) {
         if is_signed {
-            previous = moment.sign("AWS4-HMAC-SHA256-PAYLOAD", &format!("{previous}\n{EMPTY_SHA256}\n{}", sha256(chunk)));
+            previous = signing_time.sign("AWS4-HMAC-SHA256-PAYLOAD", &format!("{previous}\n{EMPTY_SHA256}\n{}", sha256(chunk)));
             out.extend_from_slice(format!("{:x};chunk-signature={previous}\r\n", chunk.len()).as_bytes());
         } else {
             out.extend_from_slice(format!("{:x}\r\n", chunk.len()).as_bytes());
@@ -238,7 +241,7 @@ fn encode_body(moment: &Moment, request: &S3Request, seed: &str) -> Vec<u8> {
         out.extend_from_slice(format!("{}:{value}\r\n", checksum.header()).as_bytes());
         if is_signed {
             let lines = format!("{}:{value}\n", checksum.header());
-            let signature = moment.sign("AWS4-HMAC-SHA256-TRAILER", &format!("{previous}\n{}", sha256(lines.as_bytes())));
+            let signature = signing_time.sign("AWS4-HMAC-SHA256-TRAILER", &format!("{previous}\n{}", sha256(lines.as_bytes())));
             out.extend_from_slice(format!("x-amz-trailer-signature:{signature}\r\n").as_bytes());
         }
     }
@@ -247,41 +250,41 @@ fn encode_body(moment: &Moment, request: &S3Request, seed: &str) -> Vec<u8> {
 }
 
 pub(super) fn presigned(client: &S3Client, request: &S3Request, expires_seconds: u64) -> String {
-    let moment = Moment::now(client);
+    let signing_time = SigningTime::now(client);
     let mut headers = request.headers.clone();
     headers.push(("host".to_owned(), client.host.clone()));
     let (_, names) = canonical_headers(&headers);
     let mut query = request.query.clone();
     for (name, value) in [
         ("X-Amz-Algorithm", "AWS4-HMAC-SHA256".to_owned()),
-        ("X-Amz-Credential", format!("{}/{}", client.access_key_id, moment.scope)),
-        ("X-Amz-Date", moment.text.clone()),
+        ("X-Amz-Credential", format!("{}/{}", client.access_key_id, signing_time.scope)),
+        ("X-Amz-Date", signing_time.text.clone()),
         ("X-Amz-Expires", expires_seconds.to_string()),
         ("X-Amz-SignedHeaders", names),
     ] {
         query.push((name.to_owned(), value));
     }
-    let (signature, _) = seed_signature(&moment, request, &query, &headers, "UNSIGNED-PAYLOAD");
+    let (signature, _) = seed_signature(&signing_time, request, &query, &headers, "UNSIGNED-PAYLOAD");
     query.push(("X-Amz-Signature".to_owned(), signature));
     target(&request.path, &query)
 }
 
 /// See [`S3Client::form_fields`].
 pub(super) fn form_fields(client: &S3Client, conditions: &str, expires_seconds: i64) -> Vec<(String, String)> {
-    let moment = Moment::now(client);
+    let signing_time = SigningTime::now(client);
     let end = compact(client.clock.wall().as_secs().saturating_add_signed(expires_seconds));
     let expiration =
         format!("{}-{}-{}T{}:{}:{}.000Z", &end[..4], &end[4..6], &end[6..8], &end[9..11], &end[11..13], &end[13..15]);
     let mut fields = vec![
         ("x-amz-algorithm".to_owned(), "AWS4-HMAC-SHA256".to_owned()),
-        ("x-amz-credential".to_owned(), format!("{}/{}", client.access_key_id, moment.scope)),
-        ("x-amz-date".to_owned(), moment.text.clone()),
+        ("x-amz-credential".to_owned(), format!("{}/{}", client.access_key_id, signing_time.scope)),
+        ("x-amz-date".to_owned(), signing_time.text.clone()),
     ];
     let own: Vec<String> = fields.iter().map(|(name, value)| format!("{{\"{name}\": \"{value}\"}}")).collect();
     let comma = if conditions.is_empty() { "" } else { ", " };
     let text = format!("{{\"expiration\": \"{expiration}\", \"conditions\": [{conditions}{comma}{}]}}", own.join(", "));
     let policy = base64(text.as_bytes());
-    fields.push(("x-amz-signature".to_owned(), hexadecimal(&hmac(&moment.key, &policy))));
+    fields.push(("x-amz-signature".to_owned(), hexadecimal(&hmac(&signing_time.key, &policy))));
     fields.push(("policy".to_owned(), policy));
     fields
 }

@@ -43,7 +43,7 @@ impl SimDisk {
                     return Err(dead());
                 }
                 let mut hang = None;
-                let faults: Vec<_> = machine.faults.values().filter(|fault| fault.strikes(path, operation)).cloned().collect();
+                let faults: Vec<_> = machine.faults.values().filter(|fault| fault.applies_to(path, operation)).cloned().collect();
                 for fault in faults {
                     if fault.one_in > 1 && machine.state.random.random_range(0..fault.one_in) != 0 {
                         continue;

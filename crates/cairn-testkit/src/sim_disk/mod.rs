@@ -52,7 +52,7 @@ struct Fault {
 
 impl Fault {
     /// Whether it applies to this call.
-    fn strikes(&self, path: &Path, operation: Operation) -> bool {
+    fn applies_to(&self, path: &Path, operation: Operation) -> bool {
         let is_meant =
             self.operations.contains(&operation) || operation == Operation::Punch && self.operations.contains(&Operation::Write);
         is_meant && path.starts_with(&self.prefix)
@@ -284,8 +284,8 @@ impl Machine {
 
     /// The longest delay of this call.
     fn slowest(&self, path: &Path, operation: Operation) -> Duration {
-        let strikes = |fault: &&Fault| fault.strikes(path, operation);
-        let slow = self.faults.values().filter(strikes).filter_map(|fault| match fault.kind {
+        let applies_to = |fault: &&Fault| fault.applies_to(path, operation);
+        let slow = self.faults.values().filter(applies_to).filter_map(|fault| match fault.kind {
             FaultKind::Slow(delay_max) => Some(delay_max),
             _ => None,
         });

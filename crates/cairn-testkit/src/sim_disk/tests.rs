@@ -28,7 +28,7 @@ async fn content(disk: &SimDisk) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn synced_bytes_survive_power_loss_and_unsynced_ones_are_lost_kept_or_torn() {
+async fn power_loss_keeps_synced_bytes_and_may_lose_or_tear_others() {
     let (mut lost, mut kept, mut torn) = (0, 0, 0);
     for seed in 0..200 {
         let disk = SimDisk::new(seed);
@@ -81,7 +81,7 @@ async fn names_need_a_directory_sync() {
 }
 
 #[tokio::test]
-async fn an_ignored_sync_loses_what_it_claimed_to_keep() {
+async fn ignored_sync_loses_data() {
     let mut lost = 0;
     for seed in 0..50 {
         let disk = SimDisk::new(seed);
@@ -101,7 +101,7 @@ async fn content_or_empty(disk: &SimDisk) -> Vec<u8> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn faults_strike_below_their_path_only() {
+async fn faults_apply_only_below_their_path() {
     let disk = SimDisk::new(1);
     written(&disk, true).await;
     let fault = disk.fail(Path::new("/zone"), &[Operation::Read], ErrorKind::TimedOut, 1);
@@ -128,7 +128,7 @@ async fn faults_strike_below_their_path_only() {
 }
 
 #[tokio::test]
-async fn a_removed_tree_unlinks_open_files_and_a_backup_brings_them_back() {
+async fn removing_a_tree_unlinks_open_files_and_restore_recreates_them() {
     let disk = SimDisk::new(3);
     let expected = written(&disk, true).await;
     let open = disk.open(Path::new(FILE), OpenMode::Write).await.unwrap();
@@ -145,7 +145,7 @@ async fn a_removed_tree_unlinks_open_files_and_a_backup_brings_them_back() {
 }
 
 #[tokio::test]
-async fn what_somebody_else_does_in_one_directory_makes_nothing_beside_it_durable() {
+async fn external_changes_leave_other_directories_unsynced() {
     let (mut lost, mut renamed) = (0, 0);
     for seed in 0..50 {
         let disk = SimDisk::new(seed);

@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retention_gives_way_to_a_longer_one_and_to_whoever_bypasses_governance() {
+    fn retention_can_be_extended_or_bypassed_in_governance_mode() {
         let (governance, compliance) = (until(RetentionMode::Governance, 100), until(RetentionMode::Compliance, 100));
         for old in [governance, compliance] {
             assert!(old.may_become(Some(until(old.mode, 101)), NOW, false));
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_legal_hold_outlasts_everything() {
+    fn legal_hold_always_blocks_removal() {
         let lock = |legal_hold| ObjectLock { retention: Some(until(RetentionMode::Governance, 100)), legal_hold };
         assert_eq!(lock(LegalHold::On).check_removal(CatalogTime(1000), true), Err(LockRefusal::Locked { until: None }));
         assert_eq!(lock(LegalHold::Off).check_removal(NOW, true), Ok(()));
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn new_versions_are_locked_as_they_ask_and_else_by_default() {
+    fn requested_lock_overrides_the_default() {
         let day = 24 * 3600 * 1000;
         let default = DefaultRetention { mode: RetentionMode::Compliance, period: RetentionPeriod::Years(1) };
         let bucket = Some(LockConfiguration { default_retention: Some(default) });

@@ -296,7 +296,7 @@ fn print_the_fixture() {
 }
 
 #[test]
-fn every_format_is_written_and_read_for_ever() {
+fn every_format_keeps_its_encoding() {
     let mut lines = FIXTURES.iter().flat_map(|fixtures| fixtures.lines()).filter(|line| !line.starts_with('#'));
     for (name, encoded, decodes) in samples() {
         let (named, fixture) = lines.next().unwrap_or_default().split_once(' ').unwrap_or_default();
@@ -310,7 +310,7 @@ fn every_format_is_written_and_read_for_ever() {
 }
 
 #[test]
-fn a_listing_reads_the_first_half_only() {
+fn listing_decodes_only_the_summary() {
     let row = VersionRow::Version(version()).encode();
     assert_eq!(VersionRow::decode_summary(&row), Ok(VersionRow::Version(version().summary)));
     // The bytes after the summary are not read.
@@ -320,7 +320,7 @@ fn a_listing_reads_the_first_half_only() {
 }
 
 #[test]
-fn what_is_not_a_record_is_an_error() {
+fn invalid_records_are_errors() {
     let row = blob().encode();
     for length in 0..row.len() {
         assert!(BlobRecord::decode(&row.slice(..length)).is_err(), "{length}");
@@ -334,7 +334,7 @@ fn what_is_not_a_record_is_an_error() {
 }
 
 #[test]
-fn a_damaged_count_reserves_nothing() {
+fn corrupt_count_allocates_nothing() {
     // A list of 2^60 values in a row of ten bytes.
     let mut row = Vec::new();
     (1_u64 << 60).write(&mut row);
@@ -358,7 +358,7 @@ fn retired_incarnations_count_as_absent() {
 }
 
 #[test]
-fn tenants_names_can_stand_in_host_names() {
+fn tenant_names_are_valid_in_host_names() {
     for good in ["a", "a-b.c", "0", &"x".repeat(253)] {
         assert!(good.parse::<TenantName>().is_ok(), "{good}");
     }
@@ -369,7 +369,7 @@ fn tenants_names_can_stand_in_host_names() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_decoded_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let mut row = vec![1];
         row.extend_from_slice(&bytes);
         let newer = Bytes::from([&[2], bytes.as_slice()].concat());
@@ -391,7 +391,7 @@ proptest! {
     }
 
     #[test]
-    fn numbers_come_back(number in any::<u64>()) {
+    fn numbers_round_trip(number in any::<u64>()) {
         let mut row = Vec::new();
         number.write(&mut row);
         prop_assert_eq!(u64::read(&mut row.into()), Ok(number));
