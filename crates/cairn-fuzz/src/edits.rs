@@ -1,4 +1,4 @@
-//! What may happen to files while nobody looks: an input as a list of changes to copies of valid ones, and which of their bytes were hit.
+//! Interprets an input as a list of edits to valid files, and tracks which bytes changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -6,64 +6,64 @@ use std::path::{Path, PathBuf};
 
 use crate::reader::Reader;
 
-/// Files with their content, by their path.
+/// File contents by path.
 pub type Files = BTreeMap<PathBuf, Vec<u8>>;
 
-/// The unit in which an input names places, bytes: a sector.
+/// The unit of offsets in an input, in bytes: one sector.
 const UNIT: usize = 512;
-/// The most changes of one input.
+/// The maximum number of edits per input.
 const EDITS_MAX: usize = 24;
-/// The longest that a file grows to, bytes.
+/// The maximum length that a file can grow to, in bytes.
 const LENGTH_MAX: usize = 256 * 1024;
 
-/// What the changes are made of.
+/// The material for edits.
 pub struct Source<'a> {
-    /// The files as they are.
+    /// The valid files.
     pub pristine: &'a Files,
-    /// The same directory at an earlier time: what a write that was lost, or a backup, leaves.
+    /// The same directory at an earlier time, as a lost write or a restored backup would leave it.
     pub earlier: &'a Files,
-    /// Names that a file may get besides those that there are.
+    /// Additional names that a file can be renamed to.
     pub names: &'a [&'a str],
-    /// Puts the right checksums to what stands at a place. Where it is given, an input also writes bytes of its own: it may forge. Where it
-    /// is not, bytes are only lost, flipped, filled with one value and moved about: no checksum comes out right by that.
+    /// Recomputes the checksums at an offset. If set, an input can also write arbitrary bytes and forge records. If not, bytes
+    /// are only lost, flipped, filled or moved, which never produces a valid checksum.
     pub reseal: Option<fn(&mut [u8], usize)>,
 }
 
-/// The files after it.
+/// The files after the edits.
 pub struct Edited {
-    /// As they are now.
+    /// The new contents.
     pub files: Files,
-    /// Bytes of the files of this path that are not what they were.
-    hit: BTreeMap<PathBuf, Vec<Range<usize>>>,
-    /// Files that were removed, replaced or given another name.
-    gone: BTreeSet<PathBuf>,
+    /// The modified ranges of each file.
+    modified: BTreeMap<PathBuf, Vec<Range<usize>>>,
+    /// Files that were removed, replaced or renamed.
+    removed: BTreeSet<PathBuf>,
 }
 
 impl Edited {
-    /// Whether this file has any byte that may not be what it was.
+    /// Whether any byte of this file may have changed.
     #[must_use]
     pub fn is_touched(&self, file: &Path) -> bool {
-        self.hit.contains_key(file) || self.gone.contains(file)
+        self.modified.contains_key(file) || self.removed.contains(file)
     }
 
-    /// Whether one of these bytes of the file may not be what it was.
+    /// Whether any byte in this range may have changed.
     #[must_use]
-    pub fn is_hit(&self, file: &Path, range: &Range<usize>) -> bool {
-        let meets = |hit: &Range<usize>| hit.start < range.end && range.start < hit.end;
-        self.gone.contains(file) || self.hit.get(file).is_some_and(|hits| hits.iter().any(meets))
+    pub fn is_modified(&self, file: &Path, range: &Range<usize>) -> bool {
+        let overlaps = |modified: &Range<usize>| modified.start < range.end && range.start < modified.end;
+        self.removed.contains(file) || self.modified.get(file).is_some_and(|ranges| ranges.iter().any(overlaps))
     }
 
-    /// Whether this file was removed, replaced or given another name.
+    /// Whether this file was removed, replaced or renamed.
     #[must_use]
-    pub fn is_gone(&self, file: &Path) -> bool {
-        self.gone.contains(file)
+    pub fn is_removed(&self, file: &Path) -> bool {
+        self.removed.contains(file)
     }
 }
 
-/// Makes the changes that the input describes.
+/// Applies the edits that the input describes.
 #[must_use]
 pub fn edit(source: &Source<'_>, input: &[u8]) -> Edited {
-    let mut edited = Edited { files: source.pristine.clone(), hit: BTreeMap::new(), gone: BTreeSet::new() };
+    let mut edited = Edited { files: source.pristine.clone(), modified: BTreeMap::new(), removed: BTreeSet::new() };
     let mut reader = Reader::new(input);
     for _ in 0..EDITS_MAX {
         if reader.is_empty() {
@@ -74,12 +74,12 @@ pub fn edit(source: &Source<'_>, input: &[u8]) -> Edited {
     edited
 }
 
-fn chosen(files: &Files, number: u8) -> Option<PathBuf> {
+fn choose(files: &Files, number: u8) -> Option<PathBuf> {
     files.keys().nth(usize::from(number).checked_rem(files.len())?).cloned()
 }
 
-/// A place in a file of this length: a sector, counted from the end where the number is high, and a byte in it.
-fn place(reader: &mut Reader<'_>, length: usize) -> usize {
+/// Reads an offset into a file of this length: a sector (high numbers count from the end) and a byte within it.
+fn offset(reader: &mut Reader<'_>, length: usize) -> usize {
     let (unit, within) = (usize::from(reader.u8()), usize::from(reader.u16()) % UNIT);
     let units = length.div_ceil(UNIT).max(1);
     let unit = if unit < 128 { unit % units } else { units - 1 - (255 - unit) % units };
@@ -88,32 +88,32 @@ fn place(reader: &mut Reader<'_>, length: usize) -> usize {
 
 fn change(source: &Source<'_>, edited: &mut Edited, reader: &mut Reader<'_>) {
     let (kind, number) = (reader.u8() % 12, reader.u8());
-    let Some(path) = chosen(&edited.files, number) else { return };
+    let Some(path) = choose(&edited.files, number) else { return };
     let other = |reader: &mut Reader<'_>| {
         let (which, number) = (reader.u8(), reader.u8());
         let from = if which % 2 == 0 { source.pristine } else { source.earlier };
-        let name = if which % 4 < 2 { Some(path.clone()) } else { chosen(from, number) };
+        let name = if which % 4 < 2 { Some(path.clone()) } else { choose(from, number) };
         name.and_then(|name| from.get(&name)).cloned().unwrap_or_default()
     };
     let Some(bytes) = edited.files.get_mut(&path) else { return };
     let before = bytes.len();
-    let hit = match kind {
+    let modified = match kind {
         0 | 1 => {
-            let (at, bit) = (place(reader, before), reader.u8());
+            let (at, bit) = (offset(reader, before), reader.u8());
             bytes.get_mut(at).map(|byte| {
                 *byte ^= 1 << (bit % 8);
                 at..at + 1
             })
         }
         2 => {
-            let (at, length, value) = (place(reader, before), usize::from(reader.u16()), reader.u8());
+            let (at, length, value) = (offset(reader, before), usize::from(reader.u16()), reader.u8());
             let end = (at + length).min(before);
-            // Most often nothing but zeros.
+            // Usually zeros.
             bytes[at..end].fill(if value < 200 { 0 } else { value });
             Some(at..end)
         }
         3 => {
-            let at = place(reader, before);
+            let at = offset(reader, before);
             bytes.truncate(at);
             Some(at..before)
         }
@@ -122,20 +122,20 @@ fn change(source: &Source<'_>, edited: &mut Edited, reader: &mut Reader<'_>) {
             Some(before..bytes.len())
         }
         5 | 6 => {
-            let (at, other) = (place(reader, before), other(reader));
-            let from = if kind == 5 { at.min(other.len()) } else { place(reader, other.len()) };
+            let (at, other) = (offset(reader, before), other(reader));
+            let from = if kind == 5 { at.min(other.len()) } else { offset(reader, other.len()) };
             let length = usize::from(reader.u16()).min(other.len() - from).min(before - at);
             bytes[at..at + length].copy_from_slice(&other[from..from + length]);
             Some(at..at + length)
         }
         7 => {
             *bytes = other(reader);
-            edited.gone.insert(path.clone());
+            edited.removed.insert(path.clone());
             None
         }
         8 => {
             edited.files.remove(&path);
-            edited.gone.insert(path.clone());
+            edited.removed.insert(path.clone());
             None
         }
         9 => {
@@ -144,7 +144,7 @@ fn change(source: &Source<'_>, edited: &mut Edited, reader: &mut Reader<'_>) {
             None
         }
         10 if source.reseal.is_some() => {
-            let (at, length) = (place(reader, before), usize::from(reader.u8() % 65));
+            let (at, length) = (offset(reader, before), usize::from(reader.u8() % 65));
             let length = length.min(before - at);
             for byte in &mut bytes[at..at + length] {
                 *byte = reader.u8();
@@ -152,14 +152,14 @@ fn change(source: &Source<'_>, edited: &mut Edited, reader: &mut Reader<'_>) {
             Some(at..at + length)
         }
         11 => source.reseal.map(|reseal| {
-            let at = place(reader, before);
+            let at = offset(reader, before);
             reseal(bytes, at);
             0..before
         }),
         _ => None,
     };
-    if let Some(hit) = hit.filter(|hit| !hit.is_empty()) {
-        edited.hit.entry(path).or_default().push(hit);
+    if let Some(modified) = modified.filter(|modified| !modified.is_empty()) {
+        edited.modified.entry(path).or_default().push(modified);
     }
 }
 
@@ -168,8 +168,8 @@ fn rename(source: &Source<'_>, edited: &mut Edited, path: &Path, which: u8, is_c
     let Some(name) = usize::from(which).checked_rem(names.len()).and_then(|at| names.get(at)) else { return };
     let content = if is_copy { edited.files.get(path).cloned() } else { edited.files.remove(path) };
     if !is_copy {
-        edited.gone.insert(path.to_path_buf());
+        edited.removed.insert(path.to_path_buf());
     }
-    edited.gone.insert(name.clone());
+    edited.removed.insert(name.clone());
     edited.files.insert(name.clone(), content.unwrap_or_default());
 }

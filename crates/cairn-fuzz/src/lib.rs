@@ -1,16 +1,16 @@
-//! What must hold for every parser of bytes that others wrote (clients, disks, administrators), whatever the bytes are.
+//! Properties that every parser of untrusted bytes (from clients, disks or administrators) must satisfy.
 //!
-//! A [`Target`] takes any bytes and panics where a promise is broken. "No panic" is the least of them: what decodes encodes to the same
-//! bytes wherever a format is canonical; what was encoded decodes to the same value; a flipped bit in anything with a checksum is
-//! noticed. So that checksums do not hide the parsers behind them, targets also put the right one under the bytes they are given.
+//! A [`Target`] takes arbitrary bytes and panics if a property is violated. Besides "no panic", canonical formats must re-encode
+//! to the same bytes, encoded values must decode to themselves, and checksums must detect a flipped bit. Targets also recompute
+//! checksums, so that inputs reach the parsers behind them.
 //!
-//! Targets that are more than a parser describe by their bytes what happens to something: to the files of a zone ([`edits`]), or on a
-//! connection. There, what was acknowledged must be as it was or known to be damaged, and the service must go on.
+//! Stateful targets interpret their input as edits to a zone's files ([`edits`]) or as traffic on a connection. Acknowledged data
+//! must then be intact or reported as corrupt, and the service must keep working.
 //!
-//! `cargo xtask test --only fuzz` runs each target over its seeds and their mutations from a seeded generator; with `--long` it also lets
-//! libFuzzer look for inputs that reach new code, by the program in `fuzz/`, for `--fuzz-seconds` of processor time each. Neither needs a
-//! nightly compiler. `cargo xtask fuzz` does that for hours, and keeps what it finds (`docs/development/fuzzing.md`). Inputs that once broke a
-//! promise stand in `regressions/`, one directory for each target, and run every time.
+//! `cargo xtask test --only fuzz` runs each target on its seeds and on seeded mutations. With `--long` it also runs libFuzzer
+//! (the program in `fuzz/`) for `--fuzz-seconds` of CPU time per target. Neither needs a nightly compiler. `cargo xtask fuzz`
+//! runs for hours and keeps its corpus (`docs/development/fuzzing.md`). Inputs that failed in the past are in
+//! `regressions/TARGET/` and run every time.
 
 pub mod edits;
 pub mod exercise;
@@ -20,50 +20,50 @@ mod targets;
 
 pub use targets::all;
 
-/// What libFuzzer and the gate give their time to: parsers of one kind.
+/// A group of related parsers that is fuzzed as one.
 #[derive(Clone, Copy)]
 pub struct Target {
-    /// What it is called, and the directory of its regressions.
+    /// The name, which is also the directory of its regressions.
     pub name: &'static str,
-    /// The parsers, at most [`Target::PARTS_MAX`]. Where there are several, an input's first byte says which one the rest is for: so an
-    /// input keeps its meaning for as long as parts are only added at the end.
+    /// The parsers, at most [`Target::PARTS_MAX`]. If there are several, an input's first byte selects one. Add parts only at the
+    /// end, so that saved inputs keep their meaning.
     pub parts: &'static [Part],
-    /// How many inputs for a small parser cost as much as one for these: by so much fewer are tried where it must not take long.
+    /// The cost of one input relative to a small parser. Short runs divide their number of inputs by this.
     pub cost: u64,
 }
 
-/// A parser and what must hold for it.
+/// A parser and its properties.
 #[derive(Clone, Copy)]
 pub struct Part {
-    /// What it is called.
+    /// The name.
     pub name: &'static str,
-    /// Panics when a promise is broken for these bytes.
+    /// Panics if the input violates a property.
     pub run: fn(&[u8]),
-    /// Valid inputs, from which others are made.
+    /// Valid inputs to mutate.
     pub seeds: fn() -> Vec<Vec<u8>>,
-    /// The most that it may allocate.
+    /// The allocation limit.
     pub memory: Memory,
 }
 
-/// How many bytes an input may make a part allocate, in sum over its run.
+/// The total number of bytes that a part may allocate for one input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Memory {
-    /// So many for each byte of input, besides [`Memory::FREE`].
+    /// This many per input byte, plus [`Memory::FREE`].
     PerByte(usize),
-    /// So many, whatever the input: where it describes what happens to something that has a size of its own.
+    /// A fixed limit, for parts whose state has a size of its own.
     AtMost(usize),
 }
 
 impl Memory {
-    /// What any input may cost, however short, bytes.
+    /// The allowance of any input, in bytes.
     pub const FREE: usize = 256 * 1024;
 }
 
 impl Target {
-    /// The most parts of one target.
+    /// The maximum number of parts per target.
     pub const PARTS_MAX: usize = 16;
 
-    /// Valid inputs of all parts.
+    /// The seeds of all parts.
     #[must_use]
     pub fn seeds(&self) -> Vec<Vec<u8>> {
         if let [only] = self.parts {
@@ -76,7 +76,7 @@ impl Target {
         self.parts.iter().enumerate().flat_map(of_part).collect()
     }
 
-    /// The part that an input is for, and what it is given.
+    /// The part that an input selects, and the bytes passed to it.
     #[must_use]
     pub fn part<'a>(&self, input: &'a [u8]) -> Option<(&'static Part, &'a [u8])> {
         if let [only] = self.parts {
@@ -86,14 +86,14 @@ impl Target {
         Some((self.parts.get(usize::from(*number) % Self::PARTS_MAX)?, rest))
     }
 
-    /// Panics when a promise is broken for these bytes.
+    /// Panics if the input violates a property.
     pub fn run(&self, input: &[u8]) {
         if let Some((part, rest)) = self.part(input) {
             (part.run)(rest);
         }
     }
 
-    /// The most bytes that these may make it allocate.
+    /// The allocation limit for this input, in bytes.
     #[must_use]
     pub fn allocated_max(&self, input: &[u8]) -> usize {
         match self.part(input).map(|(part, _)| part.memory) {

@@ -1,6 +1,6 @@
-//! Bytes that come near to valid ones: the usual mutations, from a seeded generator.
+//! Seeded mutations of valid inputs.
 
-/// Numbers that look random and are the same for the same seed (splitmix64).
+/// A deterministic pseudorandom generator (splitmix64).
 #[derive(Debug, Clone)]
 pub struct Random(pub u64);
 
@@ -14,17 +14,16 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`; 0 where that is 0.
+    /// A number below `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: usize) -> usize {
         usize::try_from(self.number() % (bound.max(1) as u64)).unwrap_or(0)
     }
 }
 
-/// Lengths and counts at which parsers go wrong.
+/// Boundary values for lengths and counts.
 const NUMBERS: [u64; 12] = [0, 1, 0x7f, 0x80, 0xff, 0x7fff, 0xffff, 0x7fff_ffff, 0xffff_ffff, 1 << 60, u64::MAX >> 1, u64::MAX];
 
-/// Changes the bytes in one to four ways; `other` is another valid input, whose parts may be mixed in. The result has at most
-/// `length_max` bytes.
+/// Applies one to four mutations. `other` is another valid input to splice from. The result has at most `length_max` bytes.
 #[must_use]
 pub fn mutate(bytes: &[u8], other: &[u8], length_max: usize, random: &mut Random) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
@@ -61,18 +60,18 @@ fn change(bytes: &mut Vec<u8>, other: &[u8], random: &mut Random) {
             let inserted: Vec<u8> = (0..length).map(|_| random.number() as u8).collect();
             drop(bytes.splice(at..at, inserted));
         }
-        // A number over what is there, in one of the ways that numbers are written here.
+        // Overwrite with a boundary value in one of Cairn's integer encodings.
         6 => {
             let number = NUMBERS[random.below(NUMBERS.len())];
             let written = match random.below(4) {
                 0 => (number as u32).to_le_bytes().to_vec(),
                 1 => number.to_le_bytes().to_vec(),
                 2 => number.to_be_bytes().to_vec(),
-                _ => variable_length(number),
+                _ => leb128(number),
             };
             drop(bytes.splice(at..(at + written.len()).min(bytes.len()), written));
         }
-        // A piece of its own once more, or a piece of another.
+        // Repeat a slice, or splice in a slice of the other input.
         7 => {
             let piece = bytes[at..(at + length).min(bytes.len())].to_vec();
             drop(bytes.splice(at..at, piece));
@@ -86,7 +85,7 @@ fn change(bytes: &mut Vec<u8>, other: &[u8], random: &mut Random) {
 }
 
 /// LEB128.
-fn variable_length(mut number: u64) -> Vec<u8> {
+fn leb128(mut number: u64) -> Vec<u8> {
     let mut written = Vec::new();
     while number >= 0x80 {
         written.push(number as u8 | 0x80);

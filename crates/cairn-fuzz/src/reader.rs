@@ -1,10 +1,10 @@
-//! Values from a fuzzer's bytes: takes what is there, and zeros where nothing is left.
+//! Reads values from a fuzzer's input, padding with zeros at the end.
 
-/// Takes values from the front.
+/// Consumes values from the front of an input.
 pub struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// Of these bytes.
+    /// Starts at the first byte.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
@@ -16,12 +16,12 @@ impl<'a> Reader<'a> {
         self.0.is_empty()
     }
 
-    /// So many bytes, zeros behind the end.
+    /// Reads `LENGTH` bytes, padded with zeros.
     pub fn array<const LENGTH: usize>(&mut self) -> [u8; LENGTH] {
         let (taken, rest) = self.0.split_at(self.0.len().min(LENGTH));
         self.0 = rest;
         let mut array = [0; LENGTH];
-        array.iter_mut().zip(taken).for_each(|(place, byte)| *place = *byte);
+        array.iter_mut().zip(taken).for_each(|(offset, byte)| *offset = *byte);
         array
     }
 
@@ -50,22 +50,22 @@ impl<'a> Reader<'a> {
         u128::from_le_bytes(self.array())
     }
 
-    /// All that is left.
+    /// The remaining bytes.
     #[must_use]
     pub fn rest(self) -> &'a [u8] {
         self.0
     }
 }
 
-/// The bytes with one bit flipped, the place taken modulo their length; the same where there are none.
+/// Copies the bytes and flips one bit, whose index is taken modulo their length. Empty input stays empty.
 #[must_use]
-pub fn with_bit_flipped(bytes: &[u8], place: u32) -> Vec<u8> {
+pub fn with_bit_flipped(bytes: &[u8], offset: u32) -> Vec<u8> {
     let mut flipped = bytes.to_vec();
     let bits = flipped.len() * 8;
-    if let Some(place) = (place as usize).checked_rem(bits)
-        && let Some(byte) = flipped.get_mut(place / 8)
+    if let Some(offset) = (offset as usize).checked_rem(bits)
+        && let Some(byte) = flipped.get_mut(offset / 8)
     {
-        *byte ^= 1 << (place % 8);
+        *byte ^= 1 << (offset % 8);
     }
     flipped
 }

@@ -1,7 +1,7 @@
-//! Every target over its seeds, its regressions, and mutations of both: promises hold, and memory is bounded by the input.
+//! Runs every target on its seeds, its regressions and mutations of both. Checks its properties and its allocation limit.
 //!
-//! `CAIRN_FUZZ_ROUNDS` says how many mutations each part of a target gets that costs little (`CAIRN_LONG=1` means many), `CAIRN_FUZZ_SEED` which, `CAIRN_FUZZ_TARGET`
-//! which target alone.
+//! `CAIRN_FUZZ_ROUNDS` sets the number of mutations per cheap part (`CAIRN_LONG=1` raises the default). `CAIRN_FUZZ_SEED` sets
+//! the seed, and `CAIRN_FUZZ_TARGET` selects one target.
 
 use std::alloc::System;
 
@@ -16,32 +16,32 @@ fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{variable} is not a number: {text}")))
 }
 
-// The only test here, so that nothing else allocates while a target is measured.
+// Keep this the only test, so that nothing else allocates while a target is measured.
 #[test]
-fn promises_hold_for_any_bytes_and_memory_is_bounded_by_them() {
+fn targets_hold_their_properties_within_their_memory_limits() {
     let is_long = std::env::var("CAIRN_LONG").is_ok_and(|value| value == "1");
     let rounds = number("CAIRN_FUZZ_ROUNDS").unwrap_or(if is_long { 30_000 } else { 3_000 });
     let seed = number("CAIRN_FUZZ_SEED").unwrap_or(1);
     let only = std::env::var("CAIRN_FUZZ_TARGET").ok();
     let targets: Vec<Target> = all().into_iter().filter(|target| only.as_ref().is_none_or(|name| name == target.name)).collect();
     assert!(!targets.is_empty(), "there is no target {only:?}");
-    let mut broken = Vec::new();
+    let mut failures = Vec::new();
     for target in &targets {
         let rounds = rounds * target.parts.len() as u64 / target.cost;
         println!("{}: {rounds} rounds from seed {seed}", target.name);
-        let mut greediest = 0;
+        let mut peak = 0;
         let outcome = exercise(target, rounds, seed, |input, run| {
             let region = Region::new(ALLOCATOR);
             run();
             let allocated = region.change().bytes_allocated;
-            greediest = greediest.max(allocated);
+            peak = peak.max(allocated);
             let allowed = target.allocated_max(input);
             assert!(allocated <= allowed, "{allocated} bytes were allocated for an input of {}", input.len());
         });
-        println!("{}: at most {greediest} bytes were allocated", target.name);
+        println!("{}: at most {peak} bytes were allocated", target.name);
         if let Err(error) = outcome {
-            broken.push(error.to_string());
+            failures.push(error.to_string());
         }
     }
-    assert!(broken.is_empty(), "{}", broken.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

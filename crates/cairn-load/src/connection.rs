@@ -1,5 +1,5 @@
-//! One connection that is kept alive: a request goes out in one piece, the answer's body is handed on as it comes. An answer that is
-//! cut short or whose framing cannot be read is an error, never a short body.
+//! A keep-alive HTTP/1.1 connection that sends each request in one write and streams the response body. A truncated or badly
+//! framed response is an error, never a short body.
 
 use std::io::{IoSlice, Read as _, Write as _};
 use std::net::TcpStream;
@@ -7,24 +7,24 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 
-/// Bytes read at once.
+/// The size of the read buffer.
 const BUFFER_BYTES: usize = 256 << 10;
-/// Longest head of an answer, bytes.
+/// The maximum length of a response head, in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// How long an answer may keep us waiting.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// The socket timeout.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A connection to the service.
 pub struct Connection {
     address: String,
     stream: Option<TcpStream>,
     buffer: Vec<u8>,
-    /// What has been read and not handed on: `buffer[start..end]`.
+    /// `buffer[start..end]` has been read but not consumed.
     start: usize,
     end: usize,
 }
 
-/// What the head of an answer says.
+/// A parsed response head.
 struct Head {
     status: u16,
     framing: Framing,
@@ -38,15 +38,15 @@ enum Framing {
 }
 
 impl Connection {
-    /// A connection that opens when it is needed.
+    /// Creates a connection that opens on first use.
     pub fn new(address: &str) -> Self {
         Self { address: address.to_owned(), stream: None, buffer: vec![0; BUFFER_BYTES], start: 0, end: 0 }
     }
 
-    /// Sends a request and hands on the body of its answer. Gives the status.
+    /// Sends a request, streams the response body to `sink` and returns the status.
     ///
     /// # Errors
-    /// Where the connection fails, the answer cannot be read, or `sink` does not take a piece of the body.
+    /// If the connection fails, the response is malformed, or `sink` fails.
     pub fn exchange(
         &mut self,
         head: &str,
@@ -67,14 +67,14 @@ impl Connection {
         sink: &mut impl FnMut(u16, &[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<u16> {
         if self.stream.is_none() {
-            let stream = TcpStream::connect(&self.address).with_context(|| format!("{} cannot be reached", self.address))?;
+            let stream = TcpStream::connect(&self.address).with_context(|| format!("cannot connect to {}", self.address))?;
             stream.set_nodelay(true)?;
-            stream.set_read_timeout(Some(PATIENCE))?;
-            stream.set_write_timeout(Some(PATIENCE))?;
+            stream.set_read_timeout(Some(TIMEOUT))?;
+            stream.set_write_timeout(Some(TIMEOUT))?;
             (self.start, self.end) = (0, 0);
             self.stream = Some(stream);
         }
-        // A service may refuse before it has read the body; then its answer says why.
+        // A service may reject a request before reading its body. The response then explains the send error.
         let sent = self.send(head.as_bytes(), body);
         let has_body = !head.starts_with("HEAD ");
         let head = match (self.head(), sent) {
@@ -82,19 +82,19 @@ impl Connection {
             (Err(_), Err(error)) | (Err(error), Ok(())) => return Err(error),
         };
         match head.framing {
-            // RFC 9110, 9.3.2: the length is that of a body that does not come.
+            // A response to HEAD has a length but no body (RFC 9110, 9.3.2).
             _ if !has_body => {}
-            Framing::Length(length) => self.pass_on(length, head.status, sink)?,
+            Framing::Length(length) => self.stream_body(length, head.status, sink)?,
             Framing::Chunked => loop {
                 let line = self.line()?;
                 let digits = line.split(';').next().unwrap_or_default().trim();
-                let length = u64::from_str_radix(digits, 16).with_context(|| format!("a chunk's length is {line:?}"))?;
+                let length = u64::from_str_radix(digits, 16).with_context(|| format!("invalid chunk length {line:?}"))?;
                 if length == 0 {
                     while !self.line()?.is_empty() {}
                     break;
                 }
-                self.pass_on(length, head.status, sink)?;
-                ensure!(self.line()?.is_empty(), "a chunk is longer than it says");
+                self.stream_body(length, head.status, sink)?;
+                ensure!(self.line()?.is_empty(), "a chunk exceeds its declared length");
             },
         }
         if !head.keeps_alive {
@@ -104,8 +104,8 @@ impl Connection {
     }
 
     fn send(&mut self, head: &[u8], body: &[u8]) -> anyhow::Result<()> {
-        let Some(stream) = &mut self.stream else { bail!("there is no connection") };
-        let sent = stream.write_vectored(&[IoSlice::new(head), IoSlice::new(body)]).context("the request cannot be sent")?;
+        let Some(stream) = &mut self.stream else { bail!("not connected") };
+        let sent = stream.write_vectored(&[IoSlice::new(head), IoSlice::new(body)]).context("cannot send the request")?;
         if sent < head.len() {
             stream.write_all(&head[sent..])?;
             stream.write_all(body)?;
@@ -118,7 +118,7 @@ impl Connection {
     fn head(&mut self) -> anyhow::Result<Head> {
         let first = self.line()?;
         let status = first.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3)).and_then(|status| status.parse().ok());
-        let Some(status) = status else { bail!("the answer begins with {first:?}") };
+        let Some(status) = status else { bail!("invalid status line {first:?}") };
         let mut head = Head { status, framing: Framing::Length(0), keeps_alive: true };
         let mut bytes = first.len();
         loop {
@@ -127,8 +127,8 @@ impl Connection {
                 break;
             }
             bytes += line.len();
-            ensure!(bytes <= HEAD_BYTES_MAX, "the answer's head is longer than {HEAD_BYTES_MAX} bytes");
-            let Some((name, value)) = line.split_once(':') else { bail!("a header is {line:?}") };
+            ensure!(bytes <= HEAD_BYTES_MAX, "the response head exceeds {HEAD_BYTES_MAX} bytes");
+            let Some((name, value)) = line.split_once(':') else { bail!("invalid header {line:?}") };
             let value = value.trim();
             if name.eq_ignore_ascii_case("content-length") {
                 head.framing = Framing::Length(value.parse().context("Content-Length is not a number")?);
@@ -144,19 +144,19 @@ impl Connection {
     fn line(&mut self) -> anyhow::Result<String> {
         loop {
             let read = &self.buffer[self.start..self.end];
-            if let Some(place) = read.windows(2).position(|pair| pair == b"\r\n") {
-                let line = String::from_utf8(read[..place].to_vec()).context("a line of the answer is not text")?;
-                self.start += place + 2;
+            if let Some(index) = read.windows(2).position(|pair| pair == b"\r\n") {
+                let line = String::from_utf8(read[..index].to_vec()).context("a response line is not UTF-8")?;
+                self.start += index + 2;
                 return Ok(line);
             }
-            ensure!(read.len() < HEAD_BYTES_MAX, "a line of the answer is longer than {HEAD_BYTES_MAX} bytes");
+            ensure!(read.len() < HEAD_BYTES_MAX, "a response line exceeds {HEAD_BYTES_MAX} bytes");
             self.buffer.copy_within(self.start..self.end, 0);
             (self.start, self.end) = (0, self.end - self.start);
             self.fill()?;
         }
     }
 
-    fn pass_on(
+    fn stream_body(
         &mut self,
         length: u64,
         status: u16,
@@ -178,9 +178,9 @@ impl Connection {
     }
 
     fn fill(&mut self) -> anyhow::Result<()> {
-        let Some(stream) = &mut self.stream else { bail!("there is no connection") };
-        let read = stream.read(&mut self.buffer[self.end..]).context("the answer cannot be read")?;
-        ensure!(read > 0, "the service closed the connection before the end of its answer");
+        let Some(stream) = &mut self.stream else { bail!("not connected") };
+        let read = stream.read(&mut self.buffer[self.end..]).context("cannot read the response")?;
+        ensure!(read > 0, "the service closed the connection before the end of the response");
         self.end += read;
         Ok(())
     }

@@ -1,16 +1,16 @@
-//! Which key an object has: it follows from its number, so that nobody has to keep any.
+//! Derives each object's key from its number, so that no keys need to be stored.
 
-/// How numbers become keys.
+/// A mapping from numbers to keys.
 #[derive(Debug, Clone)]
 pub struct Keys {
-    /// What keys begin with; the number follows. Unreserved characters and `/` only.
+    /// The text before the number. Unreserved characters and `/` only.
     pub prefix: String,
-    /// The keys are those of a bucket that `crates/cairn/examples/fill.rs` has filled with so many objects.
+    /// If set, use the keys of a bucket that `crates/cairn/examples/fill.rs` filled with this many objects.
     pub filled: Option<u64>,
 }
 
 impl Keys {
-    /// The key of the object of this number. Keys with a prefix sort as their numbers do.
+    /// The key of an object. Keys with a prefix sort like their numbers.
     pub fn of(&self, number: u64) -> String {
         match self.filled {
             None => format!("{}{number:08}", self.prefix),
@@ -24,8 +24,8 @@ impl Keys {
         }
     }
 
-    /// A new key, the same for the same number, right behind some key of the filled bucket: new keys come everywhere among those that are there, but
-    /// for the folder `many/`, whose pages are compared with what it was filled with.
+    /// A new, deterministic key that sorts right after an existing key of the filled bucket. New keys spread over all folders
+    /// except `many/`, whose listings are compared with its original contents.
     pub fn between(&self, number: u64) -> String {
         let filled = self.filled.unwrap_or(u64::MAX);
         let many = filled / 10;
@@ -33,7 +33,7 @@ impl Keys {
     }
 }
 
-/// A number that looks like any (splitmix64).
+/// Scrambles a number (splitmix64).
 pub fn mixed(state: u64) -> u64 {
     let mut mixed = (state ^ (state >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
@@ -47,7 +47,7 @@ mod tests {
     use super::Keys;
 
     #[test]
-    fn the_keys_of_a_filled_bucket_are_all_different_and_a_tenth_is_in_one_folder() {
+    fn filled_keys_are_unique_and_a_tenth_share_a_folder() {
         let keys = Keys { prefix: String::new(), filled: Some(10_000) };
         let all: BTreeSet<String> = (0..10_000).map(|number| keys.of(number)).collect();
         assert_eq!(all.len(), 10_000);
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn new_keys_come_everywhere_but_in_the_folder_whose_pages_are_compared() {
+    fn new_keys_spread_over_all_folders_except_many() {
         let keys = Keys { prefix: String::new(), filled: Some(10_000) };
         let new: BTreeSet<String> = (0..2000).map(|number| keys.between(number)).collect();
         assert_eq!(new.len(), 2000);

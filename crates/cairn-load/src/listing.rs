@@ -1,38 +1,38 @@
-//! What an answer to `ListObjectsV2` says, read by hand: a load generator must not spend more on XML than the service does. Keys of the
-//! bench hold nothing that XML escapes.
+//! Parses `ListObjectsV2` responses by hand, because a load generator must spend less on XML than the service does. Benchmark
+//! keys need no XML escaping.
 
 use anyhow::{Context as _, ensure};
 
 /// A page of a listing.
 pub struct Page<'text> {
-    /// The keys, in their order.
+    /// The keys, in response order.
     pub keys: Vec<&'text str>,
-    /// Where the next page goes on.
+    /// The continuation token.
     pub continuation: Option<&'text str>,
 }
 
-/// Reads a page.
+/// Parses a page.
 ///
 /// # Errors
-/// Where an element does not end, or the page says that there are more keys and not where.
+/// If an element is not closed, or `IsTruncated` disagrees with the presence of a token.
 pub fn page(text: &str) -> anyhow::Result<Page<'_>> {
     let keys = keys(text, "ListBucketResult")?;
     let continuation = element(text, "NextContinuationToken");
     let is_truncated = element(text, "IsTruncated") == Some("true");
-    ensure!(is_truncated == continuation.is_some(), "the listing does not say where it goes on, or goes on after its end");
+    ensure!(is_truncated == continuation.is_some(), "IsTruncated disagrees with NextContinuationToken");
     Ok(Page { keys, continuation })
 }
 
-/// The keys of an answer whose outermost element is this, in their order.
+/// The keys of a response with this root element, in order.
 ///
 /// # Errors
-/// Where an element does not end.
-pub fn keys<'text>(text: &'text str, outermost: &str) -> anyhow::Result<Vec<&'text str>> {
-    ensure!(text.contains(&format!("</{outermost}>")), "the listing does not end");
+/// If an element is not closed.
+pub fn keys<'text>(text: &'text str, root: &str) -> anyhow::Result<Vec<&'text str>> {
+    ensure!(text.contains(&format!("</{root}>")), "the listing is truncated");
     let mut keys = Vec::with_capacity(1000);
     let mut rest = text;
     while let Some((_, after)) = rest.split_once("<Key>") {
-        let (key, after) = after.split_once("</Key>").context("a key does not end")?;
+        let (key, after) = after.split_once("</Key>").context("a Key element is not closed")?;
         keys.push(key);
         rest = after;
     }
@@ -49,7 +49,7 @@ mod tests {
     use super::page;
 
     #[test]
-    fn keys_come_in_their_order_with_the_token() {
+    fn parses_keys_and_token() {
         let text = "<ListBucketResult><Name>b</Name><IsTruncated>true</IsTruncated><NextContinuationToken>t0</NextContinuationToken>\
                     <Contents><Key>b</Key></Contents><Contents><Key>a</Key></Contents></ListBucketResult>";
         let page = page(text).unwrap();
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_is_not_whole_is_an_error() {
+    fn incomplete_page_is_an_error() {
         for text in [
             "<ListBucketResult><IsTruncated>false</IsTruncated><Contents><Key>b</Key></Contents>",
             "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>",

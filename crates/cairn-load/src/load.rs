@@ -1,5 +1,5 @@
-//! The load: connections that each keep one request under way, until the time or the objects run out. Every answer is judged: the status,
-//! every byte of every object read, the number and the order of the keys listed.
+//! Runs connections with one request in flight each, until the time or the objects run out. Every response is verified: its
+//! status, every byte read, and the number and order of listed keys.
 
 use std::fmt::Write as _;
 use std::ops::ControlFlow;
@@ -16,95 +16,95 @@ use crate::keys::{self, Keys};
 use crate::listing;
 use crate::signature::{self, Signer};
 
-/// After so many failed requests a connection gives up: the service is not there, or not well.
+/// A connection gives up after this many failed requests.
 const FAILURES_MAX: u64 = 20;
 
-/// Keys on a page of a listing, as services give them where they are not asked for fewer, and the most that are deleted by one request.
+/// The default page size of a listing, and the maximum number of keys per `DeleteObjects`.
 const PAGE_KEYS: u64 = 1000;
 
-/// What connections do.
+/// The request that each connection repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Operation {
     /// Create the bucket.
     CreateBucket,
-    /// Store objects, each under a new key.
+    /// Write objects under new keys.
     Put,
-    /// Store objects, each under a new key among those of a filled bucket.
+    /// Write objects under new keys spread over a filled bucket.
     PutBetween,
-    /// Delete what `put` has stored, but for every object whose number is a multiple of the stride.
+    /// Delete the objects of `put`, except those whose number is a multiple of the stride.
     Delete,
-    /// Delete objects, by as many in a request as may be.
+    /// Delete objects in batches of 1,000.
     DeleteMany,
-    /// Read objects that `put` has stored, in no order, and compare every byte.
+    /// Read the objects of `put` in random order and verify every byte.
     Get,
-    /// List the objects that `put` has stored, page by page, and compare every key.
+    /// List the objects of `put` page by page and verify every key.
     List,
-    /// Ask for the heads of objects, in no order.
+    /// Send `HeadObject` in random order.
     Head,
-    /// List a page of objects behind a key, in no order of keys, and compare every key.
+    /// List one page of objects after a random key and verify every key.
     ListAt,
-    /// List a page of versions behind a key, in no order of keys, and compare every key.
+    /// List one page of versions after a random key and verify every key.
     ListVersionsAt,
-    /// List the bucket by folders, and compare their number.
+    /// List the bucket's folders and verify their number.
     ListFolders,
 }
 
-/// What is asked for.
+/// The parameters of a run.
 pub struct Load {
-    /// What connections do.
+    /// The request that each connection repeats.
     pub operation: Operation,
     /// The bucket.
     pub bucket: String,
-    /// Which key an object has.
+    /// The mapping from object numbers to keys.
     pub keys: Keys,
-    /// Of the objects, those that are stored and read: the numbers that are multiples of this.
+    /// Only objects whose numbers are multiples of this are written and read.
     pub stride: u64,
-    /// The first number of those that are stored.
+    /// The number of the first object written.
     pub first: u64,
-    /// What the numbers of objects that are read at random come from.
+    /// The seed for random reads.
     pub seed: u64,
-    /// How many versions each object has that is listed with its versions.
+    /// The number of versions per object, for version listings.
     pub versions: u64,
-    /// How many objects there are, or are to be stored at most.
+    /// The number of existing objects, or the maximum to write.
     pub objects: u64,
-    /// How many bytes each object holds.
+    /// The size of each object.
     pub bytes: usize,
-    /// Connections.
+    /// The number of connections.
     pub connections: usize,
-    /// When connections stop beginning requests.
+    /// No request starts after this time.
     pub duration: Duration,
     /// Whether bodies are signed.
     pub signed: bool,
 }
 
 impl Load {
-    /// The number of the object that is stored in this place, from 0.
-    fn stored_number(&self, place: u64) -> u64 {
-        self.first + place * self.stride
+    /// The number of the object written at this index.
+    fn stored_number(&self, index: u64) -> u64 {
+        self.first + index * self.stride
     }
 }
 
-/// What was measured.
+/// The results of a run.
 #[derive(Default)]
-pub struct Measured {
-    /// Requests that were answered as they should be.
+pub struct Results {
+    /// Requests that succeeded.
     pub requests: u64,
-    /// Requests that were not.
+    /// Requests that failed.
     pub failed: u64,
-    /// What went wrong first.
+    /// The first error.
     pub first_failure: Option<String>,
-    /// Bytes of objects that were moved.
+    /// Object bytes transferred.
     pub bytes: u64,
-    /// From the start of the first request to the end of the last answer.
+    /// From the start of the first request to the end of the last response.
     pub elapsed: Duration,
-    /// The latencies of the requests that succeeded, µs, ascending.
+    /// The latencies of successful requests in µs, ascending.
     pub latencies_us: Vec<u32>,
-    /// Processor time of this process in that time.
+    /// The CPU time that this process used during the run.
     pub own_cpu: Duration,
 }
 
-impl Measured {
-    /// The latency that this share of the requests does not exceed, µs.
+impl Results {
+    /// A latency percentile, in µs.
     pub fn percentile_us(&self, percent: usize) -> u32 {
         let rank = (self.latencies_us.len() * percent).div_ceil(100).max(1);
         self.latencies_us.get(rank - 1).copied().unwrap_or(0)
@@ -119,20 +119,20 @@ impl Measured {
     }
 }
 
-/// Does it.
-pub fn run(load: &Load, address: &str, signer: impl Fn() -> Signer + Sync) -> Measured {
+/// Runs the load against `address`.
+pub fn run(load: &Load, address: &str, signer: impl Fn() -> Signer + Sync) -> Results {
     let bodies = match load.operation {
         Operation::Get | Operation::Put | Operation::PutBetween => Bodies::new(load.bytes),
         _ => Bodies::new(0),
     };
     if load.signed && matches!(load.operation, Operation::Put | Operation::PutBetween) {
-        bodies.hash_ahead((0..load.objects).map(|place| load.stored_number(place)));
+        bodies.precompute_hashes((0..load.objects).map(|index| load.stored_number(index)));
     }
     let next = AtomicU64::new(0);
     let barrier = Barrier::new(load.connections + 1);
     std::thread::scope(|scope| {
         let workers: Vec<_> = (0..load.connections)
-            .map(|place| {
+            .map(|index| {
                 let worker = Worker {
                     load,
                     bodies: &bodies,
@@ -140,7 +140,7 @@ pub fn run(load: &Load, address: &str, signer: impl Fn() -> Signer + Sync) -> Me
                     signer: signer(),
                     connection: Connection::new(address),
                     head: String::with_capacity(2048),
-                    random: keys::mixed(load.seed).wrapping_add(place as u64 + 1),
+                    random: keys::mixed(load.seed).wrapping_add(index as u64 + 1),
                     continuation: None,
                     listed: 0,
                 };
@@ -153,17 +153,17 @@ pub fn run(load: &Load, address: &str, signer: impl Fn() -> Signer + Sync) -> Me
             .collect();
         barrier.wait();
         let (started, cpu) = (clock::now(), clock::own_cpu());
-        let mut measured = Measured::default();
+        let mut results = Results::default();
         for worker in workers {
             match worker.join() {
-                Ok(of_worker) => measured.add(of_worker),
-                Err(_) => measured.failed += 1,
+                Ok(of_worker) => results.add(of_worker),
+                Err(_) => results.failed += 1,
             }
         }
-        measured.elapsed = started.elapsed();
-        measured.own_cpu = clock::own_cpu().saturating_sub(cpu);
-        measured.latencies_us.sort_unstable();
-        measured
+        results.elapsed = started.elapsed();
+        results.own_cpu = clock::own_cpu().saturating_sub(cpu);
+        results.latencies_us.sort_unstable();
+        results
     })
 }
 
@@ -180,34 +180,34 @@ struct Worker<'load> {
 }
 
 impl Worker<'_> {
-    fn run(mut self, deadline: Instant) -> Measured {
-        let mut measured = Measured::default();
-        let mut begun = clock::now();
-        while begun < deadline && measured.failed < FAILURES_MAX {
+    fn run(mut self, deadline: Instant) -> Results {
+        let mut results = Results::default();
+        let mut started = clock::now();
+        while started < deadline && results.failed < FAILURES_MAX {
             let result = self.request();
             let ended = clock::now();
             match result {
                 Ok(ControlFlow::Continue(bytes)) => {
-                    measured.requests += 1;
-                    measured.bytes += bytes;
-                    measured.latencies_us.push(u32::try_from((ended - begun).as_micros()).unwrap_or(u32::MAX));
+                    results.requests += 1;
+                    results.bytes += bytes;
+                    results.latencies_us.push(u32::try_from((ended - started).as_micros()).unwrap_or(u32::MAX));
                 }
                 Ok(ControlFlow::Break(())) => break,
                 Err(error) => {
-                    measured.failed += 1;
-                    measured.first_failure.get_or_insert_with(|| format!("{error:#}"));
+                    results.failed += 1;
+                    results.first_failure.get_or_insert_with(|| format!("{error:#}"));
                     (self.continuation, self.listed) = (None, 0);
                 }
             }
-            begun = ended;
+            started = ended;
             if self.load.operation == Operation::CreateBucket {
                 break;
             }
         }
-        measured
+        results
     }
 
-    /// One request; gives the bytes of objects that it moved, or that there is nothing left to do.
+    /// Sends one request. Returns the object bytes transferred, or `Break` if no work is left.
     fn request(&mut self) -> anyhow::Result<ControlFlow<(), u64>> {
         self.signer.renew(clock::wall_seconds());
         match self.load.operation {
@@ -230,7 +230,7 @@ impl Worker<'_> {
         }
     }
 
-    /// The next object's number, while there is one.
+    /// The next object's number, if any is left.
     fn next(&self) -> Option<u64> {
         Some(self.next.fetch_add(1, Ordering::Relaxed)).filter(|next| *next < self.load.objects)
     }
@@ -264,7 +264,7 @@ impl Worker<'_> {
         let first = self.next.fetch_add(PAGE_KEYS, Ordering::Relaxed);
         let mut document = String::from("<Delete><Quiet>true</Quiet>");
         for number in first..self.load.objects.min(first + PAGE_KEYS) {
-            // (Nothing in these keys has to be escaped.)
+            // These keys need no escaping.
             let _ = write!(document, "<Object><Key>{}</Key></Object>", self.load.keys.of(number));
         }
         if first >= self.load.objects {
@@ -273,35 +273,35 @@ impl Worker<'_> {
         document.push_str("</Delete>");
         let path = format!("/{}", self.load.bucket);
         self.signer.head_of_document(&mut self.head, &path, "delete=", document.as_bytes());
-        let said = self.expect(200, document.as_bytes())?;
-        ensure!(!said.contains("<Error>"), "not all were deleted: {said}");
+        let response = self.expect(200, document.as_bytes())?;
+        ensure!(!response.contains("<Error>"), "some objects were not deleted: {response}");
         Ok(ControlFlow::Continue(0))
     }
 
     fn expect(&mut self, expected: u16, body: &[u8]) -> anyhow::Result<String> {
-        let mut said = Vec::new();
+        let mut response = Vec::new();
         let status = self.connection.exchange(&self.head, body, |_, piece| {
-            said.extend_from_slice(piece);
+            response.extend_from_slice(piece);
             Ok(())
         })?;
-        let said = String::from_utf8_lossy(&said).into_owned();
-        ensure!(status == expected, "the service answered {status}: {said}");
-        Ok(said)
+        let response = String::from_utf8_lossy(&response).into_owned();
+        ensure!(status == expected, "status {status}: {response}");
+        Ok(response)
     }
 
-    /// Some number below a bound.
-    fn any_below(&mut self, bound: u64) -> u64 {
+    /// A random number below `bound`.
+    fn random_below(&mut self, bound: u64) -> u64 {
         self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
         keys::mixed(self.random) % bound.max(1)
     }
 
-    /// The number of some object that was stored.
-    fn any(&mut self) -> u64 {
-        self.any_below(self.load.objects) * self.load.stride
+    /// The number of a random existing object.
+    fn random_object(&mut self) -> u64 {
+        self.random_below(self.load.objects) * self.load.stride
     }
 
     fn head(&mut self) -> anyhow::Result<ControlFlow<(), u64>> {
-        let number = self.any();
+        let number = self.random_object();
         let path = format!("/{}/{}", self.load.bucket, self.load.keys.of(number));
         self.signer.head(&mut self.head, "HEAD", &path, "", signature::EMPTY, None);
         let status = self.connection.exchange(&self.head, b"", |_, _| Ok(()))?;
@@ -309,7 +309,7 @@ impl Worker<'_> {
         Ok(ControlFlow::Continue(0))
     }
 
-    /// The text of a listing.
+    /// Requests a listing and returns its body.
     fn listing(&mut self, query: &str) -> anyhow::Result<String> {
         let path = format!("/{}", self.load.bucket);
         self.signer.head(&mut self.head, "GET", &path, query, signature::EMPTY, None);
@@ -319,62 +319,62 @@ impl Worker<'_> {
             Ok(())
         })?;
         let text = String::from_utf8(text)?;
-        ensure!(status == 200, "the service answered {status}: {text}");
+        ensure!(status == 200, "status {status}: {text}");
         Ok(text)
     }
 
     fn list_at(&mut self) -> anyhow::Result<ControlFlow<(), u64>> {
-        // A whole page follows wherever it begins, however few there are: else small folders would seem to be faster.
-        let after = self.any_below(self.load.objects.saturating_sub(PAGE_KEYS));
+        // Always leave a full page after the start, or small folders would appear faster.
+        let after = self.random_below(self.load.objects.saturating_sub(PAGE_KEYS));
         let prefix = signature::encode(&self.load.keys.prefix);
         let start = signature::encode(&self.load.keys.of(after));
         let text = self.listing(&format!("list-type=2&prefix={prefix}&start-after={start}"))?;
         let page = listing::page(&text)?;
         let expected = (after + 1..self.load.objects).map(|number| self.load.keys.of(number)).take(PAGE_KEYS as usize);
-        ensure!(page.keys.iter().copied().eq(expected), "behind {start} other keys are listed than there are");
+        ensure!(page.keys.iter().copied().eq(expected), "wrong keys listed after {start}");
         Ok(ControlFlow::Continue(0))
     }
 
     fn list_versions_at(&mut self) -> anyhow::Result<ControlFlow<(), u64>> {
         let versions = usize::try_from(self.load.versions)?;
-        let after = self.any_below(self.load.objects.saturating_sub(PAGE_KEYS.div_ceil(self.load.versions)));
+        let after = self.random_below(self.load.objects.saturating_sub(PAGE_KEYS.div_ceil(self.load.versions)));
         let prefix = signature::encode(&self.load.keys.prefix);
         let start = signature::encode(&self.load.keys.of(after));
         let text = self.listing(&format!("key-marker={start}&prefix={prefix}&versions="))?;
         let listed = listing::keys(&text, "ListVersionsResult")?;
         let keys = (after + 1..self.load.objects).map(|number| self.load.keys.of(number));
         let expected = keys.flat_map(|key| std::iter::repeat_n(key, versions)).take(PAGE_KEYS as usize);
-        ensure!(listed.iter().copied().eq(expected), "behind {start} other versions are listed than there are");
+        ensure!(listed.iter().copied().eq(expected), "wrong versions listed after {start}");
         Ok(ControlFlow::Continue(0))
     }
 
     fn list_folders(&mut self) -> anyhow::Result<ControlFlow<(), u64>> {
         let text = self.listing("delimiter=%2F&list-type=2&prefix=")?;
         let folders = text.matches("<CommonPrefixes>").count() as u64;
-        ensure!(folders == self.load.objects, "{folders} folders of {} are listed", self.load.objects);
+        ensure!(folders == self.load.objects, "listed {folders} folders, expected {}", self.load.objects);
         Ok(ControlFlow::Continue(0))
     }
 
     fn get(&mut self) -> anyhow::Result<ControlFlow<(), u64>> {
-        let number = self.any();
+        let number = self.random_object();
         let key = self.load.keys.of(number);
         let path = format!("/{}/{key}", self.load.bucket);
         self.signer.head(&mut self.head, "GET", &path, "", signature::EMPTY, None);
         let expected = self.bodies.of(number);
-        let mut place = 0;
+        let mut index = 0;
         let status = self.connection.exchange(&self.head, b"", |status, piece| {
             if status != 200 {
-                bail!("the service answered {status}: {}", String::from_utf8_lossy(piece));
+                bail!("status {status}: {}", String::from_utf8_lossy(piece));
             }
             ensure!(
-                expected.get(place..place + piece.len()) == Some(piece),
-                "{key} differs from what was stored, at byte {place} or after"
+                expected.get(index..index + piece.len()) == Some(piece),
+                "{key} differs from what was written, at or after byte {index}"
             );
-            place += piece.len();
+            index += piece.len();
             Ok(())
         })?;
-        ensure!(status == 200 && place == expected.len(), "{key}: status {status}, {place} of {} bytes", expected.len());
-        Ok(ControlFlow::Continue(place as u64))
+        ensure!(status == 200 && index == expected.len(), "{key}: status {status}, {index} of {} bytes", expected.len());
+        Ok(ControlFlow::Continue(index as u64))
     }
 
     fn list(&mut self) -> anyhow::Result<ControlFlow<(), u64>> {
@@ -388,12 +388,12 @@ impl Worker<'_> {
         let expected = (self.listed..).map(|number| self.load.keys.of(number));
         ensure!(
             page.keys.iter().copied().eq(expected.take(page.keys.len())),
-            "keys are listed that should not be, or not in their order"
+            "the listing has unexpected keys or is out of order"
         );
         self.listed += page.keys.len() as u64;
         self.continuation = page.continuation.map(str::to_owned);
         if self.continuation.is_none() {
-            ensure!(self.listed == self.load.objects, "{} keys of {} were listed", self.listed, self.load.objects);
+            ensure!(self.listed == self.load.objects, "listed {} keys, expected {}", self.listed, self.load.objects);
             self.listed = 0;
         }
         Ok(ControlFlow::Continue(0))

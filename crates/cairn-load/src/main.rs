@@ -1,9 +1,8 @@
-//! `cairn-load`: puts load on an S3 service from outside, for `cargo xtask bench`. It signs every request, verifies every byte it reads and
-//! every key it lists, and says what processor time it used itself, so that nobody takes its cost for the service's. The result is one line
-//! of JSON on standard output.
+//! The S3 load generator of `cargo xtask bench`. It signs every request and verifies every byte read and every key listed. It
+//! prints one line of JSON, which includes its own CPU time so that this is not attributed to the service.
 //!
-//! Each connection is a thread that writes and reads a socket: with at most 64 of them nothing is cheaper, and nothing stands between
-//! the service's answer and the clock.
+//! Each connection is a thread with a blocking socket. For up to 64 connections this is the cheapest design, and it adds no
+//! scheduling delay to the measured latency.
 
 mod bodies;
 mod clock;
@@ -24,49 +23,49 @@ use keys::Keys;
 use load::{Load, Operation};
 use signature::Signer;
 
-/// Put load on an S3 service. The key comes from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+/// Generate load on an S3 service. Credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
 #[derive(Parser)]
 struct CommandLine {
-    /// What to do.
+    /// The request to repeat.
     #[arg(value_enum)]
     operation: Operation,
-    /// Where the service answers over plain HTTP.
+    /// The service's plain HTTP address.
     #[arg(long, value_name = "HOST:PORT")]
     endpoint: String,
     /// The bucket, path-style.
     #[arg(long)]
     bucket: String,
-    /// What keys begin with; a number follows.
+    /// The text before the number in each key.
     #[arg(long, default_value = "")]
     prefix: String,
-    /// The keys are those of a bucket that was filled with so many objects (`crates/cairn/examples/fill.rs`), not those with a prefix.
+    /// Use the keys of a bucket that `crates/cairn/examples/fill.rs` filled with this many objects.
     #[arg(long, value_name = "OBJECTS", conflicts_with = "prefix")]
     filled: Option<u64>,
-    /// Objects are those whose numbers are multiples of this; `delete` deletes all others.
+    /// Use only objects whose numbers are multiples of this. `delete` deletes all others.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     stride: u64,
-    /// The first number, of those that are stored.
+    /// The number of the first object to write.
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// Whoever reads objects at random with another seed reads others.
+    /// The seed for random reads.
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// How many versions each object has, for `list-versions-at`.
+    /// The number of versions per object, for `list-versions-at`.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     versions: u64,
-    /// How many objects there are, or are to be stored at most.
+    /// The number of existing objects, or the maximum to write.
     #[arg(long, default_value_t = u64::MAX)]
     objects: u64,
-    /// How many bytes each object holds.
+    /// The size of each object, in bytes.
     #[arg(long, default_value_t = 4096)]
     bytes: usize,
-    /// Connections, each with one request under way.
+    /// The number of connections. Each has one request in flight.
     #[arg(long, default_value_t = 1)]
     connections: usize,
-    /// How long to begin new requests, seconds.
+    /// Stop starting requests after this many seconds.
     #[arg(long, default_value_t = 3600.0)]
     seconds: f64,
-    /// Send `UNSIGNED-PAYLOAD` in place of the body's hash (tools do so over HTTPS; over HTTP they sign the body).
+    /// Send `UNSIGNED-PAYLOAD` instead of the body's hash, as most clients do over HTTPS.
     #[arg(long)]
     unsigned: bool,
     /// The region that requests are signed for.
@@ -101,20 +100,20 @@ fn run(command_line: CommandLine) -> anyhow::Result<()> {
         duration: Duration::from_secs_f64(command_line.seconds),
         signed: !command_line.unsigned,
     };
-    let measured = load::run(&load, &command_line.endpoint, || {
+    let results = load::run(&load, &command_line.endpoint, || {
         Signer::new(&access_key_id, &secret_access_key, &command_line.region, &command_line.endpoint, clock::wall_seconds())
     });
     println!(
         "{}",
         json!({
-            "requests": measured.requests,
-            "failed": measured.failed,
-            "first_failure": measured.first_failure,
-            "bytes": measured.bytes,
-            "seconds": measured.elapsed.as_secs_f64(),
-            "p50_us": measured.percentile_us(50),
-            "p99_us": measured.percentile_us(99),
-            "own_cpu_seconds": measured.own_cpu.as_secs_f64(),
+            "requests": results.requests,
+            "failed": results.failed,
+            "first_failure": results.first_failure,
+            "bytes": results.bytes,
+            "seconds": results.elapsed.as_secs_f64(),
+            "p50_us": results.percentile_us(50),
+            "p99_us": results.percentile_us(99),
+            "own_cpu_seconds": results.own_cpu.as_secs_f64(),
         })
     );
     Ok(())

@@ -1,5 +1,4 @@
-//! Signature Version 4 by header, as AWS documents it ("Authenticating Requests: Using the Authorization Header"), with everything that
-//! requests have in common computed once.
+//! Signature Version 4 in the `Authorization` header. Everything that requests share is computed once.
 
 use std::fmt::Write as _;
 
@@ -7,20 +6,20 @@ use base64::Engine as _;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
-/// The hash of no bytes, as a header holds it.
+/// The SHA-256 of an empty body.
 pub const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
-/// What stands in place of the hash when the body is not signed.
+/// The payload hash of an unsigned body.
 pub const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
-/// How long a date is used, seconds. Services accept 15 minutes.
+/// How long a timestamp is reused, in seconds. Services accept 15 minutes.
 const DATE_SECONDS_MAX: u64 = 60;
 
-/// A key, and the date and scope that its signatures hold.
+/// A key with its current timestamp and scope.
 pub struct Signer {
     access_key_id: String,
     secret_access_key: String,
     region: String,
     host: String,
-    made_at: u64,
+    signed_at: u64,
     date: String,
     scope: String,
     keyed: Hmac<Sha256>,
@@ -34,7 +33,7 @@ impl Signer {
             secret_access_key: secret_access_key.to_owned(),
             region: region.to_owned(),
             host: host.to_owned(),
-            made_at: 0,
+            signed_at: 0,
             date: String::new(),
             scope: String::new(),
             keyed: keyed(&[]),
@@ -43,12 +42,12 @@ impl Signer {
         signer
     }
 
-    /// Takes a new date where the present one is too old.
+    /// Refreshes the timestamp if it is too old.
     pub fn renew(&mut self, now_seconds: u64) {
-        if now_seconds.saturating_sub(self.made_at) < DATE_SECONDS_MAX {
+        if now_seconds.saturating_sub(self.signed_at) < DATE_SECONDS_MAX {
             return;
         }
-        self.made_at = now_seconds;
+        self.signed_at = now_seconds;
         self.date = compact(now_seconds);
         let day = &self.date[..8];
         self.scope = format!("{day}/{}/s3/aws4_request", self.region);
@@ -59,7 +58,7 @@ impl Signer {
         self.keyed = keyed(&key);
     }
 
-    /// Writes the head of a request. `path` and `query` are encoded already, the query sorted; `payload` is the body's hash in hexadecimal
+    /// Writes a request head. `path` and `query` must be encoded, and `query` sorted. `payload` is the body's hash in hexadecimal
     /// or [`UNSIGNED`].
     pub fn head(&self, out: &mut String, method: &str, path: &str, query: &str, payload: &str, length: Option<u64>) {
         const NAMES: &str = "host;x-amz-content-sha256;x-amz-date";
@@ -87,7 +86,7 @@ impl Signer {
         out.push_str("\r\n");
     }
 
-    /// The same for a document, which has to come with its digest.
+    /// Writes the head of a POST request with an XML body, which needs `Content-MD5`.
     pub fn head_of_document(&self, out: &mut String, path: &str, query: &str, document: &[u8]) {
         self.head(out, "POST", path, query, &sha256(document), Some(document.len() as u64));
         out.truncate(out.len() - 2);
@@ -97,7 +96,6 @@ impl Signer {
 }
 
 fn keyed(key: &[u8]) -> Hmac<Sha256> {
-    // HMAC takes keys of any length, so there is no error to give on.
     Hmac::<Sha256>::new_from_slice(key).unwrap_or_else(|_| unreachable!("HMAC takes keys of any length"))
 }
 
@@ -116,7 +114,7 @@ fn hexadecimal(bytes: &[u8]) -> String {
     out
 }
 
-/// Percent-encoding of a query's value: everything but unreserved characters.
+/// Percent-encodes everything except unreserved characters.
 pub fn encode(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {

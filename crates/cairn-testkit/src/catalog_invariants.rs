@@ -196,7 +196,7 @@ impl Checker {
                     self.count_version(version);
                 }
                 Some(VersionRow::Marker(_)) => {
-                    self.violations.push(format!("{}'s current version is a delete marker", describe()))
+                    self.violations.push(format!("{}'s current version is a delete marker", describe()));
                 }
                 None => self.expect(matches!(newest_other, Some((_, VersionRow::Marker(_)))), || {
                     format!("{} has no current version, and its newest is no delete marker", describe())

@@ -1,4 +1,4 @@
-//! The administration: what reaches its port, and the files and addresses that administrators write.
+//! The admin API's requests, and the files and addresses that administrators write.
 
 use cairn::fuzz;
 
@@ -60,7 +60,7 @@ fn root_key_seeds() -> Vec<Vec<u8>> {
     ])
 }
 
-/// The files that the pages show.
+/// The configuration files in the documentation.
 fn configuration_seeds() -> Vec<Vec<u8>> {
     let pages = [
         include_str!("../../../../docs/reference/configuration.md"),
@@ -74,7 +74,7 @@ fn option_seeds() -> Vec<Vec<u8>> {
     owned(["1.5Gi", "2e9", "https://[::1]:9000/", "storage.example.com", "master:9333.19400", "geneva=/a"].map(str::to_owned))
 }
 
-/// As much of one as is read.
+/// Only the fields that the parser reads.
 fn certificate_seeds() -> Vec<Vec<u8>> {
     vec![b"\x30\x81\x2d\x30\x2b\xa0\0\x02\x01\x07\x30\0\x30\0\x30\x20\x17\x0d240102000000Z\x18\x0f20500101000000Z".to_vec()]
 }

@@ -1,4 +1,4 @@
-//! A store on several machines: what SeaweedFS, PostgreSQL and etcd answer, and what is kept in them.
+//! Clustered mode: responses from SeaweedFS, PostgreSQL and etcd, and the data stored in them.
 
 use cairn_catalog::postgres::fuzz as postgres;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex};
@@ -33,7 +33,7 @@ const PARTS: &[Part] = &[
     Part { name: "etcd", run: postgres::etcd, seeds: etcd_seeds, memory: Memory::PerByte(1024) },
 ];
 
-/// The head of a chunk or of a seal, a locator or a cursor, without its checksum.
+/// The input is a chunk header, seal header, locator or cursor, without its checksum.
 fn needles(input: &[u8]) {
     let _ = Opening::decode(input);
     checked(input, Head::decode, |head| head.encode().to_vec());
@@ -42,7 +42,7 @@ fn needles(input: &[u8]) {
     checked(input, |bytes| Place::decode(&Locator::new(bytes.to_vec().into())?), |place| place.encode().as_bytes().to_vec());
 }
 
-/// What is read under the right checksum is read again from how it is written, and not with a bit flipped.
+/// A value that decodes with a valid checksum survives a round trip, and a flipped bit is rejected.
 fn checked<T: PartialEq + std::fmt::Debug>(input: &[u8], decode: fn(&[u8]) -> Option<T>, encode: fn(&T) -> Vec<u8>) {
     let checksum = crc32c::crc32c(input);
     let _ = decode(input);
@@ -64,11 +64,11 @@ fn needle_seeds() -> Vec<Vec<u8>> {
     written.map(|bytes| bytes[..bytes.len() - 4].to_vec()).to_vec()
 }
 
-/// What gateways remember of a cluster, without its checksum.
+/// The input is the gateways' record of a cluster, without its checksum.
 fn remembered(input: &[u8]) {
     let _ = memory::Memory::decode(input);
     if let Ok(read) = memory::Memory::decode(&[input, format!("\n{:08x}\n", crc32c::crc32c(input)).as_bytes()].concat()) {
-        assert_eq!(memory::Memory::decode(&read.encode().expect("it can be written")), Ok(read));
+        assert_eq!(memory::Memory::decode(&read.encode().expect("encoding failed")), Ok(read));
     }
 }
 
@@ -76,7 +76,7 @@ fn remembered_seeds() -> Vec<Vec<u8>> {
     let mut remembered = memory::Memory::new(StoreId(1), ZoneIndex(2), Incarnation(3));
     let (seal, mark) = (memory::Seal { key: 1, cookie: 2, number: 3, nonce: [4; 16] }, memory::Mark { revision: 5, bytes: 6 });
     remembered.volumes.insert(7, memory::Known::born(seal, mark, ["a:80".to_owned()].into()));
-    vec![serde_json::to_vec(&remembered).expect("it can be written")]
+    vec![serde_json::to_vec(&remembered).expect("encoding failed")]
 }
 
 fn text_seeds() -> Vec<Vec<u8>> {

@@ -1,4 +1,4 @@
-//! The frames of a chunk: cut, put together, damaged, and read by ranges.
+//! Chunk frames: encoding, corruption and range reads.
 
 use bytes::Bytes;
 use cairn_types::ChunkId;
@@ -11,11 +11,11 @@ pub(super) const TARGET: Target = Target { name: "frames", parts: PARTS, cost: 1
 
 const PARTS: &[Part] = &[
     Part { name: "chunk_frames", run: verify, seeds: verify_seeds, memory: Memory::PerByte(64) },
-    // The data of up to three frames is made from a few bytes, and stored, damaged and read.
+    // A few input bytes expand to up to three frames of data.
     Part { name: "chunk_round_trip", run: round_trip, seeds: round_trip_seeds, memory: Memory::PerByte(512 * 1024) },
 ];
 
-/// Arbitrary stored bytes for an arbitrary shape and range.
+/// Verifies arbitrary stored bytes against an arbitrary shape and range.
 fn verify(input: &[u8]) {
     fuzz_verify(input);
 }
@@ -24,13 +24,13 @@ fn verify_seeds() -> Vec<Vec<u8>> {
     let id = ChunkId::decode(&[4; ChunkId::ENCODED_LENGTH]);
     let mut encoder = ChunkEncoder::new(id, FrameKind::Crc32c, 100);
     encoder.push(&mut Bytes::from_static(&[9; 100]));
-    let chunk = encoder.finish().unwrap_or_else(|| unreachable!("data came"));
+    let chunk = encoder.finish().unwrap_or_else(|| unreachable!("the chunk has data"));
     let numbers = [100_u32, 10, 20].map(u32::to_be_bytes).concat();
     vec![[&[chunk.shape.kind().number()][..], &numbers, &id.encode(), &chunk.pieces.concat()].concat()]
 }
 
-/// Data that arrives in pieces of one length comes back whole and by range; a flipped bit is found by whoever reads its frame, and by
-/// nobody else; another chunk's name opens nothing.
+/// Data written in equal pieces reads back whole and by range. A flipped bit fails exactly the reads of its frame. Verification
+/// with another chunk's ID fails.
 fn round_trip(input: &[u8]) {
     let mut reader = Reader::new(input);
     let length = reader.u32() as usize % (2 * FRAME_DATA_LENGTH + 100) + 1;
@@ -47,7 +47,7 @@ fn round_trip(input: &[u8]) {
         encoder.push(&mut piece);
         assert!(piece.is_empty());
     }
-    let chunk = encoder.finish().unwrap_or_else(|| unreachable!("data came"));
+    let chunk = encoder.finish().unwrap_or_else(|| unreachable!("the chunk has data"));
     let shape = chunk.shape;
     let stored = Bytes::from(chunk.pieces.concat());
     assert_eq!((shape.stored_length(), shape.data_length()), (stored.len() as u64, length as u64));
@@ -67,11 +67,11 @@ fn round_trip(input: &[u8]) {
 
     let flipped = Bytes::from(with_bit_flipped(&stored, place));
     let flipped_byte = u64::from(place) % (8 * stored.len() as u64) / 8;
-    assert!(shape.verify(id, &shape.whole(), &flipped).is_err(), "a flipped bit is not noticed");
+    assert!(shape.verify(id, &shape.whole(), &flipped).is_err(), "a flipped bit was not detected");
     assert_eq!(read(&flipped).is_err(), span.stored.contains(&flipped_byte));
     let mut other = id.encode();
     other[place as usize % other.len()] ^= 1;
-    assert!(shape.verify(ChunkId::decode(&other), &shape.whole(), &stored).is_err(), "another chunk's name opens it");
+    assert!(shape.verify(ChunkId::decode(&other), &shape.whole(), &stored).is_err(), "another chunk's ID was accepted");
 }
 
 fn round_trip_seeds() -> Vec<Vec<u8>> {

@@ -1,4 +1,4 @@
-//! A zone's log, opened after something happened to its files.
+//! Opens a zone's log after its files were edited.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
@@ -26,12 +26,12 @@ const PARTS: &[Part] = &[
 const STORE: StoreId = StoreId(77);
 const ZONE: &str = "/data/geneva";
 
-/// Of the process of this number: each has a seed of its own for the nonces.
+/// Each simulated process has its own nonce seed.
 fn settings(process: u64) -> LogSettings {
     LogSettings { file_bytes: 16 << 10, spare_files: 1, nonce_seed: process }
 }
 
-/// Names that files of a log may get, and some that are none; and those of the directory above.
+/// Valid and invalid log file names, and the names in the zone directory.
 const NAMES: &[&str] = &[
     "log-0/0000000000000009.log",
     "log-0/ffffffffffffffff.log",
@@ -49,7 +49,7 @@ const NAMES: &[&str] = &[
     "segments/segment-00000000",
     "lost+found/x",
 ];
-const HANGS_AFTER: Duration = Duration::from_secs(600);
+const HANG_TIMEOUT: Duration = Duration::from_secs(600);
 
 fn identity() -> Identity {
     let name = |text: &str| ZoneName::try_from(text.to_owned()).unwrap_or_else(|error| panic!("{error}"));
@@ -70,13 +70,13 @@ fn identity() -> Identity {
 struct Pristine {
     files: Files,
     earlier: Files,
-    /// Batch 1 and those after it.
+    /// All batches, starting at 1.
     batches: Vec<Arc<Batch>>,
-    /// The newest file, where its last frame begins, and what that frame says was synced.
+    /// The newest file, the offset of its last frame, and the synced index recorded in that frame.
     last_file: PathBuf,
     last_frame: usize,
-    last_says_synced: u64,
-    /// The highest index that was trimmed.
+    last_synced_index: u64,
+    /// The highest trimmed index.
     trimmed: u64,
 }
 
@@ -97,7 +97,7 @@ async fn make() -> Pristine {
         let batch = Arc::new(Batch::new(STORE, previous, 1 + number / 9, number * 10, Marks::default(), &payload));
         log.append(std::slice::from_ref(&batch)).await.unwrap_or_else(|error| panic!("{error}"));
         batches.push(batch);
-        // The last is synced too, and nothing says so yet.
+        // The last batch is synced too, but no frame records that yet.
         log.sync().await.unwrap_or_else(|error| panic!("{error}"));
         if number == 10 {
             log.trim(6).await.unwrap_or_else(|error| panic!("{error}"));
@@ -113,15 +113,15 @@ async fn make() -> Pristine {
     let batch = batches.last().map(|batch| batch.encoded().clone()).unwrap_or_default();
     let last_frame = content.windows(batch.len()).position(|window| *window == batch[..]);
     let last_frame = last_frame.unwrap_or_else(|| panic!("the last batch is in the newest file")) - FRAME_HEADER_LENGTH;
-    Pristine { files, earlier, last_says_synced: batches.len() as u64 - 1, batches, last_file, last_frame, trimmed }
+    Pristine { files, earlier, last_synced_index: batches.len() as u64 - 1, batches, last_file, last_frame, trimmed }
 }
 
 fn is_log(name: &Path) -> bool {
     name.extension().is_some_and(|extension| extension == "log")
 }
 
-/// Whatever is lost, flipped, torn or moved: what opens holds batches as they were written, one after the other, up to what a frame that is
-/// whole says was synced (L5); else it is said what is wrong.
+/// After any loss, bit flip, torn write or move, opening either fails with a reason or yields the original batches without gaps,
+/// up to at least the synced index of an intact frame (L5).
 fn damaged(input: &[u8]) {
     let source = Source { pristine: &PRISTINE.files, earlier: &PRISTINE.earlier, names: NAMES, reseal: None };
     let edited = edit(&source, input);
@@ -130,43 +130,43 @@ fn damaged(input: &[u8]) {
         let Some(mut log) = open(&disk, &edited, 2).await else { return };
         let last = check(&log).await;
         let start = PRISTINE.last_frame;
-        // The header of the newest file and that of the last frame are as they were: they vouch for all before.
+        // If the newest file's header and the last frame's header are intact, they prove that all earlier batches were synced.
         let is_newest = !NAMES.iter().any(|name| is_log(Path::new(name)) && edited.files.contains_key(Path::new(name)));
-        let vouch = is_newest
-            && !edited.is_hit(&PRISTINE.last_file, &(0..FILE_HEADER_LENGTH as usize))
-            && !edited.is_hit(&PRISTINE.last_file, &(start..start + FRAME_HEADER_LENGTH));
-        if vouch {
-            assert!(last >= PRISTINE.last_says_synced, "batches that were synced are taken for a torn tail: {last}");
+        let headers_intact = is_newest
+            && !edited.is_modified(&PRISTINE.last_file, &(0..FILE_HEADER_LENGTH as usize))
+            && !edited.is_modified(&PRISTINE.last_file, &(start..start + FRAME_HEADER_LENGTH));
+        if headers_intact {
+            assert!(last >= PRISTINE.last_synced_index, "synced batches were treated as a torn tail: {last}");
         }
         if !edited.files.keys().any(|name| edited.is_touched(name)) && edited.files.len() == PRISTINE.files.len() {
             assert_eq!(last, PRISTINE.batches.len() as u64);
         }
-        let batch = use_it(&mut log).await;
+        let batch = exercise(&mut log).await;
         drop(log);
-        let log = open(&disk, &edited, 3).await.unwrap_or_else(|| panic!("what was opened and written does not open again"));
+        let log = open(&disk, &edited, 3).await.unwrap_or_else(|| panic!("the log does not reopen after a write"));
         if let Some(batch) = batch {
-            let read = in_time(log.read(batch.position.index, 1)).await;
-            assert_eq!(read.ok().and_then(|read| read.first().cloned()), Some(batch), "what was synced is gone");
+            let read = with_timeout(log.read(batch.position.index, 1)).await;
+            assert_eq!(read.ok().and_then(|read| read.first().cloned()), Some(batch), "a synced batch was lost");
         }
     });
 }
 
-/// Whatever is written: no panic, no endless wait, and what is written then is there.
+/// Forged contents cause no panic or hang, and later writes are kept.
 fn forged(input: &[u8]) {
     let source = Source { pristine: &PRISTINE.files, earlier: &PRISTINE.earlier, names: NAMES, reseal: Some(reseal) };
     let edited = edit(&source, input);
     simulate(async {
         let disk = disk_of(&edited);
         let Some(mut log) = open(&disk, &edited, 2).await else { return };
-        let _ = in_time(log.read(log.base_index().saturating_add(1), u64::MAX)).await;
-        let batch = use_it(&mut log).await;
+        let _ = with_timeout(log.read(log.base_index().saturating_add(1), u64::MAX)).await;
+        let batch = exercise(&mut log).await;
         let cut = log.last().index.saturating_sub(3).max(log.base_index());
-        let is_cut = in_time(log.cut_after(cut, u64::MAX)).await.is_ok();
-        let _ = in_time(log.trim(cut)).await;
+        let was_truncated = with_timeout(log.cut_after(cut, u64::MAX)).await.is_ok();
+        let _ = with_timeout(log.trim(cut)).await;
         drop(log);
-        if let (Some(batch), Some(log), false) = (batch, open(&disk, &edited, 3).await, is_cut) {
-            let read = in_time(log.read(batch.position.index, 1)).await;
-            assert_eq!(read.ok().and_then(|read| read.first().cloned()), Some(batch), "what was synced is gone");
+        if let (Some(batch), Some(log), false) = (batch, open(&disk, &edited, 3).await, was_truncated) {
+            let read = with_timeout(log.read(batch.position.index, 1)).await;
+            assert_eq!(read.ok().and_then(|read| read.first().cloned()), Some(batch), "a synced batch was lost");
         }
     });
 }
@@ -177,29 +177,29 @@ fn disk_of(edited: &Edited) -> SimDisk {
     disk
 }
 
-async fn in_time<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(HANGS_AFTER, work).await.unwrap_or_else(|_| panic!("the log hangs"))
+async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(HANG_TIMEOUT, work).await.unwrap_or_else(|_| panic!("the log hangs"))
 }
 
-/// `None` where it is refused, which says why.
+/// Returns `None` if opening fails with a reason.
 async fn open(disk: &SimDisk, edited: &Edited, process: u64) -> Option<ZoneLog> {
     let disk: Arc<dyn Disk> = Arc::new(disk.boot());
-    let identity = match in_time(inspect(&*disk, Path::new(ZONE))).await {
+    let identity = match with_timeout(inspect(&*disk, Path::new(ZONE))).await {
         Ok(Inspection::Identity(identity)) => identity,
-        Ok(Inspection::NoIdentity(words) | Inspection::Foreign(words)) => {
-            assert!(!words.is_empty());
+        Ok(Inspection::NoIdentity(reason) | Inspection::Foreign(reason)) => {
+            assert!(!reason.is_empty());
             return None;
         }
         Ok(Inspection::Empty { .. }) => {
-            let means_nothing =
+            let is_ignorable =
                 |name: &PathBuf| ["lock", "identity.new"].map(Path::new).contains(&&**name) || name.starts_with("lost+found");
-            assert!(edited.files.keys().all(means_nothing), "a zone's directory is taken for an empty one");
+            assert!(edited.files.keys().all(is_ignorable), "a zone directory with data was treated as empty");
             return None;
         }
         Err(error) => panic!("{error}"),
     };
-    let directory = Arc::new(in_time(ZoneDirectory::open(disk, Path::new(ZONE), &identity)).await.ok()?);
-    match in_time(ZoneLog::open(directory, settings(process), None)).await {
+    let directory = Arc::new(with_timeout(ZoneDirectory::open(disk, Path::new(ZONE), &identity)).await.ok()?);
+    match with_timeout(ZoneLog::open(directory, settings(process), None)).await {
         Ok(log) => Some(log),
         Err(OpenError::Missing | OpenError::Trimmed { .. }) => None,
         Err(error) => {
@@ -209,31 +209,31 @@ async fn open(disk: &SimDisk, edited: &Edited, process: u64) -> Option<ZoneLog> 
     }
 }
 
-/// The log's last batch, once all of it was compared with what was written.
+/// Compares the whole log with what was written, and returns its last index.
 async fn check(log: &ZoneLog) -> u64 {
     let (base, last) = (log.base_index(), log.last());
     assert!(base >= PRISTINE.trimmed || base == 0 || base <= last.index);
     let read =
-        in_time(log.read(base + 1, u64::MAX)).await.unwrap_or_else(|error| panic!("what was opened cannot be read: {error}"));
+        with_timeout(log.read(base + 1, u64::MAX)).await.unwrap_or_else(|error| panic!("cannot read the opened log: {error}"));
     assert_eq!(read.len() as u64, last.index - base, "the log has a hole");
     for (index, batch) in (base..).zip(&read) {
-        assert_eq!(PRISTINE.batches.get(index as usize), Some(batch), "batch {} is not what it was", index + 1);
+        assert_eq!(PRISTINE.batches.get(index as usize), Some(batch), "batch {} changed", index + 1);
     }
     last.index
 }
 
-/// Appends a batch that is longer than most, and syncs it.
-async fn use_it(log: &mut ZoneLog) -> Option<Arc<Batch>> {
+/// Appends and syncs a large batch.
+async fn exercise(log: &mut ZoneLog) -> Option<Arc<Batch>> {
     let Position { index, .. } = log.last();
     let batch = Arc::new(Batch::new(STORE, log.last(), 9, index.saturating_mul(10), log.last_marks(), &[7; 5000]));
-    in_time(log.append(std::slice::from_ref(&batch))).await.ok()?;
-    in_time(log.sync()).await.ok()?;
+    with_timeout(log.append(std::slice::from_ref(&batch))).await.ok()?;
+    with_timeout(log.sync()).await.ok()?;
     Some(batch)
 }
 
-/// Puts the right checksums to a file's header, or to the frame that begins there and its batch.
+/// Recomputes the checksums of the file header, or of the frame at this offset and its batch.
 fn reseal(bytes: &mut [u8], at: usize) {
-    /// Bytes of a file's header that carry something, without their checksum.
+    /// The used length of a file header, without its checksum.
     const FILE_HEADER_USED: usize = 172;
     let nonce = bytes.get(36 + 8..).and_then(|rest| rest.first_chunk::<8>()).copied().unwrap_or_default();
     if at < FILE_HEADER_LENGTH as usize {
@@ -281,7 +281,7 @@ fn forged_seeds() -> Vec<Vec<u8>> {
     let files = u8::try_from(PRISTINE.files.len()).unwrap_or(u8::MAX);
     let mut seeds = Vec::new();
     for file in 0..files {
-        // Eight bytes of a file's header, of a frame's header and of a batch's, then the right checksum.
+        // Overwrite eight bytes of a file, frame or batch header, then recompute the checksum.
         for (unit, field) in [(0, 28), (0, 36), (0, 52), (8, 8), (8, 16), (8, 24), (8, 32 + 24), (8, 32 + 60)] {
             let number = [&[10, file, unit, field, 0, 8][..], &[0xff; 8]].concat();
             seeds.push([&number[..], &[11, file, unit, 0, 0]].concat());

@@ -1,4 +1,4 @@
-//! The targets, by what their bytes are.
+//! The targets, grouped by input format.
 
 mod administration;
 mod clusters;
@@ -35,7 +35,7 @@ mod tests {
     use crate::Target;
 
     #[test]
-    fn every_target_and_part_has_a_name_of_its_own_and_seeds() {
+    fn targets_and_parts_have_unique_names_and_seeds() {
         let targets = all();
         let mut names = BTreeSet::new();
         for target in &targets {

@@ -1,4 +1,4 @@
-//! The records that the catalog keeps: canonical, so that two replicas that hold the same hold the same bytes.
+//! Catalog records. Their encoding is canonical, so equal replicas hold equal bytes.
 
 use bytes::Bytes;
 use cairn_types::codec::Record;
@@ -14,13 +14,13 @@ pub(super) const TARGET: Target = Target { name: "records", parts: PARTS, cost: 
 
 const PARTS: &[Part] = &[Part { name: "records", run, seeds, memory: Memory::PerByte(256) }];
 
-/// Every record of format 1, one a line: name and bytes.
+/// Every record of format 1, one per line: name and bytes.
 const FORMAT_1: &str = include_str!("../../../cairn-types/fixtures/records/format-1.txt");
 
-/// What must hold for the bytes of a record.
+/// Checks the properties of an encoded record.
 type Check = fn(&Bytes);
 
-/// A record's name in the fixture, without what stands behind a `-` there, and what must hold for its bytes.
+/// Each record's name in the fixture, up to the first `-`, and its check.
 const KINDS: &[(&str, Check)] = &[
     ("version", version),
     ("marker", version),
@@ -42,16 +42,16 @@ const KINDS: &[(&str, Check)] = &[
     ("cors", canonical::<CorsRecord>),
 ];
 
-/// What decodes is encoded to the same bytes, and those decode to the same record.
+/// A decoded record encodes to the same bytes, which decode to the same record.
 fn canonical<R: Record + PartialEq + std::fmt::Debug>(bytes: &Bytes) {
     if let Ok(record) = R::decode(bytes) {
         let again = record.encode();
         assert_eq!(again, bytes, "a {} has two encodings", R::NAME);
-        assert_eq!(R::decode(&again).as_ref(), Ok(&record), "a {} is not what it was", R::NAME);
+        assert_eq!(R::decode(&again).as_ref(), Ok(&record), "a {} changed in a round trip", R::NAME);
     }
 }
 
-/// The first format has words for a lock, and is not written for it any more.
+/// The first format can encode a lock, but buckets with a lock are no longer written in it.
 fn bucket(bytes: &Bytes) {
     match BucketRecord::decode(bytes) {
         Ok(record) if record.lock.is_some() => assert_eq!(BucketRecord::decode(&record.encode()), Ok(record)),
@@ -59,7 +59,7 @@ fn bucket(bytes: &Bytes) {
     }
 }
 
-/// A listing reads only the first half of a version, and must see there what a request sees that reads all of it.
+/// A listing decodes only a version's summary, which must match the fully decoded version.
 fn version(bytes: &Bytes) {
     canonical::<VersionRow<VersionRecord>>(bytes);
     if let Ok(row) = VersionRow::<VersionRecord>::decode(bytes) {
@@ -72,7 +72,7 @@ fn version(bytes: &Bytes) {
     let _ = VersionRow::decode_summary(bytes);
 }
 
-/// Whatever the runs say, computing places in them ends, and comes in order.
+/// Computing spans terminates and yields them in order, for any runs.
 fn manifest(bytes: &Bytes) {
     canonical::<ManifestRecord>(bytes);
     if let Ok(record) = ManifestRecord::decode(bytes) {
@@ -85,7 +85,7 @@ fn manifest(bytes: &Bytes) {
     }
 }
 
-/// The first byte says which record the others are.
+/// The first byte selects the record type.
 fn run(input: &[u8]) {
     let Some((kind, bytes)) = input.split_first() else { return };
     if let Some((_, check)) = KINDS.get(usize::from(*kind) % KINDS.len()) {
@@ -98,7 +98,7 @@ fn seeds() -> Vec<Vec<u8>> {
     lines.filter_map(|line| seed(line.split_once(' ')?)).collect()
 }
 
-/// The records of versions and of delete markers, which are the first two of [`KINDS`].
+/// The seeds of versions and delete markers, the first two [`KINDS`].
 pub(super) fn version_seeds() -> Vec<Vec<u8>> {
     seeds().iter().filter(|seed| seed[0] < 2).map(|seed| seed[1..].to_vec()).collect()
 }

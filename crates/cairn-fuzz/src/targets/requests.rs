@@ -1,4 +1,4 @@
-//! Requests of S3: what anybody who reaches the service can send.
+//! The parsers of S3 requests, which any client can reach.
 
 use cairn_s3::fuzz;
 

@@ -1,4 +1,4 @@
-//! Keys of the catalog's rows, the payload of its batches, and the rows that its checkpoint keeps for itself.
+//! The catalog's row keys, batch payloads and checkpoint metadata.
 
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::{Applied, Table, Write, fuzz_list_of_files};
@@ -20,7 +20,7 @@ const PARTS: &[Part] = &[
     Part { name: "list_of_files", run: fuzz_list_of_files, seeds: list_seeds, memory: Memory::PerByte(64) },
 ];
 
-/// The first byte says which table the others are a key of; a key that is read is written again as the same bytes.
+/// The first byte selects the table. A decoded key encodes to the same bytes.
 fn keys(input: &[u8]) {
     let Some((table, row)) = input.split_first() else { return };
     let again = match table % 9 {
@@ -35,7 +35,7 @@ fn keys(input: &[u8]) {
         _ => tables::read_due_key(row).map(|(due, owner)| tables::due_key(due, owner)),
     };
     if let Ok(again) = again {
-        assert_eq!(again, row, "table {table}: two keys of one row");
+        assert_eq!(again, row, "table {table}: a row has two keys");
     }
     let _ = tables::read_retained_key(row);
     if let Ok(number) = tables::read_number(row) {
@@ -62,8 +62,8 @@ fn key_seeds() -> Vec<Vec<u8>> {
     rows.iter().enumerate().map(|(table, row)| [&[table as u8][..], row].concat()).collect()
 }
 
-/// Two object keys with a byte 255 between them (no key has one): the rows of both stand in the order of the keys, none is the beginning
-/// of another's, and the newest version comes first.
+/// The input is two object keys separated by byte 255, which no key contains. Their rows sort like the keys, neither is a prefix
+/// of the other, and the newest version comes first.
 fn order(input: &[u8]) {
     let mut keys = input.split(|byte| *byte == 255);
     let (one, other) = (keys.next().unwrap_or_default(), keys.next().unwrap_or_default());
@@ -71,12 +71,12 @@ fn order(input: &[u8]) {
     let row = |key: &[u8], sequence| tables::noncurrent_key(bucket, key, sequence);
     assert!(row(one, 2) < row(one, 1));
     if one != other {
-        assert_eq!(row(one, 1).cmp(&row(other, 9)), one.cmp(other), "rows are not in the order of keys");
-        assert!(!row(other, 1).starts_with(&tables::rows_of_key(bucket, one)), "the rows of two keys mix");
+        assert_eq!(row(one, 1).cmp(&row(other, 9)), one.cmp(other), "rows do not sort like their keys");
+        assert!(!row(other, 1).starts_with(&tables::rows_of_key(bucket, one)), "the rows of two keys interleave");
     }
     if other.starts_with(one) {
         let behind = tables::behind_all(one);
-        assert!(behind.is_none_or(|behind| other < behind.as_slice()), "a text is behind all that begin as it does");
+        assert!(behind.is_none_or(|behind| other < behind.as_slice()), "a key sorts after the upper bound of its prefix");
     }
 }
 
@@ -86,7 +86,7 @@ fn order_seeds() -> Vec<Vec<u8>> {
         .to_vec()
 }
 
-/// What decodes is encoded to the same bytes.
+/// A decoded payload encodes to the same bytes.
 fn payload(input: &[u8]) {
     if let Ok(decoded) = writes::decode(Bytes::copy_from_slice(input)) {
         assert_eq!(writes::encode(&decoded), input, "a payload has two encodings");
@@ -103,7 +103,7 @@ fn payload_seeds() -> Vec<Vec<u8>> {
     written.iter().map(|batch| writes::encode(batch).to_vec()).collect()
 }
 
-/// How far a checkpoint has been brought: the row that the key-value store keeps for itself.
+/// The applied position, which the key-value store keeps in a reserved row.
 fn applied(input: &[u8]) {
     if let Some(position) = Applied::decode(input) {
         assert_eq!(position.encode().as_ref(), input, "a position has two encodings");
@@ -117,7 +117,7 @@ fn applied_seeds() -> Vec<Vec<u8>> {
     vec![Applied { index: 1, epoch: 2, checksum: 3 }.encode().to_vec()]
 }
 
-/// One level with one run of one table, and one file of values.
+/// One level with one run of one table, and one value file.
 fn list_seeds() -> Vec<Vec<u8>> {
     vec![[&[1, 1, 1][..], &[0; 36], &[1], &[0; 38]].concat()]
 }

@@ -1,4 +1,4 @@
-//! The small files and values that keys and identities stand in: a zone's identity, a share of the master key, a sealed secret.
+//! Zone identity files, master key shares and sealed secrets.
 
 use bytes::Bytes;
 use cairn_disk::Random;
@@ -19,7 +19,7 @@ const PARTS: &[Part] = &[
     Part { name: "sealed_secret", run: sealed_secret, seeds: sealed_secret_seeds, memory: Memory::PerByte(64) },
 ];
 
-/// The file as it is written: a document, and its checksum on a line of its own.
+/// Appends the checksum line to a document.
 fn identity_file(document: &[u8]) -> Vec<u8> {
     [document, format!("\ncrc32c {:08x}\n", crc32c::crc32c(document)).as_bytes()].concat()
 }
@@ -28,7 +28,7 @@ fn document(identity: &Identity) -> Vec<u8> {
     serde_json::to_vec_pretty(identity).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// A place to flip a bit, then the file; also with the right checksum.
+/// The input is a bit index followed by the file, which is also tried with a valid checksum.
 fn identity(input: &[u8]) {
     let mut reader = Reader::new(input);
     let place = reader.u32();
@@ -36,13 +36,13 @@ fn identity(input: &[u8]) {
     let _ = Identity::decode(bytes);
     let Ok(identity) = Identity::decode(&identity_file(bytes)) else { return };
     let file = identity_file(&document(&identity));
-    assert_eq!(Identity::decode(&file).as_ref(), Ok(&identity), "an identity is not what it was");
-    // A flipped bit may turn a digit of the checksum into its capital, which means the same.
+    assert_eq!(Identity::decode(&file).as_ref(), Ok(&identity), "an identity changed in a round trip");
+    // A flipped bit may capitalize a hex digit of the checksum, which keeps its value.
     let flipped = Identity::decode(&with_bit_flipped(&file, place));
-    assert!(flipped.is_err() || flipped.as_ref() == Ok(&identity), "a flipped bit makes another identity");
+    assert!(flipped.is_err() || flipped.as_ref() == Ok(&identity), "a flipped bit changed the identity");
     for length in [place as usize % file.len(), file.len() / 2] {
         let cut = Identity::decode(&file[..length]);
-        assert!(cut.is_err() || cut.as_ref() == Ok(&identity), "a file that is cut short makes another identity");
+        assert!(cut.is_err() || cut.as_ref() == Ok(&identity), "truncation changed the identity");
     }
 }
 
@@ -63,14 +63,13 @@ fn identity_seeds() -> Vec<Vec<u8>> {
     vec![[&[0; 4][..], &document(&identity)].concat()]
 }
 
-/// The file of a share without its checksum: also with the right one. Two shares of one key make it again, one that was changed does not
-/// go unnoticed.
+/// The input is a share file, also tried with a valid checksum. Two shares recover the key, and a modified share is rejected.
 fn key_share(input: &[u8]) {
     let _ = KeyShare::decode(input);
-    let summed = [input, &crc32c::crc32c(input).to_le_bytes()].concat();
-    if let Ok(share) = KeyShare::decode(&summed) {
-        assert_eq!(*share.encode(), summed, "a share has two encodings");
-        assert!(recover(std::slice::from_ref(&share)).is_err(), "one share is enough");
+    let with_checksum = [input, &crc32c::crc32c(input).to_le_bytes()].concat();
+    if let Ok(share) = KeyShare::decode(&with_checksum) {
+        assert_eq!(*share.encode(), with_checksum, "a share has two encodings");
+        assert!(recover(std::slice::from_ref(&share)).is_err(), "one share recovered the key");
     }
     let mut reader = Reader::new(input);
     let place = reader.u32();
@@ -78,11 +77,11 @@ fn key_share(input: &[u8]) {
     let shares = split(&key, StoreId(reader.u128()), reader.u64(), &Bits(reader.array()));
     for (index, share) in shares.iter().enumerate() {
         let file = share.encode();
-        assert!(KeyShare::decode(&file).as_ref() == Ok(share), "a share is not what it was");
-        assert!(KeyShare::decode(&with_bit_flipped(&file, place)).is_err(), "a flipped bit is not noticed");
+        assert!(KeyShare::decode(&file).as_ref() == Ok(share), "a share changed in a round trip");
+        assert!(KeyShare::decode(&with_bit_flipped(&file, place)).is_err(), "a flipped bit was not detected");
         let two = [share.clone(), shares[(index + 1) % shares.len()].clone()];
         let made = recover(&two).map(|recovered| *recovered.key.expose());
-        assert_eq!(made.as_ref(), Ok(key.expose()), "two shares make another key");
+        assert_eq!(made.as_ref(), Ok(key.expose()), "two shares recovered a different key");
     }
 }
 
@@ -92,18 +91,18 @@ fn key_share_seeds() -> Vec<Vec<u8>> {
     shares.iter().map(|share| share.encode()[..share.encode().len() - 4].to_vec()).collect()
 }
 
-/// An envelope; and a secret that is sealed, of which a bit is flipped.
+/// Uses the input as an envelope, and as a secret whose envelope gets a flipped bit.
 fn sealed_secret(input: &[u8]) {
     let ring = KeyRing::new(MasterKey::new(Zeroizing::new([7; MASTER_KEY_LENGTH])));
     let mut reader = Reader::new(input);
     let (place, random) = (reader.u32(), Bits(reader.array()));
     let bytes = reader.rest();
-    assert!(ring.open(bytes, "AKIA").is_err(), "somebody guessed a tag of 16 bytes");
+    assert!(ring.open(bytes, "AKIA").is_err(), "a forged envelope was accepted");
     let _ = ring.is_outdated(bytes);
     let sealed = ring.seal(bytes, "AKIA", &random).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(ring.open(&sealed, "AKIA").as_deref().map(Vec::as_slice), Ok(bytes));
-    assert!(ring.open(&with_bit_flipped(&sealed, place), "AKIA").is_err(), "a flipped bit is not noticed");
-    assert!(ring.open(&sealed, "AKIB").is_err(), "it opens for another key");
+    assert!(ring.open(&with_bit_flipped(&sealed, place), "AKIA").is_err(), "a flipped bit was not detected");
+    assert!(ring.open(&sealed, "AKIB").is_err(), "the envelope opened for another access key");
     assert!(ring.open(&sealed[..place as usize % sealed.len()], "AKIA").is_err());
 }
 
@@ -113,7 +112,7 @@ fn sealed_secret_seeds() -> Vec<Vec<u8>> {
     vec![[&[0; 12][..], &sealed].concat()]
 }
 
-/// What stands for randomness here: these bytes, over and over.
+/// A fake random source that repeats these bytes.
 struct Bits([u8; 8]);
 
 impl Random for Bits {

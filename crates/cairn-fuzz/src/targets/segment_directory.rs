@@ -1,4 +1,4 @@
-//! A zone's directory of segments, opened after something happened to its files.
+//! Opens a zone's segment directory after its files were edited.
 
 use std::io;
 use std::ops::Range;
@@ -29,13 +29,13 @@ const PARTS: &[Part] = &[
 ];
 
 const DIRECTORY: &str = "/data/gland/segments";
-/// Names that segments' files may get, and some that are none.
+/// Valid and invalid segment file names.
 const NAMES: &[&str] =
     &["segment-00000009", "segment-ffffffff", "segment-fffffffe", "segment-0000000A", "segment-+0000001", "lost+found"];
-/// Longer than any wait of a zone.
-const HANGS_AFTER: Duration = Duration::from_secs(600);
+/// Longer than any timeout in a zone.
+const HANG_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Small enough that a handful of chunks goes through every state of a segment.
+/// Small enough that a few chunks take segments through every state.
 fn settings() -> Settings {
     Settings {
         segment_bytes: 40 * 1024,
@@ -50,9 +50,9 @@ fn settings() -> Settings {
     }
 }
 
-struct Here;
+struct AlwaysPresent;
 
-impl Presence for Here {
+impl Presence for AlwaysPresent {
     fn check(&self) -> BoxFuture<'_, io::Result<()>> {
         async { Ok(()) }.boxed()
     }
@@ -66,17 +66,17 @@ fn opening(disk: &SimDisk, recorded_position: u64, seed: u64) -> Opening {
         zone: ZoneIndex(1),
         incarnation: Incarnation(4),
         recorded_position,
-        presence: Arc::new(Here),
+        presence: Arc::new(AlwaysPresent),
         settings: settings(),
     }
 }
 
-/// A chunk that was acknowledged.
+/// An acknowledged chunk.
 struct Chunk {
     id: ChunkId,
     locator: Locator,
     bytes: Bytes,
-    /// Its deletion was acknowledged, too.
+    /// Whether its deletion was acknowledged.
     is_deleted: bool,
     file: PathBuf,
     offset: usize,
@@ -89,7 +89,7 @@ impl Chunk {
     }
 }
 
-/// A zone that was ended by `kill -9`, and what it had acknowledged.
+/// A zone's files after `kill -9`, and what it had acknowledged.
 struct Pristine {
     files: Files,
     earlier: Files,
@@ -103,7 +103,7 @@ fn id(number: u64) -> ChunkId {
     ChunkId { blob: BlobId { session: SessionId(7), counter: number }, ordinal: 1 }
 }
 
-/// Bytes that no other chunk has, and no zeros.
+/// Bytes that are unique to the chunk and never zero.
 fn content(number: u64, length: usize) -> Bytes {
     (0..length).map(|at| (at as u64 * 7 + number * 31 + at as u64 / 251) as u8 | 1).collect()
 }
@@ -129,7 +129,7 @@ async fn make() -> Pristine {
         zone.delete(&[(chunk.locator.clone(), chunk.id)]).await.remove(0).unwrap_or_else(|error| panic!("{error}"));
         chunk.is_deleted = true;
     }
-    // What is sealed and what stands ready is written beside.
+    // Segments are sealed and spares prepared in the background.
     tokio::time::sleep(Duration::from_secs(10)).await;
     let position = zone.position();
     let files = disk.backup(Path::new(DIRECTORY));
@@ -147,9 +147,9 @@ async fn make() -> Pristine {
     Pristine { files, earlier, chunks, position }
 }
 
-/// Whatever is lost, flipped, torn or moved: the zone opens and gives what was acknowledged, or says that it cannot. A chunk none of whose
-/// file's bytes changed is there, a deleted one is not, and no chunk is given with other bytes than it had, unless those stand at its place in a
-/// file now (and then the frames in it tell, B1): a file is known by what it says, not by its name, and none is filled up.
+/// After any loss, bit flip, torn write or move, the zone returns acknowledged chunks or reports an error. Chunks in untouched
+/// files are readable, and deleted ones are not. A read returns different bytes only if a file now holds them at the chunk's
+/// offset, which frame checksums detect (B1). Files are identified by their header, and short files are never padded.
 fn damaged(input: &[u8]) {
     let source = Source { pristine: &PRISTINE.files, earlier: &PRISTINE.earlier, names: NAMES, reseal: None };
     let edited = edit(&source, input);
@@ -157,28 +157,28 @@ fn damaged(input: &[u8]) {
         let disk = disk_of(&edited);
         let Some(zone) = open(&disk, PRISTINE.position, 2).await else { return };
         check(&zone, &edited, &[]).await;
-        let written = use_it(&zone).await;
-        // Deleting next to damage touches no other.
+        let written = exercise(&zone).await;
+        // Deleting next to corruption must not affect other chunks.
         let deleted = PRISTINE.chunks.iter().find(|chunk| !chunk.is_deleted && !edited.is_touched(&chunk.file));
         if let Some(chunk) = deleted {
-            let answer = in_time(zone.delete(&[(chunk.locator.clone(), chunk.id)])).await.remove(0);
-            assert!(answer.is_ok(), "a whole chunk cannot be deleted: {answer:?}");
+            let response = with_timeout(zone.delete(&[(chunk.locator.clone(), chunk.id)])).await.remove(0);
+            assert!(response.is_ok(), "cannot delete an intact chunk: {response:?}");
         }
         let deleted: Vec<ChunkId> = deleted.iter().map(|chunk| chunk.id).collect();
         let position = zone.position();
-        in_time(zone.close()).await;
-        // The same once more, from what this opening has made of it.
-        let zone = open(&disk, position, 3).await.unwrap_or_else(|| panic!("what was opened and closed does not open again"));
+        with_timeout(zone.close()).await;
+        // Check again, with the files as recovery left them.
+        let zone = open(&disk, position, 3).await.unwrap_or_else(|| panic!("the zone does not reopen"));
         check(&zone, &edited, &deleted).await;
         if let Some((locator, bytes)) = written {
-            let read = in_time(zone.read(&locator, id(1000), 0, bytes.len())).await;
-            assert_eq!(read.ok(), Some(bytes), "what was written beside damage is lost");
+            let read = with_timeout(zone.read(&locator, id(1000), 0, bytes.len())).await;
+            assert_eq!(read.ok(), Some(bytes), "a chunk written next to corruption was lost");
         }
-        in_time(zone.close()).await;
+        with_timeout(zone.close()).await;
     });
 }
 
-/// Whatever is written: no panic, no endless wait, and what is written then is there.
+/// Forged contents cause no panic or hang, and later writes are kept.
 fn forged(input: &[u8]) {
     let source = Source { pristine: &PRISTINE.files, earlier: &PRISTINE.earlier, names: NAMES, reseal: Some(reseal) };
     let edited = edit(&source, input);
@@ -186,17 +186,17 @@ fn forged(input: &[u8]) {
         let disk = disk_of(&edited);
         let Some(zone) = open(&disk, PRISTINE.position, 2).await else { return };
         for chunk in &PRISTINE.chunks {
-            let _ = in_time(zone.read(&chunk.locator, chunk.id, 0, chunk.bytes.len())).await;
-            let _ = in_time(zone.read(&chunk.locator, chunk.id, chunk.bytes.len() as u64 / 2, 1)).await;
+            let _ = with_timeout(zone.read(&chunk.locator, chunk.id, 0, chunk.bytes.len())).await;
+            let _ = with_timeout(zone.read(&chunk.locator, chunk.id, chunk.bytes.len() as u64 / 2, 1)).await;
         }
-        use_it(&zone).await;
+        exercise(&zone).await;
         for chunk in PRISTINE.chunks.iter().step_by(3) {
-            let _ = in_time(zone.delete(&[(chunk.locator.clone(), chunk.id)])).await;
+            let _ = with_timeout(zone.delete(&[(chunk.locator.clone(), chunk.id)])).await;
         }
         let position = zone.position();
-        in_time(zone.close()).await;
+        with_timeout(zone.close()).await;
         if let Some(zone) = open(&disk, position, 3).await {
-            in_time(zone.close()).await;
+            with_timeout(zone.close()).await;
         }
     });
 }
@@ -207,16 +207,16 @@ fn disk_of(edited: &Edited) -> SimDisk {
     disk
 }
 
-async fn in_time<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(HANGS_AFTER, work).await.unwrap_or_else(|_| panic!("the zone hangs"))
+async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(HANG_TIMEOUT, work).await.unwrap_or_else(|_| panic!("the zone hangs"))
 }
 
-/// `None` where it is refused, which says why.
+/// Returns `None` if opening fails with a reason.
 async fn open(disk: &SimDisk, recorded: u64, seed: u64) -> Option<EmbeddedZone> {
-    match in_time(EmbeddedZone::open(opening(disk, recorded, seed))).await {
+    match with_timeout(EmbeddedZone::open(opening(disk, recorded, seed))).await {
         Ok(Opened::Ready { zone, damage }) => {
             assert!(damage.iter().all(|damage| !damage.what.is_empty()));
-            assert!(zone.position() >= recorded, "it opens behind what was recorded of it");
+            assert!(zone.position() >= recorded, "the zone opened behind its recorded position");
             Some(zone)
         }
         Ok(Opened::Behind { position, recorded }) => {
@@ -232,31 +232,31 @@ async fn open(disk: &SimDisk, recorded: u64, seed: u64) -> Option<EmbeddedZone> 
 
 async fn check(zone: &EmbeddedZone, edited: &Edited, deleted: &[ChunkId]) {
     for chunk in &PRISTINE.chunks {
-        let read = in_time(zone.read(&chunk.locator, chunk.id, 0, chunk.bytes.len())).await;
+        let read = with_timeout(zone.read(&chunk.locator, chunk.id, 0, chunk.bytes.len())).await;
         let is_touched = edited.is_touched(&chunk.file);
         match read {
             _ if chunk.is_deleted && is_touched => {}
             Ok(bytes) if !chunk.is_deleted && !deleted.contains(&chunk.id) => {
-                let stands = |file: &Vec<u8>| file.get(chunk.payload()) == Some(&bytes[..]);
-                assert!(bytes == chunk.bytes || edited.files.values().any(stands), "{:?} has other bytes", chunk.id);
+                let is_stored = |file: &Vec<u8>| file.get(chunk.payload()) == Some(&bytes[..]);
+                assert!(bytes == chunk.bytes || edited.files.values().any(is_stored), "{:?} has the wrong bytes", chunk.id);
             }
             Ok(_) => panic!("{:?} was deleted", chunk.id),
-            // Where a file cannot be read, it may be that what is gone was there.
+            // If a file is unreadable, the zone cannot know that the chunk was deleted.
             Err(ZoneError::NotFound | ZoneError::Damaged(_)) if chunk.is_deleted || deleted.contains(&chunk.id) => {}
-            Err(error) => assert!(is_touched, "{:?} in a whole file: {error}", chunk.id),
+            Err(error) => assert!(is_touched, "{:?} in an intact file: {error}", chunk.id),
         }
     }
 }
 
-/// Lists, counts and writes.
-async fn use_it(zone: &EmbeddedZone) -> Option<(Locator, Bytes)> {
-    let _ = in_time(zone.usage()).await;
+/// Reads the usage, lists chunks and writes one.
+async fn exercise(zone: &EmbeddedZone) -> Option<(Locator, Bytes)> {
+    let _ = with_timeout(zone.usage()).await;
     for is_sparse in [false, true] {
         let (mut from, mut pages) = (None, 0);
         loop {
             let page = if is_sparse { zone.sparse(from, 5).boxed() } else { zone.enumerate(SessionId(0), from, 5) };
-            let Ok(page) = in_time(page).await else { break };
-            assert!(page.found.len() <= 5, "a page is longer than was asked for");
+            let Ok(page) = with_timeout(page).await else { break };
+            assert!(page.found.len() <= 5, "a page exceeds its limit");
             pages += 1;
             assert!(pages < 10_000, "a listing does not end");
             let Some(next) = page.next else { break };
@@ -264,13 +264,13 @@ async fn use_it(zone: &EmbeddedZone) -> Option<(Locator, Bytes)> {
         }
     }
     let bytes = content(1000, 6_000);
-    let placed = in_time(zone.write(SessionId(10), id(1000), vec![bytes.clone()])).await.ok()?;
-    let read = in_time(zone.read(&placed.locator, id(1000), 0, bytes.len())).await;
-    assert_eq!(read.ok().as_ref(), Some(&bytes), "what was written is not there");
+    let placed = with_timeout(zone.write(SessionId(10), id(1000), vec![bytes.clone()])).await.ok()?;
+    let read = with_timeout(zone.read(&placed.locator, id(1000), 0, bytes.len())).await;
+    assert_eq!(read.ok().as_ref(), Some(&bytes), "a written chunk is missing");
     Some((placed.locator, bytes))
 }
 
-/// Puts the right checksums to the file's header, a record, or an index.
+/// Recomputes the checksums of the file header, a record or an index.
 fn reseal(bytes: &mut [u8], at: usize) {
     let block = at / BLOCK_BYTES as usize * BLOCK_BYTES as usize;
     let length = bytes.len();
@@ -296,12 +296,12 @@ fn reseal(bytes: &mut [u8], at: usize) {
     }
 }
 
-/// One change each: kind, file, and what it takes.
+/// Each seed is one edit: kind, file and arguments.
 fn damaged_seeds() -> Vec<Vec<u8>> {
     let files = u8::try_from(PRISTINE.files.len()).unwrap_or(u8::MAX);
     let mut seeds = vec![Vec::new()];
     for file in 0..files {
-        // Bits of headers and of the ends, zeroed blocks, cuts, stale blocks, stale and removed files, other names.
+        // Flipped bits, zeroed blocks, truncation, stale blocks, and stale, removed or renamed files.
         for unit in [0, 4, 8, 24, 255] {
             seeds.push(vec![0, file, unit, 20, 0, 3]);
             seeds.push(vec![2, file, unit, 0, 0, 0, 16, 0]);
@@ -323,7 +323,7 @@ fn forged_seeds() -> Vec<Vec<u8>> {
     let files = u8::try_from(PRISTINE.files.len()).unwrap_or(u8::MAX);
     let mut seeds = Vec::new();
     for file in 0..files {
-        // Eight bytes of a header's fields, then the right checksum.
+        // Overwrite eight bytes of a header, then recompute the checksum.
         for (unit, field) in [(0, 48), (8, 32), (8, 100), (255, 12), (255, 40), (255, 48)] {
             let number = [&[10, file, unit, field, 0, 8][..], &[0xff; 8]].concat();
             seeds.push([&number[..], &[11, file, unit, 0, 0]].concat());

@@ -1,4 +1,4 @@
-//! Chunk segments: heads of files, records, indexes and locators.
+//! Chunk segments: file headers, records, indexes and locators.
 
 use bytes::Bytes;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex};
@@ -20,11 +20,11 @@ const PARTS: &[Part] = &[
     Part { name: "segment_locator", run: locator, seeds: locator_seeds, memory: Memory::PerByte(64) },
 ];
 
-/// Bytes of one copy of a segment's header, and where the second one is.
+/// The length of one copy of a segment header, and the offset of the second copy.
 const COPY_BYTES: usize = 512;
 const SECOND_COPY: usize = 2048;
 
-/// The bytes with the right checksum in their last four.
+/// Writes a valid checksum into the last four bytes.
 fn sealed<const LENGTH: usize>(mut bytes: [u8; LENGTH]) -> [u8; LENGTH] {
     if let Some((body, checksum)) = bytes.split_last_chunk_mut::<4>() {
         *checksum = crc32c::crc32c(body).to_le_bytes();
@@ -53,10 +53,10 @@ fn header(input: &[u8]) {
     let (one, other) = (made(), made());
     let block = one.encode_block();
     assert_eq!((SegmentHeader::parse_block(&block), block.len() as u64), (Ok(one), BLOCK_BYTES));
-    assert!(SegmentHeader::parse(&with_bit_flipped(&block[..COPY_BYTES], place)).is_err(), "a flipped bit is not noticed");
-    // One damaged place, wherever it is, leaves the other copy.
+    assert!(SegmentHeader::parse(&with_bit_flipped(&block[..COPY_BYTES], place)).is_err(), "a flipped bit was not detected");
+    // A single flipped bit always leaves one copy intact.
     assert_eq!(SegmentHeader::parse_block(&with_bit_flipped(&block, place)), Ok(one));
-    // A torn change: the later one counts, in whichever copy it stands.
+    // After a torn update, the newer copy wins in either position.
     let other = SegmentHeader { generation: one.generation.saturating_add(1), ..other };
     if one.generation < u64::MAX {
         let halves = [(&block, other.encode_block()), (&other.encode_block(), block.clone())];
@@ -84,7 +84,7 @@ fn chunk_id(reader: &mut Reader<'_>) -> ChunkId {
     ChunkId::decode(&reader.array())
 }
 
-fn some_record() -> RecordHeader {
+fn sample_record() -> RecordHeader {
     RecordHeader {
         generation: 1,
         nonce: 2,
@@ -127,8 +127,8 @@ fn record(input: &[u8]) {
     let flipped = with_bit_flipped(&encoded, place);
     let in_state = (STATE_OFFSET..STATE_OFFSET + 8).contains(&(u64::from(place) % (8 * RECORD_HEADER_BYTES as u64) / 8));
     match RecordHeader::parse(&flipped) {
-        // The state stands outside the checksum, and forgives a few bits.
-        Ok(found) => assert!(in_state && found == (header, RecordState::Live), "a flipped bit is not noticed"),
+        // The state is outside the checksum and tolerates a few flipped bits.
+        Ok(found) => assert!(in_state && found == (header, RecordState::Live), "a flipped bit was not detected"),
         Err(_) => assert!(!in_state),
     }
     let (start, length) = punchable(header.offset >> 1, header.payload_length);
@@ -136,7 +136,7 @@ fn record(input: &[u8]) {
 }
 
 fn record_seeds() -> Vec<Vec<u8>> {
-    vec![some_record().encode().to_vec()]
+    vec![sample_record().encode().to_vec()]
 }
 
 fn index(input: &[u8]) {
@@ -144,7 +144,7 @@ fn index(input: &[u8]) {
     let mut reader = Reader::new(input);
     if let Ok(header) = IndexHeader::parse(&sealed(reader.array::<INDEX_HEADER_BYTES>())) {
         assert_eq!(IndexHeader::parse(&header.encode()), Ok(header));
-        // Where things are is computed from any numbers, and comes in order.
+        // Offsets computed from arbitrary fields stay in order.
         let places = [
             header.offset,
             header.entries_offset(),
@@ -169,7 +169,7 @@ fn index(input: &[u8]) {
     };
     let encoded = header.encode();
     assert_eq!(IndexHeader::parse(&encoded), Ok(header));
-    assert!(IndexHeader::parse(&with_bit_flipped(&encoded, place)).is_err(), "a flipped bit is not noticed");
+    assert!(IndexHeader::parse(&with_bit_flipped(&encoded, place)).is_err(), "a flipped bit was not detected");
 
     let (entries, states) = input.split_at(input.len() / (ENTRY_BYTES + 1) * ENTRY_BYTES);
     let decoded = Entry::decode_all(entries, states);
@@ -185,7 +185,7 @@ fn index(input: &[u8]) {
 }
 
 fn index_seeds() -> Vec<Vec<u8>> {
-    let record = some_record();
+    let record = sample_record();
     let entry = Entry {
         offset: record.offset,
         payload_length: record.payload_length,

@@ -1,5 +1,4 @@
-//! The S3 front as a whole, over a store in memory: requests as a client that has a key writes them, bytes as anybody sends them, and what
-//! monitoring and the log make of it.
+//! The whole S3 layer over an in-memory store: signed requests, raw bytes, and the resulting metrics and access log.
 
 mod conversation;
 
@@ -36,23 +35,23 @@ const PARTS: &[Part] = &[
 const KEY: &str = "AKIAIOSFODNN7EXAMPLE";
 const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 /// Longer than any request may take.
-const HANGS_AFTER: Duration = Duration::from_secs(600);
-/// Longer than the service waits for anything.
-const ANSWERED_AFTER: Duration = Duration::from_secs(200);
+const HANG_TIMEOUT: Duration = Duration::from_secs(600);
+/// Longer than any timeout of the service.
+const RESPONSE_WAIT: Duration = Duration::from_secs(200);
 
 type Lines = Arc<Mutex<Vec<String>>>;
 
-/// A service with a bucket and an object in it.
-struct World {
+/// A service with one bucket and one object.
+struct Fixture {
     service: S3Service,
     client: S3Client,
     lines: Lines,
     form: Form,
-    /// An upload in parts that was begun.
+    /// The ID of an open multipart upload.
     upload: String,
 }
 
-impl World {
+impl Fixture {
     async fn new(form: Form) -> Self {
         let clock = Arc::new(SimClock::new());
         let store = Arc::new(MemoryStore::new(clock.clone(), Arc::new(SimRandom::new(1))));
@@ -64,7 +63,7 @@ impl World {
             account_name: "tester".into(),
             grants: vec![Grant { scope: GrantScope::Tenant, access: Access::Administer }],
         });
-        let mut world = Self::over(store, clock, form);
+        let mut fixture = Self::over(store, clock, form);
         let tag = "t=1";
         for request in [
             S3Request::new("PUT", "/bucket"),
@@ -75,17 +74,17 @@ impl World {
             ),
             S3Request::new("POST", "/bucket/h").query("uploads", ""),
         ] {
-            let answers = world.exchange(&world.client.signed(&request)).await;
-            assert_eq!(answers.first().map(|answer| answer.status), Some(200));
-            world.upload = answers.first().and_then(|answer| answer.element("UploadId")).unwrap_or_default();
+            let responses = fixture.exchange(&fixture.client.signed(&request)).await;
+            assert_eq!(responses.first().map(|response| response.status), Some(200));
+            fixture.upload = responses.first().and_then(|response| response.element("UploadId")).unwrap_or_default();
         }
-        world.lines.lock().clear();
-        world
+        fixture.lines.lock().clear();
+        fixture
     }
 
-    /// A service over a store that knows [`KEY`], as that is.
+    /// Creates a service over a store that already knows [`KEY`].
     fn over(store: Arc<dyn ObjectStore>, clock: Arc<SimClock>, form: Form) -> Self {
-        // No threads: time is simulated, and would run on while somebody waits for them.
+        // No threads, because simulated time would advance while a task waits for them.
         let sizes = Limits { part_bytes_min: 1, object_bytes_max: 1 << 20, put_bytes_max: 1 << 20, ..Limits::default() };
         let limits = Limits { digest_threads: Some(0), ..sizes };
         let config = Config { domains: vec!["s3.test".to_owned()], limits, ..Config::default() };
@@ -105,55 +104,55 @@ impl World {
         Self { service, client, lines, form, upload: String::new() }
     }
 
-    /// Sends bytes on a connection of their own, and reads all that comes back.
+    /// Sends bytes on a new connection and reads all responses.
     async fn exchange(&self, bytes: &[u8]) -> Vec<Answer> {
         let (near, far) = tokio::io::duplex(64 << 10);
         let (stop, stopped) = watch::channel(false);
         let serving = tokio::spawn(serve_connection(far, Some(([192, 0, 2, 1], 4).into()), self.service.clone(), stopped));
         let (mut reader, mut writer) = tokio::io::split(near);
         let sending = async {
-            // A service that has refused closes before it has read all.
+            // After rejecting a request, the service closes without reading the rest.
             let _ = writer.write_all(bytes).await;
-            // The end of what is sent would be taken for a client that is gone: first everything is answered.
-            tokio::time::sleep(ANSWERED_AFTER).await;
+            // Closing early would look like a disconnected client, so wait for all responses first.
+            tokio::time::sleep(RESPONSE_WAIT).await;
             let _ = stop.send(true);
             let _ = writer.shutdown().await;
         };
         let mut received = Vec::new();
         let both = async { tokio::join!(sending, reader.read_to_end(&mut received)) };
-        let ended = tokio::time::timeout(HANGS_AFTER, both).await;
+        let ended = tokio::time::timeout(HANG_TIMEOUT, both).await;
         assert!(ended.is_ok(), "the connection hangs");
         serving.await.unwrap_or_else(|error| panic!("{error}"));
-        let heads = heads_asked(bytes);
-        let (mut rest, mut answers) = (&received[..], Vec::new());
+        let heads = head_requests(bytes);
+        let (mut rest, mut responses) = (&received[..], Vec::new());
         while !rest.is_empty() {
-            let is_head = heads.get(answers.len()).copied().unwrap_or(false);
+            let is_head = heads.get(responses.len()).copied().unwrap_or(false);
             match read_answer(&mut rest, is_head).await {
-                Ok(answer) => answers.push(answer),
-                // Where requests follow each other, which of them asked for a head alone is not known to this client.
+                Ok(response) => responses.push(response),
+                // With pipelined requests, this client does not know which were `HEAD`.
                 Err(error) => {
-                    assert!(heads.len() != 1 || answers.is_empty() && is_cut(&received), "an answer that is none: {error}");
+                    assert!(heads.len() != 1 || responses.is_empty() && is_bare_error(&received), "malformed response: {error}");
                     break;
                 }
             }
         }
-        answers
+        responses
     }
 
-    /// Sends a request, written as HTTP/1.1, by HTTP/2; nothing where it cannot be sent so.
+    /// Sends an HTTP/1.1 request over HTTP/2. Returns no response if it cannot be converted.
     async fn exchange_http2(&self, bytes: &[u8]) -> Vec<Answer> {
         let (near, far) = tokio::io::duplex(64 << 10);
         let (stop, stopped) = watch::channel(false);
         let serving = tokio::spawn(serve_http2_connection(far, None, self.service.clone(), stopped));
         let exchange = async { http2::Connection::over(near).await?.send(bytes).await };
-        let answer = tokio::time::timeout(HANGS_AFTER, exchange).await.unwrap_or_else(|_| panic!("the connection hangs"));
+        let response = tokio::time::timeout(HANG_TIMEOUT, exchange).await.unwrap_or_else(|_| panic!("the connection hangs"));
         let _ = stop.send(true);
-        let ended = tokio::time::timeout(HANGS_AFTER, serving).await.unwrap_or_else(|_| panic!("the connection does not end"));
+        let ended = tokio::time::timeout(HANG_TIMEOUT, serving).await.unwrap_or_else(|_| panic!("the connection does not end"));
         ended.unwrap_or_else(|error| panic!("{error}"));
-        answer.into_iter().collect()
+        response.into_iter().collect()
     }
 
-    /// Sends bytes on a connection of HTTP/2, and waits for its end.
+    /// Sends bytes on an HTTP/2 connection and waits for it to close.
     async fn send_http2(&self, bytes: &[u8]) -> Vec<u8> {
         let (near, far) = tokio::io::duplex(64 << 10);
         let (stop, stopped) = watch::channel(false);
@@ -161,28 +160,28 @@ impl World {
         let (mut reader, mut writer) = tokio::io::split(near);
         let sending = async {
             let _ = writer.write_all(bytes).await;
-            tokio::time::sleep(ANSWERED_AFTER).await;
+            tokio::time::sleep(RESPONSE_WAIT).await;
             let _ = stop.send(true);
             let _ = writer.shutdown().await;
         };
         let mut received = Vec::new();
         let both = async { tokio::join!(sending, reader.read_to_end(&mut received)) };
-        assert!(tokio::time::timeout(HANGS_AFTER, both).await.is_ok(), "the connection hangs");
-        let ended = tokio::time::timeout(HANGS_AFTER, serving).await.unwrap_or_else(|_| panic!("the connection does not end"));
+        assert!(tokio::time::timeout(HANG_TIMEOUT, both).await.is_ok(), "the connection hangs");
+        let ended = tokio::time::timeout(HANG_TIMEOUT, serving).await.unwrap_or_else(|_| panic!("the connection does not end"));
         ended.unwrap_or_else(|error| panic!("{error}"));
         received
     }
 
-    fn check(&self, answers: &[Answer]) {
-        for answer in answers {
-            assert!((200..=599).contains(&answer.status) && answer.status != 500, "{}: {}", answer.status, answer.text());
-            let is_told = answer.status < 400 || answer.body.is_empty() || !answer.code().is_empty();
-            assert!(is_told, "an error says nothing: {} {}", answer.status, answer.text());
-            assert!(answer.code() != "InternalError", "{}", answer.text());
+    fn check(&self, responses: &[Answer]) {
+        for response in responses {
+            assert!((200..=599).contains(&response.status) && response.status != 500, "{}: {}", response.status, response.text());
+            let has_code = response.status < 400 || response.body.is_empty() || !response.code().is_empty();
+            assert!(has_code, "an error has no code: {} {}", response.status, response.text());
+            assert!(response.code() != "InternalError", "{}", response.text());
         }
         for line in self.lines.lock().iter() {
-            assert!(line.ends_with('\n') && line.lines().count() == 1, "a line of the log is several: {line:?}");
-            assert!(!line.trim_end().chars().any(char::is_control), "a line of the log moves the cursor: {line:?}");
+            assert!(line.ends_with('\n') && line.lines().count() == 1, "a log entry spans several lines: {line:?}");
+            assert!(!line.trim_end().chars().any(char::is_control), "a log entry has control characters: {line:?}");
             if self.form == Form::Json {
                 let fields: serde_json::Map<String, serde_json::Value> =
                     serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line:?}"));
@@ -192,13 +191,13 @@ impl World {
                 assert!(fields.get("status").is_some_and(serde_json::Value::is_u64), "{line:?}");
             } else {
                 let statuses = outside_quotes(line).matches(" status=").count();
-                assert_eq!(statuses, 1, "a field of the log pretends to be another: {line:?}");
+                assert_eq!(statuses, 1, "a log field was injected: {line:?}");
             }
         }
     }
 }
 
-/// What stands outside of quotes.
+/// The text outside quotes.
 fn outside_quotes(line: &str) -> String {
     let (mut text, mut is_quoted, mut is_escaped) = (String::new(), false, false);
     for character in line.chars() {
@@ -213,27 +212,27 @@ fn outside_quotes(line: &str) -> String {
     text
 }
 
-/// Whether each request on the connection asks for a head alone, as far as a client can tell that sends one.
-fn heads_asked(bytes: &[u8]) -> Vec<bool> {
+/// Whether each request is a `HEAD`. Only the first request is recognized.
+fn head_requests(bytes: &[u8]) -> Vec<bool> {
     vec![bytes.starts_with(b"HEAD ")]
 }
 
-/// hyper's own refusals have neither body nor length.
-fn is_cut(received: &[u8]) -> bool {
+/// Errors generated by hyper have no body or length.
+fn is_bare_error(received: &[u8]) -> bool {
     received.starts_with(b"HTTP/1.1 4")
 }
 
-/// A byte for the way in which the body is sent, one for the form of the log, then `METHOD path?query`, headers, an empty line, the body; signed by a key that may do
-/// everything. It is answered, never with 500; and the log has one line for it, whatever names are in it.
+/// The input is a byte for the body mode, a byte for the log format, `METHOD path?query`, headers, an empty line and the body. It
+/// is signed with an unrestricted key. The response is never a 500, and no name can split or forge a log line.
 fn signed(input: &[u8]) {
     let mut reader = Reader::new(input);
     let (mode, form) = (reader.u8(), if reader.u8().is_multiple_of(2) { Form::Json } else { Form::Logfmt });
-    let Some(mut request) = request_in(reader.rest()) else { return };
+    let Some(mut request) = parse_request(reader.rest()) else { return };
     let checksum = [Checksum::Crc32, Checksum::Crc32c, Checksum::Crc64Nvme, Checksum::Sha256][usize::from(mode / 8 % 4)];
     if mode & 64 != 0 {
-        request = summed(request, checksum);
+        request = with_checksum(request, checksum);
     }
-    // AWS takes no shorter one before the last.
+    // AWS requires at least this size for all chunks but the last.
     let chunk = if mode & 32 == 0 { 8192 } else { 3 };
     request.mode = match mode % 8 {
         1 => BodyMode::Unsigned,
@@ -243,28 +242,28 @@ fn signed(input: &[u8]) {
         _ => BodyMode::Signed,
     };
     simulate(async {
-        let world = World::new(form).await;
+        let fixture = Fixture::new(form).await;
         for (_, value) in request.query.iter_mut().filter(|(_, value)| value == "$U") {
-            value.clone_from(&world.upload);
+            value.clone_from(&fixture.upload);
         }
-        let bytes = if mode % 8 == 5 { world.client.anonymous(&request) } else { world.client.signed(&request) };
-        let answers = if mode & 128 == 0 { world.exchange(&bytes).await } else { world.exchange_http2(&bytes).await };
-        world.check(&answers);
-        if matches!(request.method.as_str(), "PUT" | "POST") && answers.first().is_some_and(|answer| answer.status == 200) {
-            // What was taken can be shown again, by itself and among the others.
+        let bytes = if mode % 8 == 5 { fixture.client.anonymous(&request) } else { fixture.client.signed(&request) };
+        let responses = if mode & 128 == 0 { fixture.exchange(&bytes).await } else { fixture.exchange_http2(&bytes).await };
+        fixture.check(&responses);
+        if matches!(request.method.as_str(), "PUT" | "POST") && responses.first().is_some_and(|response| response.status == 200) {
+            // Whatever was accepted can be read and listed.
             let again = S3Request { query: request.query.clone(), ..S3Request::new("GET", &request.path) };
             for request in [again, S3Request::new("GET", "/bucket").query("versions", "")] {
-                world.check(&world.exchange(&world.client.signed(&request)).await);
+                fixture.check(&fixture.exchange(&fixture.client.signed(&request)).await);
             }
         }
-        // Whatever it was, the service goes on.
-        let answers = world.exchange(&world.client.signed(&S3Request::new("GET", "/"))).await;
-        assert_eq!(answers.first().map(|answer| answer.status), Some(200), "the service is not what it was");
+        // The service must still work.
+        let responses = fixture.exchange(&fixture.client.signed(&S3Request::new("GET", "/"))).await;
+        assert_eq!(responses.first().map(|response| response.status), Some(200), "the service stopped working");
     });
 }
 
-/// `METHOD path?query`, headers, an empty line, the body.
-fn request_in(bytes: &[u8]) -> Option<S3Request> {
+/// Parses `METHOD path?query`, headers, an empty line and the body.
+fn parse_request(bytes: &[u8]) -> Option<S3Request> {
     let (head, body) = split(bytes, b"\n\n");
     let head = std::str::from_utf8(head).ok()?;
     let mut lines = head.lines();
@@ -280,7 +279,7 @@ fn request_in(bytes: &[u8]) -> Option<S3Request> {
     Some(request)
 }
 
-fn summed(request: S3Request, checksum: Checksum) -> S3Request {
+fn with_checksum(request: S3Request, checksum: Checksum) -> S3Request {
     let value = checksum.value(&request.body);
     request.header(checksum.header(), value)
 }
@@ -292,39 +291,40 @@ fn split<'a>(bytes: &'a [u8], by: &[u8]) -> (&'a [u8], &'a [u8]) {
     }
 }
 
-/// A connection's bytes. Nothing but refusals comes back, for nobody signed; the service goes on.
+/// The input is a connection's raw bytes. Unsigned requests are rejected, and the service keeps working.
 fn raw(input: &[u8]) {
     simulate(async {
-        let world = World::new(Form::Json).await;
-        let answers = world.exchange(input).await;
-        world.check(&answers);
-        let is_refused = |answer: &Answer| answer.status >= 400 || input.windows(7).any(|window| window == b"OPTIONS");
-        assert!(answers.iter().all(is_refused), "somebody without a key was served: {answers:?}");
-        let answers = world.exchange(&world.client.signed(&S3Request::new("GET", "/bucket/a"))).await;
-        assert_eq!(answers.first().map(Answer::text).as_deref(), Some("hello, world"), "the service is not what it was");
+        let fixture = Fixture::new(Form::Json).await;
+        let responses = fixture.exchange(input).await;
+        fixture.check(&responses);
+        let is_refused = |response: &Answer| response.status >= 400 || input.windows(7).any(|window| window == b"OPTIONS");
+        assert!(responses.iter().all(is_refused), "an unsigned request was served: {responses:?}");
+        let responses = fixture.exchange(&fixture.client.signed(&S3Request::new("GET", "/bucket/a"))).await;
+        assert_eq!(responses.first().map(Answer::text).as_deref(), Some("hello, world"), "the service stopped working");
     });
 }
 
-/// The frames of a connection of HTTP/2 behind the client's preface. The service ends it, holds no more than it is sent allows, and goes on.
+/// The input is the HTTP/2 frames after the client preface. The service closes the connection, sends a bounded response and keeps
+/// working.
 fn raw_http2(input: &[u8]) {
     simulate(async {
-        let world = World::new(Form::Json).await;
-        let received = world.send_http2(&[HTTP2_PREFACE, input].concat()).await;
-        assert!(received.len() < 256 << 10, "{} bytes come back for {}", received.len(), input.len());
-        world.check(&[]);
-        let answers = world.exchange(&world.client.signed(&S3Request::new("GET", "/bucket/a"))).await;
-        assert_eq!(answers.first().map(Answer::text).as_deref(), Some("hello, world"), "the service is not what it was");
+        let fixture = Fixture::new(Form::Json).await;
+        let received = fixture.send_http2(&[HTTP2_PREFACE, input].concat()).await;
+        assert!(received.len() < 256 << 10, "received {} bytes for an input of {}", received.len(), input.len());
+        fixture.check(&[]);
+        let responses = fixture.exchange(&fixture.client.signed(&S3Request::new("GET", "/bucket/a"))).await;
+        assert_eq!(responses.first().map(Answer::text).as_deref(), Some("hello, world"), "the service stopped working");
     });
 }
 
-/// The preface, and settings that change nothing (RFC 9113, section 3.4).
+/// The preface and an empty SETTINGS frame (RFC 9113, section 3.4).
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 fn raw_http2_seeds() -> Vec<Vec<u8>> {
     let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
         [&[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream][..], payload].concat()
     };
-    // By the static table: GET or POST, http, /; then the authority as a literal (RFC 7541, appendix A).
+    // GET or POST, http and / from the static table, then the authority as a literal (RFC 7541, appendix A).
     let get = [&[0x82, 0x86, 0x84, 0x41, 7][..], b"s3.test"].concat();
     let put = [&[0x83, 0x86, 0x44, 9][..], b"/bucket/b", &[0x41, 7], b"s3.test", &[0x5c, 1], b"5"].concat();
     let unusual = [&[0x82, 0x86, 0x84, 0x40, 1][..], b"x", &[3], b"a\"\n", &[0x3f, 0xe1, 0x1f]].concat();
@@ -339,7 +339,7 @@ fn raw_http2_seeds() -> Vec<Vec<u8>> {
     ]
 }
 
-/// A label's value, whatever it is, is read again by who reads the format strictly, and makes no other sample.
+/// Any label value survives a strict parser and cannot inject a sample.
 fn metrics(input: &[u8]) {
     static FAMILY: Family =
         Family { name: "requests_total", kind: Kind::Counter, labels: &["bucket", "zone"], help: "Requests." };
@@ -348,16 +348,16 @@ fn metrics(input: &[u8]) {
     let mut exposed = Exposition::new();
     exposed.family(&FAMILY).sample(&[one, other], 7);
     let read = exposition::parse(&exposed.finish()).unwrap_or_else(|error| panic!("{error}"));
-    let [sample] = read.samples.as_slice() else { panic!("a label makes {} samples", read.samples.len()) };
+    let [sample] = read.samples.as_slice() else { panic!("one label produced {} samples", read.samples.len()) };
     let labels = [("bucket".to_owned(), one.to_owned()), ("zone".to_owned(), other.to_owned())];
-    assert_eq!(sample.labels, labels, "a label is not what it was");
+    assert_eq!(sample.labels, labels, "a label changed in a round trip");
 }
 
 fn metrics_seeds() -> Vec<Vec<u8>> {
     ["bucket\u{1}geneva", "a\"b\\c\nd\u{1}\u{e9}", "} 1\n# TYPE x gauge\nx 2\u{1}"].map(|text| text.as_bytes().to_vec()).to_vec()
 }
 
-/// One of every operation, in every way that a body is sent.
+/// Covers every operation and every body mode.
 fn signed_seeds() -> Vec<Vec<u8>> {
     const FORM: &str = "--x\r\nContent-Disposition: form-data; name=\"key\"\r\n\r\nf\r\n--x\r\nContent-Disposition: form-data; \
                         name=\"file\"; filename=\"f\"\r\n\r\nhello\r\n--x--\r\n";

@@ -1,7 +1,7 @@
 use super::{Signer, compact, encode};
 
 #[test]
-fn dates_are_those_of_the_calendar() {
+fn formats_dates() {
     for (seconds, text) in [
         (0, "19700101T000000Z"),
         (951_782_400, "20000229T000000Z"),
@@ -13,9 +13,9 @@ fn dates_are_those_of_the_calendar() {
     }
 }
 
-/// From AWS's page "Signature Calculations for the Authorization Header", the example "Get Bucket Lifecycle".
+/// The example "Get Bucket Lifecycle" from AWS's "Signature Calculations for the Authorization Header".
 #[test]
-fn the_published_example_is_signed_as_published() {
+fn matches_the_aws_example() {
     let signer = Signer::new(
         "AKIAIOSFODNN7EXAMPLE",
         "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY",
@@ -29,6 +29,6 @@ fn the_published_example_is_signed_as_published() {
 }
 
 #[test]
-fn values_are_encoded_but_for_unreserved_characters() {
+fn encodes_all_but_unreserved_characters() {
     assert_eq!(encode("a-._~/+ é"), "a-._~%2F%2B%20%C3%A9");
 }
