@@ -300,12 +300,17 @@ impl<Machine: Backend> MaintenanceCatalog for BackendCatalog<Machine> {
             if format > StoreFormat::CURRENT {
                 return Err(CatalogError::Refused(format!("this version of Cairn does not support store format {format}")));
             }
-            if self.format().await? >= format {
+            let status = self.format_status().await?;
+            if status.format.min(status.fence.oldest_allowed) >= format {
                 return Ok(());
             }
             let command = Command::RaiseFormat(format);
             let _admitted = self.admit(&command)?;
             self.machine.raise_fence(format).await?;
+            // A failover that lost acknowledged commits (P5) may have undone the fence during the wait.
+            if self.machine.fence().await?.oldest_allowed < format {
+                return Err(CatalogError::Unavailable("the catalog lost the fence against older gateways".to_owned()));
+            }
             self.machine.submit(command).await.map(drop)
         })
     }

@@ -23,7 +23,7 @@ use super::primary_monitor::NOT_PROVEN;
 use super::row_cache::Known;
 use super::rows::{Fetches, Parameters, Prepared, Purpose, fetch_missing, in_order};
 use super::sessions::Sessions;
-use super::settings::PostgresSettings;
+use super::settings::{Life, PostgresSettings};
 use super::writes::{commit, statements};
 use crate::state::quota::bucket_that_grows;
 use crate::state::reader::{Overlay, Table, Write};
@@ -54,8 +54,8 @@ pub(super) struct Inner {
     pub sessions: Mutex<Sessions>,
     /// Each command that runs has a share.
     pub running: Arc<()>,
-    /// The newest store format that a commit of this gateway has confirmed. The fast path does not check the format (U1).
-    confirmed_format: Mutex<StoreFormat>,
+    /// The store format that a commit has confirmed, and on which server. The fast path does not check the format (U1).
+    confirmed_format: Mutex<Option<(Life, StoreFormat)>>,
 }
 
 impl PostgresMachine {
@@ -69,7 +69,7 @@ impl PostgresMachine {
                 lock_seed,
                 sessions: Mutex::default(),
                 running: Arc::default(),
-                confirmed_format: Mutex::new(StoreFormat::V1),
+                confirmed_format: Mutex::default(),
             }),
         }
     }
@@ -329,7 +329,10 @@ impl Inner {
     }
 
     async fn run_to_its_end(self: &Arc<Self>, command: Command, until: Instant, asked: &Asked) -> CatalogResult<Outcome> {
-        let unconfirmed = newest_kind(&command).map(|kind| kind.since).filter(|format| *format > *self.confirmed_format.lock());
+        let server = || self.pool.believed().map(|primary| primary.life);
+        let unconfirmed = newest_kind(&command).map(|kind| (server(), kind.since)).filter(|(server, needed)| {
+            !self.confirmed_format.lock().is_some_and(|(confirmed_on, format)| Some(confirmed_on) == *server && format >= *needed)
+        });
         if unconfirmed.is_none()
             && let Some(answer) = self.run_in_one_statement(&command, until, asked).await
         {
@@ -355,8 +358,8 @@ impl Inner {
             };
             match attempt {
                 Attempt::Answered(answer) => {
-                    if let (Ok(_), Some(format)) = (&answer, unconfirmed) {
-                        *self.confirmed_format.lock() = format;
+                    if let (Ok(_), Some((Some(server), format))) = (&answer, unconfirmed) {
+                        *self.confirmed_format.lock() = Some((server, format));
                     }
                     return answer;
                 }

@@ -60,11 +60,10 @@ pub async fn migrate(settings: &PostgresSettings) -> CatalogResult<()> {
             }
             return Ok(());
         };
-        client.batch_execute(next).await.map_err(failed)?;
-        client
-            .batch_execute(&format!("INSERT INTO migrations (version, oldest) VALUES ({}, {serves}); COMMIT", newest + 1))
-            .await
-            .map_err(failed)?;
+        // One message: a gateway that stalled before the COMMIT would hold table locks that block every other gateway.
+        let version = newest + 1;
+        let apply = format!("{next} INSERT INTO migrations (version, oldest) VALUES ({version}, {serves}); COMMIT");
+        client.batch_execute(&apply).await.map_err(failed)?;
         if line.has_warned() {
             return Err(CatalogError::OutcomeUnknown("the database has changed the schema without its standbys".to_owned()));
         }

@@ -14,7 +14,7 @@ use super::upgrade;
 use crate::{BUCKET_CONFIG_LENGTH_MAX, CatalogError, CatalogResult};
 
 /// Kind numbers and their tables in format 1.
-const FORMAT_1_TABLES: [(u8, Table); 2] = [
+const FORMAT_1_TABLES: [(u8, Table); OfBucket::FORMAT_1_KINDS as usize] = [
     (<BucketTagsRecord as Registered<OfBucket>>::KIND.number, BUCKET_TAGS),
     (<CorsRecord as Registered<OfBucket>>::KIND.number, BUCKET_CORS),
 ];

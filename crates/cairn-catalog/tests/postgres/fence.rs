@@ -92,3 +92,18 @@ async fn the_fence_does_not_miss_a_gateway_that_is_connecting() {
     catalog.raise_format(StoreFormat::V2).await.unwrap();
     assert_eq!(code(older.heartbeat(lane).await), "CN002");
 }
+
+/// U2: finalizing again restores a fence that a failover has lost, although the format is already raised.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
+async fn finalizing_again_restores_a_lost_fence() {
+    let server = server();
+    let settings = server.settings("unfenced");
+    migrate(&settings).await.unwrap();
+    let catalog = gateway(settings);
+    catalog.raise_format(StoreFormat::V2).await.unwrap();
+    let older = Older::connect(&server, "unfenced").await;
+    older.0.batch_execute("UPDATE fence SET format = 1").await.unwrap();
+    catalog.raise_format(StoreFormat::V2).await.unwrap();
+    assert_eq!(code(older.create_lane().await), "CN006");
+}

@@ -23,6 +23,7 @@ macro_rules! register {
         const _: () = {
             #[allow(dead_code, reason = "makes the compiler reject a duplicate number")]
             enum Unique { $($type = $number),* }
+            $(assert!(StoreFormat::$since.0 > 1 || $number <= <$scope>::FORMAT_1_KINDS, "a new kind needs a format after 1");)*
         };
     };
 }
@@ -40,6 +41,16 @@ pub struct OfBucket;
 /// The scope of extended attributes. They need [`StoreFormat::V2`] or later.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct OfVersion;
+
+impl OfBucket {
+    /// Format 1 has the kinds with numbers up to this one.
+    pub const FORMAT_1_KINDS: u8 = 2;
+}
+
+impl OfVersion {
+    /// Format 1 has no extended attributes.
+    pub const FORMAT_1_KINDS: u8 = 0;
+}
 
 /// All configuration of one bucket.
 pub type BucketConfig = KindMap<OfBucket>;

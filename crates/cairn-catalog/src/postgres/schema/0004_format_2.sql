@@ -1,7 +1,7 @@
 -- Prepares store format 2 (ADR 24). Gateways of format 1 keep working on this schema until raise_fence is called.
 
--- Heartbeats of running gateways queue behind ALTER TABLE lanes, so it must give up well within their lease of 3 s (P4).
-SET LOCAL lock_timeout = '1500ms';
+-- Heartbeats of running gateways queue behind ALTER TABLE lanes, so it must time out well within their lease of 3 s (P4).
+SET LOCAL lock_timeout = '500ms';
 
 CREATE TABLE bucket_config (key bytea PRIMARY KEY, value bytea NOT NULL);
 
