@@ -21,6 +21,8 @@ const LOOKS_MAX: u32 = 1_200;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// So many lines of each log tell why a cluster is not ready.
 const LOG_LINES: usize = 15;
+/// Newer volume servers need this flag to copy a volume from a loopback address. Older ones reject it.
+const ALLOW_LOOPBACK: &str = "-volume.allowUntrustedRemoteEndpoints";
 
 /// What a cluster is to be like.
 #[derive(Debug, Clone)]
@@ -35,11 +37,22 @@ pub struct Plan {
     pub volumes_max: u32,
     /// Contents of `security.toml`, which all processes read.
     pub security: String,
+    /// Gives each volume server a file system of limited size.
+    pub small_disk: Option<SmallDisk>,
+}
+
+/// A tmpfs that only the volume server sees, in a mount namespace of its own. Its contents end with the process.
+#[derive(Debug, Clone)]
+pub struct SmallDisk {
+    /// Its size, MiB.
+    pub mib: u32,
+    /// A script that starts the server, called like the Helm chart's `files/volume-slots.sh`. It replaces `Plan::volumes_max`.
+    pub start_script: Option<PathBuf>,
 }
 
 impl Default for Plan {
     fn default() -> Self {
-        Self { masters: 1, volume_servers: 1, volume_mib: 1_024, volumes_max: 2_000, security: String::new() }
+        Self { masters: 1, volume_servers: 1, volume_mib: 30_000, volumes_max: 2_000, security: String::new(), small_disk: None }
     }
 }
 
@@ -50,6 +63,8 @@ struct Node {
     log: String,
     port: u16,
     grpc: u16,
+    /// The command that runs the program, if any.
+    wrapper: Vec<String>,
     arguments: Vec<String>,
     child: Option<Child>,
 }
@@ -85,19 +100,35 @@ impl Weed {
                 arguments.push(format!("-peers={}", addresses.join(",")));
             }
             std::fs::create_dir_all(directory.join(format!("master-{number}"))).expect("a directory");
-            weed.masters.push(Node { kind: "master", log: format!("master-{number}.log"), port, grpc, arguments, child: None });
+            weed.masters.push(Node {
+                kind: "master",
+                log: format!("master-{number}.log"),
+                port,
+                grpc,
+                wrapper: Vec::new(),
+                arguments,
+                child: None,
+            });
         }
+        let allow_loopback = has_volume_flag(&weed.program, ALLOW_LOOPBACK);
         for number in 0..plan.volume_servers {
-            let arguments = vec![
-                format!("-dir=volume-{number}"),
-                format!("-max={}", plan.volumes_max),
-                format!("-master={}", addresses.join(",")),
-                // Volumes may be copied from servers on the loopback.
-                "-volume.allowUntrustedRemoteEndpoints".to_owned(),
-            ];
+            let data = format!("volume-{number}");
+            let mut arguments = vec![format!("-dir={data}"), format!("-master={}", addresses.join(","))];
+            arguments.extend(allow_loopback.then(|| ALLOW_LOOPBACK.to_owned()));
+            let mut wrapper = Vec::new();
+            if let Some(disk) = &plan.small_disk {
+                let mount = format!("mount -t tmpfs -o size={}m tmpfs {data} && exec \"$@\"", disk.mib);
+                wrapper.extend(["unshare", "--map-root-user", "--mount", "sh", "-c", &mount, "sh"].map(str::to_owned));
+            }
+            match plan.small_disk.as_ref().and_then(|disk| disk.start_script.as_ref()) {
+                Some(script) => {
+                    wrapper.extend(["sh".to_owned(), script.display().to_string(), data, plan.volume_mib.to_string()]);
+                }
+                None => arguments.push(format!("-max={}", plan.volumes_max)),
+            }
             std::fs::create_dir_all(directory.join(format!("volume-{number}"))).expect("a directory");
             let log = format!("volume-{number}.log");
-            weed.volume_servers.push(Node { kind: "volume", log, port: port(), grpc: port(), arguments, child: None });
+            weed.volume_servers.push(Node { kind: "volume", log, port: port(), grpc: port(), wrapper, arguments, child: None });
         }
         for number in 0..plan.masters {
             weed.start_master(number);
@@ -121,6 +152,15 @@ impl Weed {
     #[must_use]
     pub fn volume_directory(&self, number: usize) -> PathBuf {
         self.directory.join(format!("volume-{number}"))
+    }
+
+    /// The sizes of a running volume server's data files, read through its own mount namespace.
+    #[must_use]
+    pub fn volume_file_sizes(&self, number: usize) -> Vec<u64> {
+        let process = self.volume_servers[number].child.as_ref().expect("a running server").id();
+        let files = std::fs::read_dir(format!("/proc/{process}/cwd/volume-{number}")).expect("its directory").flatten();
+        let data = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "dat"));
+        data.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).collect()
     }
 
     /// Where a master keeps its state.
@@ -281,11 +321,18 @@ impl Drop for Weed {
     }
 }
 
+fn has_volume_flag(program: &Path, flag: &str) -> bool {
+    let help = Command::new(program).args(["volume", "-h"]).env_clear().output().expect("weed volume -h");
+    String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).contains(flag)
+}
+
 fn spawn(program: &Path, directory: &Path, node: &mut Node) {
     assert!(node.child.is_none(), "{} runs already", node.log);
     let log = File::options().create(true).append(true).open(directory.join(&node.log)).expect("a log file");
-    let mut command = Command::new(program);
+    let mut words = node.wrapper.iter().map(Path::new).chain([program]);
+    let mut command = Command::new(words.next().unwrap_or(program));
     command
+        .args(words)
         .arg(node.kind)
         .args([format!("-port={}", node.port), format!("-port.grpc={}", node.grpc), "-ip=127.0.0.1".to_owned()])
         .args(&node.arguments)

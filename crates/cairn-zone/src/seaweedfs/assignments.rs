@@ -4,6 +4,10 @@
 //! From an assignment only the volume is taken, never the key: masters hand keys out from memory and may hand them out again after a change of
 //! leader. So nothing that was reserved can be reissued, and an old assignment is as good as its volume still is. While no master answers, the
 //! volumes that work are written to on.
+//!
+//! Recent masters book `count` x `expected_data_size` of every `Assign` call against the volume and withdraw the volume once its
+//! bookings reach the size limit. An assignment therefore books about as much as the gateway will write under it. Booking more
+//! makes an empty cluster look full. Booking less lets volumes grow past the limit, into the space that vacuum needs.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -20,6 +24,8 @@ use super::settings::Settings;
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// How often that is asked before the caller is told. Its own deadline is what ends it.
 const ASKED_MAX: usize = 5;
+/// The most that one assignment books. A fast writer renews its assignments more often instead of booking more.
+const BOOKED_BYTES_MAX: u64 = 16 << 20;
 
 /// A volume to write to.
 #[derive(Debug, Clone)]
@@ -33,12 +39,16 @@ pub struct Assigned {
 struct Ready {
     assigned: Assigned,
     left: u64,
+    /// Booked bytes that have not been written yet.
+    bytes_left: u64,
     until: Instant,
 }
 
 #[derive(Default)]
 struct State {
     ready: VecDeque<Ready>,
+    /// Bytes of the writes since the last renewal began.
+    written_bytes: u64,
     avoided_volumes: HashMap<u32, Instant>,
     avoided_servers: HashMap<String, Instant>,
 }
@@ -54,11 +64,12 @@ enum Picked {
 
 impl State {
     /// The next in turn.
-    fn pick(&mut self, now: Instant) -> Picked {
+    fn pick(&mut self, bytes: u64, now: Instant) -> Picked {
         for _ in 0..self.ready.len() {
             let Some(mut ready) = self.ready.pop_front() else { break };
-            let spent = ready.left == 0;
+            let spent = ready.left == 0 || ready.bytes_left == 0;
             ready.left = ready.left.saturating_sub(1);
+            ready.bytes_left = ready.bytes_left.saturating_sub(bytes);
             let fresh = !spent && now < ready.until;
             let assigned = ready.assigned.clone();
             self.ready.push_back(ready);
@@ -72,8 +83,15 @@ impl State {
         }
     }
 
+    /// Bytes to book for each of the next `assignments`: twice what was written since the last renewal, so that the booking
+    /// follows a rising load, and at least the write that is waiting.
+    fn next_booking(&mut self, write_bytes: u64, assignments: u64) -> u64 {
+        let written = std::mem::take(&mut self.written_bytes);
+        (written.saturating_mul(2) / assignments).min(BOOKED_BYTES_MAX).max(write_bytes)
+    }
+
     /// Takes what masters answered: each volume once, and none that is avoided. What they did not name any more goes.
-    fn renew(&mut self, answers: Vec<(u32, Vec<Server>)>, settings: &Settings, now: Instant) {
+    fn renew(&mut self, answers: Vec<(u32, Vec<Server>)>, booked_bytes: u64, settings: &Settings, now: Instant) {
         self.avoided_volumes.retain(|_, until| now < *until);
         self.avoided_servers.retain(|_, until| now < *until);
         let mut ready: VecDeque<Ready> = VecDeque::new();
@@ -85,10 +103,16 @@ impl State {
             }
             if let Some(known) = ready.iter_mut().find(|known| known.assigned.volume == volume) {
                 known.left += settings.assign_count;
+                known.bytes_left = known.bytes_left.saturating_add(booked_bytes);
                 continue;
             }
             let assigned = Assigned { volume, servers: servers.into() };
-            ready.push_back(Ready { assigned, left: settings.assign_count, until: now + settings.assignment_age_max });
+            ready.push_back(Ready {
+                assigned,
+                left: settings.assign_count,
+                bytes_left: booked_bytes,
+                until: now + settings.assignment_age_max,
+            });
         }
         if !ready.is_empty() {
             self.ready = ready;
@@ -112,11 +136,17 @@ impl Assignments {
 
     /// A volume for one write of about so many bytes.
     pub async fn take(self: &Arc<Self>, bytes: u64) -> Result<Assigned, AssignError> {
+        let assigned = self.choose(bytes).await?;
+        self.state.lock().written_bytes += bytes;
+        Ok(assigned)
+    }
+
+    async fn choose(self: &Arc<Self>, bytes: u64) -> Result<Assigned, AssignError> {
         for turn in 0..ASKED_MAX {
             if turn > 0 {
                 tokio::time::sleep(ASK_AGAIN_AFTER).await;
             }
-            match self.pick() {
+            match self.pick(bytes) {
                 Picked::Fresh(assigned) => return Ok(assigned),
                 Picked::Old(assigned) => {
                     // One asks, beside the writes: no write waits for a master while there is a volume that works.
@@ -142,38 +172,42 @@ impl Assignments {
                 }
                 Picked::Nothing => {
                     let _asking = self.asking.lock().await;
-                    if let Picked::Fresh(assigned) = self.pick() {
+                    if let Picked::Fresh(assigned) = self.pick(bytes) {
                         return Ok(assigned);
                     }
                     self.renew(bytes).await?;
                 }
             }
-            if let Picked::Fresh(assigned) | Picked::Old(assigned) = self.pick() {
+            if let Picked::Fresh(assigned) | Picked::Old(assigned) = self.pick(bytes) {
                 return Ok(assigned);
             }
         }
         Err(AssignError::Later("masters name only volumes that have just failed".to_owned()))
     }
 
-    fn pick(&self) -> Picked {
-        self.state.lock().pick(Instant::now())
+    fn pick(&self, bytes: u64) -> Picked {
+        self.state.lock().pick(bytes, Instant::now())
     }
 
     /// Asks for as many volumes as are to be in use. One answer is enough.
     async fn renew(&self, bytes: u64) -> Result<(), AssignError> {
-        let asked = join_all((0..self.settings.volumes_in_use.max(1)).map(|_| self.masters.assign(bytes))).await;
+        let count = self.settings.volumes_in_use.max(1) as u64;
+        let booked_bytes = self.state.lock().next_booking(bytes, count);
+        let asked = join_all((0..count).map(|_| self.masters.assign(booked_bytes))).await;
         let mut failed = None;
         let mut answers = Vec::new();
         for answer in asked {
             match answer {
                 Ok(answer) => answers.push(answer),
+                // Of concurrent calls, the master tells only one that it has no free slot.
+                Err(_) if matches!(failed, Some(AssignError::Full(_))) => {}
                 Err(error) => failed = Some(error),
             }
         }
         match failed {
             Some(error) if answers.is_empty() => Err(error),
             _ => {
-                self.state.lock().renew(answers, &self.settings, Instant::now());
+                self.state.lock().renew(answers, booked_bytes, &self.settings, Instant::now());
                 Ok(())
             }
         }
@@ -185,6 +219,7 @@ impl Assignments {
         for ready in &mut self.state.lock().ready {
             ready.until = until;
             ready.left = ready.left.max(self.settings.assign_count);
+            ready.bytes_left = u64::MAX;
         }
     }
 

@@ -32,7 +32,7 @@ pub fn volume_lists(data: &[u8]) {
 
 /// A volume server's status, the words of a failure, or the name of a collection, which is read again from how it is written.
 pub fn texts(data: &[u8]) {
-    for volume in usage::decoded(&Bytes::copy_from_slice(data)).unwrap_or_default() {
+    for volume in usage::decoded(&Bytes::copy_from_slice(data)).ok().and_then(|status| status.volumes).unwrap_or_default() {
         usage::live(&volume);
     }
     let name = grpc::percent_decoded(data);

@@ -18,6 +18,12 @@ const UNAVAILABLE: u32 = 14;
 const GRPC_PORT_ABOVE: u16 = 10_000;
 /// The longest name of a host (RFC 1035), a colon and a port. Each volume has a copy of its server's.
 const ADDRESS_BYTES_MAX: usize = 255 + 6;
+/// A master with a writable volume responds to `Assign` sooner. Without one, SeaweedFS 4.18 waits 10 s even if it has no free slot.
+const ASSIGN_SLOW_AFTER: Duration = Duration::from_millis(250);
+/// The fewest volumes to grow at once. With fewer writable volumes, the master's periodic check grows two more on its own.
+const GROWTH_MIN: usize = 3;
+/// The most volumes to grow at once: SeaweedFS's default.
+const GROWTH_MAX: usize = 7;
 
 /// A volume server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -64,6 +70,15 @@ pub struct Volume {
     pub copies: u64,
 }
 
+/// The volume slots of one server, over all collections.
+#[derive(Debug, Clone, Default)]
+pub struct Slots {
+    /// Slots without a volume.
+    pub free: u64,
+    /// The size of each volume, bytes.
+    pub volume_sizes: Vec<u64>,
+}
+
 /// What the masters say of one collection, and of the room there is.
 #[derive(Debug, Clone, Default)]
 pub struct Listing {
@@ -71,8 +86,8 @@ pub struct Listing {
     pub volumes: BTreeMap<u32, Volume>,
     /// All servers of the cluster.
     pub servers: Vec<Server>,
-    /// Bytes that new volumes could hold, of all collections together.
-    pub unassigned_bytes: u64,
+    /// The slots of each server. A listing of one collection may omit the volumes of other collections.
+    pub slots: BTreeMap<Server, Slots>,
     /// Bytes that the file systems of the volume servers have free.
     pub disk_free_bytes: u64,
     /// How large a volume grows, bytes.
@@ -81,11 +96,31 @@ pub struct Listing {
     pub collections: BTreeSet<String>,
 }
 
+impl Listing {
+    /// Free volume slots on all servers.
+    pub fn free_slots(&self) -> u64 {
+        self.slots.values().map(|slots| slots.free).fold(0, u64::saturating_add)
+    }
+
+    /// Whether the master cannot grow a volume. A master that knows no server yet is starting, not full.
+    fn is_out_of_slots(&self) -> bool {
+        !self.servers.is_empty() && self.free_slots() == 0
+    }
+
+    /// Whether the collection has volumes, none of them takes writes, and the master cannot grow another.
+    fn is_full(&self) -> bool {
+        let is_closed = |volume: &Volume| volume.read_only || volume.size >= self.volume_bytes_max;
+        self.is_out_of_slots() && !self.volumes.is_empty() && self.volumes.values().all(is_closed)
+    }
+}
+
 /// What is asked of the masters.
 pub struct Masters {
     addresses: Vec<String>,
     /// Which one answered last.
     current: AtomicUsize,
+    /// Volume servers in the latest listing.
+    server_count: AtomicUsize,
     grpc: Arc<GrpcClient>,
     timeout: Duration,
     assign_timeout: Duration,
@@ -110,7 +145,8 @@ impl Masters {
     /// The masters of this cluster; `collection` is where volumes are assigned.
     pub fn new(cluster: &Cluster, settings: &Settings, collection: &str, grpc: Arc<GrpcClient>) -> Self {
         let assign = AssignRequest {
-            count: settings.assign_count,
+            // The gateway makes its own file IDs, and the master multiplies the booking by this count.
+            count: 1,
             replication: cluster.replication.clone(),
             collection: collection.to_owned(),
             data_center: cluster.data_center.clone(),
@@ -121,6 +157,7 @@ impl Masters {
         Self {
             addresses: cluster.masters.clone(),
             current: AtomicUsize::new(0),
+            server_count: AtomicUsize::new(0),
             grpc,
             timeout: settings.master_timeout,
             assign_timeout: settings.assign_timeout,
@@ -146,9 +183,41 @@ impl Masters {
         Err(failed)
     }
 
-    /// A volume to write to, and who holds it, the one to write to first.
-    pub async fn assign(&self, chunk_bytes: u64) -> Result<(u32, Vec<Server>), AssignError> {
-        let request = AssignRequest { expected_data_size: chunk_bytes, ..self.assign.clone() };
+    /// Books `bytes` in a writable volume. Returns the volume and its servers, the one to write to first.
+    pub async fn assign(&self, bytes: u64) -> Result<(u32, Vec<Server>), AssignError> {
+        let full = || AssignError::Full("no volume takes writes and there are no free volumes left".to_owned());
+        let found_full = async {
+            tokio::time::sleep(ASSIGN_SLOW_AFTER).await;
+            self.list().await.is_ok_and(|listing| listing.is_full())
+        };
+        let result = tokio::select! {
+            biased;
+            result = self.call_assign(bytes) => result,
+            true = found_full => Err(full()),
+        };
+        match result {
+            // The master mentions the lack of slots only while no other growth request is pending.
+            Err(AssignError::Later(message))
+                if message.contains("No writable volumes")
+                    && self.list().await.is_ok_and(|listing| listing.is_out_of_slots()) =>
+            {
+                Err(full())
+            }
+            result => result,
+        }
+    }
+
+    fn assign_request(&self, bytes: u64) -> AssignRequest {
+        let writable_volume_count = match self.assign.writable_volume_count {
+            // Two for each server spread the writes. The master's own default takes 7 of a server's default 8 slots.
+            0 => self.server_count.load(Ordering::Relaxed).saturating_mul(2).clamp(GROWTH_MIN, GROWTH_MAX) as u32,
+            configured => configured,
+        };
+        AssignRequest { expected_data_size: bytes, writable_volume_count, ..self.assign.clone() }
+    }
+
+    async fn call_assign(&self, bytes: u64) -> Result<(u32, Vec<Server>), AssignError> {
+        let request = self.assign_request(bytes);
         let answer = match self.call(&request, self.assign_timeout).await {
             Ok(answer) if answer.error.is_empty() => answer,
             Ok(answer) => return Err(refused(answer.error)),
@@ -184,7 +253,7 @@ impl Masters {
     /// All volumes of the collection, and the names of all others in the cluster.
     pub async fn list_cluster(&self) -> Result<Listing, CallError> {
         let answer = self.call(&VolumeListRequest::default(), self.timeout).await?;
-        Ok(listing(answer, &self.assign.collection))
+        Ok(self.record(answer))
     }
 
     /// Deletes a collection. What a server holds of it that is away now is not deleted.
@@ -196,7 +265,13 @@ impl Masters {
     pub async fn list(&self) -> Result<Listing, CallError> {
         let collection = &self.assign.collection;
         let answer = self.call(&VolumeListRequest { collection: collection.clone() }, self.timeout).await?;
-        Ok(listing(answer, collection))
+        Ok(self.record(answer))
+    }
+
+    fn record(&self, response: VolumeListResponse) -> Listing {
+        let listing = listing(response, &self.assign.collection);
+        self.server_count.store(listing.servers.len(), Ordering::Relaxed);
+        listing
     }
 }
 
@@ -223,9 +298,10 @@ pub(super) fn listing(answer: VolumeListResponse, collection: &str) -> Listing {
     let nodes = centers.into_iter().flat_map(|center| center.rack_infos).flat_map(|rack| rack.data_node_infos);
     for node in nodes {
         let Some(server) = server_of(&node) else { continue };
+        let slots = listing.slots.entry(server.clone()).or_default();
         for disk in node.disk_infos.into_values() {
-            let free_volumes = u64::try_from(disk.free_volume_count).unwrap_or(0);
-            listing.unassigned_bytes = listing.unassigned_bytes.saturating_add(free_volumes.saturating_mul(volume_bytes_max));
+            slots.free = slots.free.saturating_add(u64::try_from(disk.free_volume_count).unwrap_or(0));
+            slots.volume_sizes.extend(disk.volume_infos.iter().map(|found| found.size));
             listing.disk_free_bytes = listing.disk_free_bytes.saturating_add(disk.disk_free_bytes);
             listing.collections.extend(disk.volume_infos.iter().map(|found| found.collection.clone()));
             listing.collections.extend(disk.ec_shard_infos.iter().map(|found| found.collection.clone()));

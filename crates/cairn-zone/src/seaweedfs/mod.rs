@@ -29,6 +29,7 @@ mod survey;
 mod token;
 mod trust;
 mod usage;
+mod vacuum_reserve;
 mod volumes;
 mod wire;
 mod write;
@@ -47,6 +48,7 @@ use futures::future::{BoxFuture, FutureExt};
 pub use self::core::collection;
 pub use settings::{Cluster, IndexSync, Settings, SigningKeys, Tls};
 pub use survey::Looked;
+pub use vacuum_reserve::VacuumReserve;
 
 use self::core::Core;
 use self::format::Place;
@@ -113,6 +115,14 @@ impl SeaweedZone {
             )));
         }
         Ok(Self { core: Arc::new(core) })
+    }
+
+    /// Reports for each volume server whether it can still vacuum once it is full. Changes nothing.
+    ///
+    /// # Errors
+    /// [`ZoneError::Away`] if no master responds, or a volume server does not.
+    pub async fn vacuum_reserves(&self) -> Result<Vec<VacuumReserve>, ZoneError> {
+        self.core.vacuum_reserves().await
     }
 
     /// Needles that listings have passed over because they cannot be read. The sum over all listings of this process.

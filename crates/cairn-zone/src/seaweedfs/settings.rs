@@ -103,7 +103,7 @@ pub struct Settings {
     /// How long an assigned volume is used, at most. Default 5 s, the pulse of SeaweedFS's heartbeats: what a volume server has become unfit
     /// for, its master knows by then.
     pub assignment_age_max: Duration,
-    /// How many volumes a master makes when it has too few. Default 0: the master's own choice (7 where there is no replication).
+    /// How many volumes a master makes when it has too few. Default 0: two for each volume server, at least 3 and at most 7.
     pub volume_growth_count: u32,
     /// How long a volume or a server that refused or failed is passed over. Default 2 s.
     pub avoid_for: Duration,

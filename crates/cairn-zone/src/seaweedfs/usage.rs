@@ -26,11 +26,22 @@ pub(super) struct VolumeStatus {
     deleted_byte_count: u64,
 }
 
+/// The file system under one data directory of a volume server. SeaweedFS omits fields that are zero.
+#[derive(Debug, Default, serde::Deserialize)]
+#[serde(default)]
+pub(super) struct DiskStatus {
+    /// Total bytes.
+    pub all: u64,
+    /// Free bytes.
+    pub free: u64,
+}
+
+/// The response to a volume server's `/status`. An empty list arrives as `null`.
 #[derive(Debug, serde::Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Status {
-    /// `null` where there are none.
-    volumes: Option<Vec<VolumeStatus>>,
+pub(super) struct Status {
+    pub volumes: Option<Vec<VolumeStatus>>,
+    pub disk_statuses: Option<Vec<DiskStatus>>,
 }
 
 impl Core {
@@ -41,7 +52,11 @@ impl Core {
         let servers: BTreeSet<&Server> = listing.volumes.values().flat_map(|volume| &volume.servers).collect();
         let told = try_join_all(servers.into_iter().map(|server| self.status(server))).await?;
         let mut volumes: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
-        for volume in told.into_iter().flatten().filter(|volume| volume.collection == self.collection) {
+        let disks = told.iter().flat_map(|status| status.disk_statuses.iter().flatten());
+        let reported_free_bytes = disks.map(|disk| disk.free).fold(0, u64::saturating_add);
+        for volume in
+            told.into_iter().filter_map(|status| status.volumes).flatten().filter(|volume| volume.collection == self.collection)
+        {
             let seals = remembered.memory.volumes.get(&volume.id).map_or(0, Known::seals);
             let (needles, bytes) = live(&volume);
             volumes.insert(volume.id, (needles.saturating_sub(seals), bytes));
@@ -55,13 +70,15 @@ impl Core {
             .filter(|volume| !volume.read_only)
             .map(|volume| listing.volume_bytes_max.saturating_sub(volume.size))
             .fold(0, u64::saturating_add);
-        let free = left_in_volumes.saturating_add(listing.unassigned_bytes / copies).min(listing.disk_free_bytes / copies);
-        // A master that says nothing of disks is an older one.
-        let free_bytes = (listing.disk_free_bytes > 0).then_some(free);
+        let unassigned_bytes = listing.free_slots().saturating_mul(listing.volume_bytes_max);
+        // Older masters report no disk space. Then only the servers that hold volumes of this zone count.
+        let disk_free_bytes = if listing.disk_free_bytes > 0 { listing.disk_free_bytes } else { reported_free_bytes };
+        let free = left_in_volumes.saturating_add(unassigned_bytes / copies).min(disk_free_bytes / copies);
+        let free_bytes = (disk_free_bytes > 0).then_some(free);
         Ok(Usage { chunks, bytes, free_bytes })
     }
 
-    async fn status(&self, server: &Server) -> Result<Vec<VolumeStatus>, ZoneError> {
+    pub async fn status(&self, server: &Server) -> Result<Status, ZoneError> {
         let asked = Asked {
             method: Method::GET,
             server: server.http.clone(),
@@ -78,8 +95,8 @@ impl Core {
     }
 }
 
-pub(super) fn decoded(body: &Bytes) -> Result<Vec<VolumeStatus>, serde_json::Error> {
-    Ok(serde_json::from_slice::<Status>(body)?.volumes.unwrap_or_default())
+pub(super) fn decoded(body: &Bytes) -> Result<Status, serde_json::Error> {
+    serde_json::from_slice(body)
 }
 
 /// Live needles, and the bytes of chunks in them.
@@ -99,10 +116,10 @@ mod tests {
             br#"{"Version":"8000GB 4.48","Volumes":[{"Collection":"c","DiskType":"","ReplicaPlacement":{},"Ttl":{"Count":0,"Unit":0},
             "Size":5384,"DeletedByteCount":196,"ModifiedAtSecond":1795399276,"Id":1,"FileCount":3,"DeleteCount":1,"Version":3,"ReadOnly":false}]}"#,
         );
-        let volumes = decoded(&body).unwrap();
+        let volumes = decoded(&body).unwrap().volumes.unwrap();
         // Three chunks of 100, 4,996 and 0 bytes, of which the first was deleted.
         assert_eq!(live(&volumes[0]), (2, 4_996));
-        assert!(decoded(&Bytes::from_static(b"{\"Volumes\":null}")).unwrap().is_empty());
+        assert!(decoded(&Bytes::from_static(b"{\"Volumes\":null}")).unwrap().volumes.is_none());
         assert!(decoded(&Bytes::from_static(b"<html>")).is_err());
     }
 }

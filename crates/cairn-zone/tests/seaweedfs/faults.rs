@@ -206,7 +206,7 @@ async fn volumes_that_refuse_or_move_are_followed() {
 }
 
 /// The volumes of a collection and where they are, as the cluster says.
-fn volumes_of(weed: &Weed, collection: &str) -> Vec<(u32, String)> {
+pub fn volumes_of(weed: &Weed, collection: &str) -> Vec<(u32, String)> {
     let status = weed.ask_master("/vol/status");
     let (_, body) = status.split_once("\r\n\r\n").expect("an answer");
     let json: serde_json::Value =
@@ -230,9 +230,7 @@ fn volumes_of(weed: &Weed, collection: &str) -> Vec<(u32, String)> {
 async fn fills_up_and_resumes_once_it_was_vacuumed() {
     let directory = tempfile::tempdir().expect("a directory");
     let weed = Weed::start(directory.path(), &Plan { volume_mib: 1, volumes_max: 4, ..Plan::default() });
-    // A master counts what it assigns, not what is written: small assignments, so that the two are not far apart.
-    let sparing = Settings { assign_count: 2, ..settings() };
-    let tried = Tried::new(Cluster::new(weed.masters()), sparing).await;
+    let tried = Tried::new(Cluster::new(weed.masters()), settings()).await;
     let zone = tried.zone();
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {

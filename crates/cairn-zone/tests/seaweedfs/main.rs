@@ -2,6 +2,7 @@
 //!
 //! `cargo xtask test --only seaweedfs` fetches the program and runs these.
 
+mod capacity;
 mod conformance;
 mod faults;
 mod forgetting;

@@ -20,17 +20,39 @@ fn picked(picked: &Picked) -> (u32, bool) {
 async fn volumes_take_turns_until_they_are_spent_or_old() {
     let mut state = State::default();
     let now = Instant::now();
-    assert_eq!(picked(&state.pick(now)), (0, false));
-    state.renew(vec![(7, vec![server("a")]), (8, vec![server("b")])], &settings(), now);
-    let turns: Vec<u32> = (0..6).map(|_| picked(&state.pick(now)).0).collect();
+    assert_eq!(picked(&state.pick(1, now)), (0, false));
+    state.renew(vec![(7, vec![server("a")]), (8, vec![server("b")])], 100, &settings(), now);
+    let turns: Vec<u32> = (0..6).map(|_| picked(&state.pick(1, now)).0).collect();
     assert_eq!(turns, [7, 8, 7, 8, 7, 8]);
-    assert!(!picked(&state.pick(now)).1, "spent: still good to write to, and time to ask");
-    state.renew(vec![(7, vec![server("a")]), (7, vec![server("a")])], &settings(), now);
-    assert_eq!((0..7).filter(|_| picked(&state.pick(now)).1).count(), 6, "named twice, good for twice as many");
-    state.renew(vec![(9, vec![server("a")])], &settings(), now);
-    assert_eq!(picked(&state.pick(now + Duration::from_secs(5))), (9, false), "old");
-    state.renew(Vec::new(), &settings(), now);
-    assert_eq!(picked(&state.pick(now)).0, 9, "an answer without a volume takes none away");
+    assert!(!picked(&state.pick(1, now)).1, "spent: still good to write to, and time to ask");
+    state.renew(vec![(7, vec![server("a")]), (7, vec![server("a")])], 100, &settings(), now);
+    assert_eq!((0..7).filter(|_| picked(&state.pick(1, now)).1).count(), 6, "named twice, good for twice as many");
+    state.renew(vec![(9, vec![server("a")])], 100, &settings(), now);
+    assert_eq!(picked(&state.pick(1, now + Duration::from_secs(5))), (9, false), "old");
+    state.renew(Vec::new(), 100, &settings(), now);
+    assert_eq!(picked(&state.pick(1, now)).0, 9, "an answer without a volume takes none away");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_assignment_is_renewed_when_its_booking_is_used_up() {
+    let mut state = State::default();
+    let now = Instant::now();
+    state.renew(vec![(7, vec![server("a")])], 100, &settings(), now);
+    let fresh: Vec<bool> = (0..3).map(|_| picked(&state.pick(50, now)).1).collect();
+    assert_eq!(fresh, [true, true, false]);
+}
+
+#[test]
+fn bookings_follow_the_bytes_written() {
+    const CHUNK: u64 = 4 << 20;
+    let booking = |written_bytes, write_bytes| State { written_bytes, ..State::default() }.next_booking(write_bytes, 3);
+    assert_eq!(booking(0, CHUNK), CHUNK, "an idle gateway books one write");
+    assert_eq!(booking(3 * CHUNK, CHUNK), 2 * CHUNK);
+    assert_eq!(booking(3_000, 100), 2_000, "small writes book little");
+    assert_eq!(booking(1_000 * CHUNK, CHUNK), BOOKED_BYTES_MAX);
+    let mut state = State { written_bytes: 1_000 * CHUNK, ..State::default() };
+    state.next_booking(CHUNK, 3);
+    assert_eq!(state.next_booking(CHUNK, 3), CHUNK, "a burst is booked once");
 }
 
 #[tokio::test(start_paused = true)]
@@ -47,7 +69,7 @@ async fn what_failed_is_passed_over_for_a_while() {
     );
     let assignments = Arc::new(Assignments::new(Arc::new(masters), settings()));
     let named = || vec![(7, vec![server("a"), server("c")]), (8, vec![server("b")]), (9, vec![server("c")])];
-    let renew = || assignments.state.lock().renew(named(), &settings(), Instant::now());
+    let renew = || assignments.state.lock().renew(named(), 100, &settings(), Instant::now());
     let volumes = || {
         let mut volumes: Vec<u32> = assignments.state.lock().ready.iter().map(|ready| ready.assigned.volume).collect();
         volumes.sort_unstable();

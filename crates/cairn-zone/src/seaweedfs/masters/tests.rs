@@ -53,5 +53,16 @@ fn a_topology_becomes_the_volumes_of_one_collection() {
     assert_eq!(first.servers.iter().map(|server| server.http.as_str()).collect::<Vec<_>>(), ["one:80", "two:80"]);
     assert_eq!((first.live, first.size, first.read_only, first.copies), (8, 11_000, false, 2));
     assert!(listing.volumes[&2].read_only && listing.volumes[&9].erasure_coded);
-    assert_eq!((listing.unassigned_bytes, listing.disk_free_bytes, listing.volume_bytes_max), (10 << 20, 1_400, 1 << 20));
+    assert_eq!((listing.free_slots(), listing.disk_free_bytes, listing.volume_bytes_max), (10, 1_400, 1 << 20));
+}
+
+#[test]
+fn an_assign_request_books_only_its_bytes_and_grows_few_volumes() {
+    let (cluster, settings) = (Cluster::new(Vec::new()), Settings::default());
+    let masters = Masters::new(&cluster, &settings, "c", Arc::new(GrpcClient::new(&cluster, &settings, Arc::default())));
+    for (servers, growth) in [(0, 3), (1, 3), (2, 4), (50, 7)] {
+        masters.server_count.store(servers, Ordering::Relaxed);
+        let request = masters.assign_request(4_000_000);
+        assert_eq!((request.count * request.expected_data_size, request.writable_volume_count), (4_000_000, growth));
+    }
 }

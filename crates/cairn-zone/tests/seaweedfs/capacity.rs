@@ -1,0 +1,125 @@
+//! Capacity of a real SeaweedFS cluster: an almost empty one accepts writes, and a full one gets its space back.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use cairn_testkit::weed::{Plan, SmallDisk, Weed};
+use cairn_testkit::zone_conformance::{Subject as _, WRITER, chunk_id, delete, expect, payload, put};
+use cairn_zone::ZoneError;
+use cairn_zone::seaweedfs::{Cluster, Settings};
+use futures::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use crate::faults::volumes_of;
+use crate::zones::Tried;
+
+const VOLUME_MIB: u32 = 16;
+/// Room for three slots and the reserve.
+const DISK_MIB: u32 = 80;
+
+fn chart() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../charts/cairn")
+}
+
+fn small_cluster(directory: &Path, start_script: Option<PathBuf>) -> Weed {
+    let small_disk = Some(SmallDisk { mib: DISK_MIB, start_script });
+    Weed::start(directory, &Plan { volume_mib: VOLUME_MIB, volumes_max: 0, small_disk, ..Plan::default() })
+}
+
+/// The lab suite runs this for two minutes with gateway processes under `--long`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+async fn six_gateways_do_not_use_up_the_slots_of_an_almost_empty_cluster() {
+    let directory = tempfile::tempdir().expect("a directory");
+    // The smaller of SeaweedFS's stock sizes, and its default number of slots.
+    let weed = Weed::start(directory.path(), &Plan { volume_mib: 1_000, volumes_max: 8, ..Plan::default() });
+    // Every write renews the assignments, as it does on a gateway that writes once in five seconds.
+    let settings = Settings { assignment_age_max: Duration::from_millis(100), ..Settings::default() };
+    let mut tried = Tried::new(Cluster::new(weed.masters()), settings).await;
+    let mut gateways = Vec::new();
+    for _ in 0..6 {
+        tried.open().await.expect("another gateway");
+        gateways.push(tried.zone());
+    }
+    let bytes = payload(1, 4_000_000);
+    for round in 0..4 {
+        join_all((0..).zip(&gateways).map(|(number, zone)| put(&**zone, chunk_id(round * 6 + number), &bytes))).await;
+        sleep(Duration::from_millis(200)).await;
+    }
+    let volumes = volumes_of(&weed, &tried.collection());
+    assert!((1..=3).contains(&volumes.len()), "96 MB were written: {volumes:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+async fn a_full_zone_configured_by_the_chart_gets_its_space_back() {
+    const CHUNK_BYTES: usize = 32 * 1024;
+    let directory = tempfile::tempdir().expect("a directory");
+    let weed = small_cluster(directory.path(), Some(chart().join("files/volume-slots.sh")));
+    let tried = Tried::new(Cluster::new(weed.masters()), Settings::default()).await;
+    let zone = tried.zone();
+    let reserves = tried.engine().vacuum_reserves().await.expect("the reserves");
+    assert!(matches!(&reserves[..], [reserve] if reserve.is_sufficient() && reserve.slots == 3), "{reserves:?}");
+
+    let bytes = payload(1, CHUNK_BYTES);
+    let mut chunks = Vec::new();
+    loop {
+        let id = chunk_id(chunks.len() as u64);
+        let oversized_before = oversized_bytes(&weed);
+        match zone.write(WRITER, id, vec![bytes.clone()]).await {
+            Ok(placed) => chunks.push((placed.locator, id)),
+            Err(ZoneError::Full(_)) => break,
+            Err(other) => panic!("a full zone reports Full, not: {other}"),
+        }
+        // A 4.18 master takes up to 15 s to withdraw a full volume. That is little of a real volume, but many times one of these.
+        if oversized_bytes(&weed) > oversized_before {
+            sleep(Duration::from_millis(400)).await;
+        }
+    }
+    assert!(chunks.len() * CHUNK_BYTES > 3 * (VOLUME_MIB as usize * 9 / 10) * (1 << 20), "full after {} chunks", chunks.len());
+
+    let (kept, deleted): (Vec<_>, Vec<_>) = chunks.into_iter().enumerate().partition(|(number, _)| number % 20 == 0);
+    let deleted: Vec<_> = deleted.into_iter().map(|(_, chunk)| chunk).collect();
+    for result in zone.delete(&deleted).await {
+        result.expect("deleting from a full zone");
+    }
+    // The master vacuums every 14 to 16 minutes, and no flag changes that. Only the long run waits for it. The default run
+    // starts the same pass, with the master's own threshold.
+    let mut timeout = Duration::from_secs(17 * 60);
+    if std::env::var_os("CAIRN_LONG").is_none() {
+        timeout = Duration::from_secs(120);
+        let _ = weed.ask_master("/vol/vacuum");
+    }
+    let deadline = Instant::now() + timeout;
+    // More than one volume's worth, so that a single vacuumed volume is not enough.
+    let bytes_again = payload(2, 1 << 20);
+    for number in 0..u64::from(VOLUME_MIB) * 3 / 2 {
+        while let Err(error) = zone.write(WRITER, chunk_id(1_000_000 + number), vec![bytes_again.clone()]).await {
+            assert!(
+                matches!(error, ZoneError::Full(_)) && Instant::now() < deadline,
+                "write {number} after the deletions: {error}"
+            );
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+    for (_, (locator, id)) in &kept {
+        expect(&*zone, locator, *id, &bytes).await;
+    }
+    let (_, (locator, id)) = &kept[0];
+    delete(&*zone, locator, *id).await.expect("deleting from a vacuumed volume");
+}
+
+/// Bytes by which the server's volumes exceed the size limit.
+fn oversized_bytes(weed: &Weed) -> u64 {
+    weed.volume_file_sizes(0).into_iter().map(|size| size.saturating_sub(u64::from(VOLUME_MIB) << 20)).sum()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+async fn a_server_that_turns_its_whole_disk_into_slots_has_no_vacuum_reserve() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let weed = small_cluster(directory.path(), None);
+    let tried = Tried::new(Cluster::new(weed.masters()), Settings::default()).await;
+    let reserves = tried.engine().vacuum_reserves().await.expect("the reserves");
+    assert!(matches!(&reserves[..], [reserve] if !reserve.is_sufficient() && reserve.slots_max == 3), "{reserves:?}");
+}
