@@ -24,6 +24,19 @@ pub struct Inspected {
     pub locks_per_transaction: i64,
     /// How long a question takes there and back.
     pub round_trip: Duration,
+    /// `max_slot_wal_keep_size` in MiB, or `None` if replication slots may retain any amount of WAL.
+    pub slot_wal_limit_mib: Option<u64>,
+    /// Replication slots without a consumer that retain WAL or have lost it.
+    pub inactive_slots: Vec<InactiveSlot>,
+}
+
+/// A replication slot that no standby is using.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InactiveSlot {
+    /// Patroni and CloudNativePG name a slot after its standby.
+    pub name: String,
+    /// Bytes of WAL that the slot retains, or `None` if the server has already removed WAL that the slot needs.
+    pub retained_bytes: Option<u64>,
 }
 
 /// Asks the first server that takes writes, keeps what it acknowledges, and is not known to be replaced. Changes nothing. Errors: what would keep a gateway from serving.
@@ -35,8 +48,17 @@ pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
     let failed = |error: tokio_postgres::Error| CatalogError::Unavailable(describe(&error));
     let text = "SELECT current_setting('server_version'), host(inet_server_addr()), current_setting('synchronous_standby_names'), \
         (SELECT count(*) FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')), \
-        current_setting('max_locks_per_transaction')::bigint";
+        current_setting('max_locks_per_transaction')::bigint, \
+        (SELECT setting::bigint FROM pg_settings WHERE name = 'max_slot_wal_keep_size')";
     let row = line.client().query_one(text, &[]).await.map_err(failed)?;
+    // `wal_status` is null for a slot that has never reserved WAL.
+    let slots = "SELECT slot_name::text, CASE WHEN wal_status <> 'lost' THEN (pg_current_wal_lsn() - restart_lsn)::bigint END \
+        FROM pg_replication_slots WHERE NOT active AND wal_status IS NOT NULL ORDER BY 1";
+    let slots = line.client().query(slots, &[]).await.map_err(failed)?;
+    let slot = |row: &tokio_postgres::Row| InactiveSlot {
+        name: row.get(0),
+        retained_bytes: row.get::<_, Option<i64>>(1).map(|bytes| u64::try_from(bytes).unwrap_or(0)),
+    };
     let asked = Instant::now();
     line.client().batch_execute("").await.map_err(failed)?;
     Ok(Inspected {
@@ -46,5 +68,7 @@ pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
         synchronous_standbys: row.get(3),
         locks_per_transaction: row.get(4),
         round_trip: asked.elapsed(),
+        slot_wal_limit_mib: u64::try_from(row.get::<_, i64>(5)).ok(),
+        inactive_slots: slots.iter().map(slot).collect(),
     })
 }

@@ -37,7 +37,7 @@ mod writes;
 pub use machine::PostgresMachine;
 
 pub use crate::Generations;
-pub use inspect::{Inspected, inspect};
+pub use inspect::{InactiveSlot, Inspected, inspect};
 pub use patroni::{Patroni, PatroniSettings};
 pub use schema::migrate;
 pub use settings::{ConnectionString, Life, Place, PostgresSettings, Primary, Replication, Witness};

@@ -7,6 +7,7 @@ mod failover;
 mod fence;
 mod gateways;
 mod new_kind;
+mod inspect;
 mod patroni;
 mod plans;
 mod proxy;

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::Finding;
+use super::{Finding, headroom};
 use crate::clustered::settings::{ClusteredSettings, ClusteredZone};
 
 /// What is stored to try a cluster, bytes.
@@ -43,6 +43,8 @@ pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec
             Ok(Ok(open)) => {
                 let looked = tokio::time::timeout(PATIENCE, cluster(&open, zone)).await;
                 findings.push(looked.unwrap_or_else(|_| unusable(zone, &late())));
+                let reserves = tokio::time::timeout(PATIENCE, open.vacuum_reserves()).await;
+                findings.extend(headroom::vacuum(&zone.name, reserves.unwrap_or_else(|_| Err(ZoneError::Away(late())))));
                 opened.push(open);
             }
             Ok(Err(error)) => findings.push(unusable(zone, &error.to_string())),
@@ -119,6 +121,7 @@ async fn database(settings: &PostgresSettings) -> Vec<Finding> {
     } else {
         Finding::good("database", found)
     }];
+    findings.extend(headroom::wal(inspected.slot_wal_limit_mib, &inspected.inactive_slots));
     if inspected.locks_per_transaction < LOCKS_MIN {
         findings.push(Finding::warning(
             "databaseLocks",

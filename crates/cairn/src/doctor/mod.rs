@@ -9,6 +9,7 @@ pub mod certificate;
 mod checks;
 mod clusters;
 mod disk;
+mod headroom;
 
 use std::fmt::Write as _;
 use std::io::Write as _;

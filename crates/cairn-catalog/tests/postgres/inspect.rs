@@ -1,0 +1,28 @@
+//! What `cairn doctor` learns about replication slots from a real server.
+
+use cairn_catalog::postgres::{InactiveSlot, inspect};
+
+use crate::server::Server;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
+async fn reports_the_wal_limit_and_slots_that_retain_or_have_lost_wal() {
+    let server = Server::start();
+    let (settings, client) = (server.settings("inspected"), server.connect().await);
+    let inspected = inspect(&settings).await.expect("an inspection");
+    assert_eq!((inspected.slot_wal_limit_mib, inspected.inactive_slots), (None, Vec::new()));
+
+    let slots = "SELECT pg_create_physical_replication_slot('gland', true), pg_create_physical_replication_slot('unused')";
+    client.batch_execute(slots).await.expect("slots");
+    for _ in 0..4 {
+        client.batch_execute("SELECT pg_logical_emit_message(false, 'test', 'x'), pg_switch_wal()").await.expect("a segment");
+    }
+    let slots = inspect(&settings).await.expect("an inspection").inactive_slots;
+    assert!(matches!(&slots[..], [slot] if slot.name == "gland" && slot.retained_bytes > Some(48 << 20)), "{slots:?}");
+
+    // `set` ends with a checkpoint, which invalidates the slot.
+    server.set(&client, "max_slot_wal_keep_size", "16MB").await;
+    let inspected = inspect(&settings).await.expect("an inspection");
+    assert_eq!(inspected.slot_wal_limit_mib, Some(16));
+    assert_eq!(inspected.inactive_slots, [InactiveSlot { name: "gland".to_owned(), retained_bytes: None }]);
+}
