@@ -57,6 +57,14 @@ pub struct Shape {
     /// How many volume servers SeaweedFS has in a datacentre.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(ports::VOLUME_SERVERS_MAX)))]
     pub volume_servers: u16,
+    /// Size limit of a SeaweedFS volume.
+    #[arg(long, value_name = "MIB", default_value_t = seaweedfs::VOLUME_MIB)]
+    #[serde(default)]
+    pub volume_mib: u32,
+    /// Volume slots of each volume server.
+    #[arg(long, value_name = "N", default_value_t = seaweedfs::VOLUME_SLOTS)]
+    #[serde(default)]
+    pub volume_slots: u32,
     /// The command of the gateways, with {config} where the path of its configuration file goes; "none" for a lab without gateways. {cairn} is this
     /// project's own program.
     #[arg(long, value_name = "COMMAND", default_value = gateway::CAIRN)]
@@ -88,6 +96,8 @@ impl Default for Shape {
             stack: Stack::Cairn,
             round_trip_ms: 2,
             volume_servers: 1,
+            volume_mib: seaweedfs::VOLUME_MIB,
+            volume_slots: seaweedfs::VOLUME_SLOTS,
             gateway: gateway::CAIRN.to_owned(),
             gateway_config: None,
             databases: 1,

@@ -5,6 +5,7 @@
 //! PostgreSQL, Patroni and SeaweedFS make of it is shown at full size (`--long`). Times are told and not judged, apart from bounds that
 //! only a standstill exceeds.
 
+mod capacity;
 mod databases;
 mod gateways;
 mod lost;
@@ -77,7 +78,9 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     trial.check("a COMMIT whose answer is lost is committed, and who asked is not told", Trial::lost_answer)?;
     trial.check("a datacentre cut off: it hears and says nothing, goes on, and its connections outlast it", Trial::cut)?;
     trial.check("a hung datacentre: the others go on, and it comes back with what it held", |trial| trial.away(Fault::Hang))?;
-    trial.check("a killed datacentre: the same", |trial| trial.away(Fault::Kill))?;
+    if long {
+        trial.check("a killed datacentre: the same", |trial| trial.away(Fault::Kill))?;
+    }
     trial.check("of writers in three datacentres who race for a key one wins", Trial::race)?;
     trial.check("a key that is revoked opens nothing a second later, whichever gateway is asked", Trial::revoked)?;
     trial.check("answers of the database are lost, and no write is lost, or told wrongly", Trial::lost_answers)?;
@@ -108,9 +111,15 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     trial.check("the store moves back into three directories of one machine", Trial::moves_out)?;
     trial.check("`down` leaves no process, no network, no file", Trial::down)?;
     trial.check("`up` killed in the middle leaves nothing", |trial| trial.killed_up(Killed::Up))?;
-    trial.check("`up` killed with its guard leaves nothing that `down` does not remove", |trial| {
-        trial.killed_up(Killed::UpAndGuard)
-    })?;
+    if long {
+        trial.check("`up` killed with its guard leaves nothing that `down` does not remove", |trial| {
+            trial.killed_up(Killed::UpAndGuard)
+        })?;
+        for (build, weed) in [("standard", &provision::SEAWEEDFS), ("large-disk", &provision::SEAWEEDFS_LARGE_DISK)] {
+            let title = format!("six gateways write to 8 volume slots of the {build} build without filling them");
+            trial.check(&title, |trial| trial.six_gateways(weed))?;
+        }
+    }
     trial.check(
         "a catalog in two databases: buckets in either, copies between them, and all of it whole",
         Trial::several_databases,
@@ -194,6 +203,27 @@ impl Trial<'_, '_> {
             life::wait_until("all is whole", STANDSTILL_SECONDS, || lab.has_quorum())?;
         }
         Ok(())
+    }
+
+    /// Runs a scenario in a lab of its own, and removes that lab afterwards.
+    fn in_new_lab(
+        &mut self,
+        kind: &str,
+        shape: Shape,
+        programs: &Programs,
+        scenario: impl FnOnce(&mut Self) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let name = self.run.lab(kind)?;
+        let logs = self.logs.with_file_name(format!("lab-{kind}"));
+        let main_lab = self.lab.replace(bring_up(self.context, &name, shape, programs, &logs)?);
+        let result = scenario(self);
+        self.lab = main_lab;
+        if result.is_err() {
+            life::keep_logs(&name, &logs)?;
+        }
+        life::remove(&name)?;
+        result?;
+        remains::none(&name)
     }
 
     fn lab(&self) -> anyhow::Result<&Lab> {

@@ -57,7 +57,13 @@ pub fn component(lab: &Name, zone: Zone, program: &Path) -> anyhow::Result<Compo
                 "synchronous_mode_strict": true,
                 "postgresql": {
                     "use_pg_rewind": true,
-                    "parameters": {"max_connections": 200, "max_wal_size": "1GB", "wal_keep_size": "256MB"},
+                    "parameters": {
+                        "max_connections": 200,
+                        "max_wal_size": "1GB",
+                        "wal_keep_size": "256MB",
+                        // Without a limit, the slot of an offline member retains WAL until the primary's disk is full.
+                        "max_slot_wal_keep_size": "4GB",
+                    },
                 },
             },
             "initdb": ["data-checksums", {"encoding": "UTF8"}, {"locale": "C.UTF-8"}],

@@ -18,9 +18,10 @@ pub const FILER: &str = "seaweedfs-filer";
 /// Its S3 gateway, in the stock stack.
 pub const S3: &str = "seaweedfs-s3";
 
-/// How large a volume gets, MiB, and how many a server holds.
-const VOLUME_MIB: u32 = 1024;
-const VOLUMES: u32 = 64;
+/// SeaweedFS's default volume size limit, MiB.
+pub const VOLUME_MIB: u32 = 30_000;
+/// Volume slots of each server: enough for the collections of several stores and of the scenarios.
+pub const VOLUME_SLOTS: u32 = 64;
 
 /// The names of a datacentre's volume servers.
 pub fn volume_servers(shape: &Shape) -> impl Iterator<Item = (String, u16)> + use<> {
@@ -53,7 +54,7 @@ pub fn components(lab: &Name, shape: &Shape, zone: Zone, weed: &Path) -> anyhow:
         bind.clone(),
         "-mdir=data".to_owned(),
         format!("-defaultReplication={}", if stock { "200" } else { "000" }),
-        format!("-volumeSizeLimitMB={VOLUME_MIB}"),
+        format!("-volumeSizeLimitMB={}", shape.volume_mib),
         "-telemetry=false".to_owned(),
     ];
     if stock {
@@ -65,7 +66,7 @@ pub fn components(lab: &Name, shape: &Shape, zone: Zone, weed: &Path) -> anyhow:
             ip.clone(),
             bind.clone(),
             "-dir=data".to_owned(),
-            format!("-max={VOLUMES}"),
+            format!("-max={}", shape.volume_slots),
             format!("-dataCenter={}", zone.name()),
             format!("-master={masters}"),
         ];
@@ -87,14 +88,18 @@ pub fn components(lab: &Name, shape: &Shape, zone: Zone, weed: &Path) -> anyhow:
         let actions = ["Admin", "Read", "List", "Tagging", "Write"];
         let identities = json!({"identities": [{"name": "lab", "credentials": [key], "actions": actions}]});
         let config = configure(lab, home, S3, "s3.json", &format!("{identities:#}\n"))?;
-        let arguments = vec![
+        let mut arguments = vec![
             bind,
             format!("-filer={}", zone.at(ports::FILER)),
             format!("-config={config}"),
             "-port.iceberg=0".to_owned(),
-            "-port.lance=0".to_owned(),
             "-localSocket=socket".to_owned(),
         ];
+        // Only newer versions have this listener, and older ones reject the flag.
+        let help = std::process::Command::new(weed).args(["s3", "-h"]).output()?;
+        if String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).contains("-port.lance") {
+            arguments.push("-port.lance=0".to_owned());
+        }
         components.push(component(S3, 6, ports::SEAWEEDFS_S3, arguments)?);
     }
     Ok(components)

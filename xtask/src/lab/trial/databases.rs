@@ -2,12 +2,12 @@
 
 use anyhow::{Context as _, ensure};
 
-use super::{ANSWER_SECONDS_MAX, Programs, ROUND_TRIP_MS, Shape, Trial, bring_up, remains};
+use super::{ANSWER_SECONDS_MAX, Programs, ROUND_TRIP_MS, Shape, Trial};
 use crate::e2e::tree;
 use crate::lab::database::{self, Target};
+use crate::lab::http;
 use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::patroni;
-use crate::lab::{http, life};
 
 /// So many that names do not all fall to one database.
 const BUCKETS: usize = 8;
@@ -17,19 +17,8 @@ const LARGE_BYTES: usize = 9 << 20;
 impl Trial<'_, '_> {
     /// In a lab of its own.
     pub fn several_databases(&mut self) -> anyhow::Result<()> {
-        let name = self.run.lab("two")?;
-        let programs = Programs::of(self.context);
         let shape = Shape { databases: 2, round_trip_ms: ROUND_TRIP_MS, ..Shape::default() };
-        let logs = self.logs.with_file_name("lab-two");
-        self.lab = Some(bring_up(self.context, &name, shape, &programs, &logs)?);
-        let result = self.in_several_databases();
-        self.lab = None;
-        if result.is_err() {
-            life::keep_logs(&name, &logs)?;
-        }
-        life::remove(&name)?;
-        result?;
-        remains::none(&name)
+        self.in_new_lab("two", shape, &Programs::of(self.context), Self::in_several_databases)
     }
 
     /// Buckets whose records a schema has.

@@ -23,6 +23,8 @@ use crate::provision::{AWS_CLI_1, BOTO3};
 const LOAD_SECONDS: u64 = 25;
 /// How long they go on where it is lost: past the time that another takes to lead.
 const LONG_LOAD_SECONDS: u64 = 75;
+/// The same in the default run: just past the failover. Clients wait for the writes that they have begun.
+const FAILOVER_LOAD_SECONDS: u64 = 40;
 /// How long they have written before anything happens.
 const BEFORE: Duration = Duration::from_secs(4);
 /// The longest that a request waits for another primary (docs/getting-started/three-datacentres.md), seconds, and what a busy machine and a client that tries again add.
@@ -149,6 +151,7 @@ impl Trial<'_, '_> {
         let down_text = down.to_string_lossy().into_owned();
         self.aws(&["s3", "sync", "--quiet", "s3://synced/tree", &down_text])?;
         tree::same(&up, &down)?;
+        self.doctor_reports_the_slot_of(zone)?;
         self.lab()?.heal(zone)?;
         self.whole()?;
         let line = format!("       {} was killed in the middle of a sync that took {}", zone.name(), seconds(took));
@@ -158,7 +161,11 @@ impl Trial<'_, '_> {
     /// Clients write, read and delete while something happens to a datacentre; then every key holds what its last acknowledged write says.
     pub fn under_load(&mut self, fault: Fault, which: Which) -> anyhow::Result<()> {
         let zone = self.struck(which)?;
-        let load = if which == Which::Primary { LONG_LOAD_SECONDS } else { LOAD_SECONDS };
+        let load = match which {
+            Which::Primary if self.context.long => LONG_LOAD_SECONDS,
+            Which::Primary => FAILOVER_LOAD_SECONDS,
+            Which::Other => LOAD_SECONDS,
+        };
         // Each time another one: its bucket has the keys of its journal, and no others.
         let of_primary = if which == Which::Primary { " with the primary" } else { "" };
         let journal = self.scratch(&format!("{} {}{of_primary}", fault.word(), zone.name()))?;

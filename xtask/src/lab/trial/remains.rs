@@ -12,7 +12,7 @@ use crate::lab::plan::Name;
 use crate::steps::Context;
 
 /// The labs of a run, in front of its number.
-const KINDS: [&str; 4] = ["gate", "kill", "stock", "two"];
+const KINDS: [&str; 5] = ["gate", "kill", "six", "stock", "two"];
 
 /// How much is told of what was left, things and characters of a command.
 const TOLD_MAX: usize = 12;
