@@ -30,7 +30,6 @@
 //! which a quarter or more is not live: written again and deleted where they were, they leave a segment that is used again. Where the
 //! file system cannot punch holes, space comes back by whole segments, and so by that only.
 
-mod cache;
 pub mod format;
 mod index_file;
 mod inspect;

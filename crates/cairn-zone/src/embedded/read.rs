@@ -67,7 +67,7 @@ async fn read_verified(
     length: usize,
 ) -> std::io::Result<Result<Bytes, ZoneError>> {
     let key = (place.generation, place.offset);
-    let remembered = shared.headers.get(&key).filter(|verified| verified.epoch == epoch);
+    let remembered = shared.headers.lock().get(&key).copied().filter(|verified| verified.epoch == epoch);
     let mut both = None;
     let record = if let Some(verified) = remembered {
         Record { id: verified.id, sequence: verified.sequence, payload_length: verified.payload_length, state: RecordState::Live }
@@ -101,7 +101,7 @@ async fn read_verified(
         ))));
     }
     let verified = Verified { epoch, id: record.id, sequence: record.sequence, payload_length: record.payload_length };
-    shared.headers.insert(key, verified);
+    shared.headers.lock().put(key, verified);
     let start = RECORD_HEADER_BYTES as u64 + offset;
     let bytes = match both {
         Some(both) => both.slice(both.len().min(start as usize)..),

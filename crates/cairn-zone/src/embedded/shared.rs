@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::future::Future;
 use std::io;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -11,11 +12,11 @@ use bytes::Bytes;
 use cairn_disk::{Disk, Environment, File, OpenMode};
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
 use futures::future::BoxFuture;
+use lru::LruCache;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 
 use super::Presence;
-use super::cache::Cache;
 use super::format::{BLOCK_BYTES, Entry, Place, SegmentHeader, SegmentState};
 use super::segment::{Segment, Table};
 use super::settings::Settings;
@@ -88,13 +89,17 @@ pub(super) struct Shared {
     pub(super) bytes: AtomicU64,
     /// Whether the file system gives parts of files back; until it has refused, it is taken to.
     pub(super) gives_back: AtomicBool,
-    pub(super) headers: Cache<(u64, u64), Verified>,
-    files: Cache<u32, Arc<dyn File>>,
+    pub(super) headers: Mutex<LruCache<(u64, u64), Verified>>,
+    files: Mutex<LruCache<u32, Arc<dyn File>>>,
     position: watch::Sender<u64>,
     away: RwLock<Option<String>>,
     /// For what occupies threads that may block, and for listings among that.
     blocking_room: Arc<Semaphore>,
     listing_room: Arc<Semaphore>,
+}
+
+fn capacity(entries: usize) -> NonZeroUsize {
+    NonZeroUsize::new(entries).unwrap_or(NonZeroUsize::MIN)
 }
 
 impl Shared {
@@ -122,8 +127,8 @@ impl Shared {
             chunks: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             gives_back: AtomicBool::new(true),
-            headers: Cache::new(settings.header_cache_max),
-            files: Cache::new(settings.open_files_max),
+            headers: Mutex::new(LruCache::sparse(capacity(settings.header_cache_max))),
+            files: Mutex::new(LruCache::sparse(capacity(settings.open_files_max))),
             position: watch::Sender::new(position),
             away: RwLock::new(None),
             blocking_room: Arc::new(Semaphore::new(settings.blocking_max)),
@@ -199,7 +204,7 @@ impl Shared {
     /// store, which must neither be believed nor, above all, be written to (L6, L9). A header that cannot be read says nothing; then the zone's
     /// directory has to be the one that was opened.
     pub(super) async fn file_if(&self, slot: u32, expected: impl Fn(&SegmentHeader) -> bool) -> io::Result<Arc<dyn File>> {
-        if let Some(file) = self.files.get(&slot) {
+        if let Some(file) = self.files.lock().get(&slot).cloned() {
             return Ok(file);
         }
         let file = self.environment.disk.open(&self.path(slot), OpenMode::Write).await?;
@@ -218,7 +223,7 @@ impl Shared {
             }
             Err(_) => self.check_present().await?,
         }
-        self.files.insert(slot, file.clone());
+        self.files.lock().put(slot, file.clone());
         Ok(file)
     }
 
@@ -230,11 +235,11 @@ impl Shared {
     }
 
     pub(super) fn remember_file(&self, slot: u32, file: Arc<dyn File>) {
-        self.files.insert(slot, file);
+        self.files.lock().put(slot, file);
     }
 
     pub(super) fn forget_file(&self, slot: u32) {
-        self.files.remove(&slot);
+        self.files.lock().pop(&slot);
     }
 
     /// Syncs, and asks whether what was synced is still what a restart would find (L6). An error means that nothing is known of

@@ -200,22 +200,7 @@ fn status_of(headers: &HeaderMap) -> Option<Result<(), CallError>> {
 
 /// A message is percent-encoded UTF-8.
 pub(super) fn percent_decoded(encoded: &[u8]) -> String {
-    let mut out = Vec::with_capacity(encoded.len());
-    let mut rest = encoded;
-    while let Some((byte, after)) = rest.split_first() {
-        let hex = |byte: &u8| char::from(*byte).to_digit(16);
-        match (byte, after) {
-            (b'%', [high, low, after @ ..]) if hex(high).is_some() && hex(low).is_some() => {
-                out.push((hex(high).unwrap_or(0) << 4 | hex(low).unwrap_or(0)) as u8);
-                rest = after;
-            }
-            _ => {
-                out.push(*byte);
-                rest = after;
-            }
-        }
-    }
-    String::from_utf8_lossy(&out).into_owned()
+    percent_encoding::percent_decode(encoded).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
@@ -16,43 +18,16 @@ const LIFE: Duration = Duration::from_secs(120);
 /// A token for one needle, as the value of `Authorization`. `now` is the time since 1970.
 pub fn bearer(key: &[u8], fid: Fid, now: Duration) -> String {
     let claims = format!("{{\"fid\":\"{fid}\",\"exp\":{}}}", (now + LIFE).as_secs());
-    let signed = format!("{HEADER}.{}", base64url(claims.as_bytes()));
+    let signed = format!("{HEADER}.{}", URL_SAFE_NO_PAD.encode(claims));
     // HMAC takes keys of any length.
     let mut mac = Hmac::<Sha256>::new_from_slice(key).unwrap_or_else(|_| unreachable!("HMAC takes keys of any length"));
     mac.update(signed.as_bytes());
-    format!("Bearer {signed}.{}", base64url(&mac.finalize().into_bytes()))
-}
-
-/// RFC 4648, section 5, without padding.
-fn base64url(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let mut out = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let mut bits = 0_u32;
-        for at in 0..3 {
-            bits = bits << 8 | u32::from(group.get(at).copied().unwrap_or(0));
-        }
-        for at in 0..=group.len() {
-            let digit = bits >> (18 - 6 * at) & 63;
-            out.push(char::from(DIGITS[digit as usize]));
-        }
-    }
-    out
+    format!("Bearer {signed}.{}", URL_SAFE_NO_PAD.encode(mac.finalize().into_bytes()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn base64_is_that_of_rfc_4648() {
-        for (plain, encoded) in [("", ""), ("f", "Zg"), ("fo", "Zm8"), ("foo", "Zm9v"), ("foob", "Zm9vYg"), ("fooba", "Zm9vYmE")]
-        {
-            assert_eq!(base64url(plain.as_bytes()), encoded);
-        }
-        assert_eq!(base64url(&[0xfb, 0xff]), "-_8", "the alphabet for URLs");
-        assert_eq!(base64url(br#"{"alg":"HS256","typ":"JWT"}"#), HEADER);
-    }
 
     #[test]
     fn a_token_names_its_needle_and_ends() {

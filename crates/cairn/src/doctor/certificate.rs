@@ -1,72 +1,34 @@
-//! From when to when a certificate is good (RFC 5280, section 4.1.2.5).
+//! Reads the validity period of an X.509 certificate (RFC 5280, section 4.1.2.5).
 
-use cairn_s3::text::date;
+use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
+use der::{Decode as _, SliceReader, Tag, Tagged as _};
 
-/// Not before and not after, seconds since 1970; `None` where this is no certificate. Nothing is verified.
+/// Returns `notBefore` and `notAfter` in seconds since 1970, or `None` if `der` is not a certificate. Verifies nothing.
 pub fn validity(der: &[u8]) -> Option<(u64, u64)> {
-    const INTEGER: u8 = 0x02;
-    const SEQUENCE: u8 = 0x30;
-    const VERSION: u8 = 0xa0;
-    let certificate = Value::read(der)?.of(SEQUENCE)?;
-    let mut rest = Value::read(certificate.content)?.of(SEQUENCE)?.content;
-    if let Some(version) = Value::read(rest)?.of(VERSION) {
-        rest = version.rest;
-    }
-    // The serial number, the signature's algorithm, the issuer.
-    for tag in [INTEGER, SEQUENCE, SEQUENCE] {
-        rest = Value::read(rest)?.of(tag)?.rest;
-    }
-    let not_before = Value::read(Value::read(rest)?.of(SEQUENCE)?.content)?;
-    let not_after = Value::read(not_before.rest)?;
-    Some((not_before.time()?, not_after.time()?))
+    let certificate = values(der).next()?;
+    let signed = fields(certificate)?.next()?;
+    // After the optional version come the serial number, the signature algorithm and the issuer.
+    let validity = fields(signed)?.skip_while(|field| field.tag().is_context_specific()).nth(3)?;
+    let mut times = fields(validity)?.map(seconds);
+    Some((times.next()??, times.next()??))
 }
 
-/// A value of DER (X.690) and what follows it.
-struct Value<'a> {
-    tag: u8,
-    content: &'a [u8],
-    rest: &'a [u8],
+/// The DER values at the start of `bytes`.
+fn values(bytes: &[u8]) -> impl Iterator<Item = AnyRef<'_>> {
+    let mut reader = SliceReader::new(bytes).ok();
+    std::iter::from_fn(move || AnyRef::decode(reader.as_mut()?).ok())
 }
 
-impl<'a> Value<'a> {
-    fn read(bytes: &'a [u8]) -> Option<Self> {
-        let (&tag, bytes) = bytes.split_first()?;
-        let (&first, bytes) = bytes.split_first()?;
-        let (length, bytes) = if first < 0x80 {
-            (usize::from(first), bytes)
-        } else {
-            let (digits, bytes) = bytes.split_at_checked(usize::from(first & 0x7f))?;
-            if digits.is_empty() || digits.len() > 4 {
-                return None;
-            }
-            (digits.iter().fold(0, |length, digit| length << 8 | usize::from(*digit)), bytes)
-        };
-        let (content, rest) = bytes.split_at_checked(length)?;
-        Some(Self { tag, content, rest })
-    }
+fn fields(sequence: AnyRef<'_>) -> Option<impl Iterator<Item = AnyRef<'_>>> {
+    (sequence.tag() == Tag::Sequence).then(|| values(sequence.value()))
+}
 
-    fn of(self, tag: u8) -> Option<Self> {
-        (self.tag == tag).then_some(self)
-    }
-
-    fn time(&self) -> Option<u64> {
-        const UTC_TIME: u8 = 0x17;
-        const GENERALIZED_TIME: u8 = 0x18;
-        let text = std::str::from_utf8(self.content).ok()?;
-        let year_digits = match (self.tag, text.len()) {
-            (UTC_TIME, 13) => 2,
-            (GENERALIZED_TIME, 15) => 4,
-            _ => return None,
-        };
-        let (year, rest) = text.split_at_checked(year_digits)?;
-        let (month_and_day, time) = rest.split_at_checked(4)?;
-        let century = match year.parse::<u32>().ok()? {
-            _ if year_digits == 4 => "",
-            0..50 => "20",
-            _ => "19",
-        };
-        date::parse_compact(format!("{century}{year}{month_and_day}T{time}").as_bytes())
-    }
+fn seconds(time: AnyRef<'_>) -> Option<u64> {
+    let since_1970 = match time.tag() {
+        Tag::UtcTime => time.decode_as::<UtcTime>().ok()?.to_unix_duration(),
+        _ => time.decode_as::<GeneralizedTime>().ok()?.to_unix_duration(),
+    };
+    Some(since_1970.as_secs())
 }
 
 #[cfg(test)]
