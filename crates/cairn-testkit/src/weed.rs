@@ -279,6 +279,15 @@ impl Weed {
         });
     }
 
+    /// Waits until the first master assigns volumes again. A new leader with volumes refuses for 15 s. SeaweedFS 4.18 also does
+    /// so in a new cluster, once the first volume exists.
+    ///
+    /// # Panics
+    /// On timeout or if a process exits.
+    pub fn wait_for_warm_up(&mut self) {
+        self.wait("the master is warming up", |weed| !weed.ask_master("/dir/lookup?volumeId=4000000000").contains("warming up"));
+    }
+
     fn wait(&mut self, otherwise: &str, is_so: impl Fn(&Self) -> bool) {
         for _ in 0..LOOKS_MAX {
             if is_so(self) {

@@ -159,11 +159,17 @@ pub async fn walk_since(zone: &dyn Zone, since: SessionId, count_max: usize) -> 
 /// For a zone made to hold no more than about `bytes`: it fills up with a clear error, nothing of the refused write is listed,
 /// reads and deletes go on, and writing resumes by itself once there is space.
 pub async fn full_then_resumes(zone: &dyn Zone, chunk_bytes: usize, count_max: u64) {
+    full_then_resumes_throttled(zone, chunk_bytes, count_max, async || {}).await;
+}
+
+/// Like [`full_then_resumes`], but awaits `throttle` before each write that fills the zone.
+pub async fn full_then_resumes_throttled(zone: &dyn Zone, chunk_bytes: usize, count_max: u64, mut throttle: impl AsyncFnMut()) {
     let mut kept = Vec::new();
     let refused = loop {
         let number = kept.len() as u64;
         assert!(number < count_max, "the zone was to be full before {count_max} chunks of {chunk_bytes} bytes");
         let bytes = payload(number, chunk_bytes);
+        throttle().await;
         match zone.write(WRITER, chunk_id(number), vec![bytes.clone()]).await {
             Ok(placed) => kept.push((chunk_id(number), placed.locator, bytes)),
             Err(ZoneError::Full(_)) => break chunk_id(number),

@@ -32,10 +32,11 @@ fn small_cluster(directory: &Path, start_script: Option<PathBuf>) -> Weed {
 async fn six_gateways_do_not_use_up_the_slots_of_an_almost_empty_cluster() {
     let directory = tempfile::tempdir().expect("a directory");
     // The smaller of SeaweedFS's stock sizes, and its default number of slots.
-    let weed = Weed::start(directory.path(), &Plan { volume_mib: 1_000, volumes_max: 8, ..Plan::default() });
+    let mut weed = Weed::start(directory.path(), &Plan { volume_mib: 1_000, volumes_max: 8, ..Plan::default() });
     // Every write renews the assignments, as it does on a gateway that writes once in five seconds.
     let settings = Settings { assignment_age_max: Duration::from_millis(100), ..Settings::default() };
     let mut tried = Tried::new(Cluster::new(weed.masters()), settings).await;
+    weed.wait_for_warm_up();
     let mut gateways = Vec::new();
     for _ in 0..6 {
         tried.open().await.expect("another gateway");
@@ -55,25 +56,23 @@ async fn six_gateways_do_not_use_up_the_slots_of_an_almost_empty_cluster() {
 async fn a_full_zone_configured_by_the_chart_gets_its_space_back() {
     const CHUNK_BYTES: usize = 32 * 1024;
     let directory = tempfile::tempdir().expect("a directory");
-    let weed = small_cluster(directory.path(), Some(chart().join("files/volume-slots.sh")));
+    let mut weed = small_cluster(directory.path(), Some(chart().join("files/volume-slots.sh")));
     let tried = Tried::new(Cluster::new(weed.masters()), Settings::default()).await;
+    weed.wait_for_warm_up();
     let zone = tried.zone();
     let reserves = tried.engine().vacuum_reserves().await.expect("the reserves");
     assert!(matches!(&reserves[..], [reserve] if reserve.is_sufficient() && reserve.slots == 3), "{reserves:?}");
 
     let bytes = payload(1, CHUNK_BYTES);
     let mut chunks = Vec::new();
+    let mut throttle = overshoot_throttle(&weed, VOLUME_MIB);
     loop {
         let id = chunk_id(chunks.len() as u64);
-        let oversized_before = oversized_bytes(&weed);
+        throttle().await;
         match zone.write(WRITER, id, vec![bytes.clone()]).await {
             Ok(placed) => chunks.push((placed.locator, id)),
             Err(ZoneError::Full(_)) => break,
             Err(other) => panic!("a full zone reports Full, not: {other}"),
-        }
-        // A 4.18 master takes up to 15 s to withdraw a full volume. That is little of a real volume, but many times one of these.
-        if oversized_bytes(&weed) > oversized_before {
-            sleep(Duration::from_millis(400)).await;
         }
     }
     assert!(chunks.len() * CHUNK_BYTES > 3 * (VOLUME_MIB as usize * 9 / 10) * (1 << 20), "full after {} chunks", chunks.len());
@@ -109,9 +108,16 @@ async fn a_full_zone_configured_by_the_chart_gets_its_space_back() {
     delete(&*zone, locator, *id).await.expect("deleting from a vacuumed volume");
 }
 
-/// Bytes by which the server's volumes exceed the size limit.
-fn oversized_bytes(weed: &Weed) -> u64 {
-    weed.volume_file_sizes(0).into_iter().map(|size| size.saturating_sub(u64::from(VOLUME_MIB) << 20)).sum()
+/// Returns a function that pauses if a volume has grown beyond the size limit since the last call. A 4.18 master takes up to 15 s
+/// to withdraw a full volume. That adds little to a real volume, but many times its size to the tiny ones of a test.
+pub fn overshoot_throttle(weed: &Weed, volume_mib: u32) -> impl AsyncFnMut() {
+    let mut overshoot = 0;
+    async move || {
+        let now: u64 = weed.volume_file_sizes(0).into_iter().map(|size| size.saturating_sub(u64::from(volume_mib) << 20)).sum();
+        if now > std::mem::replace(&mut overshoot, now) {
+            sleep(Duration::from_millis(400)).await;
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

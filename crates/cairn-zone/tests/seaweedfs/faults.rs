@@ -2,7 +2,7 @@
 //! and what cannot be known is never told for "gone". The traps are numbered as in `docs/adr/0012-seaweedfs-zone.md`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
+use crate::capacity::overshoot_throttle;
 use crate::zones::{Tried, settings};
 
 /// Gives up early: in these tests a server that is away stays away.
@@ -147,8 +148,15 @@ async fn bytes_stay_as_they_are() {
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn volumes_that_refuse_or_move_are_followed() {
     let directory = tempfile::tempdir().expect("a directory");
-    let weed = Weed::start(directory.path(), &Plan { volume_servers: 2, ..Plan::default() });
+    let mut weed = Weed::start(directory.path(), &Plan { volume_servers: 2, ..Plan::default() });
     let tried = Tried::new(Cluster::new(weed.masters()), settings()).await;
+    weed.wait_for_warm_up();
+    // The master creates the second volume only after its warm-up.
+    once_back(async || match volumes_of(&weed, &tried.collection()).len() {
+        0 | 1 => Err(ZoneError::Away("fewer than two volumes".to_owned())),
+        _ => Ok(()),
+    })
+    .await;
     let zone = tried.zone();
     let mut kept = Kept::write(&*zone, 12, 5_000).await;
     let volumes = volumes_of(&weed, &tried.collection());
@@ -229,21 +237,26 @@ pub fn volumes_of(weed: &Weed, collection: &str) -> Vec<(u32, String)> {
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn fills_up_and_resumes_once_it_was_vacuumed() {
     let directory = tempfile::tempdir().expect("a directory");
-    let weed = Weed::start(directory.path(), &Plan { volume_mib: 1, volumes_max: 4, ..Plan::default() });
+    let mut weed = Weed::start(directory.path(), &Plan { volume_mib: 2, volumes_max: 2, ..Plan::default() });
     let tried = Tried::new(Cluster::new(weed.masters()), settings()).await;
+    weed.wait_for_warm_up();
     let zone = tried.zone();
-    let done = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            while !done.load(Ordering::SeqCst) {
-                let _ = weed.ask_master("/vol/vacuum?garbageThreshold=0.01");
-                std::thread::sleep(Duration::from_millis(300));
+    let filling = zone_conformance::full_then_resumes_throttled(&*zone, 32_000, 500, overshoot_throttle(&weed, 2));
+    while_vacuuming(&weed, "0.01", filling);
+}
+
+/// Runs `test` while the master vacuums every volume with this share of garbage, several times a second.
+fn while_vacuuming(weed: &Weed, garbage_threshold: &str, test: impl Future<Output = ()>) {
+    // The sender is also dropped when the test panics.
+    let (running, stopped) = mpsc::channel::<()>();
+    std::thread::scope(move |scope| {
+        let _running = running;
+        scope.spawn(move || {
+            while stopped.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout) {
+                let _ = weed.ask_master(&format!("/vol/vacuum?garbageThreshold={garbage_threshold}"));
             }
         });
-        tokio::task::block_in_place(|| {
-            tokio::runtime::Handle::current().block_on(zone_conformance::full_then_resumes(&*zone, 200_000, 500));
-        });
-        done.store(true, Ordering::SeqCst);
+        tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(test));
     });
 }
 
@@ -267,36 +280,24 @@ async fn is_vacuumed_without_a_trace() {
     let weed = Weed::start(directory.path(), &Plan::default());
     let tried = Tried::new(Cluster::new(weed.masters()), settings()).await;
     let zone = tried.zone();
-    let done = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            while !done.load(Ordering::SeqCst) {
-                let _ = weed.ask_master("/vol/vacuum?garbageThreshold=0.0001");
-                std::thread::sleep(Duration::from_millis(200));
+    while_vacuuming(&weed, "0.0001", async {
+        let mut kept = Kept(Vec::new());
+        for round in 0.. {
+            assert!(round < 200, "it is not vacuumed");
+            if vacuumed(&weed) >= 1 && round >= 8 {
+                break;
             }
-        });
-        tokio::task::block_in_place(|| {
-            tokio::runtime::Handle::current().block_on(async {
-                let mut kept = Kept(Vec::new());
-                for round in 0.. {
-                    assert!(round < 200, "it is not vacuumed");
-                    if vacuumed(&weed) >= 1 && round >= 8 {
-                        break;
-                    }
-                    for number in round * 20..round * 20 + 20 {
-                        let bytes = payload(number, 20_000);
-                        kept.0.push((chunk_id(number), put(&*zone, chunk_id(number), &bytes).await, bytes));
-                    }
-                    for turn in 0..16 {
-                        let (id, locator, _) = kept.0.remove((turn * 7 + 3) % kept.0.len());
-                        delete(&*zone, &locator, id).await.expect("deleting");
-                        assert!(matches!(zone.read(&locator, id, 0, 1).await, Err(ZoneError::NotFound)));
-                    }
-                    kept.are_all(&*zone).await;
-                }
-            });
-        });
-        done.store(true, Ordering::SeqCst);
+            for number in round * 20..round * 20 + 20 {
+                let bytes = payload(number, 20_000);
+                kept.0.push((chunk_id(number), put(&*zone, chunk_id(number), &bytes).await, bytes));
+            }
+            for turn in 0..16 {
+                let (id, locator, _) = kept.0.remove((turn * 7 + 3) % kept.0.len());
+                delete(&*zone, &locator, id).await.expect("deleting");
+                assert!(matches!(zone.read(&locator, id, 0, 1).await, Err(ZoneError::NotFound)));
+            }
+            kept.are_all(&*zone).await;
+        }
     });
 }
 

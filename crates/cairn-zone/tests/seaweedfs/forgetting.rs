@@ -218,6 +218,7 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
     }
     weed.start_all();
     look_until(&tried, "its own is back", is_well).await;
+    weed.wait_for_warm_up();
     kept.are_there(&*zone).await;
     put(&*zone, chunk_id(1), &payload(1, 100)).await;
 }
@@ -228,8 +229,9 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
 async fn a_volume_that_was_cut_into_shards_is_read_and_nothing_else() {
     // In memory: `ec.encode` refuses a disk that is almost full, of which this test says nothing.
     let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
-    let weed = Weed::start(directory.path(), &Plan::default());
+    let mut weed = Weed::start(directory.path(), &Plan::default());
     let mut tried = Tried::looked_at_every(NEVER, Cluster::new(weed.masters()), impatient()).await;
+    weed.wait_for_warm_up();
     let zone = tried.zone();
     let kept = Kept::write(&*zone, 0, 20).await;
     let (gone, gone_at, _) = Kept::write(&*zone, 50, 1).await.0.remove(0);
@@ -299,6 +301,7 @@ async fn a_number_that_is_given_again_is_another_volume() {
     weed.start_volume_server(0);
     weed.wait_for_volume_servers();
     look_until(&tried, "its own is back", is_well).await;
+    weed.wait_for_warm_up();
     kept.are_there(&*zone).await;
     put(&*zone, chunk_id(1), &payload(1, 100)).await;
 }
