@@ -1,8 +1,9 @@
-//! `cargo xtask lab`: three datacentres on one machine, to use and to break. Each is a network of its own with a SeaweedFS cluster, a
-//! PostgreSQL member under Patroni, an etcd member and a gateway, all of them the real programs; outside stands a client with the one
-//! address that users would know. Nothing of it can be reached from the machine's own network, and `down` leaves nothing behind.
+//! `cargo xtask lab`: three datacentres on one machine, for trying Cairn and injecting faults. Each datacentre is a network
+//! namespace with a SeaweedFS cluster, a PostgreSQL member under Patroni, an etcd member and a gateway, all real programs. A
+//! fourth namespace holds the clients and a load balancer. The machine's own network cannot reach the lab, and `down` leaves
+//! nothing behind.
 //!
-//! What tests do to a lab they do through [`life::Lab`], which these commands use too.
+//! These commands and the tests both work through [`life::Lab`].
 
 pub mod component;
 pub mod database;
@@ -36,15 +37,15 @@ pub use trial::{NEEDS as TRIAL_NEEDS, run as trial};
 /// The tools that a lab needs.
 const NEEDS: &[&crate::provision::Tool] = Programs::TOOLS;
 
-/// How long tools may take to be fetched, minutes.
+/// Timeout for fetching the tools.
 const TOOLS_MINUTES_MAX: u64 = 30;
-/// How long a healed datacentre may take until everything in it does its work, seconds.
+/// Timeout for a healed datacentre to become healthy.
 const HEAL_SECONDS_MAX: u64 = 300;
 
-/// What to do with which lab.
+/// Arguments of `cargo xtask lab`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// The lab's name, where there are several.
+    /// The lab's name. Several labs can run at once.
     #[arg(long, global = true, default_value = "lab")]
     name: Name,
     #[command(subcommand)]
@@ -53,62 +54,62 @@ pub struct Arguments {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Bring a lab up, and say how to use it.
+    /// Start a lab and print how to use it.
     Up(Shape),
-    /// Say how everything is.
+    /// Show the state of every component.
     Status {
-        /// As JSON, for scripts.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Cut a datacentre's network: it goes on, and hears and says nothing more.
+    /// Partition a datacentre from the network. Its processes keep running.
     Cut {
-        /// Which.
+        /// The datacentre.
         zone: Zone,
     },
-    /// Kill everything in a datacentre at once (SIGKILL).
+    /// Kill all processes of a datacentre (SIGKILL).
     Kill {
-        /// Which.
+        /// The datacentre.
         zone: Zone,
-        /// Only this component, as `status` calls it.
+        /// Only this component, by its name in `status`.
         #[arg(long, value_name = "COMPONENT")]
         only: Option<String>,
     },
-    /// Let everything in a datacentre hang (SIGSTOP).
+    /// Suspend all processes of a datacentre (SIGSTOP).
     Hang {
-        /// Which.
+        /// The datacentre.
         zone: Zone,
-        /// Only this component, as `status` calls it.
+        /// Only this component, by its name in `status`.
         #[arg(long, value_name = "COMPONENT")]
         only: Option<String>,
     },
-    /// Bring datacentres back and wait until they do their work: the network, what hangs, what is dead.
+    /// Reconnect, resume and restart datacentres, and wait until they are healthy.
     Heal {
-        /// Which; all where none is named.
+        /// The datacentre. Default: all.
         zone: Option<Zone>,
     },
-    /// Set how long bytes take to another datacentre and back.
+    /// Set the round-trip time between datacentres.
     Delay {
         /// Milliseconds.
         round_trip_ms: u64,
     },
-    /// Lose answers between datacentres: of connections to a port, each next answer that holds a text, with its connection.
+    /// Drop responses between datacentres: each next response from a port that contains a text, together with its connection.
     Lose {
         /// The port, such as 5432.
         port: u16,
-        /// The text, with \0 for a zero byte: PostgreSQL answers a COMMIT with COMMIT\0.
+        /// The text, with \0 for a zero byte. PostgreSQL responds to a COMMIT with COMMIT\0.
         text: String,
-        /// How many answers.
+        /// How many responses to drop.
         #[arg(long, default_value_t = 1)]
         times: u64,
     },
-    /// A shell where the clients are, or in a datacentre.
+    /// Open a shell in the clients' network or in a datacentre.
     Shell {
         /// In this datacentre.
         #[arg(long, value_name = "ZONE")]
         zone: Option<Zone>,
     },
-    /// Run a command where the clients are, or in a datacentre: `exec -- aws s3 ls`.
+    /// Run a command in the clients' network or in a datacentre: `exec -- aws s3 ls`.
     Exec {
         /// In this datacentre.
         #[arg(long, value_name = "ZONE")]
@@ -119,24 +120,24 @@ enum Task {
     },
     /// Remove a lab, whatever state it is in.
     Down,
-    /// Hold the cables: a process of a lab.
+    /// Run the proxy between the networks. Started by the lab.
     #[command(hide = true)]
     Wire {
         #[arg(long)]
         round_trip_ms: u64,
     },
-    /// Remove labs once what is at the other end of standard input has ended.
+    /// Remove labs when standard input closes.
     #[command(hide = true)]
     Guard {
-        /// Which.
+        /// The labs.
         labs: Vec<Name>,
     },
 }
 
-/// Does it.
+/// Runs a lab command.
 ///
 /// # Errors
-/// Where it cannot be done, in words that say what to do.
+/// If the command fails. The message names the next step.
 pub fn run(workspace: anyhow::Result<Workspace>, arguments: Arguments) -> anyhow::Result<ExitCode> {
     let name = arguments.name;
     match arguments.task {
@@ -152,28 +153,28 @@ pub fn run(workspace: anyhow::Result<Workspace>, arguments: Arguments) -> anyhow
         }
         Task::Cut { zone } => {
             Lab::find(&name)?.cut(zone)?;
-            println!("{} is cut off; `cargo xtask lab heal {}` mends it", zone.name(), zone.name());
+            println!("{} is partitioned; `cargo xtask lab heal {}` reconnects it", zone.name(), zone.name());
         }
         Task::Kill { zone, only } => {
             let processes = Lab::find(&name)?.kill(zone, only.as_deref())?;
             println!(
-                "{processes} processes of {} are killed; `cargo xtask lab heal {}` starts them again",
+                "killed {processes} processes in {}; `cargo xtask lab heal {}` restarts them",
                 zone.name(),
                 zone.name()
             );
         }
         Task::Hang { zone, only } => {
             let processes = Lab::find(&name)?.hang(zone, only.as_deref())?;
-            println!("{processes} processes of {} hang; `cargo xtask lab heal {}` lets them go on", zone.name(), zone.name());
+            println!("suspended {processes} processes in {}; `cargo xtask lab heal {}` resumes them", zone.name(), zone.name());
         }
         Task::Heal { zone } => heal(&Lab::find(&name)?, zone)?,
         Task::Delay { round_trip_ms } => {
             wire::ask(Lab::find(&name)?.name(), &format!("round-trip {round_trip_ms}"))?;
-            println!("bytes now take {round_trip_ms} ms to another datacentre and back");
+            println!("the round trip between datacentres is now {round_trip_ms} ms");
         }
         Task::Lose { port, text, times } => {
             lose(&Lab::find(&name)?, port, &text, times)?;
-            println!("the next {times} answers from port {port} that hold {text:?} will be lost; `status` counts them");
+            println!("the next {times} responses from port {port} that contain {text:?} will be dropped; `status` counts them");
         }
         Task::Shell { zone } => {
             let shell = std::env::var("SHELL").unwrap_or_else(|_| "/bin/sh".to_owned());
@@ -185,7 +186,7 @@ pub fn run(workspace: anyhow::Result<Workspace>, arguments: Arguments) -> anyhow
         Task::Down => {
             let removed = life::remove(&name)?;
             if removed == life::Removed::default() {
-                println!("there is no lab {name}, nor anything left of one");
+                println!("there is no lab {name}");
             } else {
                 println!(
                     "removed the lab {name}: {} processes, {} networks, {}",
@@ -201,7 +202,7 @@ pub fn run(workspace: anyhow::Result<Workspace>, arguments: Arguments) -> anyhow
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints a line. Where nobody reads it any more, what is under way goes on.
+/// Prints a line. A closed pipe does not interrupt the command.
 fn say(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
@@ -209,10 +210,10 @@ fn say(line: &str) {
 fn up(workspace: &Workspace, name: &Name, shape: Shape) -> anyhow::Result<()> {
     let (mut context, log_path) = Context::of_command("lab.tools", workspace, TOOLS_MINUTES_MAX)?;
     for tool in NEEDS {
-        tool.provide(&mut context).with_context(|| format!("{} cannot be had (see {})", tool.name, log_path.display()))?;
+        tool.provide(&mut context).with_context(|| format!("cannot install {} (see {})", tool.name, log_path.display()))?;
     }
     if shape.needs_cairn() {
-        say("building the gateway, as it is released");
+        say("building the gateway in release mode");
         let mut build = workspace.cargo(&["build", "--locked", "--release", "--package", "cairn"]);
         context.run(&mut build).with_context(|| format!("the gateway cannot be built (see {})", log_path.display()))?;
     }
@@ -223,21 +224,21 @@ fn up(workspace: &Workspace, name: &Name, shape: Shape) -> anyhow::Result<()> {
         say(&format!("  {what:<26}{endpoint}"));
     }
     let other_name = if name.to_string() == "lab" { String::new() } else { format!("--name {name} ") };
-    say("\nThese addresses exist inside the lab only. To be there:\n");
+    say("\nThese addresses exist only inside the lab. Commands:\n");
     let example = if lab.shape().speaks_s3() { "aws s3 ls" } else { "psql -c 'SELECT now()'" };
     for (line, what) in [
-        ("shell".to_owned(), "a shell where the clients are, with the environment set for aws and psql"),
+        ("shell".to_owned(), "a shell in the clients' network, set up for aws and psql"),
         (format!("exec -- {example}"), "one command there"),
-        ("status".to_owned(), "how everything is"),
+        ("status".to_owned(), "the state of every component"),
         ("cut geneva".to_owned(), "or kill, or hang; then heal"),
-        ("down".to_owned(), "remove all of it"),
+        ("down".to_owned(), "remove the lab"),
     ] {
         say(&format!("  {:<52}{what}", format!("cargo xtask lab {other_name}{line}")));
     }
     Ok(())
 }
 
-/// Lets the cables lose answers that hold this text, in which `\0` is a zero byte.
+/// Makes the proxy drop responses that contain this text, in which `\0` is a zero byte.
 fn lose(lab: &Lab, port: u16, text: &str, times: u64) -> anyhow::Result<()> {
     let bytes = text.replace("\\0", "\0").into_bytes();
     let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -250,32 +251,32 @@ fn heal(lab: &Lab, zone: Option<Zone>) -> anyhow::Result<()> {
         lab.heal(*zone)?;
     }
     for zone in &zones {
-        let took = life::wait_until("SeaweedFS is whole", HEAL_SECONDS_MAX, || lab.has_volume_servers(*zone))?;
-        println!("{}: SeaweedFS is whole after {:.1} s", zone.name(), took.as_secs_f64());
+        let took = life::wait_until("SeaweedFS is healthy", HEAL_SECONDS_MAX, || lab.has_volume_servers(*zone))?;
+        println!("{}: SeaweedFS is healthy after {:.1} s", zone.name(), took.as_secs_f64());
     }
     let mut others = Zone::ALL.into_iter().filter(|zone| !zones.contains(zone));
-    // Then there are never two standbys, nor three gateways.
+    // With another datacentre offline, two standbys and three gateways can never be reached.
     if others.any(|zone| lab.is_away(zone)) {
-        println!("another datacentre is still away: see `cargo xtask lab status`");
+        println!("another datacentre is still offline: see `cargo xtask lab status`");
         return Ok(());
     }
     if lab.shape().has_postgresql() {
-        let took = life::wait_until("PostgreSQL is whole", HEAL_SECONDS_MAX, || lab.has_quorum())?;
-        println!("PostgreSQL has a primary and two standbys that follow it after {:.1} s", took.as_secs_f64());
+        let took = life::wait_until("PostgreSQL is healthy", HEAL_SECONDS_MAX, || lab.has_quorum())?;
+        println!("PostgreSQL has a primary and two streaming standbys after {:.1} s", took.as_secs_f64());
     }
     if lab.shape().speaks_s3() {
-        let took = life::wait_until("the one address knows all gateways", HEAL_SECONDS_MAX, || lab.balancer_is_up())?;
-        println!("the one address has three gateways behind it after {:.1} s", took.as_secs_f64());
+        let took = life::wait_until("the load balancer sees all gateways", HEAL_SECONDS_MAX, || lab.balancer_is_up())?;
+        println!("the load balancer sees three gateways after {:.1} s", took.as_secs_f64());
     }
     Ok(())
 }
 
-/// Becomes a command in a network of the lab.
+/// Replaces this process with a command in one of the lab's networks.
 fn enter(workspace: Option<&Workspace>, lab: &Lab, zone: Option<Zone>, command: &[String]) -> anyhow::Result<ExitCode> {
     let namespace = lab.name().namespace(zone.map_or(Place::Client, Place::Zone));
     let mut path = std::env::var("PATH").unwrap_or_default();
     if let Some(workspace) = workspace {
-        // Behind the machine's own: for who has none.
+        // Append, so that the machine's own tools take precedence.
         for environment in [&crate::provision::AWS_CLI_1, &crate::provision::PATRONI, &crate::provision::SEAWEEDFS] {
             if let Some(directory) = environment.program(&workspace.tools()).parent() {
                 path = format!("{path}:{}", directory.display());
@@ -300,7 +301,7 @@ fn enter(workspace: Option<&Workspace>, lab: &Lab, zone: Option<Zone>, command: 
         ("CAIRN_LAB", &lab.name().to_string()),
     ]);
     for proxy in ["http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY"] {
-        // There is no way out of the lab.
+        // The lab has no route to a proxy.
         entered.env_remove(proxy);
     }
     Err(anyhow::Error::new(entered.exec()).context("nsenter (util-linux) cannot be started"))

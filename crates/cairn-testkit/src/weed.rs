@@ -1,7 +1,7 @@
-//! SeaweedFS clusters of real processes on this machine's loopback, for tests of what stands on them.
+//! Runs SeaweedFS clusters of real processes on loopback, for tests.
 //!
-//! The program is the one that `CAIRN_WEED` names; `cargo xtask test` sets it to the one that it fetched. Nothing of the machine's
-//! configuration reaches the processes, and dropping a cluster kills them and removes what they stored.
+//! `CAIRN_WEED` names the program, and `cargo xtask test` sets it. The processes get a clean environment and none of the
+//! machine's configuration. Dropping a cluster kills them.
 
 use std::fmt::Write as _;
 use std::fs::File;
@@ -14,26 +14,26 @@ use std::time::Duration;
 
 use crate::ports::port;
 
-/// The variable that names the program.
+/// The environment variable that names the program.
 pub const PROGRAM_VARIABLE: &str = "CAIRN_WEED";
-/// A cluster that is not ready after so many looks will not be.
+/// Polls before a wait times out.
 const LOOKS_MAX: u32 = 1_200;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// So many lines of each log tell why a cluster is not ready.
+/// Lines of each log that are shown when a cluster does not start.
 const LOG_LINES: usize = 15;
 /// Newer volume servers need this flag to copy a volume from a loopback address. Older ones reject it.
 const ALLOW_LOOPBACK: &str = "-volume.allowUntrustedRemoteEndpoints";
 
-/// What a cluster is to be like.
+/// The configuration of a test cluster.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Masters; an odd number.
+    /// Number of masters; must be odd.
     pub masters: usize,
-    /// Volume servers, all on one rack.
+    /// Number of volume servers, all on one rack.
     pub volume_servers: usize,
-    /// How large a volume grows, MiB.
+    /// The volume size limit, MiB.
     pub volume_mib: u32,
-    /// Volumes that each server takes.
+    /// Volume slots per server.
     pub volumes_max: u32,
     /// Contents of `security.toml`, which all processes read.
     pub security: String,
@@ -59,7 +59,7 @@ impl Default for Plan {
 /// A process of a cluster.
 struct Node {
     kind: &'static str,
-    /// Its log's name, below the cluster's directory.
+    /// The log file's name, relative to the cluster's directory.
     log: String,
     port: u16,
     grpc: u16,
@@ -69,7 +69,7 @@ struct Node {
     child: Option<Child>,
 }
 
-/// A cluster.
+/// A running cluster.
 pub struct Weed {
     program: PathBuf,
     directory: PathBuf,
@@ -78,13 +78,13 @@ pub struct Weed {
 }
 
 impl Weed {
-    /// Starts a cluster below this directory, which must be there and empty, and waits until its master knows all volume servers.
+    /// Starts a cluster in an existing empty directory and waits until the master knows all volume servers.
     ///
     /// # Panics
-    /// Where the program is not there or the cluster does not come up.
+    /// If the program is missing or the cluster does not start.
     #[must_use]
     pub fn start(directory: &Path, plan: &Plan) -> Self {
-        let program = std::env::var_os(PROGRAM_VARIABLE).unwrap_or_else(|| panic!("{PROGRAM_VARIABLE} names the program weed"));
+        let program = std::env::var_os(PROGRAM_VARIABLE).unwrap_or_else(|| panic!("{PROGRAM_VARIABLE} must name the weed program"));
         let program = std::path::absolute(program).expect("a path");
         std::fs::write(directory.join("security.toml"), &plan.security).expect("security.toml");
         let mut weed = Self { program, directory: directory.to_owned(), masters: Vec::new(), volume_servers: Vec::new() };
@@ -133,8 +133,8 @@ impl Weed {
         for number in 0..plan.masters {
             weed.start_master(number);
         }
-        // A volume server that finds no leader tries again after 5 s.
-        weed.wait("no master leads", |weed| weed.leader().is_some());
+        // Wait for a leader first: a volume server that finds none retries only after 5 s.
+        weed.wait("no master is the leader", |weed| weed.leader().is_some());
         for number in 0..plan.volume_servers {
             weed.start_volume_server(number);
         }
@@ -142,13 +142,13 @@ impl Weed {
         weed
     }
 
-    /// Addresses of the masters' gRPC.
+    /// The masters' gRPC addresses.
     #[must_use]
     pub fn masters(&self) -> Vec<String> {
         self.masters.iter().map(|master| format!("127.0.0.1:{}", master.grpc)).collect()
     }
 
-    /// Where a volume server keeps its files.
+    /// A volume server's data directory.
     #[must_use]
     pub fn volume_directory(&self, number: usize) -> PathBuf {
         self.directory.join(format!("volume-{number}"))
@@ -163,18 +163,18 @@ impl Weed {
         data.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).collect()
     }
 
-    /// Where a master keeps its state.
+    /// A master's data directory.
     #[must_use]
     pub fn master_directory(&self, number: usize) -> PathBuf {
         self.directory.join(format!("master-{number}"))
     }
 
-    /// Starts a master that does not run.
+    /// Starts a stopped master.
     pub fn start_master(&mut self, number: usize) {
         spawn(&self.program, &self.directory, &mut self.masters[number]);
     }
 
-    /// Starts a volume server that does not run.
+    /// Starts a stopped volume server.
     pub fn start_volume_server(&mut self, number: usize) {
         spawn(&self.program, &self.directory, &mut self.volume_servers[number]);
     }
@@ -189,12 +189,12 @@ impl Weed {
         kill(&mut self.volume_servers[number]);
     }
 
-    /// Kills all that runs of it.
+    /// Kills all processes.
     pub fn kill_all(&mut self) {
         self.volume_servers.iter_mut().chain(&mut self.masters).for_each(kill);
     }
 
-    /// Starts all of it again, and waits until its master knows all volume servers.
+    /// Restarts all processes and waits until the master knows all volume servers.
     pub fn start_all(&mut self) {
         for number in 0..self.masters.len() {
             self.start_master(number);
@@ -205,14 +205,14 @@ impl Weed {
         self.wait_for_volume_servers();
     }
 
-    /// Stops a volume server in its tracks: its connections stay, and nothing answers.
+    /// Suspends a volume server with SIGSTOP. Its connections stay open, but it does not respond.
     ///
     /// # Panics
-    /// Where it goes on for a minute.
+    /// If it is still running after a minute.
     pub fn hang_volume_server(&self, number: usize) {
         let node = &self.volume_servers[number];
         signal(node, "STOP");
-        // The signal stops one of its threads, whenever that one is next given a processor, and only that one stops the others.
+        // The signal reaches one thread when that thread is next scheduled, and that thread then stops the others.
         for _ in 0..LOOKS_MAX {
             if node.child.as_ref().is_some_and(|child| has_stopped(child.id())) {
                 return;
@@ -222,25 +222,25 @@ impl Weed {
         panic!("{} does not stop", node.log);
     }
 
-    /// Lets it go on.
+    /// Resumes a suspended volume server.
     pub fn wake_volume_server(&self, number: usize) {
         signal(&self.volume_servers[number], "CONT");
     }
 
-    /// Where a volume server's HTTP is.
+    /// A volume server's HTTP address.
     #[must_use]
     pub fn volume_server(&self, number: usize) -> String {
         format!("127.0.0.1:{}", self.volume_servers[number].port)
     }
 
-    /// A volume server, by where its HTTP is, as commands of the shell want it named.
+    /// Converts a volume server's HTTP address to the form that `weed shell` expects.
     #[must_use]
     pub fn for_shell(&self, server: &str) -> String {
         let named = self.volume_servers.iter().find(|node| server == format!("127.0.0.1:{}", node.port));
         named.map_or_else(|| server.to_owned(), |node| format!("{server}.{}", node.grpc))
     }
 
-    /// Has SeaweedFS's own shell do this, under the cluster's lock, and gives what it says.
+    /// Runs commands in `weed shell` under the cluster lock and returns the output.
     #[must_use]
     pub fn shell(&self, commands: &[String]) -> String {
         let masters: Vec<String> =
@@ -256,7 +256,7 @@ impl Weed {
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     }
 
-    /// Which master leads, as it says itself.
+    /// The master that reports itself as the leader.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
         (0..self.masters.len()).find(|number| {
@@ -265,10 +265,10 @@ impl Weed {
         })
     }
 
-    /// Waits until a master knows all volume servers that were started.
+    /// Waits until a master knows all running volume servers.
     ///
     /// # Panics
-    /// Where that does not come, or one of the programs ends, with the last lines of all their logs.
+    /// On timeout or if a process exits, with the last lines of all logs.
     pub fn wait_for_volume_servers(&mut self) {
         self.wait("no master knows all volume servers", |weed| {
             weed.masters.iter().filter(|master| master.child.is_some()).any(|master| {
@@ -299,7 +299,7 @@ impl Weed {
             }
             sleep(LOOK_EVERY);
         }
-        panic!("the cluster did not come up, {otherwise}{}", self.logs());
+        panic!("the cluster did not start: {otherwise}{}", self.logs());
     }
 
     /// The last lines of all logs.
@@ -315,7 +315,7 @@ impl Weed {
         tails
     }
 
-    /// Asks the first master something by HTTP, and gives the answer with its head.
+    /// Sends an HTTP GET to the first master and returns the response with its headers.
     #[must_use]
     pub fn ask_master(&self, path: &str) -> String {
         get(self.masters[0].port, path).unwrap_or_default()
@@ -336,7 +336,7 @@ fn has_volume_flag(program: &Path, flag: &str) -> bool {
 }
 
 fn spawn(program: &Path, directory: &Path, node: &mut Node) {
-    assert!(node.child.is_none(), "{} runs already", node.log);
+    assert!(node.child.is_none(), "{} is already running", node.log);
     let log = File::options().create(true).append(true).open(directory.join(&node.log)).expect("a log file");
     let mut words = node.wrapper.iter().map(Path::new).chain([program]);
     let mut command = Command::new(words.next().unwrap_or(program));
@@ -355,10 +355,10 @@ fn spawn(program: &Path, directory: &Path, node: &mut Node) {
     node.child = Some(command.spawn().unwrap_or_else(|error| panic!("{} cannot be started: {error}", program.display())));
 }
 
-/// What to say of a program that was started and is not there any more, though nobody killed it.
+/// Describes a process that exited without being killed.
 fn has_ended(node: &mut Node) -> Option<String> {
     let status = node.child.as_mut()?.try_wait().ok()??;
-    Some(format!("{} of {} ended by itself ({status})", node.kind, node.log))
+    Some(format!("{} of {} exited unexpectedly ({status})", node.kind, node.log))
 }
 
 fn kill(node: &mut Node) {
@@ -369,17 +369,17 @@ fn kill(node: &mut Node) {
 }
 
 fn signal(node: &Node, signal: &str) {
-    let child = node.child.as_ref().expect("it runs");
+    let child = node.child.as_ref().expect("a running process");
     let sent = Command::new("kill").args([format!("-{signal}"), child.id().to_string()]).status();
     assert!(sent.expect("kill").success(), "no signal could be sent");
 }
 
-/// Whether no thread of a process runs, and none will before it is told to go on.
+/// Whether all threads of a process are stopped.
 fn has_stopped(process: u32) -> bool {
     let Ok(threads) = std::fs::read_dir(format!("/proc/{process}/task")) else { return false };
     threads.flatten().all(|thread| {
         let status = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
-        // Behind the name, which is in parentheses and may have some itself.
+        // The state follows the name, which is in parentheses and may contain some itself.
         status.rsplit_once(") ").is_some_and(|(_, state)| state.starts_with('T'))
     })
 }

@@ -1,8 +1,8 @@
-//! A zone: one datacentre's independent place for chunks.
+//! A zone: one datacentre's independent chunk storage.
 //!
-//! A [`Zone`] stores immutable runs of bytes under a [`ChunkId`] and answers with a [`Locator`] that only it can read. It knows
-//! nothing of objects, nothing of other zones, and does not look into the bytes: the replica layer cuts, verifies and repairs
-//! (rule B1). Every engine passes the conformance suite in `cairn-testkit`; what an engine cannot do is named in [`Capabilities`].
+//! A [`Zone`] stores immutable bytes under a [`ChunkId`] and returns a [`Locator`] that only this zone can interpret. It knows
+//! nothing about objects or other zones and does not inspect the bytes: the replica layer splits, verifies and repairs them (rule
+//! B1). Every engine passes the conformance suite in `cairn-testkit` and declares its limits in [`Capabilities`].
 
 pub mod embedded;
 pub mod memory;
@@ -14,39 +14,40 @@ use bytes::Bytes;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
 use futures::future::BoxFuture;
 
-/// What an engine can and cannot do, so that nothing is skipped in silence.
+/// What an engine supports. Callers and tests check this instead of silently skipping features.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Capabilities {
     /// The engine's name in logs and status, for example `embedded`.
     pub engine: &'static str,
-    /// The longest chunk it takes, stored bytes.
+    /// Maximum chunk size, in stored bytes.
     pub chunk_bytes_max: usize,
-    /// The longest that had better be made, stored bytes. Longer ones that other zones have are taken all the same: when they are repaired, and when a store moves.
+    /// Preferred maximum size of new chunks, in stored bytes. Repair and migration may still write larger chunks from other
+    /// zones.
     pub chunk_bytes_wanted: usize,
-    /// Whether [`Zone::read`] of a range reads no more than that range from its disk.
+    /// Whether [`Zone::read`] of a range reads only that range from disk.
     pub ranged_read: bool,
-    /// Whether what `write` confirmed survives power loss of the whole zone.
+    /// Whether an acknowledged write survives power loss of the whole zone.
     pub durable: bool,
 }
 
-/// A confirmed write: where the chunk is, and in which life of the zone (B2, B3).
+/// An acknowledged write: the chunk's locator and the zone's incarnation (B2, B3).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placed {
-    /// Where.
+    /// Where the chunk is stored.
     pub locator: Locator,
-    /// In which incarnation of the zone; a locator of a retired incarnation counts as absent.
+    /// The incarnation that stored it. A locator of a retired incarnation is treated as absent.
     pub incarnation: Incarnation,
 }
 
 /// A chunk that [`Zone::enumerate`] found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// The session of whoever wrote this copy (S1): only a commit under it can ever name it, so once it is closed and no blob names the
-    /// copy, the copy is garbage. A repair's copy has the repairer's session, not the one in the chunk's id.
+    /// The session that wrote this copy (S1). Only a commit under this session can reference the copy. Once the session is
+    /// closed, an unreferenced copy is garbage. A repaired copy has the repairer's session, not the one in the chunk's ID.
     pub session: SessionId,
-    /// Which chunk.
+    /// The chunk.
     pub id: ChunkId,
-    /// Where.
+    /// Where the chunk is stored.
     pub locator: Locator,
     /// Stored bytes.
     pub length: u64,
@@ -61,67 +62,67 @@ pub struct Page {
     pub next: Option<Bytes>,
 }
 
-/// How full a zone is.
+/// A zone's used and free capacity.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Live chunks.
     pub chunks: u64,
     /// Stored bytes of live chunks.
     pub bytes: u64,
-    /// Bytes that can still be written; `None` where the engine cannot tell.
+    /// Bytes that can still be written, or `None` if the engine cannot determine that.
     pub free_bytes: Option<u64>,
 }
 
-/// Why a zone did not do what was asked. Whoever asked decides whether another zone can stand in.
+/// Why a zone operation failed. The caller decides whether to try another zone.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ZoneError {
-    /// The zone does not answer now: away, hung, its directory gone, not yet formed.
-    #[error("the zone is away: {0}")]
+    /// The zone is unreachable, hung, missing its directory or not yet initialised.
+    #[error("the zone is unavailable: {0}")]
     Away(String),
-    /// The zone is there, and the place where it keeps this chunk is not now: one of its servers, one of its disks. It says nothing of other chunks, and
-    /// nothing of whether this one is there. A write that finds a place away goes to another, so only reads and deletions meet it.
-    #[error("the place of the chunk is away, and the zone is not: {0}")]
+    /// The zone is online, but the server or disk that holds this chunk is not. This implies nothing about other chunks, or about
+    /// whether this chunk still exists. Only reads and deletions return it, because a write moves on to another server.
+    #[error("the server or volume that holds the chunk is unavailable: {0}")]
     PlaceAway(String),
-    /// No space: nothing was kept of this write; reads and deletes go on.
+    /// The zone has no space and stored nothing of this write. Reads and deletions still work.
     #[error("the zone is full: {0}")]
     Full(String),
-    /// The locator names nothing: deleted already, or never written.
+    /// The chunk was deleted or never written.
     #[error("no such chunk")]
     NotFound,
-    /// The locator names another chunk than the one asked for (B7): nothing was read or deleted.
-    #[error("the locator names another chunk: {0}")]
+    /// The locator refers to a different chunk than the one requested (B7). Nothing was read or deleted.
+    #[error("the locator refers to another chunk: {0}")]
     Mismatch(String),
-    /// The zone's own records of this chunk are damaged.
-    #[error("damaged: {0}")]
+    /// The zone's record of this chunk is corrupt.
+    #[error("corrupt: {0}")]
     Damaged(String),
-    /// The caller asked for something that no zone does, such as a chunk over the limit.
+    /// The request is invalid, for example a chunk over the size limit.
     #[error("refused: {0}")]
     Refused(String),
 }
 
-/// One datacentre's place for chunks.
+/// One datacentre's chunk storage.
 ///
-/// Futures are cancel safe: a dropped write may or may not have stored its chunk, and the collector finds it (S2).
+/// All futures are cancel safe. A dropped write may or may not have stored its chunk, and garbage collection finds it (S2).
 pub trait Zone: Send + Sync + 'static {
-    /// What the engine can and cannot do.
+    /// What the engine supports.
     fn capabilities(&self) -> Capabilities;
 
-    /// The zone's present life; `None` while it is away or has no memory. Cheap: no I/O.
+    /// The zone's current incarnation, or `None` while it is offline or has lost its data. Does no I/O.
     fn incarnation(&self) -> Option<Incarnation>;
 
-    /// Stores a chunk, given in pieces, and returns once it is durable. `session` is the open session of whoever writes (S1), under which
-    /// the copy will be named, and is kept beside it. The same id may be written twice (a retry, a repair); each write has its own locator,
-    /// which is never given out again, not after a deletion, not over a restart, and not in another life of the zone.
+    /// Stores the concatenation of `pieces` and returns once it is durable. `session` is the writer's open session (S1) and is
+    /// stored with the chunk. The same ID may be written twice, by a retry or a repair. Each write gets a new locator that is
+    /// never reused, not even after a deletion, a restart or a new incarnation.
     fn write(&self, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> BoxFuture<'_, Result<Placed, ZoneError>>;
 
-    /// [`Zone::write`] for a chunk that the zone holds already and that stands in the way of space ([`Zone::sparse`]): an engine that keeps some space
-    /// free may use a part of it, since more comes back. What it is used for otherwise is lost to it.
+    /// Like [`Zone::write`], for compaction of a chunk listed by [`Zone::sparse`]. The engine may use part of its reserved space,
+    /// because compaction frees more than it takes. Any other use would consume that reserve permanently.
     fn rewrite(&self, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> BoxFuture<'_, Result<Placed, ZoneError>> {
         self.write(session, id, pieces)
     }
 
-    /// Reads `length` stored bytes from `offset` on; [`ZoneError::Refused`] when the range passes the chunk's end. Does not verify
-    /// frames (the replica layer does, B1), but does check that the locator names this chunk.
+    /// Reads `length` stored bytes at `offset`. Returns [`ZoneError::Refused`] if the range exceeds the chunk. Checks that the
+    /// locator refers to this chunk, but leaves frame verification to the replica layer (B1).
     fn read<'a>(
         &'a self,
         locator: &'a Locator,
@@ -130,7 +131,7 @@ pub trait Zone: Send + Sync + 'static {
         length: usize,
     ) -> BoxFuture<'a, Result<Bytes, ZoneError>>;
 
-    /// [`Zone::read`] for whoever takes the bytes in several pieces: an engine that gets them so need not copy them together.
+    /// Like [`Zone::read`], but returns several buffers, so that an engine need not copy them into one.
     fn read_pieces<'a>(
         &'a self,
         locator: &'a Locator,
@@ -142,44 +143,45 @@ pub trait Zone: Send + Sync + 'static {
         Box::pin(async move { Ok(vec![read.await?]) })
     }
 
-    /// Deletes chunks, durably on return, one answer for each in order. A locator that names nothing any more is `Ok`, one that
-    /// names another chunk is refused (B7). A locator of another life of the zone names nothing, even where the same chunk is stored
+    /// Durably deletes chunks and returns one result for each, in order. Deleting a missing chunk is `Ok`. A locator that refers
+    /// to another chunk is refused (B7). A locator from another incarnation refers to nothing, even if the same chunk was stored
     /// again.
     fn delete<'a>(&'a self, chunks: &'a [(Locator, ChunkId)]) -> BoxFuture<'a, Vec<Result<(), ZoneError>>>;
 
-    /// Lists what was stored under session `since` or a later one (0: everything), from the start or from a page's `next`. A chunk that is
-    /// there for the whole of a walk is listed exactly once per locator; one that comes or goes meanwhile may be (S3). A page may hold
-    /// fewer chunks than asked for, even none: the walk ends where `next` is `None`. A cursor that is not the engine's own is
+    /// Lists the chunks stored under session `since` or later (0 lists all), from the start or from a page's `next`. A chunk that
+    /// exists for the whole scan is listed exactly once per locator. One that is written or deleted during the scan may or may
+    /// not be listed (S3). A page may be short or empty: the scan ends only when `next` is `None`. An invalid cursor returns
     /// [`ZoneError::Refused`].
     fn enumerate(&self, since: SessionId, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, Result<Page, ZoneError>>;
 
-    /// Lists chunks that stand in the way of space: the live ones of places that hold little else. Writing them again and then deleting these
-    /// gives back their space and more. By pages, with cursors of its own, as [`Zone::enumerate`] does; the walk is for whoever knows what
-    /// names them. An engine whose space comes back by itself has none.
+    /// Lists compaction candidates: the live chunks of segments that are mostly garbage. Rewriting and then deleting them frees
+    /// more space than they take. Pages work as in [`Zone::enumerate`], with separate cursors. The caller must update the
+    /// references to the chunks. An engine that reclaims space by itself lists nothing.
     fn sparse(&self, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, Result<Page, ZoneError>> {
         let _ = (from, count_max);
         Box::pin(async { Ok(Page::default()) })
     }
 
-    /// How full the zone is. Cheap: at most a system call.
+    /// The zone's used and free capacity. Cheap: at most a system call.
     fn usage(&self) -> BoxFuture<'_, Result<Usage, ZoneError>>;
 
-    /// Places, by the engine's own numbers, that are known to have forgotten something of what was durable in them (L7), though their zone lives on: a volume that was put back
-    /// to an earlier state. They are read and deleted from, and not written to. What each copy in them is worth only a look at every chunk tells that a locator names there. Cheap:
-    /// no I/O. An engine that has no such places has none.
+    /// The quarantined volumes: those known to have lost durable writes (L7), for example after a restore, while the rest of the
+    /// zone is intact. They serve reads and deletions but take no writes. Only a check of every referenced chunk shows what they
+    /// lost. Does no I/O. An engine without volumes returns none.
     fn suspects(&self) -> BTreeSet<u32> {
         BTreeSet::new()
     }
 
-    /// The suspect place that a chunk of this locator would be in, if it is one. Cheap: no I/O.
+    /// The volume that this locator refers to, if that volume is quarantined. Does no I/O.
     fn suspect_of(&self, locator: &Locator) -> Option<u32> {
         let _ = locator;
         None
     }
 
-    /// Says that every chunk that a locator names in a suspect place was read there and is good: the place is written to again. Only who has asked all that could name
-    /// one may say so. [`ZoneError::Refused`] for a place that is not suspect; after any other error it may have been heard all the same.
+    /// Releases a volume from quarantine, so that it takes writes again. The caller must first have verified every chunk in it
+    /// that any catalog database references. Returns [`ZoneError::Refused`] if the volume is not quarantined. After any other
+    /// error the release may still have taken effect.
     fn acquit(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
-        Box::pin(async move { Err(ZoneError::Refused(format!("place {place} is not suspect"))) })
+        Box::pin(async move { Err(ZoneError::Refused(format!("volume {place} is not quarantined"))) })
     }
 }

@@ -1,7 +1,7 @@
-//! A process of a lab: how it is started, and whether it runs.
+//! Starts a lab's processes and checks their state.
 //!
-//! It is nobody's child: it outlives the command that has started it, and is found again by the process id and the start time that are
-//! written down beside its log. All that it is told stands in its description, so it can be started again after it was killed.
+//! A process outlives the command that started it. Later commands find it by the process ID and start time saved beside its log.
+//! Its description is complete, so it can be restarted after a kill.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -14,26 +14,26 @@ use serde::{Deserialize, Serialize};
 use super::namespaces;
 use super::plan::{Name, Place, Zone};
 
-/// How much of a log is read for its last lines, bytes.
+/// Bytes read from the end of a log.
 const TAIL_BYTES: u64 = 64 * 1024;
 
-/// A variable in the environment of each, by which one is found that is not yet, or no longer, in a network with a name.
+/// An environment variable that identifies a lab's processes while they are outside its named namespaces.
 const MARK: &str = "CAIRN_LAB_COMPONENT";
 
-/// Where and as what a process runs.
+/// The network that a process runs in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Home {
-    /// In a datacentre.
+    /// A datacentre.
     Zone(Zone),
-    /// Outside, where users are.
+    /// The clients' network.
     Client,
-    /// Between the places: it holds the cables.
+    /// Between the networks: the proxy.
     Between,
 }
 
 impl Home {
-    /// What tables and directories call it.
+    /// The name used in tables and directories.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Zone(zone) => zone.name(),
@@ -46,7 +46,7 @@ impl Home {
         match self {
             Self::Zone(zone) => lab.namespace(Place::Zone(zone)),
             Self::Client => lab.namespace(Place::Client),
-            // Any border will do: it enters all of them.
+            // Any border works, because the proxy enters all of them.
             Self::Between => lab.border_namespace(Place::Client),
         }
     }
@@ -55,55 +55,53 @@ impl Home {
 /// A process of a lab.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Component {
-    /// Where it runs.
+    /// Its network.
     pub home: Home,
-    /// What it is called; unique in its home.
+    /// Its name, unique within its network.
     pub name: String,
     /// The program and its arguments.
     pub command: Vec<String>,
-    /// Its environment, besides a plain PATH and a HOME of its own.
+    /// Its environment, in addition to a default PATH and its own HOME.
     pub environment: Vec<(String, String)>,
-    /// Whether it must not see root as its user, nor leave memory segments behind: it then runs in user and IPC namespaces of its own,
-    /// in which the same user goes by PostgreSQL's name. So it needs no right to any file that the lab does not have.
+    /// Runs it in separate user and IPC namespaces, in which root appears as `postgres`. PostgreSQL then agrees to start, can
+    /// access the lab's files, and leaves no shared memory behind.
     pub as_postgres: bool,
-    /// Those of a lower number are started before.
+    /// Lower phases start first.
     pub phase: u8,
 }
 
-/// Whether a process runs.
+/// The state of a process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum State {
-    /// It runs.
     Running,
-    /// It is there and stopped (SIGSTOP).
+    /// Suspended by SIGSTOP.
     Hung,
-    /// It is not there.
     Down,
 }
 
 impl Component {
-    /// Where it keeps what it keeps.
+    /// Its working directory.
     pub fn directory(&self, lab: &Name) -> PathBuf {
         directory(lab, self.home, &self.name)
     }
 
-    /// Its log.
+    /// The path of its log.
     pub fn log(&self, lab: &Name) -> PathBuf {
         self.directory(lab).join("log")
     }
 
-    /// Starts it, unless it is there.
+    /// Starts the process unless it exists.
     ///
     /// # Errors
-    /// Where it cannot be started. That it ends soon after is not seen here.
+    /// If it cannot be spawned. An exit shortly afterwards is not detected here.
     pub fn start(&self, lab: &Name) -> anyhow::Result<()> {
         if self.state(lab) != State::Down {
             return Ok(());
         }
         let directory = self.directory(lab);
-        std::fs::create_dir_all(&directory).with_context(|| format!("{} cannot be made", directory.display()))?;
+        std::fs::create_dir_all(&directory).with_context(|| format!("{} cannot be created", directory.display()))?;
         let log = OpenOptions::new().create(true).append(true).open(self.log(lab)).context("its log cannot be written")?;
-        // Each of these becomes the next, so the process id is that of the program. A session of its own keeps it out of the terminal.
+        // Each wrapper execs the next, so the process ID is the program's. A new session detaches it from the terminal.
         let mut command = Command::new("setsid");
         command.arg("nsenter").arg(format!("--net={}", namespaces::path(&self.home.namespace(lab)).display())).arg("--");
         if self.as_postgres {
@@ -125,12 +123,12 @@ impl Component {
         let mut child = command.spawn().context("setsid (util-linux) cannot be started")?;
         let started = start_time(child.id()).unwrap_or_default();
         std::fs::write(self.identity(lab), format!("{} {started}\n", child.id())).context("its process id cannot be kept")?;
-        // While the command that has started it still runs, somebody must take note of its end.
+        // Reap the child if it exits while this command is still running.
         std::thread::spawn(move || child.wait());
         Ok(())
     }
 
-    /// Whether it runs.
+    /// The process's current state.
     pub fn state(&self, lab: &Name) -> State {
         let Some((process, started)) = self.process(lab) else {
             return State::Down;
@@ -143,14 +141,14 @@ impl Component {
         }
     }
 
-    /// Its process id, and when that process was started.
+    /// The saved process ID and start time.
     fn process(&self, lab: &Name) -> Option<(u32, u64)> {
         let text = std::fs::read_to_string(self.identity(lab)).ok()?;
         let (process, started) = text.trim().split_once(' ')?;
         Some((process.parse().ok()?, started.parse().ok()?))
     }
 
-    /// Its process id, where it is there.
+    /// The process ID, if the process exists.
     pub fn process_id(&self, lab: &Name) -> Option<u32> {
         (self.state(lab) != State::Down).then(|| self.process(lab).map(|(process, _)| process))?
     }
@@ -165,12 +163,12 @@ impl Component {
     }
 }
 
-/// Where a component of this name keeps what it keeps.
+/// The working directory of a component.
 pub fn directory(lab: &Name, home: Home, name: &str) -> PathBuf {
     lab.directory().join(home.name()).join(name)
 }
 
-/// The processes that were started as components of a lab, and what they have started, as far as these keep their environment.
+/// A lab's component processes, and those of their descendants that kept the environment.
 pub fn marked(lab: &Name) -> Vec<i32> {
     let mark = format!("{MARK}={lab}");
     let entries = std::fs::read_dir("/proc").into_iter().flatten().filter_map(Result::ok);
@@ -183,10 +181,10 @@ pub fn marked(lab: &Name) -> Vec<i32> {
         .collect()
 }
 
-/// The state of a process and when it was started, in ticks since the machine was.
+/// A process's state and its start time in ticks since boot.
 fn stat(process: u32) -> Option<(char, u64)> {
     let text = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The name may hold anything, so fields are counted after it.
+    // The name may contain any character, so count the fields after it.
     let (_, fields) = text.rsplit_once(") ")?;
     let mut fields = fields.split(' ');
     let state = fields.next()?.chars().next()?;
@@ -208,7 +206,7 @@ fn end_of(path: &Path, lines_max: usize) -> String {
     };
     let bytes = read().unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
-    // A Go program that gives up says why, and then what each of its threads was doing.
+    // A crashing Go program prints the cause first and then all goroutine stacks.
     let text = text.split("\n\ngoroutine ").next().unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(lines_max)..].join("\n")

@@ -1,4 +1,4 @@
-//! PostgreSQL in a lab, seen from outside: who leads, who may take over, and what a statement answers.
+//! Queries a lab's PostgreSQL cluster: its members, its primary, and SQL statements.
 
 use std::process::Command;
 use std::time::Duration;
@@ -10,43 +10,43 @@ use super::plan::{Name, Place, Zone, ports};
 use super::stack::patroni;
 use super::{http, life, namespaces};
 
-/// A member of the cluster, as the others see it.
+/// A cluster member, as Patroni lists it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
-    /// Where it is.
+    /// Its datacentre.
     pub zone: Zone,
     /// `leader`, `quorum_standby`, `replica`, …
     pub role: String,
     /// `running`, `streaming`, `stopped`, …
     pub state: String,
-    /// The timeline it is on: each promotion begins a new one.
+    /// Its timeline. Each promotion starts a new one.
     pub timeline: Option<u64>,
-    /// How far it is behind the leader, bytes, where that is known.
+    /// Its replication lag in bytes, if known.
     pub lag: Option<u64>,
 }
 
 impl Member {
-    /// Whether it leads, and says that it runs.
+    /// Whether it is the running leader.
     pub fn leads(&self) -> bool {
         self.role == "leader" && self.state == "running"
     }
 
-    /// Whether the leader counts its answer towards the quorum, and it receives what the leader writes.
+    /// Whether it is a streaming quorum standby.
     pub fn follows(&self) -> bool {
         self.role == "quorum_standby" && self.state == "streaming"
     }
 }
 
-/// Whether etcd in a datacentre can decide: it answers, and so do enough others.
+/// Whether a datacentre's etcd member has a quorum.
 pub fn etcd_decides(lab: &Name, zone: Zone) -> bool {
     http::get(lab, Place::Zone(zone), zone.at(ports::ETCD), "/health")
         .is_ok_and(|answer| answer.json()["health"].as_str() == Some("true"))
 }
 
-/// The members, as a datacentre sees them in which etcd can decide: one that is cut off only remembers.
+/// Lists the members from a datacentre whose etcd has a quorum. A partitioned one would return stale data.
 ///
 /// # Errors
-/// Where there is no such datacentre.
+/// If there is no such datacentre.
 pub fn members(lab: &Name) -> anyhow::Result<Vec<Member>> {
     for zone in Zone::ALL {
         if etcd_decides(lab, zone)
@@ -55,7 +55,7 @@ pub fn members(lab: &Name) -> anyhow::Result<Vec<Member>> {
             return Ok(parse(&answer.json()));
         }
     }
-    bail!("no datacentre has both an etcd that can decide and a Patroni that answers")
+    bail!("no datacentre has both an etcd quorum and a responding Patroni")
 }
 
 fn parse(cluster: &Value) -> Vec<Member> {
@@ -74,34 +74,34 @@ fn parse(cluster: &Value) -> Vec<Member> {
         .collect()
 }
 
-/// Where the primary is: the one that leads and says by itself that it is no standby.
+/// The datacentre of the primary: the leader, once it confirms that it has been promoted.
 ///
 /// # Errors
-/// Where there is none now.
+/// If there is no primary.
 pub fn primary(lab: &Name) -> anyhow::Result<Zone> {
     let members = members(lab)?;
     let leader = members.iter().find(|member| member.leads()).context("PostgreSQL has no leader now")?;
     let answer = http::get(lab, Place::Zone(leader.zone), leader.zone.at(ports::PATRONI), "/primary")?;
     if answer.status != 200 {
-        bail!("{} leads and is not the primary yet", leader.zone.name());
+        bail!("{} is the leader but not yet the primary", leader.zone.name());
     }
     Ok(leader.zone)
 }
 
-/// Who is asked to run a statement.
+/// The server that runs a statement.
 #[derive(Clone, Copy)]
 pub enum Target {
-    /// Whichever member takes writes.
+    /// The member that accepts writes.
     Primary,
-    /// The member of this datacentre, whatever it is.
+    /// The member in this datacentre, in any role.
     Member(Zone),
 }
 
-/// Runs a statement with PostgreSQL's own client and gives what it printed. Where it is not answered in time, the client is killed: the
-/// server may still do what it was asked.
+/// Runs a statement with `psql` and returns its output. On timeout the client is killed, but the server may still execute the
+/// statement.
 ///
 /// # Errors
-/// Where the statement fails or is not answered.
+/// If the statement fails or times out.
 pub fn run(
     lab: &Name,
     from: Place,
@@ -134,14 +134,14 @@ pub fn run(
     crate::process::capture(&mut command).map(|answer| answer.trim().to_owned())
 }
 
-/// How long a standby may take to know the gateways' database, seconds.
+/// Timeout for a standby to replicate the new database.
 const KNOWN_SECONDS_MAX: u64 = 120;
 
-/// Makes the role and the database of the gateways, where they are not there, and waits until every member knows them: a client that is
-/// given several members ends at one that says that there is no such database.
+/// Creates the gateways' role and database if needed, and waits until every member has them. A client with several hosts fails at
+/// the first one that lacks the database.
 ///
 /// # Errors
-/// Where the primary refuses, or a standby does not confirm it in time.
+/// If the primary refuses, or a standby times out.
 pub fn create(lab: &Name) -> anyhow::Result<()> {
     let (user, password) = (patroni::USER, patroni::PASSWORD);
     let ask = |statement: &str| {
@@ -149,7 +149,7 @@ pub fn create(lab: &Name) -> anyhow::Result<()> {
     };
     if ask(&format!("SELECT 1 FROM pg_roles WHERE rolname = '{user}'"))?.is_empty() {
         ask(&format!("CREATE ROLE {user} LOGIN PASSWORD '{password}'"))?;
-        // Gateways ask what standbys have.
+        // Gateways read the standbys' positions from `pg_stat_replication`.
         ask(&format!("GRANT pg_read_all_stats TO {user}"))?;
     }
     if ask(&format!("SELECT 1 FROM pg_database WHERE datname = '{user}'"))?.is_empty() {

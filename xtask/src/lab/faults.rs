@@ -1,5 +1,4 @@
-//! What can happen to a datacentre: its network is cut, everything in it is killed at one moment, everything in it stops without ending.
-//! And how it comes back.
+//! Injects and heals the faults of a datacentre: a network partition, a kill of all its processes, and a hang.
 
 use std::collections::BTreeSet;
 use std::thread::sleep;
@@ -14,38 +13,38 @@ use super::namespaces;
 use super::plan::{Place, Zone};
 use crate::clock;
 
-/// How long everything in a datacentre may take to be dead, or stopped, seconds.
+/// Timeout for all processes of a datacentre to exit or stop.
 const SECONDS_MAX: u64 = 60;
 
 impl Lab {
-    /// Cuts a datacentre off from the others and from the clients. What runs in it goes on, and hears nothing more.
+    /// Partitions a datacentre from the others and from the clients. Its processes keep running.
     ///
     /// # Errors
-    /// Where the lab is not there.
+    /// If the lab does not exist.
     pub fn cut(&self, zone: Zone) -> anyhow::Result<()> {
         namespaces::cut(self.name(), Place::Zone(zone))
     }
 
-    /// Kills everything in a datacentre (SIGKILL), or one component of it. Gives how many processes that were.
+    /// Kills all processes of a datacentre, or one component, with SIGKILL. Returns their number.
     ///
     /// # Errors
-    /// Where the lab or the component is not there.
+    /// If the lab or the component does not exist.
     pub fn kill(&self, zone: Zone, only: Option<&str>) -> anyhow::Result<usize> {
         self.signal_all(zone, only, Signal::KILL, |process| !is_alive(process))
     }
 
-    /// Stops everything in a datacentre (SIGSTOP), or one component of it: it is there, and does nothing. Gives how many processes.
+    /// Suspends all processes of a datacentre, or one component, with SIGSTOP. Returns their number.
     ///
     /// # Errors
-    /// Where the lab or the component is not there.
+    /// If the lab or the component does not exist.
     pub fn hang(&self, zone: Zone, only: Option<&str>) -> anyhow::Result<usize> {
         self.signal_all(zone, only, Signal::STOP, |process| !is_alive(process) || is_stopped(process))
     }
 
-    /// Brings a datacentre back: mends its network, lets go on what hangs, starts what is dead.
+    /// Reconnects a datacentre, resumes its suspended processes and restarts its dead ones. Does not wait until they are ready.
     ///
     /// # Errors
-    /// Where the lab is not there, or something cannot be started. Whether it then does its work is another question.
+    /// If the lab does not exist or a component cannot be started.
     pub fn heal(&self, zone: Zone) -> anyhow::Result<()> {
         if namespaces::is_cut(self.name(), Place::Zone(zone))? {
             namespaces::mend(self.name(), Place::Zone(zone))?;
@@ -53,7 +52,7 @@ impl Lab {
         for process in namespaces::processes(&self.name().namespace(Place::Zone(zone)))? {
             signal(process, Signal::CONT);
         }
-        // What holds the cables and the one address is of no datacentre; where it is dead, nothing heals without it.
+        // The proxy and the load balancer belong to no datacentre, but every datacentre needs them.
         for component in self.components() {
             let here = component.home == Home::Zone(zone);
             let of_none = !matches!(component.home, Home::Zone(_));
@@ -64,24 +63,24 @@ impl Lab {
         Ok(())
     }
 
-    /// Sends a signal until it has had its effect on all.
+    /// Repeats a signal until it has taken effect on all processes.
     fn signal_all(&self, zone: Zone, only: Option<&str>, what: Signal, is_done: fn(i32) -> bool) -> anyhow::Result<usize> {
         let one = only.map(|name| self.process_of(zone, name)).transpose()?;
         let started = clock::now();
         let mut reached = BTreeSet::new();
         loop {
-            // Those that are there may still start others.
+            // List again each time, because running processes may spawn others.
             let all = match one {
                 Some(process) => vec![process],
                 None => namespaces::processes(&self.name().namespace(Place::Zone(zone)))?,
             };
-            // One that is ending leaves its network before it is dead.
+            // An exiting process leaves its namespace before it is dead.
             let left: BTreeSet<i32> =
                 all.into_iter().chain(reached.iter().copied()).filter(|process| !is_done(*process)).collect();
             if left.is_empty() {
                 return Ok(reached.len());
             }
-            ensure!(started.elapsed() < Duration::from_secs(SECONDS_MAX), "processes {left:?} do not obey");
+            ensure!(started.elapsed() < Duration::from_secs(SECONDS_MAX), "processes {left:?} do not react to the signal");
             for process in left {
                 signal(process, what);
                 reached.insert(process);
@@ -104,12 +103,12 @@ impl Lab {
         i32::try_from(process).context("no process id")
     }
 
-    /// Whether a datacentre is cut off, or something in it does not run.
+    /// Whether a datacentre is partitioned or has a component that is not running.
     pub fn is_away(&self, zone: Zone) -> bool {
         !self.at_fault(zone).is_empty() || namespaces::is_cut(self.name(), Place::Zone(zone)).unwrap_or(true)
     }
 
-    /// The components of a datacentre that do not run, with their state.
+    /// The components of a datacentre that are not running, with their state.
     pub fn at_fault(&self, zone: Zone) -> Vec<(&Component, State)> {
         let of_zone = self.components().iter().filter(|component| component.home == Home::Zone(zone));
         of_zone.map(|component| (component, component.state(self.name()))).filter(|(_, state)| *state != State::Running).collect()

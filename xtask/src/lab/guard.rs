@@ -1,7 +1,7 @@
-//! A lab outlives the command that made it, and must not outlive one that was to remove it again: an `up` that has not come to its end, a
-//! part of the test. Such a command has a guard, a process of its own that waits at a pipe for the command's end, however it ends, SIGKILL
-//! included, and removes what is there of its labs then. So the command needs no handler of interrupts, which would run beside what it
-//! interrupts.
+//! Removes labs when the command that owns them ends. An unfinished `up` and the test suite must not leave a lab behind.
+//!
+//! The guard is a separate process that waits on a pipe. It sees the command end for any reason, including SIGKILL, and then
+//! removes the labs. The command therefore needs no signal handler, which would race with the work that it interrupts.
 
 use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
@@ -13,30 +13,30 @@ use anyhow::Context as _;
 use super::life::{self, Removed};
 use super::plan::Name;
 
-/// What the guard is told where there is nothing to remove any more.
+/// The message that tells the guard to keep the labs.
 const STAY: &[u8] = b"stay";
-/// How long what the command was just starting may take to be there.
+/// Time for processes that the command was just spawning to appear.
 const STRAGGLING: Duration = Duration::from_millis(500);
-/// How often to try again where something cannot be removed, as where somebody else is removing the same.
+/// Retries of a failed removal, for example when another process is removing the same lab.
 const ATTEMPTS_MORE: u32 = 5;
 
-/// The guard of some labs. They are removed once this process has ended, or has dropped it.
+/// Removes its labs when it is dropped or this process exits.
 pub struct Guard {
     process: Child,
 }
 
 impl Guard {
-    /// Sets a guard on labs, which need not be there yet.
+    /// Starts a guard for labs that need not exist yet.
     ///
     /// # Errors
-    /// Where it cannot be started.
+    /// If the guard cannot be started.
     pub fn of(labs: &[Name]) -> anyhow::Result<Self> {
         let mut command = Command::new("setsid");
         command.arg(crate::process::own_program()).args(["lab", "guard"]);
         for lab in labs {
             command.arg(lab.to_string());
         }
-        // It holds nothing open but the errors, so that who waits for the end of what this command says sees what was removed.
+        // It inherits only stderr, so a caller that reads the command's output to the end sees what was removed.
         let process = command
             .current_dir("/")
             .stdin(Stdio::piped())
@@ -46,10 +46,10 @@ impl Guard {
         Ok(Self { process })
     }
 
-    /// Dismisses it: the labs stay.
+    /// Stops the guard and keeps the labs.
     pub fn dismiss(mut self) {
         if let Some(mut word) = self.process.stdin.take() {
-            // Where it does not hear that, it was killed, and removes nothing either.
+            // If the write fails, the guard is dead and removes nothing either.
             let _ = word.write_all(STAY);
         }
     }
@@ -62,19 +62,19 @@ impl Drop for Guard {
     }
 }
 
-/// The guard's process.
+/// The guard's main function.
 ///
 /// # Errors
-/// Where something cannot be removed.
+/// If something cannot be removed.
 pub fn run(labs: &[Name]) -> anyhow::Result<()> {
     let mut told = Vec::new();
-    // However this ends, nobody is there any more.
+    // An error also means that the command has ended.
     let _ = std::io::stdin().read_to_end(&mut told);
     if told == STAY {
         return Ok(());
     }
     sleep(STRAGGLING);
-    // Only where something could not be removed is it tried again: from the moment that all is gone, another lab may have the name.
+    // Retry only after a failure: once the labs are gone, a new lab may take the name.
     let mut result = remove_all(labs);
     for _ in 0..ATTEMPTS_MORE {
         if result.is_ok() {
@@ -89,7 +89,7 @@ pub fn run(labs: &[Name]) -> anyhow::Result<()> {
 fn remove_all(labs: &[Name]) -> anyhow::Result<()> {
     for lab in labs {
         if life::remove(lab)? != Removed::default() {
-            eprintln!("the lab {lab} is removed: what was making it, or needed it, has ended");
+            eprintln!("removed the lab {lab}, because the command that owned it has ended");
         }
     }
     Ok(())

@@ -1,5 +1,4 @@
-//! Asks a service of a lab by HTTP from inside one of its networks, as a component there would: with HTTP/1.0, so that an answer ends
-//! with its connection.
+//! An HTTP client that runs inside one of a lab's networks. It uses HTTP/1.0, so a response ends with its connection.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, SocketAddrV4, TcpStream};
@@ -11,19 +10,17 @@ use serde_json::Value;
 use super::namespaces::within;
 use super::plan::{Name, Place};
 
-/// How long to wait for a connection, and for each piece of an answer.
+/// Timeout for connecting and for each read and write.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// An answer.
+/// A response.
 pub struct Answer {
-    /// Its status code.
     pub status: u16,
-    /// Its body.
     pub body: Vec<u8>,
 }
 
 impl Answer {
-    /// The body as JSON; null where it is none.
+    /// The body as JSON, or null if it is not JSON.
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_default()
     }
@@ -32,7 +29,7 @@ impl Answer {
 /// Sends a GET.
 ///
 /// # Errors
-/// Where nothing is answered in time.
+/// On a connection error or timeout.
 pub fn get(lab: &Name, from: Place, to: SocketAddrV4, path: &str) -> anyhow::Result<Answer> {
     request(lab, from, to, "GET", path, b"")
 }
@@ -40,7 +37,7 @@ pub fn get(lab: &Name, from: Place, to: SocketAddrV4, path: &str) -> anyhow::Res
 /// Sends a request with a body.
 ///
 /// # Errors
-/// Where nothing is answered in time.
+/// On a connection error or timeout.
 pub fn request(lab: &Name, from: Place, to: SocketAddrV4, method: &str, path: &str, body: &[u8]) -> anyhow::Result<Answer> {
     let exchange = || -> std::io::Result<Vec<u8>> {
         let mut stream = TcpStream::connect_timeout(&SocketAddr::V4(to), PATIENCE)?;
@@ -57,17 +54,17 @@ pub fn request(lab: &Name, from: Place, to: SocketAddrV4, method: &str, path: &s
         Ok(answer)
     };
     let answer =
-        within(&lab.namespace(from), exchange)?.with_context(|| format!("{method} http://{to}{path} was not answered"))?;
-    parse(answer).with_context(|| format!("{method} http://{to}{path} was answered with something that is not HTTP"))
+        within(&lab.namespace(from), exchange)?.with_context(|| format!("{method} http://{to}{path} got no response"))?;
+    parse(answer).with_context(|| format!("the response to {method} http://{to}{path} is not HTTP"))
 }
 
-/// Whether the error of a request says that nobody has answered anything, neither with a refusal.
+/// Whether a request timed out, as opposed to being refused or reset.
 pub fn is_silence(error: &anyhow::Error) -> bool {
     let kind = error.root_cause().downcast_ref::<std::io::Error>().map(std::io::Error::kind);
     matches!(kind, Some(ErrorKind::TimedOut | ErrorKind::WouldBlock))
 }
 
-/// A connection that is kept.
+/// A persistent connection.
 pub struct Connection {
     stream: TcpStream,
     to: SocketAddrV4,
@@ -77,25 +74,25 @@ impl Connection {
     /// Connects.
     ///
     /// # Errors
-    /// Where that is not answered in time.
+    /// On a connection error or timeout.
     pub fn open(lab: &Name, from: Place, to: SocketAddrV4) -> anyhow::Result<Self> {
         let stream = within(&lab.namespace(from), || TcpStream::connect_timeout(&SocketAddr::V4(to), PATIENCE))?;
-        Ok(Self { stream: stream.with_context(|| format!("{to} cannot be connected to"))?, to })
+        Ok(Self { stream: stream.with_context(|| format!("cannot connect to {to}"))?, to })
     }
 
-    /// Sends a GET, and reads the first piece of what is answered.
+    /// Sends a GET and reads the start of the response.
     ///
     /// # Errors
-    /// Where nothing is answered in time: it may be answered yet.
+    /// On timeout. The response may still arrive later.
     pub fn exchange(&mut self, path: &str, seconds_max: u64) -> anyhow::Result<String> {
         self.stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: {}\r\n\r\n", self.to).as_bytes())?;
         self.read(seconds_max)
     }
 
-    /// Reads the first piece of an answer: its status, and what it says last.
+    /// Reads the start of a response and returns its first and last lines.
     ///
     /// # Errors
-    /// Where there is none in time.
+    /// On timeout.
     pub fn read(&mut self, seconds_max: u64) -> anyhow::Result<String> {
         self.stream.set_read_timeout(Some(Duration::from_secs(seconds_max)))?;
         let mut piece = vec![0; 4096];

@@ -1,7 +1,8 @@
-//! The life of a lab: it comes up as a whole or not at all, and goes without leaving anything, whatever became of the commands before.
+//! Starts and removes labs. A lab starts completely or not at all, and removal leaves nothing behind, whatever happened to
+//! earlier commands.
 //!
-//! What runs is found by the namespaces it runs in, and what is on disk lies in one directory; both follow from the lab's name. So no
-//! record has to be right for a lab to be removed, and one whose `up` was killed in the middle is removed like any other.
+//! Processes are found by their namespaces and all files are in one directory. Both follow from the lab's name, so removal
+//! depends on no saved state and also works after an interrupted `up`.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -21,18 +22,18 @@ use super::stack::{self, Programs, Shape, Stack, balancer, etcd, gateway, patron
 use super::{component, database, http, namespaces};
 use crate::clock;
 
-/// What is written down of a lab, beside its processes.
+/// The file that describes a lab.
 const RECORD: &str = "lab.json";
-/// The version of that.
+/// The format version of that file.
 const RECORD_VERSION: u32 = 1;
-/// How long a phase of starting may take, seconds.
+/// Timeout of each start phase.
 const START_SECONDS_MAX: u64 = 300;
-/// How often to look whether something has come up.
+/// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// How long killed processes may take to be gone, seconds.
+/// Timeout for killed processes to exit.
 const KILL_SECONDS_MAX: u64 = 60;
 
-/// A lab that is there.
+/// An existing lab.
 pub struct Lab {
     name: Name,
     record: Record,
@@ -45,36 +46,36 @@ struct Record {
     components: Vec<Component>,
 }
 
-/// What was there of a lab that is gone now.
+/// What a removal found and removed.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub struct Removed {
-    /// How many processes.
+    /// The number of processes.
     pub processes: usize,
-    /// How many network namespaces.
+    /// The number of network namespaces.
     pub namespaces: usize,
     /// Whether there was a directory.
     pub directory: bool,
 }
 
 impl Lab {
-    /// Brings a lab up and tells `say` what is under way. Where that fails, nothing of it is left but a copy of its logs in `logs`.
+    /// Starts a lab and reports progress to `say`. On failure, only a copy of its logs in `logs` remains.
     ///
     /// # Errors
-    /// Where a lab of that name is there, namespaces cannot be made, or something does not come up.
+    /// If the name is in use, namespaces cannot be created, or a component does not start.
     pub fn up(name: &Name, shape: Shape, programs: &Programs, logs: &Path, say: &mut dyn FnMut(&str)) -> anyhow::Result<Self> {
         namespaces::are_possible()?;
         let directory = name.directory();
         let is_there = !namespaces::existing(name).is_empty() || directory.symlink_metadata().is_ok();
         ensure!(
             !is_there,
-            "there is a lab {name} already, or what is left of one: see `status`, remove it with `down`, or use another --name"
+            "a lab {name} or its leftovers already exist: check `status`, remove it with `down`, or use another --name"
         );
-        // From here on, and not before: what has been there is not this command's to remove.
+        // Start the guard only now, so that it never removes a lab that existed before.
         let guard = Guard::of(std::slice::from_ref(name))?;
         if let Err(error) = std::fs::DirBuilder::new().mode(0o700).create(&directory) {
-            // Another command of the same name may have been quicker: then the lab is its own.
+            // A concurrent command may have taken the name, and then the lab belongs to it.
             guard.dismiss();
-            return Err(error).with_context(|| format!("{} cannot be made", directory.display()));
+            return Err(error).with_context(|| format!("{} cannot be created", directory.display()));
         }
         let result = Self::start(name, shape, programs, say);
         if result.is_ok() {
@@ -84,24 +85,24 @@ impl Lab {
             remove(name)?;
             kept.with_context(|| format!("the logs cannot be kept in {}", logs.display()))?;
         }
-        result.with_context(|| format!("the lab did not come up and is removed; its logs are in {}", logs.display()))
+        result.with_context(|| format!("the lab did not start and was removed; its logs are in {}", logs.display()))
     }
 
     fn start(name: &Name, shape: Shape, programs: &Programs, say: &mut dyn FnMut(&str)) -> anyhow::Result<Self> {
         namespaces::make(name)?;
         let components = stack::components(name, &shape, programs)?;
         let lab = Self { name: name.clone(), record: Record { version: RECORD_VERSION, shape, components } };
-        let text = serde_json::to_string_pretty(&lab.record).context("the record is no JSON")?;
+        let text = serde_json::to_string_pretty(&lab.record).context("cannot serialize the lab's description")?;
         std::fs::write(name.directory().join(RECORD), text).context("the record cannot be written")?;
         let last = if lab.shape().gateways_later { gateway::PHASE - 1 } else { u8::MAX };
         lab.start_phases(0..=last, say)?;
         Ok(lab)
     }
 
-    /// Starts the gateways of a lab that has come up without them, and the one address in front of them.
+    /// Starts the gateways and the load balancer of a lab that was started without them.
     ///
     /// # Errors
-    /// Where something does not come up.
+    /// If a component does not start.
     pub fn start_gateways(&self, say: &mut dyn FnMut(&str)) -> anyhow::Result<()> {
         self.start_phases(gateway::PHASE..=u8::MAX, say)
     }
@@ -117,7 +118,7 @@ impl Lab {
             }
             self.wait_for_phase(phase)?;
             if names.contains(patroni::NAME) {
-                database::create(&self.name).context("the gateways' database cannot be made")?;
+                database::create(&self.name).context("the gateways' database cannot be created")?;
             }
             let names: Vec<&str> = names.into_iter().collect();
             say(&format!("{:5.1} s  {}", started.elapsed().as_secs_f64(), names.join(", ")));
@@ -125,18 +126,18 @@ impl Lab {
         Ok(())
     }
 
-    /// The lab of this name.
+    /// Opens the lab with this name.
     ///
     /// # Errors
-    /// Where there is none that has come up.
+    /// If no such lab has been started.
     pub fn find(name: &Name) -> anyhow::Result<Self> {
         let path = name.directory().join(RECORD);
         let text = std::fs::read_to_string(&path).map_err(|error| match error.kind() {
-            std::io::ErrorKind::NotFound => anyhow::anyhow!("there is no lab {name}; `cargo xtask lab up` makes one"),
+            std::io::ErrorKind::NotFound => anyhow::anyhow!("there is no lab {name}; `cargo xtask lab up` creates one"),
             std::io::ErrorKind::PermissionDenied => anyhow::anyhow!("the lab {name} belongs to root: run this as root too"),
             _ => anyhow::Error::new(error).context(format!("{} cannot be read", path.display())),
         })?;
-        let record: Record = serde_json::from_str(&text).with_context(|| format!("{} is damaged", path.display()))?;
+        let record: Record = serde_json::from_str(&text).with_context(|| format!("{} is corrupt", path.display()))?;
         ensure!(
             record.version == RECORD_VERSION,
             "the lab {name} was made by another version of this tool: remove it with `down`"
@@ -144,17 +145,17 @@ impl Lab {
         Ok(Self { name: name.clone(), record })
     }
 
-    /// What it is called.
+    /// The lab's name.
     pub fn name(&self) -> &Name {
         &self.name
     }
 
-    /// What it was to be.
+    /// The lab's configuration.
     pub fn shape(&self) -> &Shape {
         &self.record.shape
     }
 
-    /// What runs in it, in the order of starting.
+    /// The components, in start order.
     pub fn components(&self) -> &[Component] {
         &self.record.components
     }
@@ -164,14 +165,14 @@ impl Lab {
         self.components().iter().find(|component| component.home == Home::Zone(zone) && component.name == name)
     }
 
-    /// Waits until what was started in a phase does what the next one needs.
+    /// Waits until all components of a phase are ready.
     fn wait_for_phase(&self, phase: u8) -> anyhow::Result<()> {
         let started = clock::now();
         for component in self.components().iter().filter(|component| component.phase == phase) {
             while let Err(error) = self.does_its_work(component) {
                 let log = || component.end_of_log(&self.name);
                 if component.state(&self.name) == State::Down {
-                    bail!("{} {} has ended:\n{}", component.home.name(), component.name, log());
+                    bail!("{} {} exited:\n{}", component.home.name(), component.name, log());
                 }
                 if is_past(started, START_SECONDS_MAX) {
                     let what = format!("{} {} was not up after {START_SECONDS_MAX} s", component.home.name(), component.name);
@@ -183,7 +184,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Whether a component does what others need of it.
+    /// Checks that a component is ready.
     fn does_its_work(&self, component: &Component) -> anyhow::Result<()> {
         let Home::Zone(zone) = component.home else {
             return match component.name.as_str() {
@@ -205,11 +206,11 @@ impl Lab {
 
     fn answers(&self, zone: Zone, port: u16, path: &str) -> anyhow::Result<()> {
         let answer = http::get(&self.name, Place::Zone(zone), zone.at(port), path)?;
-        ensure!(answer.status == 200, "{} answers {} at {path}", zone.at(port), answer.status);
+        ensure!(answer.status == 200, "{} returns {} at {path}", zone.at(port), answer.status);
         Ok(())
     }
 
-    /// Whether the masters of a datacentre know all the volume servers they should.
+    /// Checks that a datacentre's master knows all its volume servers.
     pub fn has_volume_servers(&self, zone: Zone) -> anyhow::Result<()> {
         let answer = http::get(&self.name, Place::Zone(zone), zone.at(ports::MASTER), "/dir/status")?;
         let text = String::from_utf8_lossy(&answer.body).into_owned();
@@ -223,16 +224,16 @@ impl Lab {
         Ok(())
     }
 
-    /// Whether PostgreSQL has a primary and two standbys that count.
+    /// Checks that PostgreSQL has a primary and two quorum standbys.
     pub fn has_quorum(&self) -> anyhow::Result<()> {
         let members = database::members(&self.name)?;
         let standbys = members.iter().filter(|member| member.follows()).count();
         ensure!(members.iter().any(database::Member::leads), "PostgreSQL has no leader: {members:?}");
-        ensure!(standbys == 2, "{standbys} of 2 standbys follow: {members:?}");
+        ensure!(standbys == 2, "{standbys} of 2 standbys are streaming: {members:?}");
         database::primary(&self.name).map(drop)
     }
 
-    /// Whether the one address has all gateways behind it.
+    /// Checks that the load balancer sees all gateways as up.
     pub fn balancer_is_up(&self) -> anyhow::Result<()> {
         let servers = balancer::servers(&self.name)?;
         let up = servers.iter().filter(|(_, status)| status == "UP").count();
@@ -241,10 +242,10 @@ impl Lab {
     }
 }
 
-/// Waits until something is so.
+/// Polls until `check` succeeds and returns the time that took.
 ///
 /// # Errors
-/// Where it is not after `seconds_max`, with what was last found instead.
+/// The last error of `check`, after `seconds_max`.
 pub fn wait_until(what: &str, seconds_max: u64, mut check: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<Duration> {
     let started = clock::now();
     loop {
@@ -252,16 +253,16 @@ pub fn wait_until(what: &str, seconds_max: u64, mut check: impl FnMut() -> anyho
             return Ok(started.elapsed());
         };
         if is_past(started, seconds_max) {
-            return Err(error).with_context(|| format!("after {seconds_max} s it was not so that {what}"));
+            return Err(error).with_context(|| format!("timed out after {seconds_max} s waiting until {what}"));
         }
         sleep(LOOK_EVERY);
     }
 }
 
-/// Removes a lab, or what is left of one.
+/// Removes a lab or its leftovers.
 ///
 /// # Errors
-/// Where this runs inside the lab, or something cannot be removed.
+/// If called from inside the lab, or if something cannot be removed.
 pub fn remove(name: &Name) -> anyhow::Result<Removed> {
     let mut removed = Removed::default();
     ensure!(!namespaces::are_we_inside(name), "this runs inside the lab: leave its shell first");
@@ -272,7 +273,7 @@ pub fn remove(name: &Name) -> anyhow::Result<Removed> {
     let mut killed = kill_all(name)?;
     removed.namespaces = namespaces::existing(name).len();
     namespaces::remove(name)?;
-    // One that was just entering its network was in none of them.
+    // A process that was just entering its namespace escaped the first pass.
     killed.append(&mut kill_all(name)?);
     removed.processes = killed.len();
     let directory = name.directory();
@@ -284,11 +285,11 @@ pub fn remove(name: &Name) -> anyhow::Result<Removed> {
     Ok(removed)
 }
 
-/// Kills what runs in a lab until nothing does; gives what that was.
+/// Kills a lab's processes until none is left, and returns their IDs.
 fn kill_all(name: &Name) -> anyhow::Result<BTreeSet<i32>> {
     let mut killed = BTreeSet::new();
     let started = clock::now();
-    // One that is just being started may start another.
+    // Repeat, because a starting process may spawn another.
     loop {
         let mut processes: BTreeSet<i32> = component::marked(name).into_iter().collect();
         for namespace in namespaces::existing(name) {
@@ -297,7 +298,7 @@ fn kill_all(name: &Name) -> anyhow::Result<BTreeSet<i32>> {
         if processes.is_empty() {
             return Ok(killed);
         }
-        ensure!(!is_past(started, KILL_SECONDS_MAX), "processes {processes:?} are killed and do not end");
+        ensure!(!is_past(started, KILL_SECONDS_MAX), "processes {processes:?} were killed but do not exit");
         for process in processes {
             signal(process, Signal::KILL);
             killed.insert(process);
@@ -306,19 +307,19 @@ fn kill_all(name: &Name) -> anyhow::Result<BTreeSet<i32>> {
     }
 }
 
-/// Sends a signal to a process, which may have ended.
+/// Sends a signal to a process that may have exited.
 pub fn signal(process: i32, signal: Signal) {
     if let Some(process) = Pid::from_raw(process) {
-        // It ended between the look and the signal: then there is nobody to tell.
+        // An error means that it has exited.
         let _ = kill_process(process, signal);
     }
 }
 
-/// Copies the logs and the configurations of a lab.
+/// Copies the logs of a lab's components.
 pub fn keep_logs(name: &Name, to: &Path) -> anyhow::Result<()> {
     crate::e2e::fresh_directory(to)?;
     for home in std::fs::read_dir(name.directory())?.filter_map(Result::ok) {
-        // Files stand there too.
+        // Skip entries that are not directories.
         for component in std::fs::read_dir(home.path()).into_iter().flatten().filter_map(Result::ok) {
             let prefix = format!("{}.{}", home.file_name().to_string_lossy(), component.file_name().to_string_lossy());
             let log = component.path().join("log");
@@ -334,12 +335,12 @@ fn is_past(started: Instant, seconds_max: u64) -> bool {
     started.elapsed() > Duration::from_secs(seconds_max)
 }
 
-/// What a person is told of a lab that is up, and how to use it.
+/// The endpoints to print for a running lab.
 pub fn endpoints(lab: &Lab) -> Vec<(String, String)> {
     let mut endpoints = Vec::new();
     let s3 = format!("http://{}:{}", Place::Client.address(), ports::S3);
     if lab.shape().speaks_s3() {
-        endpoints.push(("S3, the one address".to_owned(), s3));
+        endpoints.push(("S3 load balancer".to_owned(), s3));
     }
     for zone in Zone::ALL {
         match lab.shape().stack {

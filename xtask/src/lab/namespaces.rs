@@ -1,13 +1,13 @@
-//! The networks of a lab. Each place is a network namespace with one cable, and nothing in it reaches or is reached by the machine's own
-//! network.
+//! The networks of a lab. Each datacentre, and the clients' side, is a network namespace with one veth link and no route to or
+//! from the machine's own network.
 //!
-//! At the other end of a place's cable is its border: a namespace in which the addresses of the *other* places are local. What the place
-//! sends to another one arrives there, and the process of [`super::wire`] carries it on from the border of the other. So every place has
-//! one address that is the same for all, no service is told about the detour, and a delay is possible in a kernel that has none.
+//! The link leads to a *border*: a namespace in which the addresses of the other networks are local. Traffic for another network
+//! arrives there, and the [`super::wire`] proxy forwards it from the destination's border. Each network therefore has one address
+//! for all peers, services are unaware of the proxy, and latency can be added on a kernel without `netem`.
 //!
-//! A cut is the kernel's: the cable's end at the border is taken down, and the place's address vanishes from the borders of the others.
-//! Packets then disappear in both directions without an answer, as on a broken fibre; when the cable is mended, connections that nobody
-//! has given up go on.
+//! A partition happens in the kernel: the link goes down at the border, and the network's address is removed from the other
+//! borders. Packets then vanish in both directions, as on a broken fibre. When the link returns, connections that have not timed
+//! out continue.
 
 use std::fs::File;
 use std::io;
@@ -22,37 +22,37 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use super::plan::{Name, Place};
 use crate::process::capture;
 
-/// Where iproute2 keeps the names of namespaces.
+/// The directory in which iproute2 names namespaces.
 const NAMES: &str = "/run/netns";
-/// What the two ends of a cable are called.
+/// The interface names at the two ends of a link.
 const INSIDE: &str = "cable";
 const BORDER: &str = "place";
 
-/// Whether namespaces can be made here, and what to do where they cannot.
+/// Checks that this machine can create the namespaces.
 ///
 /// # Errors
-/// Where they cannot.
+/// If it cannot. The message names the next step.
 pub fn are_possible() -> anyhow::Result<()> {
     ensure!(
         rustix::process::geteuid().is_root(),
-        "the lab makes network namespaces, which only root may: run it as root, for example `sudo -E env PATH=\"$PATH\" cargo xtask lab …`"
+        "the lab creates network namespaces and must run as root, for example `sudo -E env PATH=\"$PATH\" cargo xtask lab …`"
     );
     let probe = format!("cairn-probe-{}", std::process::id());
     ip(&["netns", "add", &probe]).context(
-        "this machine lets nobody make a network namespace; in a container it needs --privileged (or CAP_SYS_ADMIN and CAP_NET_ADMIN)",
+        "cannot create a network namespace; a container needs --privileged (or CAP_SYS_ADMIN and CAP_NET_ADMIN)",
     )?;
     let cable = ip(&["link", "add", INSIDE, "netns", &probe, "type", "veth", "peer", "name", BORDER, "netns", &probe]);
     ip(&["netns", "delete", &probe])?;
     cable.context("this kernel has no veth")?;
     capture(Command::new("unshare").args(["--user", "--ipc", "--map-user=1", "--map-group=1", "true"]))
-        .context("PostgreSQL must not see root as its user, and user namespaces, by which it does not, are not to be had here")?;
+        .context("cannot create a user namespace, which PostgreSQL needs because it refuses to run as root")?;
     Ok(())
 }
 
-/// Makes the networks of all places and joins each to its border.
+/// Creates all networks and links each to its border.
 ///
 /// # Errors
-/// Where one cannot be made. What was made by then is still there.
+/// If one cannot be created. Those created so far remain.
 pub fn make(lab: &Name) -> anyhow::Result<()> {
     for place in Place::ALL {
         let (inside, border) = (lab.namespace(place), lab.border_namespace(place));
@@ -70,7 +70,7 @@ pub fn make(lab: &Name) -> anyhow::Result<()> {
             ip(&["-n", namespace, "link", "set", device, "address", own_hardware, "up"])?;
             ip(&["-n", namespace, "address", "add", &format!("{own}/24"), "dev", device])?;
             ip(&["-n", namespace, "neighbour", "replace", peer, "lladdr", peer_hardware, "nud", "permanent", "dev", device])?;
-            // What is not for a border's own addresses must vanish in it, whatever the machine does elsewhere.
+            // A border must drop packets for other addresses, whatever the machine's default is.
             within(namespace, || std::fs::write("/proc/sys/net/ipv4/ip_forward", "0"))?
                 .with_context(|| format!("forwarding cannot be switched off in {namespace}"))?;
         }
@@ -83,14 +83,14 @@ pub fn make(lab: &Name) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Removes the networks of a lab, those that are there.
+/// Removes a lab's remaining networks.
 ///
 /// # Errors
-/// Where one cannot be removed.
+/// If one cannot be removed.
 pub fn remove(lab: &Name) -> anyhow::Result<()> {
     for namespace in existing(lab) {
         let deleted = ip(&["netns", "delete", &namespace]);
-        // Where somebody else has removed it meanwhile, it is removed.
+        // Another process may have removed it in the meantime.
         if path(&namespace).exists() {
             deleted?;
         }
@@ -98,22 +98,22 @@ pub fn remove(lab: &Name) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The networks of a lab that are there.
+/// A lab's existing namespaces.
 pub fn existing(lab: &Name) -> Vec<String> {
     lab.namespaces().into_iter().filter(|namespace| path(namespace).exists()).collect()
 }
 
-/// The file by which a namespace is entered.
+/// The file used to enter a namespace.
 pub fn path(namespace: &str) -> PathBuf {
     Path::new(NAMES).join(namespace)
 }
 
-/// Cuts a place off from all others.
+/// Partitions a network from all others.
 ///
 /// # Errors
-/// Where the lab is not there.
+/// If the lab does not exist.
 pub fn cut(lab: &Name, place: Place) -> anyhow::Result<()> {
-    // First the others: from then on nobody gets as far as the border's end.
+    // Update the other borders first, so that no new connection reaches this one.
     for other in place.others() {
         let border = lab.border_namespace(other);
         let address = format!("{}/32", place.address());
@@ -125,14 +125,14 @@ pub fn cut(lab: &Name, place: Place) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Mends a place's cable.
+/// Reconnects a partitioned network.
 ///
 /// # Errors
-/// Where the lab is not there.
+/// If the lab does not exist.
 pub fn mend(lab: &Name, place: Place) -> anyhow::Result<()> {
     let border = lab.border_namespace(place);
     ip(&["-n", &border, "link", "set", BORDER, "up"])?;
-    // Taking the device down has dropped what was known of its neighbour.
+    // Taking the interface down dropped its neighbour entry.
     let (address, hardware) = (place.address().to_string(), place.hardware_address(false));
     ip(&["-n", &border, "neighbour", "replace", &address, "lladdr", &hardware, "nud", "permanent", "dev", BORDER])?;
     for other in place.others() {
@@ -142,20 +142,20 @@ pub fn mend(lab: &Name, place: Place) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a place is cut off.
+/// Whether a network is partitioned.
 ///
 /// # Errors
-/// Where the lab is not there.
+/// If the lab does not exist.
 pub fn is_cut(lab: &Name, place: Place) -> anyhow::Result<bool> {
     let link = ip(&["-n", &lab.border_namespace(place), "-brief", "link", "show", "dev", BORDER])?;
     let flags = link.rsplit_once('<').and_then(|(_, rest)| rest.split_once('>')).map_or("", |(flags, _)| flags);
     Ok(!flags.split(',').any(|flag| flag == "UP"))
 }
 
-/// The processes whose network this is, in no order. What runs there as a thread of a process elsewhere is not counted.
+/// The processes in a namespace, unordered. Threads of outside processes are not counted.
 ///
 /// # Errors
-/// Where the system does not list its processes.
+/// If `/proc` cannot be read.
 pub fn processes(namespace: &str) -> anyhow::Result<Vec<i32>> {
     let Ok(wanted) = std::fs::metadata(path(namespace)) else {
         return Ok(Vec::new());
@@ -166,7 +166,7 @@ pub fn processes(namespace: &str) -> anyhow::Result<Vec<i32>> {
         let Some(process) = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else {
             continue;
         };
-        // One that ends meanwhile is none.
+        // Skip a process that has just exited.
         if let Ok(of_process) = std::fs::metadata(entry.path().join("ns").join("net"))
             && (of_process.dev(), of_process.ino()) == (wanted.dev(), wanted.ino())
         {
@@ -176,19 +176,19 @@ pub fn processes(namespace: &str) -> anyhow::Result<Vec<i32>> {
     Ok(found)
 }
 
-/// Whether this process is inside the lab: then it must not be the one to end it.
+/// Whether this process is inside the lab, in which case it must not remove the lab.
 pub fn are_we_inside(lab: &Name) -> bool {
     let own = i32::try_from(std::process::id()).unwrap_or_default();
     lab.namespaces().iter().any(|namespace| processes(namespace).is_ok_and(|found| found.contains(&own)))
 }
 
-/// Does something in a namespace: sockets made there belong to it for ever.
+/// Runs `work` in a namespace. Sockets created there stay in it.
 ///
 /// # Errors
-/// Where the namespace cannot be entered.
+/// If the namespace cannot be entered.
 pub fn within<T: Send>(namespace: &str, work: impl FnOnce() -> T + Send) -> anyhow::Result<T> {
     let file = File::open(path(namespace)).with_context(|| format!("there is no namespace {namespace}"))?;
-    // A thread is in one network at a time, so this one is used up.
+    // Entering a namespace changes the thread, so use a temporary one.
     let result = std::thread::scope(|scope| {
         scope
             .spawn(move || -> io::Result<T> {

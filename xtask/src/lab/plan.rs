@@ -1,5 +1,4 @@
-//! Where everything of a lab is: three datacentres and the client beside them, their addresses, the ports of what runs in them, and the
-//! one directory that holds all that the lab keeps on disk. Nothing is chosen while a lab runs, so any command finds it by its name.
+//! The layout of a lab: its networks, addresses, ports and directory. All are fixed, so any command can find a lab by its name.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::{Path, PathBuf};
@@ -9,21 +8,18 @@ use anyhow::ensure;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-/// What is left free below a network interface's or a path's limits, in characters: names are put together from this one.
+/// Maximum length of a lab's name, so that the interface names and paths built from it stay within their limits.
 const NAME_CHARACTERS_MAX: usize = 16;
 
-/// Where labs keep their directories: on a disk, because a store on a file system in memory would have nothing to sync.
+/// The parent of all lab directories. It must be on a disk, because syncs do nothing on a memory file system.
 const DIRECTORIES: &str = "/var/tmp";
 
 /// A datacentre.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Zone {
-    /// The first.
     Geneva,
-    /// The second.
     Gland,
-    /// The third.
     Lucerne,
 }
 
@@ -31,7 +27,7 @@ impl Zone {
     /// All three.
     pub const ALL: [Self; 3] = [Self::Geneva, Self::Gland, Self::Lucerne];
 
-    /// What commands, members of clusters and data centres of SeaweedFS are called.
+    /// The name used in commands, as the cluster member name and as the SeaweedFS data centre.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Geneva => "geneva",
@@ -40,7 +36,7 @@ impl Zone {
         }
     }
 
-    /// The zone of this name.
+    /// The zone with this name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|zone| zone.name() == name)
     }
@@ -50,24 +46,24 @@ impl Zone {
         Self::ALL.into_iter().filter(move |zone| *zone != self)
     }
 
-    /// The address of everything in it.
+    /// The address of all its services.
     pub const fn address(self) -> Ipv4Addr {
         Place::Zone(self).address()
     }
 
-    /// An address and port in it.
+    /// The address of a service in it.
     pub const fn at(self, port: u16) -> SocketAddrV4 {
         SocketAddrV4::new(self.address(), port)
     }
 }
 
-/// A network of its own: a datacentre, or the client outside them.
+/// One of the lab's networks: a datacentre or the clients' side.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Place {
     /// A datacentre.
     Zone(Zone),
-    /// Where users are, with the one address that they know.
+    /// The clients and the load balancer.
     Client,
 }
 
@@ -75,7 +71,7 @@ impl Place {
     /// All four.
     pub const ALL: [Self; 4] = [Self::Zone(Zone::Geneva), Self::Zone(Zone::Gland), Self::Zone(Zone::Lucerne), Self::Client];
 
-    /// What commands call it.
+    /// The name used in commands.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Zone(zone) => zone.name(),
@@ -92,38 +88,38 @@ impl Place {
         }
     }
 
-    /// The address of everything in it, the same wherever one asks from. The lab owns 10.90.0.0/16, which exists in its namespaces only.
+    /// The address of all its services, the same from every network. 10.90.0.0/16 exists only inside the lab's namespaces.
     pub const fn address(self) -> Ipv4Addr {
         Ipv4Addr::new(10, 90, self.number(), 1)
     }
 
-    /// The address of its border, where its cable to the other places begins.
+    /// The address of its border, which is its default gateway.
     pub const fn border(self) -> Ipv4Addr {
         Ipv4Addr::new(10, 90, self.number(), 254)
     }
 
-    /// The place of this address.
+    /// The network with this address.
     pub fn of_address(address: Ipv4Addr) -> Option<Self> {
         Self::ALL.into_iter().find(|place| place.address() == address)
     }
 
-    /// The other places.
+    /// The other networks.
     pub fn others(self) -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().filter(move |place| *place != self)
     }
 
-    /// The hardware address of an end of its cable. It is fixed so that the two ends know each other without asking: a cut cable is then
-    /// silent from the first packet on, where a question without an answer would become an error after some seconds.
+    /// The MAC address of one end of its link. Fixed addresses make ARP unnecessary. A partition then stays silent, whereas a
+    /// failed ARP request would turn into an error after a few seconds.
     pub fn hardware_address(self, border: bool) -> String {
         format!("02:ca:00:00:{:02x}:{:02x}", self.number(), u8::from(border))
     }
 }
 
-/// The ports of what runs in a datacentre. SeaweedFS adds 10,000 for gRPC.
+/// The ports of a datacentre's services.
 pub mod ports {
-    /// etcd, for its clients.
+    /// etcd's client port.
     pub const ETCD: u16 = 2379;
-    /// etcd, for its members.
+    /// etcd's peer port.
     pub const ETCD_PEER: u16 = 2380;
     /// PostgreSQL.
     pub const POSTGRESQL: u16 = 5432;
@@ -131,24 +127,24 @@ pub mod ports {
     pub const PATRONI: u16 = 8008;
     /// SeaweedFS's master.
     pub const MASTER: u16 = 9333;
-    /// SeaweedFS's first volume server; the next ones follow.
+    /// SeaweedFS's first volume server. The others use the following ports.
     pub const VOLUME: u16 = 8080;
     /// SeaweedFS's filer, in the stock stack.
     pub const FILER: u16 = 8888;
     /// SeaweedFS's S3 gateway, in the stock stack.
     pub const SEAWEEDFS_S3: u16 = 8333;
-    /// A gateway's S3, and that of the one address.
+    /// The S3 port of a gateway and of the load balancer.
     pub const S3: u16 = 9000;
     /// A gateway's `/readyz` and admin API.
     pub const ADMIN: u16 = 9001;
-    /// A gateway's `/metrics`, for its own datacentre.
+    /// A gateway's `/metrics`, reachable only inside its datacentre.
     pub const METRICS: u16 = 9100;
-    /// What SeaweedFS adds to a port for gRPC.
+    /// The offset of SeaweedFS's gRPC ports.
     pub const GRPC: u16 = 10_000;
-    /// How many volume servers a datacentre may have.
+    /// Maximum volume servers per datacentre.
     pub const VOLUME_SERVERS_MAX: u16 = 4;
 
-    /// Every port that may be reached from another place. The cables carry these and no others.
+    /// The ports that the proxy forwards between networks.
     pub fn carried() -> Vec<u16> {
         let mut ports = vec![ETCD, ETCD_PEER, POSTGRESQL, PATRONI, S3, ADMIN];
         let of_seaweedfs = [MASTER, FILER, SEAWEEDFS_S3].into_iter().chain(VOLUME..VOLUME + VOLUME_SERVERS_MAX);
@@ -157,32 +153,32 @@ pub mod ports {
     }
 }
 
-/// What a lab is called. Several may run at once; their addresses do not meet, because each is in namespaces of its own.
+/// A lab's name. Several labs can run at once, because each has separate namespaces.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Name(String);
 
 impl Name {
-    /// The name in front of everything of the lab that the machine's own lists show.
+    /// The prefix of the lab's namespace and directory names.
     pub fn prefix(&self) -> String {
         format!("cairn-{}", self.0)
     }
 
-    /// All that the lab keeps on disk.
+    /// The directory with all the lab's files.
     pub fn directory(&self) -> PathBuf {
         Path::new(DIRECTORIES).join(self.prefix())
     }
 
-    /// The network namespace of a place.
+    /// A network's namespace.
     pub fn namespace(&self, place: Place) -> String {
         format!("{}-{}", self.prefix(), place.name())
     }
 
-    /// The network namespace at the other end of a place's cable, where the addresses of the other places are.
+    /// A network's border namespace, in which the other networks' addresses are local.
     pub fn border_namespace(&self, place: Place) -> String {
         format!("{}-{}-border", self.prefix(), place.name())
     }
 
-    /// All its namespaces.
+    /// All the lab's namespaces.
     pub fn namespaces(&self) -> Vec<String> {
         Place::ALL.into_iter().flat_map(|place| [self.namespace(place), self.border_namespace(place)]).collect()
     }

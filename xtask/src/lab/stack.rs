@@ -1,4 +1,4 @@
-//! What runs in a lab: the components of a stack, in the order in which they are started, with the configuration of each.
+//! The components of a lab, their start order and their configuration.
 
 pub mod balancer;
 pub mod etcd;
@@ -19,24 +19,24 @@ use crate::e2e::Keys;
 use crate::provision;
 use crate::steps::Context;
 
-/// The root key of whatever speaks S3: that of the tests of tools, which run here, too. It opens nothing but services within a lab.
+/// The root access key, shared with the client tool suites, which also run against the lab. It works only inside a lab.
 pub const ACCESS_KEY_ID: &str = Keys::ACCESS_KEY_ID;
-/// Its secret.
+/// The root secret key.
 pub const SECRET_ACCESS_KEY: &str = Keys::SECRET_ACCESS_KEY;
 
-/// A way to store objects in three datacentres.
+/// The object store that a lab runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stack {
-    /// In each datacentre a SeaweedFS cluster of its own, a member of PostgreSQL under Patroni, and a gateway.
+    /// In each datacentre: a separate SeaweedFS cluster, a PostgreSQL member under Patroni, and a gateway.
     Cairn,
-    /// One SeaweedFS cluster over all three, as it comes, replication 200, with its own S3 gateways: for comparison.
+    /// For comparison: one stock SeaweedFS cluster across all three, with replication 200 and its own S3 gateways.
     #[value(name = "seaweedfs")]
     SeaweedFs,
 }
 
 impl Stack {
-    /// What a person reads.
+    /// The display name.
     pub const fn title(self) -> &'static str {
         match self {
             Self::Cairn => "Cairn on SeaweedFS and PostgreSQL",
@@ -45,16 +45,16 @@ impl Stack {
     }
 }
 
-/// What a lab is to be.
+/// The configuration of a lab.
 #[derive(Clone, Debug, clap::Args, Serialize, Deserialize)]
 pub struct Shape {
-    /// What runs in it.
+    /// The object store to run.
     #[arg(long, value_enum, default_value_t = Stack::Cairn)]
     pub stack: Stack,
-    /// How long bytes take to another datacentre and back, milliseconds.
+    /// Round-trip time between datacentres.
     #[arg(long, value_name = "MS", default_value_t = 2)]
     pub round_trip_ms: u64,
-    /// How many volume servers SeaweedFS has in a datacentre.
+    /// SeaweedFS volume servers per datacentre.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(ports::VOLUME_SERVERS_MAX)))]
     pub volume_servers: u16,
     /// Size limit of a SeaweedFS volume.
@@ -65,22 +65,22 @@ pub struct Shape {
     #[arg(long, value_name = "N", default_value_t = seaweedfs::VOLUME_SLOTS)]
     #[serde(default)]
     pub volume_slots: u32,
-    /// The command of the gateways, with {config} where the path of its configuration file goes; "none" for a lab without gateways. {cairn} is this
-    /// project's own program.
+    /// The gateway command, or "none" for no gateways. {config} is the path of the configuration file and {cairn} is this
+    /// project's binary.
     #[arg(long, value_name = "COMMAND", default_value = gateway::CAIRN)]
     pub gateway: String,
-    /// The configuration file of the gateways, with words such as {zone} where datacentres differ (docs/development/lab.md has all of them).
+    /// The gateways' configuration file, with placeholders such as {zone} (see docs/development/lab.md).
     #[arg(long, value_name = "FILE")]
     pub gateway_config: Option<PathBuf>,
-    /// How many databases the catalog is divided among, each a schema in the lab's PostgreSQL.
+    /// Number of catalog shards, each a schema in the lab's PostgreSQL.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=8))]
     #[serde(default = "one")]
     pub databases: u8,
-    /// Whether gateways wait for a word of their own ([`super::life::Lab::start_gateways`]).
+    /// Whether the gateways start only with [`super::life::Lab::start_gateways`].
     #[arg(skip)]
     #[serde(default)]
     pub gateways_later: bool,
-    /// Whether stock SeaweedFS has a PostgreSQL for its filers, as Cairn has for its catalog.
+    /// Whether stock SeaweedFS's filers use PostgreSQL, as Cairn's catalog does.
     #[arg(skip)]
     #[serde(default)]
     pub filer_on_postgresql: bool,
@@ -108,28 +108,28 @@ impl Default for Shape {
 }
 
 impl Shape {
-    /// Whether there is something that speaks S3, and so one address in front of it.
+    /// Whether the lab serves S3, and so has a load balancer.
     pub fn speaks_s3(&self) -> bool {
         self.stack == Stack::SeaweedFs || self.has_gateways()
     }
 
-    /// Whether there are gateways of ours, or of whoever was named.
+    /// Whether the lab runs Cairn's gateways or a custom gateway command.
     pub fn has_gateways(&self) -> bool {
         self.stack == Stack::Cairn && self.gateway != gateway::NONE
     }
 
-    /// Whether this project's own program is needed.
+    /// Whether the lab needs the `cairn` binary.
     pub fn needs_cairn(&self) -> bool {
         self.has_gateways() && self.gateway.contains("{cairn}")
     }
 
-    /// Whether there is a PostgreSQL.
+    /// Whether the lab runs PostgreSQL.
     pub fn has_postgresql(&self) -> bool {
         self.stack == Stack::Cairn || self.filer_on_postgresql
     }
 }
 
-/// The programs of a lab.
+/// Paths of the programs that a lab runs.
 pub struct Programs {
     /// SeaweedFS.
     pub weed: PathBuf,
@@ -139,12 +139,12 @@ pub struct Programs {
     pub etcd: PathBuf,
     /// HAProxy.
     pub haproxy: PathBuf,
-    /// This project's own program.
+    /// The `cairn` binary.
     pub cairn: PathBuf,
 }
 
 impl Programs {
-    /// The tools that a lab needs, in the order in which they are provided.
+    /// The tools that a lab needs, in installation order.
     pub const TOOLS: &'static [&'static provision::Tool] = &[
         &provision::NAMESPACES,
         &provision::SEAWEEDFS,
@@ -154,7 +154,7 @@ impl Programs {
         &provision::HAPROXY,
     ];
 
-    /// Where they are.
+    /// The paths in this workspace.
     pub fn of(context: &Context<'_>) -> Self {
         let tools = &context.workspace.tools();
         Self {
@@ -167,14 +167,14 @@ impl Programs {
     }
 }
 
-/// The components of a stack; their configuration is written.
+/// Writes the configuration of a lab's components and returns them.
 ///
 /// # Errors
-/// Where a configuration cannot be written, or does not make sense.
+/// If a configuration is invalid or cannot be written.
 pub fn components(lab: &Name, shape: &Shape, programs: &Programs) -> anyhow::Result<Vec<Component>> {
     ensure!(
         shape.stack == Stack::Cairn || [gateway::CAIRN, gateway::NONE].contains(&shape.gateway.as_str()),
-        "stock SeaweedFS has gateways of its own: --gateway is for --stack cairn"
+        "stock SeaweedFS has its own gateways: --gateway applies only to --stack cairn"
     );
     let mut components = vec![wire::component(lab, shape.round_trip_ms)?];
     for zone in Zone::ALL {
@@ -194,16 +194,16 @@ pub fn components(lab: &Name, shape: &Shape, programs: &Programs) -> anyhow::Res
     Ok(components)
 }
 
-/// Writes a file of a component into its directory and gives its path.
+/// Writes a file into a component's directory and returns its path.
 fn configure(lab: &Name, home: Home, component: &str, file: &str, text: &str) -> anyhow::Result<String> {
     let directory = component::directory(lab, home, component);
-    std::fs::create_dir_all(&directory).with_context(|| format!("{} cannot be made", directory.display()))?;
+    std::fs::create_dir_all(&directory).with_context(|| format!("{} cannot be created", directory.display()))?;
     let path = directory.join(file);
     std::fs::write(&path, text).with_context(|| format!("{} cannot be written", path.display()))?;
     Ok(path.to_string_lossy().into_owned())
 }
 
-/// A command in words.
+/// A program and its arguments as one list.
 fn words<const N: usize>(program: &Path, arguments: [String; N]) -> Vec<String> {
     std::iter::once(program.to_string_lossy().into_owned()).chain(arguments).collect()
 }

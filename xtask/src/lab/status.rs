@@ -1,5 +1,5 @@
-//! How a lab is: each component of each datacentre, asked from inside its datacentre, so that one that is cut off is told from one that is
-//! dead.
+//! The status of a lab's components. Each is queried from inside its datacentre, which distinguishes a partitioned component from
+//! a dead one.
 
 use std::fmt::Write as _;
 
@@ -12,21 +12,21 @@ use super::plan::{Place, Zone, ports};
 use super::stack::{Stack, balancer, etcd, gateway, patroni, seaweedfs};
 use super::{http, namespaces, wire};
 
-/// How wide a column is at least, characters.
+/// Minimum column width.
 const COLUMN: usize = 26;
 
-/// How a lab is.
+/// A snapshot of a lab's status.
 pub struct Status {
-    /// One row a kind of component: what it is called, and how it is in each datacentre.
+    /// One row per component name, with its state in each datacentre.
     rows: Vec<(String, [String; 3])>,
-    /// What is of no datacentre.
+    /// The components outside the datacentres.
     others: Vec<(String, String)>,
 }
 
-/// Looks at everything.
+/// Queries all components.
 ///
 /// # Errors
-/// Where the lab is not there.
+/// If the lab does not exist.
 pub fn look(lab: &Lab) -> anyhow::Result<Status> {
     let mut rows: Vec<(String, [String; 3])> = Vec::new();
     let mut networks = Vec::new();
@@ -42,7 +42,7 @@ pub fn look(lab: &Lab) -> anyhow::Result<Status> {
             names.push(&component.name);
         }
     }
-    // The answers of nine datacentres' worth of services at once take as long as the slowest.
+    // Query the three datacentres concurrently, so that timeouts do not add up.
     for name in names {
         let cells: Vec<String> = std::thread::scope(|scope| {
             let asking = Zone::ALL.map(|zone| {
@@ -59,8 +59,8 @@ pub fn look(lab: &Lab) -> anyhow::Result<Status> {
             State::Running if component.name == balancer::NAME => of_balancer(lab),
             State::Running => match wire::ask(lab.name(), "lost").as_deref() {
                 Ok("0") => "up".to_owned(),
-                Ok(lost) => format!("up, {lost} answers lost on request"),
-                Err(_) => "does not answer".to_owned(),
+                Ok(lost) => format!("up, {lost} responses dropped on request"),
+                Err(_) => "no response".to_owned(),
             },
             state => word(state).to_owned(),
         };
@@ -83,26 +83,26 @@ fn of_running(lab: &Lab, zone: Zone, component: &Component, members: Option<&[Me
     let asked = |port: u16, path: &str| http::get(lab.name(), Place::Zone(zone), zone.at(port), path);
     match component.name.as_str() {
         etcd::NAME if database::etcd_decides(lab.name(), zone) => "up".to_owned(),
-        etcd::NAME => "up, cannot decide alone".to_owned(),
+        etcd::NAME => "up, no quorum".to_owned(),
         patroni::NAME => of_member(asked(ports::PATRONI, "/patroni").ok().map(|answer| answer.json()), members, zone),
         seaweedfs::MASTER => match asked(ports::MASTER, "/cluster/status") {
-            Ok(answer) if answer.json()["IsLeader"] == json!(true) => "up, leads".to_owned(),
+            Ok(answer) if answer.json()["IsLeader"] == json!(true) => "up, leader".to_owned(),
             Ok(answer) if answer.status == 200 => "up".to_owned(),
-            Ok(answer) => format!("answers {}", answer.status),
-            Err(_) => "does not answer".to_owned(),
+            Ok(answer) => format!("returns {}", answer.status),
+            Err(_) => "no response".to_owned(),
         },
         gateway::NAME => match asked(ports::ADMIN, "/readyz") {
             Ok(answer) if answer.status == 200 => "ready".to_owned(),
             Ok(_) => "not ready".to_owned(),
-            Err(_) => "does not answer".to_owned(),
+            Err(_) => "no response".to_owned(),
         },
         _ => "up".to_owned(),
     }
 }
 
-/// What a member of PostgreSQL says of itself, beside what the cluster says of it.
+/// Combines a PostgreSQL member's own state with the cluster's view of it.
 fn of_member(own: Option<Value>, members: Option<&[Member]>, zone: Zone) -> String {
-    let Some(own) = own else { return "does not answer".to_owned() };
+    let Some(own) = own else { return "no response".to_owned() };
     let member = members.and_then(|members| members.iter().find(|member| member.zone == zone));
     let state = own["state"].as_str().unwrap_or("unknown");
     match member {
@@ -120,7 +120,7 @@ fn of_balancer(lab: &Lab) -> String {
                 servers.iter().map(|(zone, status)| format!("{} {}", zone.name(), status.to_lowercase())).collect();
             format!("up; gateways: {}", told.join(", "))
         }
-        Err(_) => "does not answer".to_owned(),
+        Err(_) => "no response".to_owned(),
     }
 }
 
@@ -137,14 +137,14 @@ fn three(cells: Vec<String>) -> [String; 3] {
 }
 
 impl Status {
-    /// How a component is in a datacentre, in words.
+    /// A component's state in a datacentre.
     pub fn of(&self, zone: Zone, component: &str) -> Option<&str> {
         let at = Zone::ALL.iter().position(|other| *other == zone)?;
         let (_, cells) = self.rows.iter().find(|(name, _)| name == component)?;
         cells.get(at).map(String::as_str)
     }
 
-    /// As a table.
+    /// Formats the status as a table.
     pub fn table(&self, lab: &Lab) -> String {
         let mut table = format!("lab {}: {}\n\n", lab.name(), lab.shape().stack.title());
         let widths =
@@ -165,12 +165,12 @@ impl Status {
             let _ = writeln!(table, "{name:<20}  {told}");
         }
         if lab.shape().stack == Stack::Cairn && !lab.shape().speaks_s3() {
-            let _ = writeln!(table, "{:<20}  none: there is nothing that speaks S3", gateway::NAME);
+            let _ = writeln!(table, "{:<20}  none: this lab does not serve S3", gateway::NAME);
         }
         table
     }
 
-    /// As JSON, for scripts.
+    /// Formats the status as JSON.
     pub fn json(&self, lab: &Lab) -> Value {
         let zones: serde_json::Map<String, Value> = Zone::ALL
             .into_iter()

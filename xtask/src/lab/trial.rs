@@ -1,9 +1,8 @@
-//! The part `lab` of the test: a lab is brought up, its datacentres are killed, hung and cut off, and it goes without a trace.
+//! The `lab` suite: starts a lab, kills, hangs and partitions its datacentres, and removes it.
 //!
-//! What it shows is the ground that the tests of Cairn in three datacentres stand on: that a fault is the fault that it says, that an answer
-//! can be lost, that a datacentre comes back whole, that nothing is left of a lab whatever ends the command that made it. What stock
-//! PostgreSQL, Patroni and SeaweedFS make of it is shown at full size (`--long`). Times are told and not judged, apart from bounds that
-//! only a standstill exceeds.
+//! Besides testing Cairn, it checks the lab itself: each fault has its intended effect, a response can be dropped, a datacentre
+//! recovers, and no lab is left behind however its command ends. The default run has one scenario of each kind, and `--long` adds
+//! the other combinations. Durations are reported, and asserted only against bounds that indicate a hang.
 
 mod capacity;
 mod databases;
@@ -31,7 +30,7 @@ use database::Target;
 use gateways::Which;
 use remains::Run;
 
-/// The tools that this part needs: those of a lab, and clients.
+/// The tools that this suite needs: those of a lab, and S3 clients.
 pub const NEEDS: &[&provision::Tool] = &[
     &provision::NAMESPACES,
     &provision::SEAWEEDFS,
@@ -43,76 +42,76 @@ pub const NEEDS: &[&provision::Tool] = &[
     &provision::BOTO3,
 ];
 
-/// The round trip between the datacentres of the lab, milliseconds: long enough to be seen.
+/// The round trip between datacentres, long enough to measure.
 const ROUND_TRIP_MS: u64 = 20;
-/// How long PostgreSQL may take to have another primary, or to be whole again, seconds: past that it stands still.
+/// Timeout for a failover or a recovery. Exceeding it means a hang.
 const STANDSTILL_SECONDS: u64 = 300;
-/// How long nothing is heard before that counts as silence, seconds.
+/// A connection counts as silent after this long without data.
 const SILENCE_SECONDS: u64 = 2;
-/// Names the scenarios to run, by words of their titles.
+/// The variable that selects scenarios by words in their titles.
 const ONLY: &str = "CAIRN_LAB_ONLY";
-/// How long one statement may take before it counts as not answered, seconds.
+/// Timeout of one SQL statement.
 const ANSWER_SECONDS_MAX: u64 = 10;
 
-/// Runs the scenarios one after the other in one lab.
+/// Runs the scenarios in sequence.
 ///
 /// # Errors
-/// Where the lab does not come up: nothing more can be learnt then.
+/// If the lab does not start.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let run = Run::begin()?;
     run.remove_of_others(context)?;
-    // Whatever becomes of this process, its labs go.
+    // The labs are removed however this process ends.
     let guard = Guard::of(&run.labs()?)?;
     let name = run.lab("gate")?;
     let programs = Programs::of(context);
     let logs = context.workspace.logs().join("lab");
     let shape = Shape { round_trip_ms: ROUND_TRIP_MS, gateways_later: true, ..Shape::default() };
     let lab = bring_up(context, &name, shape, &programs, &logs)?;
-    // Whoever names scenarios gets them, however long they take.
+    // Scenarios selected by name run even if they belong to `--long`.
     let long = context.long || std::env::var_os(ONLY).is_some();
     let mut trial = Trial { context, run, lab: Some(lab), counts: Counts::default(), logs };
     trial.check("PostgreSQL has a primary, and commits wait for one of two standbys", Trial::quorum)?;
-    trial.check("a store of one machine moves here while clients write, and nothing is lost", Trial::moves_in)?;
-    trial.check("bytes take their time to another datacentre, and to its own none is added", Trial::delay)?;
-    trial.check("each datacentre has a SeaweedFS of its own", Trial::separate_clusters)?;
-    trial.check("a COMMIT whose answer is lost is committed, and who asked is not told", Trial::lost_answer)?;
-    trial.check("a datacentre cut off: it hears and says nothing, goes on, and its connections outlast it", Trial::cut)?;
-    trial.check("a hung datacentre: the others go on, and it comes back with what it held", |trial| trial.away(Fault::Hang))?;
+    trial.check("an embedded store migrates into the lab under load and loses nothing", Trial::moves_in)?;
+    trial.check("latency is added between datacentres and not within one", Trial::delay)?;
+    trial.check("each datacentre has a separate SeaweedFS cluster", Trial::separate_clusters)?;
+    trial.check("a COMMIT whose response is dropped still commits", Trial::lost_answer)?;
+    trial.check("a partitioned datacentre is silent, keeps running and keeps its connections", Trial::cut)?;
+    trial.check("a hung datacentre does not stop the others and returns with its data", |trial| trial.away(Fault::Hang))?;
     if long {
-        trial.check("a killed datacentre: the same", |trial| trial.away(Fault::Kill))?;
+        trial.check("a killed datacentre does not stop the others and returns with its data", |trial| trial.away(Fault::Kill))?;
     }
-    trial.check("of writers in three datacentres who race for a key one wins", Trial::race)?;
-    trial.check("a key that is revoked opens nothing a second later, whichever gateway is asked", Trial::revoked)?;
-    trial.check("answers of the database are lost, and no write is lost, or told wrongly", Trial::lost_answers)?;
-    trial.check("a sync by the AWS command line goes on while a datacentre is killed", Trial::sync)?;
-    trial.check("clients write while the primary's datacentre is killed, and what was acknowledged is there", |trial| {
+    trial.check("exactly one of the conditional writers in three datacentres wins", Trial::race)?;
+    trial.check("every gateway refuses a revoked key within a second", Trial::revoked)?;
+    trial.check("dropped database responses lose no write and misreport none", Trial::lost_answers)?;
+    trial.check("aws s3 sync survives a killed datacentre, and doctor reports its replication slot", Trial::sync)?;
+    trial.check("under load: the primary's datacentre is killed", |trial| {
         trial.under_load(gateways::Fault::Kill, Which::Primary)
     })?;
     if long {
-        trial.check("the same, and another one hangs", |trial| trial.under_load(gateways::Fault::Hang, Which::Other))?;
-        trial.check("the same, and another one is killed", |trial| trial.under_load(gateways::Fault::Kill, Which::Other))?;
-        trial.check("the same, and another one is cut off", |trial| trial.under_load(gateways::Fault::Cut, Which::Other))?;
-        trial.check("the same, and it is cut off", |trial| trial.under_load(gateways::Fault::Cut, Which::Primary))?;
-        trial.check("a gateway that is cut off with the old primary says so", Trial::isolated)?;
-        trial.check("tests of stock tools pass as they do on one machine", Trial::tools)?;
+        trial.check("under load: a standby's datacentre hangs", |trial| trial.under_load(gateways::Fault::Hang, Which::Other))?;
+        trial.check("under load: a standby's datacentre is killed", |trial| trial.under_load(gateways::Fault::Kill, Which::Other))?;
+        trial.check("under load: a standby's datacentre is partitioned", |trial| trial.under_load(gateways::Fault::Cut, Which::Other))?;
+        trial.check("under load: the primary's datacentre is partitioned", |trial| trial.under_load(gateways::Fault::Cut, Which::Primary))?;
+        trial.check("a gateway that is partitioned with the old primary is not ready", Trial::isolated)?;
+        trial.check("the client tool suites pass through the load balancer", Trial::tools)?;
         trial
-            .check("the database is restored from a backup: what it names is there, and new writes are whole", Trial::restored)?;
-        trial.check("the disks of a volume are lost for good: what it held is made anew", Trial::volume_is_lost)?;
-        trial.check("the disks of a whole cluster are lost for good: a new one takes its place", Trial::cluster_is_lost)?;
+            .check("after a database restore, backed-up objects are readable and new writes work", Trial::restored)?;
+        trial.check("a lost volume is rebuilt from the other zones", Trial::volume_is_lost)?;
+        trial.check("a lost SeaweedFS cluster is replaced and rebuilt", Trial::cluster_is_lost)?;
     }
-    trial.check("then every object is whole in every datacentre", Trial::audit)?;
+    trial.check("the audit finds every object intact in every datacentre", Trial::audit)?;
     if long {
         trial.check(
-            "the primary's datacentre cut off: another takes over, and the old one acknowledges nothing",
+            "a partitioned primary is replaced and acknowledges nothing",
             Trial::cut_primary,
         )?;
-        trial.check("stock SeaweedFS beside it: with a datacentre killed it reads, and writes nothing", Trial::stock)?;
+        trial.check("stock SeaweedFS serves reads but no writes with one datacentre killed", Trial::stock)?;
     }
-    trial.check("the store moves back into three directories of one machine", Trial::moves_out)?;
-    trial.check("`down` leaves no process, no network, no file", Trial::down)?;
-    trial.check("`up` killed in the middle leaves nothing", |trial| trial.killed_up(Killed::Up))?;
+    trial.check("the store migrates back to embedded mode", Trial::moves_out)?;
+    trial.check("`down` leaves no process, network or file", Trial::down)?;
+    trial.check("a killed `up` leaves nothing", |trial| trial.killed_up(Killed::Up))?;
     if long {
-        trial.check("`up` killed with its guard leaves nothing that `down` does not remove", |trial| {
+        trial.check("`down` cleans up after `up` and its guard are killed", |trial| {
             trial.killed_up(Killed::UpAndGuard)
         })?;
         for (build, weed) in [("standard", &provision::SEAWEEDFS), ("large-disk", &provision::SEAWEEDFS_LARGE_DISK)] {
@@ -121,7 +120,7 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
         }
     }
     trial.check(
-        "a catalog in two databases: buckets in either, copies between them, and all of it whole",
+        "a sharded catalog spreads its buckets, copies between shards and passes the audit",
         Trial::several_databases,
     )?;
     let counts = trial.counts;
@@ -159,13 +158,13 @@ enum Killed {
     UpAndGuard,
 }
 
-/// Scenarios in one lab.
+/// The state of a run of the suite.
 struct Trial<'trial, 'run> {
     context: &'trial mut Context<'run>,
     run: Run,
     lab: Option<Lab>,
     counts: Counts,
-    /// Where logs go of a lab in which something failed.
+    /// Where the lab's logs are copied after a failure.
     logs: PathBuf,
 }
 
@@ -181,7 +180,7 @@ impl Drop for Trial<'_, '_> {
 
 impl Trial<'_, '_> {
     fn check(&mut self, what: &str, scenario: impl FnOnce(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        // For whoever works on one of them (docs/development/lab.md).
+        // See docs/development/lab.md.
         if std::env::var(ONLY).is_ok_and(|only| !only.split(',').any(|word| what.contains(word))) {
             return Ok(());
         }
@@ -196,16 +195,16 @@ impl Trial<'_, '_> {
         self.context.say(&format!("FAILED {what} ({took:.1} s): {error:#}"))?;
         if let Some(lab) = &self.lab {
             life::keep_logs(lab.name(), &self.logs)?;
-            // So that what comes after begins with a lab that is whole.
+            // Heal the lab for the next scenario.
             for zone in Zone::ALL {
                 lab.heal(zone)?;
             }
-            life::wait_until("all is whole", STANDSTILL_SECONDS, || lab.has_quorum())?;
+            life::wait_until("the lab is healthy", STANDSTILL_SECONDS, || lab.has_quorum())?;
         }
         Ok(())
     }
 
-    /// Runs a scenario in a lab of its own, and removes that lab afterwards.
+    /// Runs a scenario in a separate lab and removes that lab afterwards.
     fn in_new_lab(
         &mut self,
         kind: &str,
@@ -234,19 +233,19 @@ impl Trial<'_, '_> {
         self.lab().map(Lab::name)
     }
 
-    /// What a statement of the gateways' user answers in their database.
+    /// Runs a statement as the gateways' user in their database.
     fn sql(&self, from: Place, target: Target, statement: &str, patience_seconds: u64) -> anyhow::Result<String> {
         let whose = (patroni::USER, patroni::USER);
         database::run(self.name()?, from, target, whose, statement, Duration::from_secs(patience_seconds))
     }
 
-    /// Runs a statement on the primary, asking no other member: a client of PostgreSQL's that is given several ends at one that resets.
+    /// Runs a statement directly on the primary. With several hosts, `psql` would fail at one that resets the connection.
     fn commit(&self, statement: &str) -> anyhow::Result<String> {
         let primary = database::primary(self.name()?)?;
         self.sql(Place::Client, Target::Member(primary), statement, ANSWER_SECONDS_MAX)
     }
 
-    /// Where the primary is, once there is one: on a machine that is busy, a leader may lose its claim and take it again.
+    /// Waits for a primary and returns its datacentre. On a busy machine a leader may lose its lock and regain it.
     fn primary(&self) -> anyhow::Result<Zone> {
         let name = self.name()?;
         let mut primary = None;
@@ -259,9 +258,9 @@ impl Trial<'_, '_> {
 
     fn quorum(&mut self) -> anyhow::Result<()> {
         let lab = self.lab()?;
-        life::wait_until("PostgreSQL is whole", STANDSTILL_SECONDS, || lab.has_quorum())?;
+        life::wait_until("PostgreSQL is healthy", STANDSTILL_SECONDS, || lab.has_quorum())?;
         let ask = |statement| self.sql(Place::Client, Target::Primary, statement, ANSWER_SECONDS_MAX);
-        // Here, and made before anything is judged: what comes after needs it.
+        // Create the table before any assertion, because later scenarios need it.
         ask("CREATE TABLE public.remarks (note text PRIMARY KEY)")?;
         let names = ask("SHOW synchronous_standby_names")?;
         ensure!(names.starts_with("ANY 1 ("), "synchronous_standby_names is {names:?}");
@@ -276,10 +275,10 @@ impl Trial<'_, '_> {
             http::get(name, Place::Zone(Zone::Geneva), to.at(ports::ETCD), "/version")?;
             Ok(started.elapsed())
         };
-        // To connect, and to ask.
+        // One round trip to connect and one for the request.
         let least = Duration::from_millis(2 * ROUND_TRIP_MS);
         let mut own = Duration::MAX;
-        // A busy machine may take as long by itself, but not each time.
+        // A busy machine can be this slow on its own, but not every time.
         life::wait_until("an exchange within a datacentre is the shorter one", STANDSTILL_SECONDS, || {
             own = exchange(Zone::Geneva)?;
             ensure!(own < least, "it took {own:?}");
@@ -303,13 +302,13 @@ impl Trial<'_, '_> {
     }
 
     fn lost_answer(&mut self) -> anyhow::Result<()> {
-        /// Gateways commit all the time: in capitals, this tells the answer to lose from theirs, and from the log that standbys are sent. The server
-        /// answers nothing before the last statement is done.
-        const NOTE: &str = "nobody hears of this";
+        /// Gateways commit constantly. In upper case, this text distinguishes the response to drop from theirs and from the WAL
+        /// stream. The server sends nothing until the last statement has finished.
+        const NOTE: &str = "drop this response";
         let name = self.name()?;
-        // From a datacentre whose way to the primary leads through a cable.
+        // Connect from another datacentre, so that the connection passes the proxy.
         let primary = self.primary()?;
-        let from = primary.others().next().map(Place::Zone).context("there are three")?;
+        let from = primary.others().next().map(Place::Zone).context("no other datacentre")?;
         let lost_before: u64 = wire::ask(name, "lost")?.parse()?;
         lose(self.lab()?, ports::POSTGRESQL, &NOTE.to_uppercase(), 1)?;
         let asked = self.sql(
@@ -318,9 +317,9 @@ impl Trial<'_, '_> {
             &format!("BEGIN; INSERT INTO public.remarks VALUES ('{NOTE}') RETURNING upper(note); COMMIT"),
             ANSWER_SECONDS_MAX,
         );
-        ensure!(asked.is_err(), "the COMMIT was answered");
+        ensure!(asked.is_err(), "the COMMIT got a response");
         let lost: u64 = wire::ask(name, "lost")?.parse()?;
-        ensure!(lost == lost_before + 1, "{lost} answers were lost");
+        ensure!(lost == lost_before + 1, "{lost} responses were dropped");
         let there = self.sql(
             from,
             Target::Member(primary),
@@ -331,7 +330,7 @@ impl Trial<'_, '_> {
         Ok(())
     }
 
-    /// Stores some bytes in the SeaweedFS of a datacentre and gives where they are.
+    /// Stores bytes directly in a datacentre's SeaweedFS and returns their port and path.
     fn store(&self, zone: Zone, bytes: &[u8]) -> anyhow::Result<(u16, String)> {
         let answer = http::get(self.name()?, Place::Zone(zone), zone.at(ports::MASTER), "/dir/assign")?;
         let assigned = answer.json();
@@ -339,15 +338,15 @@ impl Trial<'_, '_> {
         let port = assigned["url"].as_str().and_then(|url| url.rsplit_once(':')?.1.parse().ok()).context("no volume server")?;
         let path = format!("/{id}?fsync=true");
         let stored = http::request(self.name()?, Place::Zone(zone), zone.at(port), "PUT", &path, bytes)?;
-        ensure!(stored.status == 201, "the volume server answers {}: {}", stored.status, stored.json());
+        ensure!(stored.status == 201, "the volume server returns {}: {}", stored.status, stored.json());
         Ok((port, format!("/{id}")))
     }
 
-    /// A datacentre that holds no primary is cut off, and its cable mended.
+    /// Partitions a standby's datacentre and heals it.
     fn cut(&mut self) -> anyhow::Result<()> {
         let (lab, name) = (self.lab()?, self.name()?);
         let primary = self.primary()?;
-        let zone = primary.others().next().context("there are three")?;
+        let zone = primary.others().next().context("no other datacentre")?;
         let service = zone.at(ports::ETCD);
         let mut connection = http::Connection::open(name, Place::Client, service)?;
         let before = connection.exchange("/version", STANDSTILL_SECONDS)?;
@@ -361,30 +360,30 @@ impl Trial<'_, '_> {
                 .map(|asked| asked.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
         });
         for ((from, to), answer) in ways.into_iter().zip(answers) {
-            let Err(asked) = answer else { bail!("from {} {to} still answers", from.name()) };
+            let Err(asked) = answer else { bail!("from {} {to} still responds", from.name()) };
             ensure!(http::is_silence(&asked), "from {} {to} is not silent: {asked:#}", from.name());
         }
         let Err(asked) = connection.exchange("/version", SILENCE_SECONDS) else { bail!("a connection still carries") };
         ensure!(http::is_silence(&asked), "the cut has ended a connection: {asked:#}");
         let own = http::get(name, Place::Zone(zone), service, "/version")?;
-        ensure!(own.status == 200, "{} does not go on: it answers itself {}", zone.name(), own.status);
+        ensure!(own.status == 200, "{} returns {} to a local request", zone.name(), own.status);
         ensure!(lab.at_fault(zone).is_empty(), "something in {} does not run", zone.name());
-        life::wait_until("etcd alone does not decide", STANDSTILL_SECONDS, || {
+        life::wait_until("the partitioned etcd loses its quorum", STANDSTILL_SECONDS, || {
             ensure!(!database::etcd_decides(name, zone), "it does");
             Ok(())
         })?;
         let told = status::look(lab)?;
-        ensure!(told.of(zone, "network") == Some("cut") && told.of(primary, "network") == Some("up"), "status says otherwise");
+        ensure!(told.of(zone, "network") == Some("cut") && told.of(primary, "network") == Some("up"), "wrong status");
         let lasted = began.elapsed();
         lab.heal(zone)?;
         let healed = clock::now();
-        // What was asked while it was cut off is answered now.
+        // The request sent during the partition gets its response now.
         let after = connection.read(STANDSTILL_SECONDS)?;
-        ensure!(after == before, "{} answers {:?} and not {:?}", zone.name(), after, before);
+        ensure!(after == before, "{} returns {:?} and not {:?}", zone.name(), after, before);
         let answered_after = healed.elapsed();
-        life::wait_until("PostgreSQL is whole", STANDSTILL_SECONDS, || lab.has_quorum())?;
+        life::wait_until("PostgreSQL is healthy", STANDSTILL_SECONDS, || lab.has_quorum())?;
         let line = format!(
-            "       {} cut off for {}: PostgreSQL committed after {}; mended: what was asked before was answered after {}, PostgreSQL whole after {}",
+            "       {} partitioned for {}: PostgreSQL committed after {}; healed: the pending request completed after {}, PostgreSQL healthy after {}",
             zone.name(),
             seconds(lasted),
             seconds(committed_after),
@@ -394,11 +393,11 @@ impl Trial<'_, '_> {
         self.context.say(&line)
     }
 
-    /// A datacentre that holds no primary goes away and comes back.
+    /// Kills or hangs a standby's datacentre and heals it.
     fn away(&mut self, fault: Fault) -> anyhow::Result<()> {
         let (lab, name) = (self.lab()?, self.name()?);
         let primary = self.primary()?;
-        let zone = primary.others().last().context("there are three")?;
+        let zone = primary.others().last().context("no other datacentre")?;
         let bytes: Vec<u8> = (0..100_000_u32).map(|number| (number % 241) as u8).collect();
         let mut stored = None;
         Self::retry(clock::now(), || {
@@ -420,38 +419,38 @@ impl Trial<'_, '_> {
                 .with_context(|| format!("the SeaweedFS of {}", other.name()))?;
         }
         let stored_after = began.elapsed();
-        // An attempt that was not answered may have committed.
+        // An attempt without a response may have committed.
         let statement = format!("INSERT INTO public.remarks VALUES ('while {} is {word}') ON CONFLICT DO NOTHING", zone.name());
         let committed_after = Self::retry(began, || self.commit(&statement))?;
-        let Err(asked) = http::get(name, Place::Client, zone.at(port), &path) else { bail!("{} still answers", zone.name()) };
+        let Err(asked) = http::get(name, Place::Client, zone.at(port), &path) else { bail!("{} still responds", zone.name()) };
         ensure!(
             http::is_silence(&asked) == (fault == Fault::Hang),
-            "{} is {word}, and one who asks finds: {asked:#}",
+            "{} is {word}, but a request fails with: {asked:#}",
             zone.name()
         );
         let told = status::look(lab)?;
         ensure!(
             told.of(zone, patroni::NAME) == Some(word) && told.of(zone, seaweedfs::MASTER) == Some(word),
-            "status says otherwise"
+            "wrong status"
         );
         ensure!(
             told.of(primary, seaweedfs::MASTER).is_some_and(|told| told.starts_with("up")),
-            "status says otherwise of {}",
+            "wrong status of {}",
             primary.name()
         );
         lab.heal(zone)?;
         let healed = clock::now();
-        life::wait_until("SeaweedFS is whole", STANDSTILL_SECONDS, || lab.has_volume_servers(zone))?;
+        life::wait_until("SeaweedFS is healthy", STANDSTILL_SECONDS, || lab.has_volume_servers(zone))?;
         life::wait_until("the chunk is back", STANDSTILL_SECONDS, || {
             let answer = http::get(name, Place::Client, zone.at(port), &path)?;
-            ensure!(answer.status == 200 && answer.body == bytes, "{} answers {}", zone.name(), answer.status);
+            ensure!(answer.status == 200 && answer.body == bytes, "{} returns {}", zone.name(), answer.status);
             Ok(())
         })?;
         let whole = healed.elapsed();
-        life::wait_until("PostgreSQL is whole", STANDSTILL_SECONDS, || lab.has_quorum())?;
+        life::wait_until("PostgreSQL is healthy", STANDSTILL_SECONDS, || lab.has_quorum())?;
         ensure!(lab.at_fault(zone).iter().all(|(_, state)| *state == State::Running), "not everything runs again");
         let line = format!(
-            "       {} {word}: the others stored a chunk each after {} and PostgreSQL committed after {}; back: SeaweedFS whole after {}, PostgreSQL after {}",
+            "       {} {word}: the others stored a chunk each after {} and PostgreSQL committed after {}; healed: SeaweedFS healthy after {}, PostgreSQL after {}",
             zone.name(),
             seconds(stored_after),
             seconds(committed_after),
@@ -461,7 +460,7 @@ impl Trial<'_, '_> {
         self.context.say(&line)
     }
 
-    /// Tries until something succeeds; says how long after `began` that was.
+    /// Retries until success and returns the time since `began`.
     fn retry<T>(began: Instant, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<Duration> {
         life::wait_until("it succeeds", STANDSTILL_SECONDS, || attempt().map(drop))?;
         Ok(began.elapsed())
@@ -479,12 +478,12 @@ impl Trial<'_, '_> {
         let began = clock::now();
         ensure!(
             http::get(name, Place::Client, old.at(ports::PATRONI), "/").is_err()
-                && http::get(name, Place::Zone(old), old.others().next().context("there are three")?.at(ports::ETCD), "/version")
+                && http::get(name, Place::Zone(old), old.others().next().context("no other datacentre")?.at(ports::ETCD), "/version")
                     .is_err(),
-            "{} is cut off and is still heard",
+            "{} is partitioned but still reachable",
             old.name()
         );
-        // Asked within its own datacentre from the first moment on, for longer than the hand-over takes.
+        // Write to the old primary from inside its datacentre, from the start until after the failover.
         let (led_after, written_after, acknowledged) = std::thread::scope(|scope| -> anyhow::Result<_> {
             let this = &*self;
             let isolated = scope.spawn(move || {
@@ -516,11 +515,11 @@ impl Trial<'_, '_> {
             })?;
             Ok((led, written, isolated.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))))
         })?;
-        ensure!(acknowledged.is_empty(), "{}, cut off, has acknowledged {acknowledged:?}", old.name());
+        ensure!(acknowledged.is_empty(), "partitioned {} acknowledged {acknowledged:?}", old.name());
         let new = self.primary()?;
         lab.heal(old)?;
         let healed = clock::now();
-        life::wait_until("PostgreSQL is whole", STANDSTILL_SECONDS, || lab.has_quorum())?;
+        life::wait_until("PostgreSQL is healthy", STANDSTILL_SECONDS, || lab.has_quorum())?;
         let back_after = healed.elapsed();
         let now = self.primary()?;
         ensure!(timeline(old)? == timeline(now)? && timeline(now)? > old_timeline, "{} is on another timeline", old.name());
@@ -537,10 +536,10 @@ impl Trial<'_, '_> {
                 ensure!(count("before")? == "1" && count("after %")? != "0", "{} lacks acknowledged rows", zone.name());
                 Ok(())
             })?;
-            ensure!(count("isolated %")? == "0", "{} has rows that nobody acknowledged to anyone", zone.name());
+            ensure!(count("isolated %")? == "0", "{} has rows that were never acknowledged", zone.name());
         }
         let line = format!(
-            "       {} cut off: {} led after {}, the first write through it after {}; mended: {} followed it after {}",
+            "       {} partitioned: {} was the leader after {} and took a write after {}; healed: {} was streaming after {}",
             old.name(),
             new.name(),
             seconds(led_after),
@@ -552,20 +551,20 @@ impl Trial<'_, '_> {
     }
 
     fn down(&mut self) -> anyhow::Result<()> {
-        // Where this fails there is no lab any more in which something else could be tried; the guard removes what is left.
+        // If this fails, no lab is left for other scenarios, and the guard removes the leftovers.
         let lab = self.lab.take().context("the lab is gone")?;
         let name = lab.name();
         let removed = life::remove(name)?;
-        ensure!(removed.processes > 12 && removed.namespaces == 8 && removed.directory, "that was not all of it: {removed:?}");
+        ensure!(removed.processes > 12 && removed.namespaces == 8 && removed.directory, "too little was removed: {removed:?}");
         remains::none(name)?;
-        ensure!(life::remove(name)? == life::Removed::default(), "there was still something");
+        ensure!(life::remove(name)? == life::Removed::default(), "a second removal found leftovers");
         Ok(())
     }
 
-    /// An `up` that is killed when it has come as far as PostgreSQL.
+    /// Kills an `up` once it has started PostgreSQL.
     fn killed_up(&mut self, killed: Killed) -> anyhow::Result<()> {
         let name = self.run.lab("kill")?;
-        // Killed with this process, too: what this process's guard removes must not be made at the same time.
+        // It must die with this process, or it would create the lab while this process's guard removes it.
         let mut command = std::process::Command::new("setpriv");
         command
             .current_dir(self.context.workspace.root())
@@ -574,12 +573,12 @@ impl Trial<'_, '_> {
             .args(["lab", "--name", &name.to_string(), "up", "--gateway", gateway::NONE]);
         let mut up = crate::process::Running::start(&mut command, crate::process::Streams::to_log(&self.context.log)?)?;
         let started = clock::now();
-        // The cables, etcd and SeaweedFS run by then.
+        // By then the proxy, etcd and SeaweedFS are running.
         while namespaces::processes(&name.namespace(Place::Zone(Zone::Lucerne)))?.len() < 4 {
             if let Some(status) = up.ended()? {
-                bail!("`up` ended by itself with {status}");
+                bail!("`up` exited with {status}");
             }
-            ensure!(started.elapsed() < Duration::from_secs(STANDSTILL_SECONDS), "it does not come as far as PostgreSQL");
+            ensure!(started.elapsed() < Duration::from_secs(STANDSTILL_SECONDS), "`up` did not reach PostgreSQL");
             std::thread::sleep(Duration::from_millis(20));
         }
         if killed == Killed::Up {
@@ -590,12 +589,12 @@ impl Trial<'_, '_> {
         remains::kill_guard(&name)?;
         drop(up);
         let removed = life::remove(&name)?;
-        ensure!(removed.processes >= 10 && removed.namespaces == 8 && removed.directory, "that was not all of it: {removed:?}");
+        ensure!(removed.processes >= 10 && removed.namespaces == 8 && removed.directory, "too little was removed: {removed:?}");
         remains::none(&name)
     }
 
     fn stock(&mut self) -> anyhow::Result<()> {
-        // Beside the other: their addresses do not meet.
+        // Runs beside the main lab, in separate namespaces.
         let name = self.run.lab("stock")?;
         let programs = Programs::of(self.context);
         let shape = Shape { stack: Stack::SeaweedFs, ..Shape::default() };
@@ -611,8 +610,8 @@ impl Trial<'_, '_> {
         let filer = Zone::Geneva.at(ports::FILER);
         let put = |path: &str| http::request(lab.name(), Place::Client, filer, "PUT", path, b"three copies");
         let before = put("/notes/before")?;
-        ensure!(before.status == 201, "with all datacentres there a PUT is answered {}", before.status);
-        // Not one whose loss takes the leader of the masters along: that is another story.
+        ensure!(before.status == 201, "with all datacentres online a PUT returns {}", before.status);
+        // Kill a follower's datacentre. Losing the leading master is a different scenario.
         let told = status::look(lab)?;
         let zone = Zone::ALL
             .into_iter()
@@ -620,19 +619,19 @@ impl Trial<'_, '_> {
             .find(|zone| told.of(*zone, seaweedfs::MASTER) == Some("up"))
             .context("no master follows another")?;
         lab.kill(zone, None)?;
-        // Until the master has noticed, it may still name the volume server that is gone; either way nothing is stored.
+        // The master may still assign the dead volume server until it notices. The write fails either way.
         for attempt in 0..5 {
             let status = put(&format!("/notes/during-{attempt}")).map(|answer| answer.status);
             ensure!(
                 !status.as_ref().is_ok_and(|status| *status < 300),
-                "with {} killed a PUT is answered {status:?}",
+                "with {} killed a PUT returns {status:?}",
                 zone.name()
             );
         }
         let read = http::get(lab.name(), Place::Client, filer, "/notes/before")?;
         ensure!(
             read.status == 200 && read.body == b"three copies",
-            "with {} killed a GET is answered {}",
+            "with {} killed a GET returns {}",
             zone.name(),
             read.status
         );

@@ -1,13 +1,13 @@
-//! The cables between the places: a process that accepts in the border of one place what is meant for another, and carries it on from
-//! the border of that other, each byte after the time that it would travel.
+//! The TCP proxy between a lab's networks. It accepts connections in the source's border and forwards them from the destination's
+//! border, with added latency.
 //!
-//! It stands in for distance, and it is faithful to these: bytes arrive in order and after half of the round trip; a new connection costs
-//! one round trip more; a connection that is reset, refused or half closed at one end is so at the other. It is not faithful to these:
-//! connecting succeeds before the far end is asked, so what a service that is down refuses looks like a reset right after, and `ping` is
-//! answered by the near border. A cut is none of its doing (see [`super::namespaces`]), and neither is a datacentre that hangs.
+//! Like a real link, it delivers bytes in order after half the round trip, charges a new connection one more round trip, and
+//! propagates resets and half-closes. Unlike a real link, `connect` succeeds before the far end is tried, so a refused connection
+//! looks like an immediate reset, and the near border responds to `ping`. Partitions (see [`super::namespaces`]) and hangs happen
+//! outside the proxy.
 //!
-//! It can also lose an answer: of a connection to a port it swallows the first answer that holds given bytes, and resets the connection
-//! of who has asked, while the service has done what it was asked. That is how a COMMIT's outcome becomes unknown.
+//! It can also drop a response. It discards the next response from a port that contains given bytes and resets the client's
+//! connection, while the server completes the request. This makes the outcome of a COMMIT unknown.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -31,23 +31,23 @@ use super::component::{self, Component, Home};
 use super::namespaces;
 use super::plan::{Name, Place, ports};
 
-/// What is read at once, bytes.
+/// Size of one read.
 const READ_BYTES_MAX: usize = 64 * 1024;
-/// How many reads may be under way in one direction of a connection. With [`READ_BYTES_MAX`] this bounds what a cable holds.
+/// Maximum reads in flight per direction. With [`READ_BYTES_MAX`] this bounds a connection's buffer.
 const READS_UNDER_WAY_MAX: usize = 64;
-/// The longest round trip, milliseconds.
+/// The maximum round-trip time.
 const ROUND_TRIP_MS_MAX: u64 = 10_000;
-/// How long the far end may go on with what it was asked once its answer is lost.
+/// How long the server may continue after its response was dropped.
 const FINISHING: Duration = Duration::from_secs(10);
-/// How often a quiet end is asked whether it is there, and how many times in vain.
+/// The TCP keepalive interval and probe count.
 const ASK_EVERY: Duration = Duration::from_secs(20);
 const ASKED_IN_VAIN_MAX: u32 = 60;
-/// How long to wait before accepting again where it failed: the process has no file left.
+/// Backoff after `accept` fails because the process is out of file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
-/// The process, as a component of a lab.
+/// The proxy's component.
 pub fn component(lab: &Name, round_trip_ms: u64) -> anyhow::Result<Component> {
-    // A copy, because where this program is, another may be built while the lab stands.
+    // Run a copy, because this binary may be rebuilt while the lab is running.
     let own = lab.directory().join("xtask");
     std::fs::copy("/proc/self/exe", &own).with_context(|| format!("this program cannot be copied to {}", own.display()))?;
     let command =
@@ -63,19 +63,19 @@ pub fn component(lab: &Name, round_trip_ms: u64) -> anyhow::Result<Component> {
     })
 }
 
-/// Asks the cables of a lab for something: `round-trip MS`, `lose PORT HEX TIMES`, or `lost`.
+/// Sends a command to a lab's proxy: `round-trip MS`, `lose PORT HEX TIMES` or `lost`.
 ///
 /// # Errors
-/// Where they do not run, or refuse.
+/// If the proxy is not running or rejects the command.
 pub fn ask(lab: &Name, what: &str) -> anyhow::Result<String> {
     let path = socket(lab);
-    let mut stream = UnixStream::connect(&path).with_context(|| format!("the cables do not answer at {}", path.display()))?;
+    let mut stream = UnixStream::connect(&path).with_context(|| format!("cannot reach the proxy at {}", path.display()))?;
     writeln!(stream, "{what}")?;
     let mut answer = String::new();
     BufReader::new(stream).read_line(&mut answer)?;
     match answer.trim_end().strip_prefix("ok") {
         Some(rest) => Ok(rest.trim_start().to_owned()),
-        None => bail!("the cables refuse {what:?}: {}", answer.trim_end()),
+        None => bail!("the proxy rejects {what:?}: {}", answer.trim_end()),
     }
 }
 
@@ -83,18 +83,18 @@ fn socket(lab: &Name) -> PathBuf {
     component::directory(lab, Home::Between, "wire").join("control")
 }
 
-/// What may be changed while connections run.
+/// Settings that can change while connections are open.
 #[derive(Default)]
 struct Settings {
-    /// Of the way in one direction, microseconds.
+    /// One-way latency, microseconds.
     one_way_us: AtomicU64,
-    /// By port, the answers to lose.
+    /// The responses to drop, by port.
     losses: Mutex<BTreeMap<u16, Loss>>,
-    /// How many answers were lost.
+    /// The number of responses dropped so far.
     lost: AtomicU64,
 }
 
-/// Answers to lose.
+/// A rule for dropping responses.
 struct Loss {
     holding: Vec<u8>,
     times: u64,
@@ -111,13 +111,13 @@ impl Settings {
         Ok(())
     }
 
-    /// The bytes that make an answer from this port one to lose, where any are left to lose.
+    /// The bytes that mark a response from this port for dropping, if any drops remain.
     fn to_lose(&self, port: u16) -> Option<Vec<u8>> {
         let losses = self.losses.lock().unwrap_or_else(PoisonError::into_inner);
         losses.get(&port).filter(|loss| loss.times > 0).map(|loss| loss.holding.clone())
     }
 
-    /// Whether this answer is to be lost; counts it.
+    /// Uses up one drop for this port. Returns false if none remains.
     fn lose(&self, port: u16) -> bool {
         let mut losses = self.losses.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(loss) = losses.get_mut(&port).filter(|loss| loss.times > 0) else {
@@ -132,17 +132,17 @@ impl Settings {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words.as_slice() {
             ["round-trip", milliseconds] => {
-                self.set_round_trip(milliseconds.parse().context("how many milliseconds?")?)?;
+                self.set_round_trip(milliseconds.parse().context("invalid milliseconds")?)?;
                 Ok(String::new())
             }
             ["lose", port, holding, times] => {
-                let port = port.parse().context("which port?")?;
-                let loss = Loss { holding: from_hex(holding)?, times: times.parse().context("how many times?")? };
+                let port = port.parse().context("invalid port")?;
+                let loss = Loss { holding: from_hex(holding)?, times: times.parse().context("invalid count")? };
                 self.losses.lock().unwrap_or_else(PoisonError::into_inner).insert(port, loss);
                 Ok(String::new())
             }
             ["lost"] => Ok(self.lost.load(Ordering::Relaxed).to_string()),
-            _ => bail!("what is {line:?}?"),
+            _ => bail!("unknown command {line:?}"),
         }
     }
 }
@@ -155,19 +155,19 @@ fn from_hex(text: &str) -> anyhow::Result<Vec<u8>> {
     (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).context("not hexadecimal")).collect()
 }
 
-/// Makes sockets of one network.
+/// Creates sockets in one namespace.
 type Maker = std::sync::mpsc::Sender<oneshot::Sender<std::io::Result<TcpSocket>>>;
 
-/// Runs the cables of a lab, for ever.
+/// Runs a lab's proxy. Never returns on success.
 ///
 /// # Errors
-/// Where a border cannot be entered or a port be listened on.
+/// If a border cannot be entered or a port cannot be bound.
 pub fn run(lab: &Name, round_trip_ms: u64) -> anyhow::Result<()> {
     let settings = Arc::new(Settings::default());
     settings.set_round_trip(round_trip_ms)?;
-    // Two sockets a connection: as many as the machine gives at all.
+    // Each connection takes two sockets, so raise the limit to its maximum.
     let files = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, maximum: files.maximum }).context("more files are not given")?;
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, maximum: files.maximum }).context("cannot raise the limit on open files")?;
     let control = control(&socket(lab))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let mut makers = BTreeMap::new();
@@ -186,17 +186,17 @@ pub fn run(lab: &Name, round_trip_ms: u64) -> anyhow::Result<()> {
         };
         runtime.spawn(accept(listener, makers, settings));
     }
-    println!("the cables are laid");
+    println!("the proxy is ready");
     for stream in control.incoming() {
         let Ok(stream) = stream else { continue };
-        // Whoever asks and goes away without listening has had what they wanted.
+        // A client that leaves without reading the response is not an error.
         let _ = answer(&stream, &settings);
     }
     Ok(())
 }
 
 fn control(path: &Path) -> anyhow::Result<UnixListener> {
-    // Of one that was killed.
+    // Remove the socket of a killed proxy.
     let _ = std::fs::remove_file(path);
     UnixListener::bind(path).with_context(|| format!("{} cannot be listened on", path.display()))
 }
@@ -212,7 +212,7 @@ fn answer(stream: &UnixStream, settings: &Settings) -> std::io::Result<()> {
     }
 }
 
-/// Listens in a border on every port that is carried, whatever the address.
+/// Listens in a border on all forwarded ports and all addresses.
 fn listen(border: &str) -> anyhow::Result<Vec<StdListener>> {
     namespaces::within(border, || {
         let mut listeners = Vec::new();
@@ -226,13 +226,13 @@ fn listen(border: &str) -> anyhow::Result<Vec<StdListener>> {
     .with_context(|| format!("{border}: a port cannot be listened on"))
 }
 
-/// A thread that lives in a border and makes the sockets that begin there.
+/// Starts a thread inside a border that creates outgoing sockets there.
 fn maker(border: String) -> anyhow::Result<Maker> {
     let (maker, wanted) = std::sync::mpsc::channel::<oneshot::Sender<std::io::Result<TcpSocket>>>();
     let (ready, is_ready) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let ended = namespaces::within(&border, || {
-            // Who waits for it has gone only if the process ends.
+            // The receiver is gone only if the process is exiting.
             let _ = ready.send(());
             for answer in wanted {
                 let _ = answer.send(TcpSocket::new_v4());
@@ -260,7 +260,7 @@ async fn accept(listener: TcpListener, makers: Arc<BTreeMap<Place, Maker>>, sett
     }
 }
 
-/// Carries one connection from its beginning to its end.
+/// Forwards one connection until it ends.
 async fn carry(near: TcpStream, makers: Arc<BTreeMap<Place, Maker>>, settings: Arc<Settings>) {
     let Ok(SocketAddr::V4(to)) = near.local_addr() else { return };
     match reach(&near, to, &makers, &settings).await {
@@ -277,9 +277,9 @@ async fn reach(
 ) -> anyhow::Result<TcpStream> {
     near.set_nodelay(true)?;
     notice_the_end(near)?;
-    let place = Place::of_address(*to.ip()).context("nobody is there")?;
-    let maker = makers.get(&place).context("nobody is there")?;
-    // There and back: what connecting costs, and has not cost yet.
+    let place = Place::of_address(*to.ip()).context("unknown destination")?;
+    let maker = makers.get(&place).context("unknown destination")?;
+    // Charge the round trip of the TCP handshake.
     sleep(2 * settings.one_way()).await;
     let (answer, made) = oneshot::channel();
     maker.send(answer).ok().context("the border is gone")?;
@@ -289,8 +289,8 @@ async fn reach(
     Ok(far)
 }
 
-/// An end that went away while it was cut off has said so to nobody. It is asked for, so that the other end learns of it once the cable is mended, as it would without
-/// this process in between; a cut itself ends nothing for as long as any lasts here.
+/// Enables TCP keepalive. A peer that exits during a partition cannot notify the other end. Keepalive makes that end learn of it
+/// after the heal, as it would without the proxy. The timeout is longer than any partition in the lab.
 fn notice_the_end(stream: &TcpStream) -> std::io::Result<()> {
     use rustix::net::sockopt;
     sockopt::set_socket_keepalive(stream, true)?;
@@ -299,43 +299,42 @@ fn notice_the_end(stream: &TcpStream) -> std::io::Result<()> {
     Ok(sockopt::set_tcp_keepcnt(stream, ASKED_IN_VAIN_MAX)?)
 }
 
-/// Makes the end of a connection one without a farewell.
+/// Makes closing the socket send a reset.
 fn reset(stream: &TcpStream) {
-    // It has ended already where this fails.
+    // This fails only if the connection has already ended.
     let _ = rustix::net::sockopt::set_socket_linger(stream, Some(Duration::ZERO));
 }
 
-/// What is under way in one direction of a connection.
+/// An event in flight in one direction of a connection.
 enum UnderWay {
-    /// Bytes.
     Bytes(Vec<u8>),
-    /// The sender's word that nothing follows.
+    /// The sender closed its side.
     Close,
-    /// The sender is gone.
+    /// The sender reset the connection.
     Reset,
-    /// What is lost here, and all that would have followed.
+    /// A dropped response. Nothing after it is delivered.
     Loss,
 }
 
 /// How one direction of a connection ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// The sender has said that nothing follows, and that was passed on.
+    /// The sender closed its side, and that was forwarded.
     Closed,
-    /// An end is gone.
+    /// One end failed.
     Broken,
-    /// The answer is lost.
+    /// A response was dropped.
     Lost,
 }
 
-/// Joins both ends of a connection.
+/// Forwards between the two ends of a connection.
 async fn join(mut near: TcpStream, mut far: TcpStream, port: u16, settings: &Settings) {
     let end = {
         let (near_reads, near_writes) = near.split();
         let (far_reads, far_writes) = far.split();
         let mut there = pin!(travel(near_reads, far_writes, None, settings));
         let mut back = pin!(travel(far_reads, near_writes, Some(port), settings));
-        // When nothing more comes from one side, the other may still have much to say.
+        // After one side closes, the other may still send.
         tokio::select! {
             end = &mut there => if end == End::Closed { back.await } else { end },
             end = &mut back => if end == End::Closed { there.await } else { end },
@@ -348,16 +347,16 @@ async fn join(mut near: TcpStream, mut far: TcpStream, port: u16, settings: &Set
         End::Closed => {}
         End::Broken => reset(&far),
         End::Lost => {
-            // Who has asked learns nothing more; what was asked goes on to its end.
+            // The client gets nothing more, and the server finishes its request.
             drop(near);
             let mut rest = vec![0; READ_BYTES_MAX];
-            // However it ends, nobody listens.
+            // Discard the rest of the response.
             let _ = timeout(FINISHING, async { while far.read(&mut rest).await.is_ok_and(|count| count > 0) {} }).await;
         }
     }
 }
 
-/// Carries what comes in one direction, each piece after the time of the way.
+/// Forwards one direction with the one-way latency.
 async fn travel(from: ReadHalf<'_>, to: WriteHalf<'_>, answers_of: Option<u16>, settings: &Settings) -> End {
     let (departing, arriving) = mpsc::channel(READS_UNDER_WAY_MAX);
     tokio::select! {
@@ -383,7 +382,7 @@ async fn arrive(mut to: WriteHalf<'_>, mut arriving: mpsc::Receiver<(Instant, Un
     End::Broken
 }
 
-/// Sends on what is read, and does not return after the last of it: it is the arriving that ends a direction.
+/// Reads and queues events. Never returns, because only their delivery ends a direction.
 async fn depart(
     mut from: ReadHalf<'_>,
     departing: mpsc::Sender<(Instant, UnderWay)>,
@@ -391,7 +390,7 @@ async fn depart(
     settings: &Settings,
 ) {
     let mut buffer = vec![0; READ_BYTES_MAX];
-    // The end of what came before, because an answer may come in pieces.
+    // The tail of the previous read, because the text may span two reads.
     let mut before: Vec<u8> = Vec::new();
     loop {
         let mut what = match from.read(&mut buffer).await {

@@ -1,4 +1,4 @@
-//! One caller at a time.
+//! Conformance tests with a single caller.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use cairn_zone::ZoneError;
 
 use super::{Subject, WRITER, chunk_id, delete, expect, payload, put, walk};
 
-/// What is written is read back, whole.
+/// Chunks of many sizes read back as written.
 pub async fn writes_and_reads_whole_chunks(subject: &dyn Subject) {
     let zone = subject.zone();
     let longest = zone.capabilities().chunk_bytes_max;
@@ -25,7 +25,7 @@ pub async fn writes_and_reads_whole_chunks(subject: &dyn Subject) {
     assert_eq!(locators.len(), kept.len(), "each write has its own locator");
 }
 
-/// Empty chunks, empty pieces, many pieces.
+/// Accepts empty chunks, empty buffers and thousands of buffers.
 pub async fn takes_empty_chunks_and_odd_pieces(subject: &dyn Subject) {
     let zone = subject.zone();
     let empty = zone.write(WRITER, chunk_id(0), Vec::new()).await.expect("an empty chunk").locator;
@@ -52,7 +52,7 @@ pub async fn refuses_what_is_too_long(subject: &dyn Subject) {
     assert!(walk(&*zone, 10).await.is_empty(), "nothing is kept of a refused write");
 }
 
-/// Any range within the chunk; none past its end.
+/// Reads any range within a chunk and refuses ranges past its end.
 pub async fn reads_ranges_and_refuses_those_past_the_end(subject: &dyn Subject) {
     let zone = subject.zone();
     let length = 200_000.min(zone.capabilities().chunk_bytes_max);
@@ -84,7 +84,7 @@ pub async fn reads_ranges_and_refuses_those_past_the_end(subject: &dyn Subject) 
     }
 }
 
-/// A locator opens its own chunk only, for reading and for deleting (B7).
+/// A locator reads and deletes only its own chunk (B7).
 pub async fn refuses_another_chunks_locator(subject: &dyn Subject) {
     let zone = subject.zone();
     let (one, two) = (payload(1, 3000), payload(2, 3000));
@@ -100,7 +100,7 @@ pub async fn refuses_another_chunks_locator(subject: &dyn Subject) {
     }
 }
 
-/// Deletion is final, can be repeated, and answers each chunk in order.
+/// Deletion is final and idempotent, and returns one result per chunk in order.
 pub async fn deletes_once_and_again(subject: &dyn Subject) {
     let zone = subject.zone();
     let bytes = payload(1, 10_000);
@@ -130,7 +130,7 @@ pub async fn deletes_once_and_again(subject: &dyn Subject) {
     assert_eq!(ids, [1, 3, 4, 5].map(chunk_id).into(), "the deleted are not listed");
 }
 
-/// Two writes of one id live apart: deleting one leaves the other (a retry, a repair).
+/// Two writes of one ID, as by a retry or a repair, are independent: deleting one leaves the other.
 pub async fn keeps_each_write_of_one_id(subject: &dyn Subject) {
     let zone = subject.zone();
     let (one, two) = (payload(1, 9000), payload(2, 9000));
@@ -142,12 +142,12 @@ pub async fn keeps_each_write_of_one_id(subject: &dyn Subject) {
     delete(&*zone, &first, chunk_id(1)).await.expect("deleting the first");
     expect(&*zone, &second, chunk_id(1), &two).await;
     let third = put(&*zone, chunk_id(1), &one).await;
-    assert_ne!(first, third, "a locator is not given out again");
+    assert_ne!(first, third, "a locator is never reused");
     expect(&*zone, &third, chunk_id(1), &one).await;
     assert!(matches!(zone.read(&first, chunk_id(1), 0, 10).await, Err(ZoneError::NotFound)));
 }
 
-/// A full walk lists each live chunk once, with its locator and length, whatever the size of the pages.
+/// A full scan lists each live chunk once, with its locator and length, for any page size.
 pub async fn lists_each_chunk_once_in_pages_of_any_size(subject: &dyn Subject) {
     let zone = subject.zone();
     assert!(walk(&*zone, 10).await.is_empty(), "an empty zone lists nothing");
@@ -190,7 +190,7 @@ pub async fn counts_what_is_live(subject: &dyn Subject) {
     }
 }
 
-/// Locators and cursors that the engine never made: an error or nothing found, never a panic, never another chunk's bytes.
+/// Invalid locators and cursors return an error or nothing. They never cause a panic or return another chunk's bytes.
 pub async fn survives_foreign_locators_and_cursors(subject: &dyn Subject) {
     let zone = subject.zone();
     let bytes = payload(1, 5000);
@@ -208,11 +208,11 @@ pub async fn survives_foreign_locators_and_cursors(subject: &dyn Subject) {
         let locator = Locator::new(locator).expect("short enough");
         let answer = zone.read(&locator, chunk_id(1), 0, 10).await;
         assert!(answer.is_err(), "{locator:?} opened something: {answer:?}");
-        // Ok (nothing there any more) or refused; either way the chunk stays.
+        // The deletion may succeed or be refused. Either way the chunk stays.
         let _ = delete(&*zone, &locator, chunk_id(1)).await;
     }
     expect(&*zone, &own, chunk_id(1), &bytes).await;
-    for cursor in [&b""[..], b"x", b"not a cursor of anybody", &[0xff; 200]] {
+    for cursor in [&b""[..], b"x", b"not a cursor of any zone", &[0xff; 200]] {
         let answer = zone.enumerate(SessionId(0), Some(Bytes::copy_from_slice(cursor)), 10).await;
         assert!(matches!(answer, Err(ZoneError::Refused(_))), "cursor {cursor:?}: {answer:?}");
     }

@@ -1,4 +1,4 @@
-//! Several callers at once.
+//! Conformance tests with concurrent callers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -11,7 +11,7 @@ use futures::future::join_all;
 
 use super::{Subject, WRITER, chunk_id, delete, expect, payload, put, walk};
 
-/// Chunks that are there for the whole of a walk are listed exactly once, while others come and go between its pages (S3).
+/// Chunks that exist for a whole scan are listed exactly once, while others are written and deleted between its pages (S3).
 pub async fn lists_what_stays_while_others_come_and_go(subject: &dyn Subject) {
     let zone = subject.zone();
     let mut staying = BTreeSet::new();
@@ -52,7 +52,7 @@ pub async fn lists_what_stays_while_others_come_and_go(subject: &dyn Subject) {
     assert!(seen.values().all(|count| *count == 1), "nothing is listed twice");
 }
 
-/// Many writers at once, each with its own chunks.
+/// Accepts many concurrent writers.
 pub async fn takes_many_writers_at_once(subject: &dyn Subject) {
     let zone = subject.zone();
     let written = join_all((0..96).map(|number| {
@@ -68,7 +68,7 @@ pub async fn takes_many_writers_at_once(subject: &dyn Subject) {
     assert_eq!(walk(&*zone, 10).await.len(), written.len());
 }
 
-/// A caller that gives up in the middle of a write leaves a whole chunk or none, and a zone that goes on.
+/// A cancelled write leaves a complete chunk or none, and the zone keeps working.
 pub async fn stays_whole_when_callers_give_up(subject: &dyn Subject) {
     let zone = subject.zone();
     for number in 0..40 {
@@ -80,7 +80,7 @@ pub async fn stays_whole_when_callers_give_up(subject: &dyn Subject) {
             }
             tokio::task::yield_now().await;
         }
-        // The write is dropped here, wherever it was.
+        // The write is dropped here, at whatever stage it has reached.
     }
     let bytes = payload(500, 30_000);
     let locator = put(&*zone, chunk_id(500), &bytes).await;
@@ -94,7 +94,7 @@ pub async fn stays_whole_when_callers_give_up(subject: &dyn Subject) {
     }
 }
 
-/// While a chunk is being deleted a reader gets all of it or learns that it is gone; never zeros, never another chunk's bytes.
+/// A read that races with a deletion returns the right bytes or `NotFound`, never zeros or another chunk's bytes.
 pub async fn never_shows_a_chunk_that_is_being_deleted_in_part(subject: &dyn Subject) {
     let zone = subject.zone();
     for round in 0..12 {
@@ -121,7 +121,7 @@ pub async fn never_shows_a_chunk_that_is_being_deleted_in_part(subject: &dyn Sub
     assert!(walk(&*zone, 10).await.is_empty());
 }
 
-/// Two collectors delete the same chunks while the same ids are written anew: the old are gone, the new stand.
+/// Two callers delete the same chunks while their IDs are written again. The old copies are gone and the new ones stay.
 pub async fn deletes_the_same_chunk_from_two_sides(subject: &dyn Subject) {
     let zone = subject.zone();
     let mut old = Vec::new();

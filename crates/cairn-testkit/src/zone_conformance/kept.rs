@@ -1,4 +1,4 @@
-//! What stays over many operations and over a restart.
+//! Conformance tests over long operation sequences and restarts.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::{Subject, chunk_id, delete, expect, payload, put, walk};
 
-/// A zone is a map from locator to (chunk, bytes); random operations keep to it. Durable engines are reopened now and then.
+/// Random operations behave like a map from locator to chunk and bytes. Durable engines are also reopened at random.
 pub async fn agrees_with_a_model(subject: &mut dyn Subject, seed: u64) {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut zone = subject.zone();
@@ -31,7 +31,7 @@ pub async fn agrees_with_a_model(subject: &mut dyn Subject, seed: u64) {
                 let bytes = payload(seed << 32 | step, length);
                 let locator = put(&*zone, id, &bytes).await;
                 let before = model.insert(locator.clone(), (id, bytes));
-                assert!(before.is_none(), "seed {seed}, step {step}: {locator:?} was given out twice");
+                assert!(before.is_none(), "seed {seed}, step {step}: {locator:?} was returned twice");
                 assert!(gone.iter().all(|(old, _)| *old != locator), "seed {seed}, step {step}: {locator:?} came back");
             }
             45..65 => {
@@ -97,7 +97,7 @@ fn pick(random: &mut ChaCha8Rng, model: &BTreeMap<Locator, (ChunkId, Bytes)>) ->
     model.iter().nth(at).map(|(locator, (id, bytes))| (locator.clone(), *id, bytes.clone()))
 }
 
-/// Chunks, deletions, locators and the incarnation outlive a restart; nothing comes back and nothing is given out twice.
+/// Chunks, deletions, locators and the incarnation survive a restart. No deleted chunk reappears.
 pub async fn keeps_everything_over_a_restart(subject: &mut dyn Subject) {
     let mut kept = Vec::new();
     let mut gone = Vec::new();
@@ -117,7 +117,7 @@ pub async fn keeps_everything_over_a_restart(subject: &mut dyn Subject) {
         drop(zone);
         subject.reopen().await;
         let zone = subject.zone();
-        assert_eq!(zone.incarnation(), incarnation, "a restart is not a new life");
+        assert_eq!(zone.incarnation(), incarnation, "a restart keeps the incarnation");
         for (id, locator, bytes) in &kept {
             expect(&*zone, locator, *id, bytes).await;
         }
@@ -132,7 +132,7 @@ pub async fn keeps_everything_over_a_restart(subject: &mut dyn Subject) {
     }
 }
 
-/// A walk that was under way when the zone restarted goes on from its cursor.
+/// A scan resumes from its cursor after a restart.
 pub async fn walks_on_over_a_restart(subject: &mut dyn Subject) {
     let zone = subject.zone();
     for number in 0..20 {

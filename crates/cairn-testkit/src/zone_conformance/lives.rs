@@ -1,4 +1,4 @@
-//! Who wrote a copy, and in which life of the zone it is.
+//! Conformance tests of writer sessions and incarnations.
 
 use std::collections::BTreeSet;
 
@@ -7,13 +7,13 @@ use cairn_zone::{Zone, ZoneError};
 
 use super::{Subject, chunk_id, delete, expect, payload, walk_since};
 
-/// Each copy keeps the session of whoever wrote it, which need not be the one in the chunk's id (S1, B4), and a walk may begin with a
-/// session. Both outlive a restart.
+/// Each copy keeps its writer's session, which may differ from the one in the chunk's ID (S1, B4), and a scan can start at a
+/// session. Both survive a restart.
 pub async fn keeps_the_session_of_each_writer(subject: &mut dyn Subject) {
     let mut zone = subject.zone();
     let mut written: Vec<(SessionId, ChunkId, Locator)> = Vec::new();
     for number in 0..60 {
-        // Mostly rising, as sessions are, with late ones of earlier sessions among them.
+        // Sessions mostly increase, with some late writes from an earlier session.
         let session = SessionId(if number % 7 == 3 { 2 } else { 4 + number / 10 });
         let id = chunk_id(number % 20);
         let bytes = payload(number, 20_000.min(zone.capabilities().chunk_bytes_max));
@@ -41,8 +41,8 @@ pub async fn keeps_the_session_of_each_writer(subject: &mut dyn Subject) {
     }
 }
 
-/// No locator is given out twice, over deletions, restarts and lives. One of an earlier life opens and deletes nothing, although the
-/// same chunks are written in the same order again, as a rebuild may (B2, B7).
+/// No locator is reused across deletions, restarts and incarnations. A locator of an earlier incarnation reads and deletes
+/// nothing, even if a rebuild writes the same chunks in the same order (B2, B7).
 pub async fn names_nothing_of_an_earlier_life(subject: &mut dyn Subject) {
     const CHUNKS: u64 = 12;
     let mut given: BTreeSet<Locator> = BTreeSet::new();
@@ -53,14 +53,14 @@ pub async fn names_nothing_of_an_earlier_life(subject: &mut dyn Subject) {
         let mut live: Vec<(Locator, ChunkId, usize)> = Vec::new();
         for sitting in 0..2 {
             let zone = subject.zone();
-            assert_eq!(zone.incarnation(), incarnation, "a restart is not a new life");
+            assert_eq!(zone.incarnation(), incarnation, "a restart keeps the incarnation");
             for number in 0..CHUNKS {
                 let id = chunk_id(number);
                 let placed = zone.write(super::WRITER, id, vec![bytes[number as usize].clone()]).await.expect("writing");
-                assert!(given.insert(placed.locator.clone()), "life {life}: {:?} was given out twice", placed.locator);
+                assert!(given.insert(placed.locator.clone()), "incarnation {life}: {:?} was returned twice", placed.locator);
                 live.push((placed.locator, id, number as usize));
             }
-            // All of one sitting: the files that it was in may be used again.
+            // Delete consecutive chunks, so that their files can be reused.
             if sitting == 0 {
                 for (locator, id, _) in live.drain(..CHUNKS as usize / 2) {
                     delete(&*zone, &locator, id).await.expect("deleting");
@@ -72,7 +72,7 @@ pub async fn names_nothing_of_an_earlier_life(subject: &mut dyn Subject) {
                 expect(&*zone, locator, *id, &bytes[*number]).await;
             }
             let usage = zone.usage().await.expect("usage");
-            assert_eq!(usage.chunks, live.len() as u64, "nothing was deleted by the locator of another life");
+            assert_eq!(usage.chunks, live.len() as u64, "a locator of another incarnation deleted nothing");
             if zone.capabilities().durable {
                 drop(zone);
                 subject.reopen().await;
@@ -83,12 +83,12 @@ pub async fn names_nothing_of_an_earlier_life(subject: &mut dyn Subject) {
         let zone = subject.zone();
         assert!(zone.incarnation() > incarnation, "incarnations rise");
         incarnation = zone.incarnation();
-        assert_eq!(walk_since(&*zone, SessionId(0), 10).await, Vec::new(), "a new life begins with nothing");
+        assert_eq!(walk_since(&*zone, SessionId(0), 10).await, Vec::new(), "a new incarnation starts empty");
         refuse_all(&*zone, &earlier).await;
     }
 }
 
-/// Locators that name nothing any more: reading finds nothing, deleting is done or refused.
+/// Checks that stale locators read nothing, and that deleting them succeeds or is refused.
 async fn refuse_all(zone: &dyn Zone, gone: &[(Locator, ChunkId)]) {
     for (locator, id) in gone {
         let answer = zone.read(locator, *id, 0, 10).await;

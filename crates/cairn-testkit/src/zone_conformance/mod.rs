@@ -1,10 +1,10 @@
-//! What every [`Zone`] must do, as one suite.
+//! The conformance suite that every [`Zone`] must pass.
 //!
-//! An engine's own tests give [`run_all`] a way to make fresh zones; each test gets one of its own. Nothing is skipped: what an
-//! engine cannot do it says in [`Capabilities`](cairn_zone::Capabilities), and the suite asks only `durable` (whether to close
-//! and reopen). An engine that can be made small enough to fill also runs [`full_then_resumes`].
+//! An engine's tests pass [`run_all`] a factory, and each test gets a fresh zone. No test is skipped silently: an engine declares
+//! its limits in [`Capabilities`](cairn_zone::Capabilities), and only `durable` changes which tests run. An engine that can be
+//! made small enough to fill also runs [`full_then_resumes`].
 //!
-//! The tests are public one by one, so that a wrapper or an engine under trouble can run a single one.
+//! Each test is public, so that a wrapper or a fault-injection test can run it alone.
 
 mod basics;
 mod interleaved;
@@ -28,24 +28,24 @@ pub use lives::*;
 
 /// A zone under test.
 pub trait Subject: Send + Sync {
-    /// The zone, open.
+    /// The open zone.
     fn zone(&self) -> Arc<dyn Zone>;
-    /// Closes the zone in good order and opens it again from what it kept. Only asked of engines that say `durable`.
+    /// Closes the zone cleanly and reopens it. Called only for `durable` engines.
     fn reopen(&mut self) -> BoxFuture<'_, ()>;
-    /// Ends the zone's life and begins the next one: empty, and in a higher incarnation, as a zone that has lost its memory does (L7).
+    /// Starts a new, empty incarnation, like a zone that has lost its data (L7).
     fn begin_new_life(&mut self) -> BoxFuture<'_, ()>;
 }
 
-/// A subject that cannot be reopened: the memory engine, which keeps nothing, bare or behind a wrapper.
+/// A subject that cannot be reopened: the memory engine, alone or behind a wrapper.
 pub struct Volatile {
     /// The zone under test.
     pub zone: Arc<dyn Zone>,
-    /// The engine in it.
+    /// The underlying engine.
     pub engine: MemoryZone,
 }
 
 impl Volatile {
-    /// The bare engine.
+    /// The engine without a wrapper.
     #[must_use]
     pub fn bare(engine: MemoryZone) -> Self {
         Self { zone: Arc::new(engine.clone()), engine }
@@ -58,7 +58,7 @@ impl Subject for Volatile {
     }
 
     fn reopen(&mut self) -> BoxFuture<'_, ()> {
-        panic!("an engine that says it is durable must be reopened by its own Subject")
+        panic!("a durable engine needs a Subject that can reopen it")
     }
 
     fn begin_new_life(&mut self) -> BoxFuture<'_, ()> {
@@ -68,10 +68,10 @@ impl Subject for Volatile {
     }
 }
 
-/// Makes an empty zone with a disk, directory or service of its own.
+/// Creates an empty zone on a separate disk, directory or collection.
 pub type Make = dyn Fn() -> BoxFuture<'static, Box<dyn Subject>> + Send + Sync;
 
-/// Runs the whole suite, each test on a fresh zone. Panics with words at the first thing that is wrong.
+/// Runs the whole suite, each test on a fresh zone. Panics at the first failure.
 pub async fn run_all(make: &Make) {
     basics::writes_and_reads_whole_chunks(&*make().await).await;
     basics::takes_empty_chunks_and_odd_pieces(&*make().await).await;
@@ -99,16 +99,16 @@ pub async fn run_all(make: &Make) {
     }
 }
 
-/// The session that [`put`] writes under: another than the one in the ids, as a repair's is.
+/// The session that [`put`] writes under. As in a repair, it differs from the session in the chunk IDs.
 pub const WRITER: SessionId = SessionId(9);
 
-/// The chunk of this number: one session, several blobs, several ordinals.
+/// A distinct chunk ID for each number, spread over several blobs and ordinals.
 #[must_use]
 pub fn chunk_id(number: u64) -> ChunkId {
     ChunkId { blob: BlobId { session: SessionId(7), counter: number / 3 }, ordinal: (number % 3) as u32 }
 }
 
-/// Bytes that depend on the seed alone, different for different seeds.
+/// Deterministic pseudo-random bytes.
 #[must_use]
 pub fn payload(seed: u64, length: usize) -> Bytes {
     let mut bytes = vec![0; length];
@@ -119,11 +119,11 @@ pub fn payload(seed: u64, length: usize) -> Bytes {
 /// Writes one chunk in one piece, or panics.
 pub async fn put(zone: &dyn Zone, id: ChunkId, bytes: &Bytes) -> Locator {
     let placed = zone.write(WRITER, id, vec![bytes.clone()]).await.unwrap_or_else(|error| panic!("writing {id:?}: {error}"));
-    assert_eq!(Some(placed.incarnation), zone.incarnation(), "a write belongs to the zone's present life");
+    assert_eq!(Some(placed.incarnation), zone.incarnation(), "a write belongs to the current incarnation");
     placed.locator
 }
 
-/// Reads a whole chunk and compares, or panics.
+/// Asserts that a chunk reads back as `bytes`.
 pub async fn expect(zone: &dyn Zone, locator: &Locator, id: ChunkId, bytes: &Bytes) {
     let read = zone.read(locator, id, 0, bytes.len()).await.unwrap_or_else(|error| panic!("reading {id:?}: {error}"));
     assert!(read == *bytes, "{id:?} came back changed");
@@ -132,22 +132,22 @@ pub async fn expect(zone: &dyn Zone, locator: &Locator, id: ChunkId, bytes: &Byt
 /// Deletes one chunk.
 pub async fn delete(zone: &dyn Zone, locator: &Locator, id: ChunkId) -> Result<(), ZoneError> {
     let mut answers = zone.delete(&[(locator.clone(), id)]).await;
-    assert_eq!(answers.len(), 1, "one answer for each chunk");
+    assert_eq!(answers.len(), 1, "one result per chunk");
     answers.remove(0)
 }
 
-/// Walks the whole zone in pages of this size.
+/// Lists the whole zone in pages of this size.
 pub async fn walk(zone: &dyn Zone, count_max: usize) -> Vec<Found> {
     walk_since(zone, SessionId(0), count_max).await
 }
 
-/// Walks what was written under this session and later ones.
+/// Lists the chunks written under session `since` or later.
 pub async fn walk_since(zone: &dyn Zone, since: SessionId, count_max: usize) -> Vec<Found> {
     let mut all = Vec::new();
     let mut from = None;
     loop {
         let page = zone.enumerate(since, from, count_max).await.unwrap_or_else(|error| panic!("listing: {error}"));
-        assert!(page.found.len() <= count_max, "a page of {} where {count_max} was the most", page.found.len());
+        assert!(page.found.len() <= count_max, "a page of {} exceeds the limit of {count_max}", page.found.len());
         all.extend(page.found);
         match page.next {
             Some(next) => from = Some(next),
@@ -156,8 +156,8 @@ pub async fn walk_since(zone: &dyn Zone, since: SessionId, count_max: usize) -> 
     }
 }
 
-/// For a zone made to hold no more than about `bytes`: it fills up with a clear error, nothing of the refused write is listed,
-/// reads and deletes go on, and writing resumes by itself once there is space.
+/// Fills a small zone. It must report `Full`, list nothing of the refused write, still serve reads and deletions, and accept
+/// writes again once there is space.
 pub async fn full_then_resumes(zone: &dyn Zone, chunk_bytes: usize, count_max: u64) {
     full_then_resumes_throttled(zone, chunk_bytes, count_max, async || {}).await;
 }
@@ -167,7 +167,7 @@ pub async fn full_then_resumes_throttled(zone: &dyn Zone, chunk_bytes: usize, co
     let mut kept = Vec::new();
     let refused = loop {
         let number = kept.len() as u64;
-        assert!(number < count_max, "the zone was to be full before {count_max} chunks of {chunk_bytes} bytes");
+        assert!(number < count_max, "the zone is not full after {count_max} chunks of {chunk_bytes} bytes");
         let bytes = payload(number, chunk_bytes);
         throttle().await;
         match zone.write(WRITER, chunk_id(number), vec![bytes.clone()]).await {
@@ -176,17 +176,17 @@ pub async fn full_then_resumes_throttled(zone: &dyn Zone, chunk_bytes: usize, co
             Err(other) => panic!("a full zone says Full, not: {other}"),
         }
     };
-    assert!(kept.len() >= 2, "too small to tell anything: {} chunks", kept.len());
+    assert!(kept.len() >= 2, "the zone is too small for this test: {} chunks", kept.len());
     for (id, locator, bytes) in &kept {
         expect(zone, locator, *id, bytes).await;
     }
     let listed = walk(zone, 100).await;
-    assert_eq!(listed.len(), kept.len(), "every confirmed chunk is listed and nothing else");
+    assert_eq!(listed.len(), kept.len(), "exactly the acknowledged chunks are listed");
     assert!(listed.iter().all(|found| found.id != refused), "nothing is kept of a refused write");
     for (id, locator, _) in kept.drain(..=kept.len() / 2) {
         delete(zone, &locator, id).await.unwrap_or_else(|error| panic!("deleting from a full zone: {error}"));
     }
-    // Space may come back a little later than the deletion.
+    // Space may be reclaimed some time after the deletion.
     let bytes = payload(u64::MAX, chunk_bytes);
     let mut locator = None;
     for _ in 0..200 {

@@ -1,4 +1,4 @@
-//! Writing a segment's index, reading it back, and finding a record in it.
+//! Writes, reads and searches a segment's index.
 
 use std::io;
 
@@ -10,8 +10,8 @@ use super::format::record::RECORD_HEADER_BYTES;
 use super::format::{BLOCK_BYTES, Entry, IndexHeader, RecordHeader, RecordState, blocks_up};
 use super::segment::session_max;
 
-/// Ends the file behind its records and writes the index there. The records must be durable. When it returns, so is the index; a
-/// crash before leaves a file without one, which is scanned.
+/// Truncates the file after its records and appends the index. The records must already be durable. The index is durable on
+/// return. A crash before that leaves a file without an index, which the next open scans.
 pub(super) async fn write(
     file: &dyn File,
     entries: &[Entry],
@@ -36,7 +36,7 @@ pub(super) async fn write(
         session_max: session_max(entries),
         entries_crc,
     };
-    // Cutting first leaves nothing behind the records that could later be taken for one.
+    // Truncate first, so that no leftover bytes can later be mistaken for a record.
     file.set_length(data_end).await?;
     file.write_at(header.entries_offset(), &[Bytes::from(body)]).await?;
     file.sync_data().await?;
@@ -47,7 +47,7 @@ pub(super) async fn write(
     Ok(header)
 }
 
-/// The head at the end of a file of this length, if there is one and it fits the file.
+/// Reads the index header at the end of the file, if there is one that matches the file's length.
 pub(super) async fn read_head(file: &dyn File, length: u64) -> io::Result<Option<IndexHeader>> {
     let Some(offset) = length.checked_sub(INDEX_HEADER_BYTES as u64) else {
         return Ok(None);
@@ -56,17 +56,17 @@ pub(super) async fn read_head(file: &dyn File, length: u64) -> io::Result<Option
     Ok(IndexHeader::parse(&bytes).ok().filter(|header| fits(header, length)))
 }
 
-/// Whether a head describes a file of this length: what it says is used to allocate and to read.
+/// Whether a header describes a file of this length. Its fields size allocations and reads, so they must be validated.
 pub(super) fn fits(header: &IndexHeader, length: u64) -> bool {
     header.offset >= BLOCK_BYTES && header.offset.is_multiple_of(BLOCK_BYTES) && header.file_end() == length
 }
 
-/// The state bytes of all entries; fewer when the file ends early.
+/// Reads the state bytes of all entries. Returns fewer if the file is truncated.
 pub(super) async fn read_states(file: &dyn File, header: &IndexHeader) -> io::Result<Bytes> {
     file.read_at(header.states_offset(), header.count as usize).await
 }
 
-/// All entries; `None` when they are damaged.
+/// Reads all entries. Returns `None` if they are corrupt.
 pub(super) async fn read_entries(file: &dyn File, header: &IndexHeader) -> io::Result<Option<Vec<Entry>>> {
     let length = usize::try_from(header.entries_bytes()).map_err(io::Error::other)?;
     let mut entries = file.read_at(header.entries_offset(), length + header.count as usize).await?;
@@ -79,7 +79,7 @@ pub(super) async fn read_entries(file: &dyn File, header: &IndexHeader) -> io::R
     }
     let mut entries = Entry::decode_all(&entries, &states);
     for entry in entries.iter_mut().filter(|entry| entry.state == RecordState::Unknown) {
-        // The record has the same mark.
+        // The record header holds a second copy of the state.
         let bytes = file.read_at(entry.offset, RECORD_HEADER_BYTES).await?;
         if let Ok((record, state)) = RecordHeader::parse(&bytes)
             && record.sequence == entry.sequence
@@ -91,7 +91,7 @@ pub(super) async fn read_entries(file: &dyn File, header: &IndexHeader) -> io::R
     Ok(Some(entries))
 }
 
-/// The entry of the record that begins at this offset, and its place among the entries.
+/// Finds the record at this offset. Returns its position in the index and its entry.
 pub(super) fn find(entries: &[Entry], offset: u64) -> Option<(usize, &Entry)> {
     let at = entries.binary_search_by_key(&offset, |entry| entry.offset).ok()?;
     entries.get(at).map(|entry| (at, entry))

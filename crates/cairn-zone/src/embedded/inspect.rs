@@ -1,4 +1,4 @@
-//! Looking at the files of a zone without changing anything.
+//! Inspects a zone's segment files without changing them.
 
 use std::io;
 use std::path::Path;
@@ -15,39 +15,40 @@ use super::segment::{Live, count_live};
 use super::shared::{Owner, file_name, run_blocking, slot_of};
 use super::{OpenError, index_file};
 
-/// What a file is.
+/// The result of inspecting one file.
 pub(super) enum Inspected {
-    /// Creation was cut short; it never held anything.
+    /// Its creation was interrupted, and it never held data.
     Leftover(u32),
-    /// Prepared, of this length.
+    /// A spare file, with its length.
     Spare(u32, u64),
-    /// Over; its header names the generation that it had.
+    /// Retired. The header names its last generation.
     Retired(u32, SegmentHeader),
     /// Holds records.
     Live(Box<Candidate>),
-    /// Holds something that cannot be read.
+    /// Not empty, but unreadable.
     Unreadable(u32, String),
 }
 
-/// A segment with records, as found.
+/// A segment with records, as found on disk.
 pub(super) struct Candidate {
     pub(super) slot: u32,
     pub(super) length: u64,
     pub(super) header: SegmentHeader,
-    /// Both copies of the header were unreadable; it was put together from the rest of the file.
+    /// Both header copies were unreadable, so the header was reconstructed from the rest of the file.
     pub(super) header_lost: bool,
     pub(super) content: Content,
 }
 
 /// How the records of a segment were found.
 pub(super) enum Content {
-    /// By its index: head, live chunks.
+    /// From the index: its header and the live chunk counts.
     Indexed(IndexHeader, Live),
-    /// By walking, for lack of a good index. Only these keep their file open: a zone has more segments than descriptors.
+    /// By a scan, because there is no valid index. Only these files stay open, since a zone can have more segments than
+    /// descriptors.
     Scanned(Scan, Arc<dyn File>),
 }
 
-/// Looks at every segment file of a directory, several side by side. A directory that is not there has none.
+/// Inspects all segment files of a directory concurrently. A missing directory has none.
 pub(super) async fn inspect_all(
     environment: &Environment,
     directory: &Path,
@@ -72,7 +73,7 @@ pub(super) async fn inspect_all(
             run_blocking(&environment, work).await.unwrap_or_else(|| Err(stopped()))
         }
     }));
-    // In the order of the names, so that the same directory always gives the same result.
+    // Keep name order, so that the same directory always gives the same result.
     let found: Vec<_> = looks.buffered(parallelism).collect().await;
     found.into_iter().collect()
 }
@@ -103,7 +104,7 @@ async fn inspect(slot: u32, file: Arc<dyn File>, owner: Owner) -> Result<Inspect
     Ok(Inspected::Live(Box::new(Candidate { slot, length, header, header_lost, content })))
 }
 
-/// The index, when it is whole, with the live chunks counted. Entries are read only where some are dead.
+/// Reads the index, if it is valid, and counts the live chunks. Reads the entries only if live and deleted records are mixed.
 async fn read_index(file: &dyn File, header: &SegmentHeader, length: u64) -> io::Result<Option<(IndexHeader, Live)>> {
     let Some(index) = index_file::read_head(file, length).await? else {
         return Ok(None);
@@ -127,7 +128,7 @@ async fn read_index(file: &dyn File, header: &SegmentHeader, length: u64) -> io:
     Ok(entries.map(|entries| (index, count_live(&entries))))
 }
 
-/// Whose a file without a readable header is, by its index and its first record; `None` when neither tells.
+/// Reconstructs an unreadable header from the index or the first record. Returns `None` if neither is readable.
 async fn rebuild_header(file: &dyn File, owner: Owner, length: u64) -> io::Result<Option<SegmentHeader>> {
     if let Some(index) = index_file::read_head(file, length).await? {
         return Ok(Some(owner.header(SegmentState::InUse, index.generation, index.nonce, index.base_position)));
@@ -141,7 +142,7 @@ async fn rebuild_header(file: &dyn File, owner: Owner, length: u64) -> io::Resul
     })
 }
 
-/// A file whose creation was cut short: nothing but zeros. A file gets its header, durably, before it is used.
+/// Whether the file's creation was interrupted, so that it holds only zeros. A file gets a durable header before it is used.
 async fn is_leftover(file: &dyn File, length: u64) -> io::Result<bool> {
     let mut offset = 0;
     while offset < length {
@@ -161,7 +162,7 @@ fn check_owner(slot: u32, header: &SegmentHeader, owner: Owner) -> Result<(), Op
     } else if header.zone != owner.zone {
         format!("{name} belongs to zone {}, this is zone {}", header.zone, owner.zone)
     } else if header.incarnation != owner.incarnation {
-        format!("{name} is of incarnation {} of the zone, which is now in incarnation {}", header.incarnation, owner.incarnation)
+        format!("{name} belongs to incarnation {}, this is incarnation {}", header.incarnation, owner.incarnation)
     } else {
         return Ok(());
     };
@@ -169,7 +170,7 @@ fn check_owner(slot: u32, header: &SegmentHeader, owner: Owner) -> Result<(), Op
 }
 
 impl Candidate {
-    /// The first byte behind the file, in whole blocks.
+    /// The file's length, rounded up to whole blocks.
     pub(super) fn length_blocks(&self) -> u64 {
         blocks_up(self.length)
     }

@@ -1,7 +1,7 @@
-//! Listing what is stored, by generation and then by place: an order in which nothing ever moves.
+//! Lists stored chunks by generation and then by offset. Records never move in this order.
 //!
-//! A cursor names the last record that was looked at. New chunks go to the end of the newest generation or behind it, and a file that
-//! is used again gets a new generation: so a chunk that stays is met exactly once.
+//! A cursor names the last record visited. New chunks go to the end of the newest generation or to a later one, and a reused file
+//! gets a new generation. A chunk that exists for the whole scan is therefore listed exactly once.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use super::shared::Shared;
 use crate::{Found, Page, ZoneError};
 
 const CURSOR_VERSION: u8 = 1;
-/// Segments read for one page, so that a page of a zone full of dead chunks ends too.
+/// The most segments read for one page. This bounds a page in a zone full of deleted chunks.
 const SEGMENTS_MAX: usize = 64;
 
-/// Up to where a walk has come: past the record at this offset of this generation.
+/// A listing resumes after the record at this generation and offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Cursor {
     generation: u64,
@@ -44,7 +44,7 @@ impl Cursor {
     }
 }
 
-/// One page of everything of this session and later ones.
+/// Lists one page of the chunks written under session `since` or later.
 pub(super) async fn enumerate(
     shared: Arc<Shared>,
     since: SessionId,
@@ -54,14 +54,14 @@ pub(super) async fn enumerate(
     page(&shared, since, from, count_max, |_| true, OnDamage::Fail).await
 }
 
-/// One page of the live chunks of sparse segments. The newest is none of them: it cannot be given back.
+/// Lists one page of the live chunks in sparse segments. The newest segment is excluded because it cannot be retired.
 pub(super) async fn sparse(shared: Arc<Shared>, from: Option<Bytes>, count_max: usize) -> Result<Page, ZoneError> {
     let settings = &shared.settings;
     let free = shared.environment.disk.free_bytes(&shared.directory).await;
-    let free = free.map_err(|error| ZoneError::Away(format!("asking for free space failed: {error}")))?;
+    let free = free.map_err(|error| ZoneError::Away(format!("cannot read the free disk space: {error}")))?;
     let available = free.saturating_sub(settings.keep_free_bytes);
-    // Where there is no room for a whole segment, new ones are as small as what they are begun for, and sparse themselves. Then only those are
-    // offered, one after the other, that gain more than they need, as far as there is room for them.
+    // Without space for a whole segment, new segments are only as large as their first record, and so are sparse themselves. In
+    // that case, offer only segments that free more than they need, and only as many as fit.
     let is_short = available < settings.segment_bytes;
     let mut room = free.saturating_sub(settings.keep_free_for_all()).saturating_add(begun_bytes(&shared));
     let (newest, gives_back) = (shared.table.read().newest(), shared.gives_back.load(Ordering::Relaxed));
@@ -81,7 +81,7 @@ pub(super) async fn sparse(shared: Arc<Shared>, from: Option<Bytes>, count_max: 
     page(&shared, SessionId(0), from, count_max, is_sparse, OnDamage::PassOver).await
 }
 
-/// What still fits into files that are there already.
+/// Unused space in files that are already allocated.
 fn begun_bytes(shared: &Shared) -> u64 {
     let ready: u64 = shared.pool.lock().ready.iter().map(|(_, length)| length).sum();
     let newest = shared.table.read().segments.last_key_value().map(|(_, segment)| segment.clone());
@@ -92,16 +92,16 @@ fn begun_bytes(shared: &Shared) -> u64 {
     ready.saturating_add(rest)
 }
 
-/// What becomes of a page when a segment's entries cannot be read.
+/// What to do when a segment's entries cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum OnDamage {
-    /// There is none: who asks for everything must not take a part for it.
+    /// Fail the page. A caller that lists everything must not mistake a partial result for a complete one.
     Fail,
-    /// It is of the others: one segment must not keep the space of all that are listed behind it.
+    /// Skip the segment, so that it does not block compaction of the segments after it.
     PassOver,
 }
 
-/// One page of the segments that are wanted.
+/// Lists one page of the segments that match `is_wanted`.
 async fn page(
     shared: &Shared,
     since: SessionId,
@@ -130,14 +130,14 @@ async fn page(
         }
         let entries = match live_entries(shared, segment, since, after).await {
             Err(error @ ZoneError::Damaged(_)) if on_damage == OnDamage::PassOver => {
-                tracing::debug!(%error, segment = segment.generation, "a segment is passed over");
+                tracing::debug!(%error, segment = segment.generation, "skipping a corrupt segment");
                 continue;
             }
             entries => entries?,
         };
         for entry in entries {
             if page.found.len() == count_max {
-                // There is more, from the last one on.
+                // More chunks follow. The cursor points at the last one returned.
                 return Ok(page);
             }
             page.found.push(Found {
@@ -153,7 +153,7 @@ async fn page(
     Ok(page)
 }
 
-/// The live records of a segment behind this offset, of this session or later ones.
+/// The live records after this offset that were written under session `since` or later.
 async fn live_entries(shared: &Shared, segment: &Arc<Segment>, since: SessionId, after: u64) -> Result<Vec<Entry>, ZoneError> {
     {
         let inner = segment.inner.lock();

@@ -1,4 +1,4 @@
-//! Finding a record by its place, and the entries of a segment.
+//! Looks up a record by its offset, and loads a segment's entries.
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::segment::{Index, Segment};
 use super::shared::Shared;
 use crate::ZoneError;
 
-/// A record that was found where a locator says.
+/// The record at a locator's offset.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Record {
     pub(super) id: ChunkId,
@@ -26,26 +26,27 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// Whether this is the record that the caller means (B7).
+    /// Verifies that this is the record the caller asked for (B7).
     pub(super) fn check(&self, id: ChunkId, sequence: u64) -> Result<(), ZoneError> {
         if self.id != id {
-            return Err(ZoneError::Mismatch(format!("it names {:?}, not {id:?}", self.id)));
+            return Err(ZoneError::Mismatch(format!("found {:?}, expected {id:?}", self.id)));
         }
         if self.sequence != sequence {
-            return Err(ZoneError::Mismatch(format!("it names record {sequence}, and there is record {}", self.sequence)));
+            return Err(ZoneError::Mismatch(format!("found record {}, expected record {sequence}", self.sequence)));
         }
         Ok(())
     }
 }
 
-/// Reads a header from bytes at this offset; `None` when it is not one of this segment.
+/// Parses the record header read at `offset`. Returns `None` if it does not belong to this segment.
 pub(super) fn parse(segment: &Segment, offset: u64, bytes: &Bytes) -> Option<Record> {
     let (header, state) = RecordHeader::parse(bytes).ok()?;
     let belongs = header.generation == segment.generation && header.nonce == segment.nonce && header.offset == offset;
     belongs.then_some(Record { id: header.id, sequence: header.sequence, payload_length: header.payload_length, state })
 }
 
-/// The record at this offset: by its header or, where that is damaged, by the segment's index. `None` when no record begins there.
+/// Reads the record at this offset from its header, or from the index if the header is corrupt. Returns `None` if no record
+/// starts there.
 pub(super) async fn record(shared: &Shared, segment: &Arc<Segment>, file: &dyn File, offset: u64) -> io::Result<Option<Record>> {
     let bytes = file.read_at(offset, RECORD_HEADER_BYTES).await?;
     match parse(segment, offset, &bytes) {
@@ -54,7 +55,7 @@ pub(super) async fn record(shared: &Shared, segment: &Arc<Segment>, file: &dyn F
     }
 }
 
-/// The record at this offset as the index has it.
+/// Looks up the record at this offset in the index.
 pub(super) async fn record_by_index(
     shared: &Shared,
     segment: &Arc<Segment>,
@@ -74,7 +75,7 @@ pub(super) async fn record_by_index(
     Ok(index_file::find(&entries, offset).map(|(_, entry)| convert(entry)))
 }
 
-/// All entries of a segment, from memory, from its index or, where that is damaged, from its records.
+/// Loads a segment's entries from memory, from its index or, if the index is corrupt, from its records.
 pub(super) async fn entries(shared: &Shared, segment: &Arc<Segment>, file: &dyn File) -> io::Result<Vec<Entry>> {
     let stored = match &segment.inner.lock().index {
         Index::Memory(entries) => return Ok(entries.clone()),
@@ -83,18 +84,18 @@ pub(super) async fn entries(shared: &Shared, segment: &Arc<Segment>, file: &dyn 
     if let Some(entries) = index_file::read_entries(file, &stored).await? {
         return Ok(entries);
     }
-    // Only maintenance may replace it: a deletion could come between this walk and its result.
+    // Only the maintenance worker may replace the index, because a deletion could race with this scan.
     shared.indexes_damaged.lock().insert(segment.generation);
     Ok(walk(shared, segment, file, stored.offset).await?.0)
 }
 
-/// Makes a damaged index again from the records, in memory; whoever calls seals the segment then. Only for maintenance.
+/// Rebuilds a corrupt index in memory from the records. Only the maintenance worker calls this, and it then seals the segment.
 pub(super) async fn rebuild(shared: &Shared, segment: &Segment, file: &dyn File) -> io::Result<()> {
     let Some(stored) = segment.stored() else { return Ok(()) };
     if index_file::read_entries(file, &stored).await?.is_some() {
         return Ok(());
     }
-    tracing::warn!(segment = segment.generation, "the index is damaged and is made again from the records");
+    tracing::warn!(segment = segment.generation, "rebuilding a corrupt segment index from its records");
     let (entries, whole) = walk(shared, segment, file, stored.offset).await?;
     let mut inner = segment.inner.lock();
     inner.damaged |= !whole;
@@ -102,7 +103,7 @@ pub(super) async fn rebuild(shared: &Shared, segment: &Segment, file: &dyn File)
     Ok(())
 }
 
-/// The records of a segment up to here, and whether none is missing.
+/// Scans a segment up to `end`. Returns its records and whether they are complete.
 async fn walk(shared: &Shared, segment: &Segment, file: &dyn File, end: u64) -> io::Result<(Vec<Entry>, bool)> {
     if segment.inner.lock().retired {
         return Ok((Vec::new(), true));
@@ -115,7 +116,7 @@ async fn walk(shared: &Shared, segment: &Segment, file: &dyn File, end: u64) -> 
     }
 }
 
-/// What an error while reading means: the zone is away, or this place is damaged.
+/// Classifies a read error: either the zone is offline or this segment is corrupt.
 pub(super) async fn read_failed(shared: &Shared, segment: &Segment, error: io::Error) -> ZoneError {
     if segment.inner.lock().retired {
         return ZoneError::NotFound;

@@ -1,8 +1,8 @@
-//! Everything that changes what is already written: deletions, sealing, giving space back.
+//! The maintenance worker: deletes records, seals segments and reclaims space.
 //!
-//! One worker does all of it, so that sealing and deleting never meet in one file. A deletion overwrites the state word of the record
-//! and, in a sealed segment, the state byte in its index, both in place and both in one file; one sync makes them durable for all
-//! deletions that waited. Only then is anybody answered, and only then is the space given back.
+//! A single worker does all three, so sealing and deleting never race in one file. A deletion overwrites the record's state word
+//! and, in a sealed segment, the state byte in the index. Both are in the same file, so one sync makes a whole batch of deletions
+//! durable. Only then does the worker respond and reclaim the space.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -24,50 +24,49 @@ use super::segment::{Index, Segment};
 use super::shared::{Shared, is_full};
 use crate::ZoneError;
 
-/// Tasks that are taken up together.
+/// The most tasks in one batch.
 const TASKS_MAX: usize = 256;
 
-/// Dead records that are looked at in one go, each by two or three random reads, and the pause before: nobody waits for them, and on a spinning disk
-/// they would else take what clients need.
+/// Batch size and pause for rechecking deleted records after opening. Each record costs two or three random reads. No caller
+/// waits for this work, and on a spinning disk it would otherwise slow down clients.
 const LOOKS_MAX: usize = 32;
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
-/// After so many failures one after the other, giving back is left for later.
+/// Hole punching is postponed after this many consecutive failures.
 const FAILURES_MAX: usize = 3;
 
-/// Chunks to delete; one answer for each, in order.
+/// Chunks to delete. The response has one result per chunk, in order.
 pub(super) struct Deletion {
     pub(super) targets: Vec<(Place, ChunkId)>,
     pub(super) answer: oneshot::Sender<Vec<Result<(), ZoneError>>>,
-    /// Room in the queue.
+    /// The queue slot.
     pub(super) _room: OwnedSemaphorePermit,
 }
 
-/// What the worker is asked.
+/// A task for the worker.
 pub(super) enum Task {
     Delete(Deletion),
-    /// The writer is done with this segment.
+    /// The writer has finished this segment.
     Seal(Arc<Segment>),
-    /// The writer could not use this file; nothing in it counts.
+    /// The writer could not use this file, and it holds no valid record.
     Discard(u32),
 }
 
-/// The worker's state.
 pub(super) struct Maintenance {
     shared: Arc<Shared>,
     tasks: mpsc::UnboundedReceiver<Task>,
-    /// To be sealed; more than the ones just handed over only when there was no space.
+    /// Segments to seal. They stay here across rounds only if the disk was full.
     unsealed: Vec<Arc<Segment>>,
-    /// All dead, to be retired as soon as they may be.
+    /// Segments without live records, to be retired as soon as possible.
     all_dead: Vec<Arc<Segment>>,
-    /// Found with dead records when the zone was opened, whose space may not have been given back.
+    /// Segments that had deleted records at open, whose space may not have been reclaimed.
     unpunched: VecDeque<Arc<Segment>>,
-    /// The one of these that is being looked at.
+    /// The segment from `unpunched` that is being rechecked.
     looking: Option<Looking>,
-    /// Segments that were put among them because giving back failed: once for each opening.
+    /// Segments requeued because hole punching failed. Each is requeued once per open.
     punch_failed: BTreeSet<u64>,
 }
 
-/// What is left to be looked at in a segment.
+/// The deleted records of a segment that remain to be rechecked.
 struct Looking {
     segment: Arc<Segment>,
     dead: VecDeque<Entry>,
@@ -76,9 +75,9 @@ struct Looking {
 /// What a deletion changes in one segment.
 #[derive(Default)]
 struct Marks {
-    /// Offsets and payload lengths of the records marked.
+    /// Offsets and payload lengths of the records marked deleted.
     marked: BTreeMap<u64, u32>,
-    /// Of these, the ones that were counted as live.
+    /// The offsets among them that were counted as live.
     counted: BTreeSet<u64>,
 }
 
@@ -93,7 +92,7 @@ impl Maintenance {
         Self { shared, tasks, unsealed, all_dead, unpunched, looking: None, punch_failed: BTreeSet::new() }
     }
 
-    /// Works until every sender is gone and everything that waited is done.
+    /// Runs until all senders are dropped and the queue is empty.
     pub(super) async fn run(mut self) {
         self.tidy().await;
         while let Some(first) = self.next_task().await {
@@ -116,7 +115,7 @@ impl Maintenance {
         }
     }
 
-    /// The next task. While none comes, what opening left to do is done, some records at a time.
+    /// Waits for the next task. While idle, rechecks deleted records in small batches.
     async fn next_task(&mut self) -> Option<Task> {
         while self.looking.is_some() || !self.unpunched.is_empty() {
             if let Ok(task) = tokio::time::timeout(LOOK_PAUSE, self.tasks.recv()).await {
@@ -128,15 +127,15 @@ impl Maintenance {
                 break;
             }
             if let Err(error) = self.punch_again().await {
-                tracing::debug!(%error, "a segment's dead records are left as they are");
+                tracing::debug!(%error, "cannot reclaim the deleted records of a segment");
                 self.looking = None;
             }
         }
         self.tasks.recv().await
     }
 
-    /// Gives back what a crash has kept: records that are marked dead, and whose payload is still there. They are marked once more first, and that
-    /// is made durable: the mark that was read may be in the page cache only.
+    /// Reclaims records that were marked deleted but not punched before a crash. It first writes and syncs the marks again,
+    /// because the marks that it read may exist only in the page cache.
     async fn punch_again(&mut self) -> io::Result<()> {
         let mut looking = match (self.looking.take(), self.unpunched.pop_front()) {
             (Some(looking), next) => {
@@ -169,7 +168,7 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Those of these records that say themselves that they are dead, and whose space was not given back.
+    /// Selects the records whose own header says deleted and whose payload is still on disk.
     async fn unpunched_of(&self, segment: &Arc<Segment>, some: &[Entry]) -> io::Result<Vec<(usize, usize, Place, ChunkId)>> {
         const BLOCK: usize = BLOCK_BYTES as usize;
         let file = self.shared.file(segment).await?;
@@ -180,10 +179,10 @@ impl Maintenance {
                 continue;
             }
             let head = file.read_at(entry.offset, 2 * BLOCK).await?;
-            // The index may be wrong by itself, and what is given back is lost.
+            // The index alone may be wrong, and punching cannot be undone.
             let is_dead = lookup::parse(segment, entry.offset, &head).is_some_and(|record| record.state == RecordState::Dead);
             let has_bytes = |block: &[u8]| block.iter().any(|byte| *byte != 0);
-            // A payload may begin with zeros. It does not end with them: that is where its last check is.
+            // A payload may start with zeros but does not end with them, because its last checksum is there.
             let is_there = is_dead
                 && (has_bytes(head.get(BLOCK..).unwrap_or_default())
                     || has_bytes(&file.read_at(start + length - BLOCK_BYTES, BLOCK).await?));
@@ -194,14 +193,14 @@ impl Maintenance {
         Ok(found)
     }
 
-    /// Gives the payloads' space back. Failing to is not an error: it is tried once more, and else the space comes back with the whole file.
+    /// Punches holes for the payloads. A failure is retried once. After that, the space returns when the segment is retired.
     async fn give_back(&mut self, segment: &Arc<Segment>, file: &dyn File, marks: &Marks) {
         if !give_back(&self.shared, file, marks).await && self.punch_failed.insert(segment.generation) {
             self.unpunched.push_back(Arc::clone(segment));
         }
     }
 
-    /// Seals and retires what may be.
+    /// Rebuilds corrupt indexes, seals finished segments and retires empty ones.
     async fn tidy(&mut self) {
         if self.shared.check_away().is_err() {
             return;
@@ -214,7 +213,7 @@ impl Maintenance {
             };
             match rebuilt.await {
                 Ok(()) => self.unsealed.push(segment),
-                Err(error) => tracing::warn!(%error, segment = segment.generation, "the damaged index could not be made again"),
+                Err(error) => tracing::warn!(%error, segment = segment.generation, "cannot rebuild a corrupt segment index"),
             }
         }
         for segment in std::mem::take(&mut self.unsealed) {
@@ -242,7 +241,7 @@ impl Maintenance {
         }
     }
 
-    /// Writes a segment's index behind its records.
+    /// Appends a segment's index after its records.
     async fn seal(&self, segment: &Segment) -> io::Result<()> {
         let (entries, data_end) = {
             let inner = segment.inner.lock();
@@ -258,7 +257,8 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Ends a generation all of whose records are dead. False when it has to wait: the newest generation carries the zone's position.
+    /// Retires a generation without live records. Returns false if it must wait, because the newest generation holds the zone's
+    /// position.
     async fn retire(&self, segment: &Segment) -> io::Result<bool> {
         if self.shared.table.read().newest().is_none_or(|newest| newest <= segment.generation) {
             return Ok(false);
@@ -273,7 +273,7 @@ impl Maintenance {
         let owner = self.shared.owner;
         let header = owner.header(SegmentState::Retired, segment.generation, segment.nonce, segment.base_position);
         file.write_at(0, &[Bytes::from(header.encode_block())]).await?;
-        // Once this is durable nothing in the file counts, whatever becomes of its marks.
+        // Once this header is durable, the file's records are ignored whatever their state words say.
         self.shared.sync_segment(segment, &*file).await?;
         segment.inner.lock().retired = true;
         self.shared.table.write().segments.remove(&segment.generation);
@@ -284,16 +284,16 @@ impl Maintenance {
         Ok(true)
     }
 
-    /// Removes a file that never held anything that counts.
+    /// Removes a file that never held a valid record.
     async fn discard(&self, slot: u32) {
         if self.shared.check_away().is_ok()
             && let Err(error) = self.shared.remove_file(slot).await
         {
-            tracing::warn!(%error, slot, "could not remove a segment file that was not used");
+            tracing::warn!(%error, slot, "cannot remove an unused segment file");
         }
     }
 
-    /// Deletes for everybody who waits.
+    /// Runs a batch of deletions.
     async fn delete(&mut self, deletions: Vec<Deletion>) {
         let mut answers: Vec<Vec<Result<(), ZoneError>>> =
             deletions.iter().map(|deletion| vec![Ok(()); deletion.targets.len()]).collect();
@@ -335,8 +335,8 @@ impl Maintenance {
         }
     }
 
-    /// Marks records of one segment dead and makes that durable. An error is the answer to all of them; single ones are answered
-    /// by `answer`.
+    /// Durably marks records of one segment as deleted. A returned error applies to all targets. Errors of single targets go to
+    /// `answer`.
     async fn delete_in(
         &self,
         generation: u64,
@@ -347,7 +347,7 @@ impl Maintenance {
         shared.check_away()?;
         let Some(segment) = shared.segment(generation) else {
             return match shared.missing(generation) {
-                // Its generation is over, which was made durable: the chunk is gone.
+                // The generation was durably retired, so the chunk is gone.
                 ZoneError::NotFound => Ok(None),
                 other => Err(other),
             };
@@ -362,7 +362,7 @@ impl Maintenance {
         };
         let mut marks = Marks::default();
         for (call, at, place, id) in targets {
-            // One of another life names nothing here, so it is gone already.
+            // A locator from another incarnation or history refers to nothing here, so its chunk is already gone.
             if !shared.may_be_in(&segment, place) {
                 continue;
             }
@@ -376,7 +376,7 @@ impl Maintenance {
             return Ok(None);
         }
         if let Err(error) = shared.sync_segment(&segment, &*file).await {
-            return Err(shared.go_away(format!("making a deletion durable failed: {error}")));
+            return Err(shared.go_away(format!("syncing a deletion failed: {error}")));
         }
         let mut bytes = 0;
         {
@@ -397,14 +397,14 @@ impl Maintenance {
         }
         shared.chunks.fetch_sub(marks.counted.len() as u64, Ordering::Relaxed);
         shared.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        // From here on readers who began before look again; only then may the payload go.
+        // Readers that started earlier now recheck the header. Only after this may the payload be punched.
         segment.advance_epoch();
         Ok(Some((segment, file, marks)))
     }
 }
 
-/// Marks one record dead, if it is the one that is meant (B7). One that is dead already is marked again: after a crash or a failed
-/// sync the mark that was read may be in the page cache only, and an answer must mean that it is on disk.
+/// Marks one record as deleted after verifying its identity (B7). A record that is already marked is marked again. After a crash
+/// or a failed sync the mark may exist only in the page cache, and success must mean that it is on disk.
 async fn mark(
     shared: &Shared,
     segment: &Arc<Segment>,
@@ -416,7 +416,7 @@ async fn mark(
 ) -> Result<(), ZoneError> {
     let record = match lookup::record(shared, segment, file, place.offset).await {
         Ok(Some(record)) => record,
-        // No record begins there, so none ever did.
+        // No record starts at this offset, so the chunk never existed.
         Ok(None) => return Ok(()),
         Err(error) => return Err(read_failed(shared, segment, error).await),
     };
@@ -446,7 +446,7 @@ async fn mark(
     Ok(())
 }
 
-/// Says whether all of it was given back, or never will be.
+/// Punches holes for the marked payloads. Returns false if a retry could reclaim more.
 async fn give_back(shared: &Shared, file: &dyn File, marks: &Marks) -> bool {
     let (mut all, mut failures) = (true, 0);
     for (offset, payload_length) in &marks.marked {
@@ -457,12 +457,12 @@ async fn give_back(shared: &Shared, file: &dyn File, marks: &Marks) -> bool {
         match file.punch_hole(start, length).await {
             Ok(()) => failures = 0,
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                tracing::debug!(%error, "the file system does not give parts of files back");
+                tracing::debug!(%error, "the file system does not support hole punching");
                 shared.gives_back.store(false, Ordering::Relaxed);
                 return true;
             }
             Err(error) => {
-                tracing::debug!(%error, "a part of a file could not be given back");
+                tracing::debug!(%error, "hole punching failed");
                 (all, failures) = (false, failures + 1);
                 if failures == FAILURES_MAX {
                     return false;

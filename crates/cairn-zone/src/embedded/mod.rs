@@ -1,34 +1,35 @@
-//! Chunks in segment files: the store behind a zone directory's `segments/`.
+//! The embedded engine: stores chunks in the segment files under a zone directory's `segments/`.
 //!
-//! # What it guarantees
+//! # Guarantees
 //!
-//! - What `write` confirmed survives power loss; what it did not confirm is whole or absent. A deletion that was confirmed stays.
-//! - An answer counts only if after the sync the zone's directory is still the one that a restart would find (L6). After a failed
-//!   sync nothing is tried again: the zone is away, with the reason, until it is opened anew.
-//! - Damage is told from a torn tail (L5): every record carries its file's generation and nonce and the position known durable when it
-//!   was written. Damage costs the chunks that it hits, no more; see [`Damage`].
-//! - A zone behind what the catalog recorded of it (L7), of another store, zone or incarnation, is refused and not touched.
-//! - A locator opens its own chunk or nothing (B7), whatever became of the file since, and nothing in another life of the zone.
-//! - Bytes on disk, however damaged, never make it panic.
+//! - An acknowledged write or deletion survives power loss. An unacknowledged write is either complete or absent.
+//! - A write is acknowledged only if, after the sync, the zone's directory is still the one that a restart would find (L6). A
+//!   failed sync is never retried: the zone goes offline until it is reopened.
+//! - Corruption is distinguished from a torn tail (L5). Every record carries its file's generation and nonce and the position
+//!   that was durable when it was written. Corruption affects only the chunks that it hits; see [`Damage`].
+//! - A directory that is behind the position recorded in the catalog (L7), or that belongs to another store, zone or incarnation,
+//!   is refused and left unchanged.
+//! - A locator resolves to its own chunk or to nothing (B7), even after its file was reused or the incarnation changed.
+//! - Corrupt bytes on disk never cause a panic.
 //!
-//! # How it works
+//! # Design
 //!
-//! Records are appended to segment files, one chunk each, at multiples of 4,096 bytes; [`mod@format`] has the bytes and
-//! `docs/adr/0005-segments.md` the reasons. One worker appends with group commit (`writer`), one deletes, seals and retires
-//! (`maintenance`), one keeps prewritten files ready (`reserve`). Reads and listings run where they may block.
+//! Each chunk is one record, appended to a segment file at a multiple of 4,096 bytes. [`mod@format`] describes the bytes and
+//! `docs/adr/0005-segments.md` the reasons. Three workers do the writing: `writer` appends with group commit, `maintenance`
+//! deletes, seals and retires, and `reserve` prewrites spare files. Reads and listings run on blocking threads.
 //!
 //! # Memory
 //!
-//! About 200 bytes for each segment; 56 bytes for each record of the segment in use; two bounded caches (open files, verified headers).
-//! Nothing for each chunk: the index of a sealed segment, 49 bytes a chunk, stays at the end of its file.
+//! About 200 bytes per segment, 56 bytes per record of the active segment, and two bounded caches (open files and verified
+//! headers). There is no per-chunk state: the index of a sealed segment, 49 bytes per chunk, stays at the end of its file.
 //!
 //! # Space
 //!
-//! A chunk takes its payload and 128 bytes, rounded up to 4,096: half a block more on average, so 3 % for chunks of 64 KiB and next to
-//! nothing for 8 MiB. A deletion gives back all of it but one block, at once; that block comes back when everything in its
-//! segment is deleted. So that a few live chunks do not hold what is left of many dead ones, [`Zone::sparse`] lists the chunks of segments of
-//! which a quarter or more is not live: written again and deleted where they were, they leave a segment that is used again. Where the
-//! file system cannot punch holes, space comes back by whole segments, and so by that only.
+//! A chunk takes its payload plus 128 bytes, rounded up to 4,096. That wastes half a block on average: 3 % for 64 KiB chunks and
+//! almost nothing for 8 MiB. A deletion immediately frees all but one block, which is freed once the whole segment is deleted.
+//!
+//! [`Zone::sparse`] lists the live chunks of segments that are at least a quarter overhead. Compaction rewrites and deletes those
+//! chunks so that the segment can be reused. On a file system without hole punching, this is the only way to reclaim space.
 
 pub mod format;
 mod index_file;
@@ -70,9 +71,9 @@ use writer::{Purpose, Request, Writer};
 
 pub use settings::Settings;
 
-/// Whether the zone's directory is still the one that a restart would find (L6).
+/// Checks that the zone's directory is still the one that a restart would find (L6).
 pub trait Presence: Send + Sync + 'static {
-    /// An error with words when it is not.
+    /// Returns an error with the reason if it is not.
     fn check(&self) -> BoxFuture<'_, io::Result<()>>;
 }
 
@@ -82,37 +83,37 @@ impl Presence for ZoneDirectory {
     }
 }
 
-/// What it takes to open a zone's segments.
+/// Parameters for opening a zone's segments.
 pub struct Opening {
     /// Disk, randomness and threads.
     pub environment: Environment,
-    /// The zone's `segments` directory; made when it is not there, but never its parent. Whoever opens holds the zone's lock (L10).
+    /// The zone's `segments` directory. It is created if missing, but its parent is not. The caller holds the zone's lock (L10).
     pub directory: PathBuf,
     /// The store that the zone must belong to.
     pub store: StoreId,
-    /// Which zone it must be.
+    /// The expected zone.
     pub zone: ZoneIndex,
-    /// Which life of the zone it must be.
+    /// The expected incarnation.
     pub incarnation: Incarnation,
-    /// The highest position that the catalog recorded for this incarnation (L7); 0 when none.
+    /// The highest position that the catalog recorded for this incarnation (L7), or 0.
     pub recorded_position: u64,
-    /// Asked after every sync (L6).
+    /// Checked after every sync (L6).
     pub presence: Arc<dyn Presence>,
     /// Limits.
     pub settings: Settings,
 }
 
-/// A zone's segments as they were found.
+/// The result of opening a zone's segments.
 pub enum Opened {
     /// Ready to serve.
     Ready {
         /// The zone.
         zone: EmbeddedZone,
-        /// What is damaged. The rest is served; chunks hit by it are to be repaired from other zones. Damage of records is
-        /// reported again at each opening until the zone is rebuilt.
+        /// The corruption found. The zone serves everything else, and the affected chunks need repair from other zones. Corrupt
+        /// records are reported at every open until the zone is rebuilt.
         damage: Vec<Damage>,
     },
-    /// The zone has lost its memory (L7). Nothing was changed.
+    /// The zone has lost acknowledged writes (L7). Nothing was changed.
     Behind {
         /// The position found.
         position: u64,
@@ -121,36 +122,36 @@ pub enum Opened {
     },
 }
 
-/// A place in a segment where bytes are not what they were.
+/// A corrupt region of a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
     /// The file's name.
     pub segment: String,
-    /// Where in the file, bytes.
+    /// Byte offset in the file.
     pub offset: u64,
-    /// What is wrong, in words.
+    /// A description of the corruption.
     pub what: String,
-    /// The sequences of the records that cannot be read; a locator names its record's sequence ([`Place`]).
+    /// Sequences of the unreadable records. A locator contains its record's sequence ([`Place`]).
     pub missing: Option<RangeInclusive<u64>>,
-    /// The chunk, where its header can be read.
+    /// The chunk, if its header is readable.
     pub chunk: Option<ChunkId>,
 }
 
-/// Why a zone's segments could not be opened. Nothing of what counts was changed.
+/// Why a zone's segments could not be opened. No valid data was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The disk failed.
     #[error("opening the zone's segments failed: {0}")]
     Io(#[from] io::Error),
-    /// The files are somebody else's or of a newer version, or the settings cannot work.
+    /// The files belong to another store, zone or incarnation, they have a newer format, or the settings are invalid.
     #[error("the zone's segments were refused: {0}")]
     Refused(String),
 }
 
-/// A zone on the files of this machine.
+/// A zone in local files.
 ///
-/// [`EmbeddedZone::close`] drains and seals. Dropping drains too, but in the background: the directory must not be opened again before the
-/// workers have ended, which only `close` waits for.
+/// [`EmbeddedZone::close`] drains the queues and seals the active segment. Dropping the zone does so in the background. The
+/// directory must not be reopened before the workers have stopped, and only `close` waits for that.
 pub struct EmbeddedZone {
     shared: Arc<Shared>,
     /// `None` once closed.
@@ -167,7 +168,7 @@ struct Senders {
 }
 
 impl EmbeddedZone {
-    /// Opens a zone's segments, or says why not. Blocks nowhere but on the executor's threads.
+    /// Opens a zone's segments. Blocking I/O runs only on the executor's threads.
     pub async fn open(opening: Opening) -> Result<Opened, OpenError> {
         let recorded = opening.recorded_position;
         let environment = opening.environment.clone();
@@ -212,24 +213,24 @@ impl EmbeddedZone {
         self.shared.environment.executor.spawn_worker(name, Box::pin(work));
     }
 
-    /// Takes no more, does what waits, seals the segment in use, and returns when nothing touches the directory any more.
+    /// Stops accepting requests, drains the queues and seals the active segment. Returns once no worker uses the directory.
     pub async fn close(&self) {
         self.stop();
         let workers = std::mem::take(&mut *self.workers.lock());
         for worker in workers {
-            // An error is a worker that the runtime dropped: it has ended too.
+            // An error means that the runtime dropped the worker, so it has stopped too.
             let _ = worker.await;
         }
     }
 
-    /// The durable position: the number of records that this life of the zone ever made durable (L7). It covers every write that was
-    /// answered. Cheap.
+    /// The durable position: the number of records that this incarnation has made durable (L7). It covers every acknowledged
+    /// write. Does no I/O.
     #[must_use]
     pub fn position(&self) -> u64 {
         self.shared.position()
     }
 
-    /// The durable position as it rises.
+    /// Subscribes to the durable position.
     #[must_use]
     pub fn watch_position(&self) -> watch::Receiver<u64> {
         self.shared.watch_position()
@@ -257,7 +258,7 @@ impl EmbeddedZone {
         let longest = self.shared.settings.chunk_bytes_max;
         let length: usize = pieces.iter().map(Bytes::len).sum();
         let (true, Ok(payload_length)) = (length <= longest, u32::try_from(length)) else {
-            return Err(ZoneError::Refused(format!("a chunk of {length} bytes; the longest is {longest}")));
+            return Err(ZoneError::Refused(format!("a chunk of {length} bytes exceeds the limit of {longest}")));
         };
         let room = self.queue_room.clone().acquire_many_owned(payload_length).await.map_err(|_| closed())?;
         let payload_crc = pieces.iter().fold(0, |crc, piece| crc32c::crc32c_append(crc, piece));
@@ -379,7 +380,7 @@ impl Zone for EmbeddedZone {
             let free = async move { shared.environment.disk.free_bytes(&shared.directory).await };
             let free_bytes = match self.shared.blocking(free).await? {
                 Ok(free) => Some(free.saturating_sub(self.shared.settings.keep_free_bytes)),
-                Err(error) => return Err(ZoneError::Away(format!("asking for free space failed: {error}"))),
+                Err(error) => return Err(ZoneError::Away(format!("cannot read the free disk space: {error}"))),
             };
             Ok(Usage {
                 chunks: self.shared.chunks.load(Ordering::Relaxed),

@@ -1,8 +1,8 @@
-//! Opening a zone's segments: look, decide, then change.
+//! Opens a zone's segments in three steps: inspect, decide, repair.
 //!
-//! Nothing is changed before it is clear that the zone may go on. Then what no longer counts is cut, what may never have reached the
-//! disk is written again and synced, and segments without an index get one. Each step can be cut short by a crash and is
-//! taken again by the next opening. Writing goes on in a new generation, whose base makes the decision final.
+//! Nothing is changed until the zone is known to be usable. Then invalid tails are truncated, data that may not have reached the
+//! disk is rewritten and synced, and segments without an index get one. A crash can interrupt any step, and the next open repeats
+//! it. Writing continues in a new generation, whose base position makes the decision final.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -21,26 +21,26 @@ use super::settle::{Behind, Kept, Settled, settle};
 use super::shared::{Owner, Shared, directory_id, file_name, is_full};
 use super::{Damage, OpenError, Opening, index_file};
 
-/// No zone ever counts further, however long it serves: what says so was not written by one, and to count on from there would begin again at 0.
+/// No real zone reaches this count. A higher value was not written by Cairn, and counting on from it could wrap to 0.
 const COUNT_MAX: u64 = u64::MAX / 2;
-/// The same for files.
+/// The same limit for file numbers.
 const SLOT_MAX: u32 = u32::MAX / 2;
 
-/// What opening gives to the workers.
+/// The state that opening hands to the workers.
 pub(super) struct Start {
     pub(super) shared: Shared,
     pub(super) damage: Vec<Damage>,
-    /// The first generation that was never used.
+    /// The first unused generation.
     pub(super) generation_next: u64,
-    /// Segments whose records are all dead.
+    /// Segments without live records.
     pub(super) all_dead: Vec<Arc<Segment>>,
     /// Segments that could not be sealed for lack of space.
     pub(super) unsealed: Vec<Arc<Segment>>,
-    /// Segments with dead records among live ones: a crash may have come between a mark and giving its record's space back.
+    /// Segments with both deleted and live records. A crash may have happened between marking a record and punching it.
     pub(super) unpunched: VecDeque<Arc<Segment>>,
 }
 
-/// Opens; the inner error is a zone that has lost its memory.
+/// Opens the segments. The inner error means that the zone has lost acknowledged writes.
 pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, OpenError> {
     let Opening { environment, directory, store, zone, incarnation, recorded_position, presence, settings } = opening;
     settings.check().map_err(OpenError::Refused)?;
@@ -95,10 +95,10 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
 
     if slot_max.is_some_and(|slot| slot > SLOT_MAX) || generation_max > COUNT_MAX {
         let last = slot_max.map(file_name).unwrap_or_default();
-        return Err(OpenError::Refused(format!("no zone gets as far as {last} or generation {generation_max}")));
+        return Err(OpenError::Refused(format!("implausible file number or generation: {last}, generation {generation_max}")));
     }
     let settled = settle(&candidates, recorded_position, !unreadable.is_empty(), settings.chunk_bytes_max).await?;
-    // L6, L7: a zone that was moved away shows no files either, and has lost nothing.
+    // L6, L7: a directory that was moved away also shows no files, but has lost nothing.
     presence.check().await?;
     if directory_found(&environment, &directory).await? != found {
         return Err(replaced(&directory));
@@ -109,7 +109,7 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
     };
     let Settled { position, mut damage, kept } = settled;
     if position > COUNT_MAX {
-        return Err(OpenError::Refused(format!("no zone gets as far as position {position}")));
+        return Err(OpenError::Refused(format!("implausible position {position}")));
     }
     damage.extend(unreadable.iter().map(|(slot, what)| Damage {
         segment: file_name(*slot),
@@ -119,7 +119,7 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
         chunk: None,
     }));
 
-    // From here on things are changed.
+    // Changes to the directory start here.
     prepare_directory(&environment, &directory).await?;
     let opened = directory_id(&*environment.disk, &directory).await?;
     if found.is_some_and(|found| found != opened) {
@@ -130,7 +130,7 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
         environment.disk.remove_file(&shared.path(slot)).await?;
     }
     for (slot, header) in retired {
-        // It may have been read from the page cache, where a failed sync left it; deletions are confirmed on the strength of it.
+        // After a failed sync the header may exist only in the page cache. Deletions are acknowledged based on it, so rewrite it.
         let file = shared.file_if(slot, |found| found.generation == header.generation).await?;
         file.write_at(0, &[Bytes::from(header.encode_block())]).await?;
         shared.sync(&*file).await?;
@@ -171,7 +171,7 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
     Ok(Ok(start))
 }
 
-/// Which directory the path leads to, if to any.
+/// The device and inode of the directory, if it exists.
 async fn directory_found(environment: &Environment, directory: &Path) -> io::Result<Option<(u64, u64)>> {
     match directory_id(&*environment.disk, directory).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -180,10 +180,10 @@ async fn directory_found(environment: &Environment, directory: &Path) -> io::Res
 }
 
 fn replaced(directory: &Path) -> OpenError {
-    OpenError::Refused(format!("{} was replaced by another while it was opened", directory.display()))
+    OpenError::Refused(format!("{} was replaced while it was being opened", directory.display()))
 }
 
-/// Makes the directory and its name durable.
+/// Creates the directory and syncs it and its parent.
 async fn prepare_directory(environment: &Environment, directory: &Path) -> Result<(), OpenError> {
     environment.disk.create_subdirectory(directory).await?;
     environment.disk.sync_directory(directory).await?;
@@ -193,7 +193,7 @@ async fn prepare_directory(environment: &Environment, directory: &Path) -> Resul
     Ok(())
 }
 
-/// Brings one segment into order and takes it up.
+/// Repairs one segment and loads it.
 async fn adopt(shared: &Shared, candidate: &Candidate, kept: Option<Kept>) -> Result<Segment, OpenError> {
     let header = candidate.header;
     let make = |inner| Segment::new(candidate.slot, header.generation, header.nonce, header.base_position, inner);
@@ -218,11 +218,11 @@ async fn adopt(shared: &Shared, candidate: &Candidate, kept: Option<Kept>) -> Re
                 retired: false,
             }));
         }
-        (Content::Scanned(..), None) => return Err(OpenError::Refused("a scanned segment was not judged".to_owned())),
+        (Content::Scanned(..), None) => return Err(OpenError::Refused("recovery skipped a scanned segment".to_owned())),
     };
     debug_assert_eq!(header.state, SegmentState::InUse);
-    // The header and the last batch may never have left the page cache, and after a failed sync the kernel believes that they did:
-    // only writing them again makes them dirty, and only then does a sync mean anything.
+    // The header and the last batch may exist only in the page cache, and after a failed sync the kernel marks those pages clean.
+    // Rewriting them makes them dirty again, so that the sync takes effect.
     file.write_at(0, &[block]).await?;
     for entry in &kept.unsure {
         if let Some(record) = read_whole(&**file, entry).await? {

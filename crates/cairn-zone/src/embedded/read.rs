@@ -1,9 +1,10 @@
-//! Reading a chunk, or a range of it.
+//! Reads a chunk or a range of it.
 //!
-//! A read verifies that the record is the one the locator names. For a range near the chunk's start header and range come in one
-//! read; elsewhere the header costs a second small read, once: it is remembered, for as long as nothing is deleted in that segment.
-//! When something was deleted there while the payload was read, the header is looked at again: a deletion marks the header before it
-//! gives the payload's space back, so a header that is still live after the payload was read vouches for it.
+//! Every read verifies that the record matches the locator. A range near the start of the chunk is read together with the header.
+//! Other ranges cost a second small read, and the header is then cached until the next deletion in that segment.
+//!
+//! If a deletion in the segment races with the read, the header is checked again. A deletion marks the header before it punches
+//! the payload, so a header that is still live after the read proves that the payload was intact.
 
 use std::sync::Arc;
 
@@ -18,10 +19,10 @@ use super::segment::Segment;
 use super::shared::{Shared, Verified};
 use crate::ZoneError;
 
-/// Up to this distance from the record's start, header and range come in one read, bytes.
+/// A range that ends within this many bytes of the record's start is read together with the header.
 const ONE_READ_BYTES_MAX: usize = 256 * 1024;
 
-/// Reads on a thread that may block.
+/// Must run on a blocking thread.
 pub(super) async fn read(shared: Arc<Shared>, place: Place, id: ChunkId, offset: u64, length: usize) -> Result<Bytes, ZoneError> {
     let segment = match shared.segment(place.generation) {
         Some(segment) if shared.may_be_in(&segment, &place) => segment,
@@ -55,7 +56,7 @@ fn check(record: &Record, place: Place, id: ChunkId) -> Result<(), ZoneError> {
     if record.state == RecordState::Dead { Err(ZoneError::NotFound) } else { Ok(()) }
 }
 
-#[allow(clippy::too_many_arguments, reason = "one step of `read`, cut out for the sake of its two kinds of errors")]
+#[allow(clippy::too_many_arguments, reason = "a step of `read`, separate because it has two kinds of errors")]
 async fn read_verified(
     shared: &Shared,
     segment: &Arc<Segment>,
@@ -96,7 +97,7 @@ async fn read_verified(
     let end = offset.checked_add(length as u64).filter(|end| *end <= u64::from(record.payload_length));
     if end.is_none() {
         return Ok(Err(ZoneError::Refused(format!(
-            "{length} bytes from {offset} on pass the chunk's end at {}",
+            "{length} bytes at offset {offset} exceed the chunk's length of {}",
             record.payload_length
         ))));
     }

@@ -1,10 +1,10 @@
-//! Files in reserve: prewritten with zeros and synced, so that appending to them changes no file metadata.
+//! The worker that prepares spare files. They are zero-filled and synced, so appending to them changes no file metadata.
 //!
-//! A worker of its own fills them at a bounded rate, from files that are over where there are any, and removes the rest of those.
-//! The zone never waits for it: without a file in reserve the writer allocates one.
+//! The worker writes at a limited rate. It reuses retired files if it can and removes the retired files that it does not need.
+//! The writer never waits for it: without a spare, the writer allocates a file itself.
 //!
-//! What is prewritten is written twice, to spare each sync the file system's journal. So it is done for small writes, and not for large ones, which
-//! need all that the disk can write, and few syncs.
+//! Prewriting writes every byte twice to save a file system journal commit on each sync. It therefore runs only under small
+//! writes. Large writes need all the disk's bandwidth and few syncs.
 
 use std::io;
 use std::sync::Arc;
@@ -17,15 +17,16 @@ use super::format::{BLOCK_BYTES, SegmentHeader, SegmentState};
 use super::shared::Shared;
 use super::writer::allocate_or_extend;
 
-/// Written at once, bytes.
+/// Size of one write.
 const PIECE_BYTES: u64 = 1024 * 1024;
-/// After an error, and while the disk is nearly full, it rests so long.
+/// Backoff after an error, and the polling interval while there is nothing to do.
 const REST: Duration = Duration::from_secs(10);
 
-/// Up to how many bytes a sync it pays: a journal commit takes 0.25 ms or more (see [`super::Settings`]), in which a disk writes about as many.
+/// Prewriting pays off up to this many bytes per sync. A journal commit takes at least 0.25 ms (see [`super::Settings`]), and a
+/// disk writes about this much in that time.
 const BYTES_PER_SYNC_MAX: u64 = 256 * 1024;
 
-/// Works until the zone closes.
+/// Runs until the zone closes.
 pub(super) async fn run(shared: Arc<Shared>) {
     let zeros = Bytes::from(vec![0; PIECE_BYTES as usize]);
     while !shared.is_closing() && shared.check_away().is_ok() {
@@ -35,14 +36,14 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 let _ = tokio::time::timeout(REST, shared.pool_changed.notified()).await;
             }
             Err(error) => {
-                tracing::warn!(%error, directory = %shared.directory.display(), "could not prepare a segment file in reserve");
+                tracing::warn!(%error, directory = %shared.directory.display(), "cannot prepare a spare segment file");
                 rest(&shared).await;
             }
         }
     }
 }
 
-/// Waits, but not longer than the zone lives.
+/// Sleeps for the backoff, or until the zone closes.
 async fn rest(shared: &Shared) {
     let start = tokio::time::Instant::now();
     while start.elapsed() < REST && !shared.is_closing() {
@@ -50,7 +51,7 @@ async fn rest(shared: &Shared) {
     }
 }
 
-/// Does one thing; false when there is nothing to do.
+/// Prepares or removes one file. Returns false if there is nothing to do.
 async fn step(shared: &Shared, zeros: &Bytes) -> io::Result<bool> {
     let segment_bytes = shared.settings.segment_bytes;
     let free = shared.environment.disk.free_bytes(&shared.directory).await?;
@@ -58,7 +59,7 @@ async fn step(shared: &Shared, zeros: &Bytes) -> io::Result<bool> {
     let (retired, wanted) = {
         let mut pool = shared.pool.lock();
         let held: u64 = pool.ready.iter().map(|(_, length)| length).sum();
-        // A zone that has taken no write yet is idle, and would only have its disk filled.
+        // A zone without any write since opening is idle, and spares would only use up its disk.
         let pays = pool.bytes_per_sync.is_some_and(|bytes| bytes <= BYTES_PER_SYNC_MAX);
         (pool.retired.pop_front(), pays && has_space && held < shared.settings.reserve_bytes)
     };
@@ -80,7 +81,7 @@ async fn step(shared: &Shared, zeros: &Bytes) -> io::Result<bool> {
         }
         Ok(false) => Ok(false),
         Err(error) => {
-            // Nothing in it counts; after a failed sync it must not be used. One that could not be made, or is no longer ours, is left alone.
+            // The file holds no data and must not be used after a failed sync. Leave it alone if it was never opened as ours.
             if begun {
                 let _ = shared.remove_file(slot).await;
             }
@@ -89,12 +90,12 @@ async fn step(shared: &Shared, zeros: &Bytes) -> io::Result<bool> {
     }
 }
 
-/// Whether nothing in a file counts.
+/// Whether the file is a spare or retired.
 fn is_over(header: &SegmentHeader) -> bool {
     header.state != SegmentState::InUse
 }
 
-/// Fills a file with zeros. False when the zone closed meanwhile.
+/// Fills a file with zeros. Returns false if the zone closed in the meantime.
 async fn prepare(shared: &Shared, slot: u32, exists: bool, zeros: &Bytes, begun: &mut bool) -> io::Result<bool> {
     let segment_bytes = shared.settings.segment_bytes;
     let file: Arc<dyn File> = if exists {

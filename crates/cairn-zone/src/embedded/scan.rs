@@ -1,7 +1,7 @@
-//! Walking a segment's records from its start: for a segment without an index, and the tail after a crash.
+//! Scans a segment's records from the start. Used for segments without an index, including the tail after a crash.
 //!
-//! A scan reports what is there and judges nothing: which of it counts is decided by [`super::settle`], which knows what the other
-//! segments and the catalog say was durable.
+//! A scan only reports what it finds. [`super::settle`] decides which records are valid, based on what the other segments and the
+//! catalog say was durable.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -13,32 +13,32 @@ use super::OpenError;
 use super::format::record::{RECORD_HEADER_BYTES, looks_like_record_of};
 use super::format::{BLOCK_BYTES, Entry, IndexHeader, ParseError, RecordHeader, RecordState, SegmentHeader};
 
-/// Bytes read at once while looking through a whole file.
+/// Read size when searching a whole file.
 pub(super) const WINDOW_BYTES: usize = 1024 * 1024;
 
-/// What a walk found.
+/// The result of a scan.
 #[derive(Debug, Default)]
 pub(super) struct Scan {
-    /// Records with a good header, in order; sequences rise.
+    /// Records with a valid header, in ascending sequence order.
     pub(super) entries: Vec<Entry>,
-    /// Bytes between good records that are none.
+    /// Unreadable regions between valid records.
     pub(super) gaps: Vec<Gap>,
-    /// Where the last good record ends.
+    /// End offset of the last valid record.
     pub(super) end: u64,
-    /// The highest position that the records say was durable: by the field written with each (L5), and by each that is marked
-    /// dead, because only what was acknowledged is ever deleted.
+    /// The highest position that the records prove was durable. Each record stores one (L5). A deleted record also proves its
+    /// own, because only acknowledged records are deleted.
     pub(super) durable: u64,
-    /// A good index head stands right behind the records: the segment was sealed here.
+    /// A valid index header follows the records, so the segment was sealed here.
     pub(super) sealed: bool,
-    /// What stands behind the last record is recognisably a record of this generation, damaged or torn.
+    /// The bytes after the last record are recognisably a corrupt or torn record of this generation.
     pub(super) recognisable: bool,
 }
 
-/// A place where records should be.
+/// A region where records are missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Gap {
     pub(super) offset: u64,
-    /// The sequences that must have been there.
+    /// The sequences of the missing records.
     pub(super) missing: RangeInclusive<u64>,
 }
 
@@ -48,7 +48,7 @@ enum Step {
     Neither,
 }
 
-/// Walks the records of one generation in a file of this length.
+/// Scans the records of one generation in a file of this length.
 pub(super) async fn scan(file: &dyn File, header: &SegmentHeader, length: u64) -> Result<Scan, OpenError> {
     let mut found = Scan { end: BLOCK_BYTES, ..Scan::default() };
     let mut expected = header.base_position.saturating_add(1);
@@ -69,7 +69,7 @@ pub(super) async fn scan(file: &dyn File, header: &SegmentHeader, length: u64) -
                 let recognisable = looks_like_record_of(&block, header.generation, header.nonce);
                 match resynchronise(file, header, offset, expected, length).await? {
                     Some(Step::Record(entry, durable_position)) => {
-                        // A record that follows its predecessor in sequence lost nothing in between.
+                        // Nothing is missing if this record has the expected sequence.
                         if entry.sequence > expected {
                             found.gaps.push(Gap { offset, missing: expected..=entry.sequence - 1 });
                         }
@@ -100,7 +100,7 @@ pub(super) async fn scan(file: &dyn File, header: &SegmentHeader, length: u64) -
     }
 }
 
-/// What begins at this offset.
+/// Classifies the block at this offset.
 fn look(block: &Bytes, header: &SegmentHeader, offset: u64, expected: u64) -> Result<Step, OpenError> {
     match RecordHeader::parse(block) {
         Ok((record, state)) => {
@@ -120,7 +120,7 @@ fn look(block: &Bytes, header: &SegmentHeader, offset: u64, expected: u64) -> Re
     }
 }
 
-/// The first good record of a sequence not below the expected one, or the index head, behind a bad place.
+/// Searches after a bad block for the index header or the next valid record with at least the expected sequence.
 async fn resynchronise(
     file: &dyn File,
     header: &SegmentHeader,
@@ -147,7 +147,7 @@ async fn resynchronise(
     Ok(None)
 }
 
-/// What an index keeps of a record.
+/// The index entry for a record.
 pub(super) fn entry_of(record: &RecordHeader, state: RecordState) -> Entry {
     Entry {
         offset: record.offset,
@@ -160,7 +160,7 @@ pub(super) fn entry_of(record: &RecordHeader, state: RecordState) -> Entry {
     }
 }
 
-/// The whole record, when its payload is what its header says; `None` otherwise.
+/// Reads a whole record. Returns `None` if its payload does not match its checksum.
 pub(super) async fn read_whole(file: &dyn File, entry: &Entry) -> io::Result<Option<Bytes>> {
     let length = RECORD_HEADER_BYTES + entry.payload_length as usize;
     let bytes = file.read_at(entry.offset, length).await?;

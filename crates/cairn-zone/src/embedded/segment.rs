@@ -1,4 +1,4 @@
-//! What the engine knows of its segments in memory: a few numbers for each, and entries only for the one in use.
+//! In-memory state of segments: a few counters for each, and index entries only for the active one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,48 +10,48 @@ use parking_lot::Mutex;
 use super::format::record::record_bytes;
 use super::format::{BLOCK_BYTES, Entry, IndexHeader, RecordState};
 
-/// A segment of one generation.
+/// One generation of a segment file.
 pub(super) struct Segment {
-    /// Names the file; stays when the file is used again.
+    /// The file's number. It stays the same when the file is reused.
     pub(super) slot: u32,
     pub(super) generation: u64,
     pub(super) nonce: u64,
     pub(super) base_position: u64,
-    /// Rises after deletions are durable and before their space is given back, and before the file is used again. What was read
-    /// between two equal values was not taken away meanwhile.
+    /// Incremented after deletions are durable and before their space is reclaimed, and before the file is reused. Data read
+    /// between two equal values was not reclaimed during the read.
     epoch: AtomicU64,
-    /// Held while its file is synced; true once a sync failed. See [`Shared::sync_segment`](super::shared::Shared::sync_segment).
+    /// Locked during a sync, and true after a failed one. See [`Shared::sync_segment`](super::shared::Shared::sync_segment).
     pub(super) sync_failed: tokio::sync::Mutex<bool>,
     pub(super) inner: Mutex<Inner>,
 }
 
-/// What changes of a segment.
+/// The mutable state of a segment.
 pub(super) struct Inner {
     pub(super) index: Index,
-    /// Where the next record would begin.
+    /// Offset of the next record.
     pub(super) data_end: u64,
-    /// Where the file's space ends, while the writer appends to it; else 0.
+    /// The file's allocated size while the writer appends to it, otherwise 0.
     pub(super) capacity: u64,
     /// Sequence of the last durable record, or the base position.
     pub(super) last_sequence: u64,
-    /// The latest session that anything in it was written under: a listing of later ones passes it over unread.
+    /// The highest session of any record. A listing of later sessions skips the segment without reading it.
     pub(super) session_max: SessionId,
     pub(super) live: Live,
-    /// The writer appends to it.
+    /// The writer is appending to this segment.
     pub(super) active: bool,
-    /// Records in it are unreadable: it is left as it is, so that each opening reports it again.
+    /// Some records are unreadable. The file is left unchanged, so that every open reports it again.
     pub(super) damaged: bool,
-    /// It is gone; whoever still holds it finds nothing in it.
+    /// The segment was retired. A reader that still holds it finds nothing.
     pub(super) retired: bool,
 }
 
-/// Chunks that are not known to be deleted.
+/// Counters of the chunks that are not known to be deleted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Live {
     pub(super) count: u64,
-    /// Of their payload.
+    /// Payload bytes.
     pub(super) bytes: u64,
-    /// Of their records: what they take of the disk.
+    /// Bytes on disk, including headers and padding.
     pub(super) record_bytes: u64,
 }
 
@@ -69,9 +69,9 @@ impl Live {
     }
 }
 
-/// Where a segment's index is.
+/// Where a segment's index is kept.
 pub(super) enum Index {
-    /// Here: the segment in use, or one that could not be sealed yet.
+    /// In memory: the segment is active or could not be sealed yet.
     Memory(Vec<Entry>),
     /// At the end of its file.
     Stored(IndexHeader),
@@ -98,12 +98,12 @@ impl Segment {
         self.epoch.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// What its locators carry of its nonce, so that one of a history that the zone has lost names nothing in this one.
+    /// The part of the nonce that locators carry. It keeps a locator from a rolled-back history from matching this segment.
     pub(super) fn tag(&self) -> u32 {
         (self.nonce >> 32) as u32
     }
 
-    /// The stored index's head, when the index is in the file.
+    /// The index header, if the index is stored in the file.
     pub(super) fn stored(&self) -> Option<IndexHeader> {
         match &self.inner.lock().index {
             Index::Stored(header) => Some(*header),
@@ -129,7 +129,7 @@ impl Inner {
         }
     }
 
-    /// Whether some of its records are dead.
+    /// Whether any record is deleted.
     pub(super) fn has_dead(&self) -> bool {
         let count = match &self.index {
             Index::Memory(entries) => entries.len() as u64,
@@ -138,8 +138,8 @@ impl Inner {
         self.live.count < count
     }
 
-    /// Bytes that the segment takes of the disk beside the records of its live chunks: its header, its index, and what is left of its dead
-    /// records, which is a block each where the file system `gives_back` parts of files.
+    /// Disk usage other than live records: the header, the index and the remains of deleted records. With hole punching, each
+    /// deleted record leaves one block.
     fn overhead_bytes(&self, index: &IndexHeader, gives_back: bool) -> u64 {
         let dead_count = u64::from(index.count).saturating_sub(self.live.count);
         let records_bytes = index.offset.saturating_sub(BLOCK_BYTES);
@@ -148,8 +148,8 @@ impl Inner {
         BLOCK_BYTES + remains_bytes + index.file_end().saturating_sub(index.offset)
     }
 
-    /// Whether so little of what the segment takes of the disk is live that its chunks had better be elsewhere: `percent` of it or more is
-    /// not. Only one that nothing but deletions change any more, and that can be given back once it is empty.
+    /// Whether at least `percent` of the segment's disk usage is overhead. Only sealed segments that can be retired once empty
+    /// qualify.
     pub(super) fn is_sparse(&self, percent: u64, gives_back: bool) -> bool {
         let Index::Stored(index) = &self.index else { return false };
         if self.active || self.damaged || self.retired || self.live.count == 0 {
@@ -159,13 +159,13 @@ impl Inner {
         overhead.saturating_mul(100) >= overhead.saturating_add(self.live.record_bytes).saturating_mul(percent)
     }
 
-    /// Bytes that may be needed to write its chunks elsewhere, each in a file of its own at worst: where there is no room for a whole segment, new
-    /// ones are as small as what they are begun for.
+    /// Worst-case space needed to rewrite the live chunks. On a nearly full disk each chunk may get a separate file.
     pub(super) fn moving_bytes(&self) -> u64 {
         self.live.record_bytes.saturating_add(self.live.count.saturating_mul(2 * BLOCK_BYTES))
     }
 
-    /// Whether giving it back gains twice what moving its chunks may need: so moving comes to an end whatever the new files look like.
+    /// Whether compaction frees at least twice what it may need. This guarantees that compaction terminates, however small the
+    /// new files are.
     pub(super) fn gains(&self, gives_back: bool) -> bool {
         let Index::Stored(index) = &self.index else { return false };
         let held = self.overhead_bytes(index, gives_back).saturating_add(self.live.record_bytes);
@@ -173,7 +173,7 @@ impl Inner {
     }
 }
 
-/// The latest session of all entries, dead ones too; 0 for none.
+/// The highest session of all entries, including deleted ones, or 0.
 pub(super) fn session_max(entries: &[Entry]) -> SessionId {
     entries.iter().map(|entry| entry.session).max().unwrap_or_default()
 }
@@ -191,14 +191,14 @@ pub(super) fn count_live(entries: &[Entry]) -> Live {
 #[derive(Default)]
 pub(super) struct Table {
     pub(super) segments: BTreeMap<u64, Arc<Segment>>,
-    /// Files that cannot be read: nobody knows which generations they hold.
+    /// Unreadable files. Their generations are unknown.
     pub(super) unreadable: BTreeSet<String>,
-    /// Generations up to this may be in an unreadable file.
+    /// An unreadable file may hold any generation up to this one.
     pub(super) unreadable_generation_max: u64,
 }
 
 impl Table {
-    /// The highest generation with a durable header. Its segment is never retired: it carries the zone's position.
+    /// The highest generation with a durable header. Its segment is never retired, because it holds the zone's position.
     pub(super) fn newest(&self) -> Option<u64> {
         self.segments.last_key_value().map(|(generation, _)| *generation)
     }

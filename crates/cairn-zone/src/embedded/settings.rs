@@ -1,4 +1,4 @@
-//! Every limit of the engine, with its default and its reason.
+//! The engine's limits, with their defaults and reasons.
 
 use super::format::{BLOCK_BYTES, record::record_bytes};
 
@@ -6,53 +6,51 @@ const MEBIBYTE: u64 = 1024 * 1024;
 /// See [`Settings::sparse_percent`].
 const SPARSE_PERCENT_MIN: u64 = 5;
 
-/// Limits of one zone's segments. They may change from one opening to the next: files of other sizes stay readable.
+/// Limits of one zone's segments. They may change between opens: files of other sizes stay readable.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Size of a new segment file, bytes. Default 64 MiB: it bounds what a fresh store takes on a small machine (one file in use
-    /// and one in reserve for each zone) and what is scanned after a crash. The cost of larger zones is one file, about 200 bytes
-    /// of memory and two small reads at opening for each segment; from 10 TB on, 256 MiB to 1 GiB is better, on spinning disks
-    /// earlier.
+    /// Size of a new segment file, bytes. Default 64 MiB. It bounds the footprint of a new store (one active and one spare file
+    /// per zone) and the scan after a crash. Each segment costs one file, about 200 bytes of memory and two small reads at open.
+    /// From 10 TB per zone, and earlier on spinning disks, 256 MiB to 1 GiB is better.
     pub segment_bytes: u64,
-    /// The longest chunk, bytes. Default 8 MiB, the replica layer's own limit.
+    /// Maximum chunk size, bytes. Default 8 MiB, the replica layer's limit.
     pub chunk_bytes_max: usize,
-    /// The most that one sync makes durable, bytes. Default 16 MiB: what a small write waits for in the worst case.
+    /// Maximum bytes per group commit. Default 16 MiB. In the worst case a small write waits for this much.
     pub batch_bytes_max: u64,
-    /// The most records that one sync makes durable. Default 1,024.
+    /// Maximum records per group commit. Default 1,024.
     pub batch_count_max: usize,
-    /// Payload that may wait for the writer, bytes; more callers wait before they are queued. Default 64 MiB.
+    /// Maximum payload bytes queued for the writer. Further callers wait. Default 64 MiB.
     pub queue_bytes_max: usize,
-    /// Deletions that may wait, calls. Default 256.
+    /// Maximum queued delete calls. Default 256.
     pub delete_queue_max: usize,
-    /// Prewritten files held ready, bytes; whole files, rounded up. Default 64 MiB. 0 turns prewriting off.
+    /// Bytes of prewritten spare files, rounded up to whole files. Default 64 MiB. 0 disables prewriting.
     pub reserve_bytes: u64,
-    /// How fast files are prewritten, bytes a second. Default 64 MiB/s. Prewriting writes every byte twice and saves a journal
-    /// commit for each sync (measured 0.28 against 0.53 ms): it pays for small writes to a lightly loaded zone. One that takes more than this,
-    /// or large ones, goes on with files that are merely allocated.
+    /// Rate limit for prewriting, bytes per second. Default 64 MiB/s. Prewriting writes every byte twice and saves a journal
+    /// commit per sync (measured: 0.28 ms instead of 0.53 ms). It pays off for small writes under light load. Under heavier load
+    /// or large writes, the writer uses files that are only allocated.
     pub prewrite_bytes_per_second: u64,
-    /// No new segment is begun when less than this would stay free on the file system, bytes. Default 64 MiB: so that there is
-    /// room to delete in, and for the catalog, when the zone is full. Half of it may be used to write chunks elsewhere whose segments give more back.
+    /// Free space to leave on the file system, bytes. Default 64 MiB. No segment is created below this, so that deletions and the
+    /// catalog still work in a full zone. Compaction may use half of it.
     pub keep_free_bytes: u64,
-    /// Segment files held open, count. Default 128: three zones stay well below the usual limit of
-    /// 1,024 descriptors.
+    /// Maximum open segment files. Default 128, which keeps three zones well below the usual limit of 1,024 descriptors.
     pub open_files_max: usize,
-    /// Verified record headers remembered for ranged reads, count, about 100 bytes each. Default 65,536.
+    /// Maximum verified record headers cached for ranged reads, about 100 bytes each. Default 65,536.
     pub header_cache_max: usize,
-    /// The longest page of a listing, chunks. Default 10,000.
+    /// Maximum chunks per page of a listing. Default 10,000.
     pub enumerate_count_max: usize,
-    /// Reads, listings and questions after free space at one time, each on a thread that may block. Default 64. One whose disk hangs keeps its thread
-    /// until the disk answers, also when nobody waits for it any more: with three zones these are far fewer than the runtime's
-    /// 512, so that a zone that hangs takes nothing from the others. Beyond, callers wait, as long as they like to.
+    /// Maximum concurrent reads, listings and free-space queries, each on a blocking thread. Further callers wait. Default 64. An
+    /// operation on a hung disk keeps its thread even after its caller has left. Three zones use far fewer than the runtime's 512
+    /// threads, so a hung zone cannot starve the others.
     pub blocking_max: usize,
-    /// Listings among these, so that they leave room for reads. Default 4.
+    /// Maximum listings among those operations, so that reads are not starved. Default 4.
     pub listings_max: usize,
-    /// Files looked at side by side when the zone is opened. Default 16.
+    /// Files inspected concurrently at open. Default 16.
     pub open_parallelism: usize,
-    /// A segment is sparse when so much of what it takes of the disk is not live records, percent: its chunks are offered to be written elsewhere
-    /// ([`crate::Zone::sparse`]). Default 25: what is live takes at least three quarters of the disk, for at most three bytes moved for each
-    /// that comes back. 100 turns it off.
+    /// A segment is offered for compaction ([`crate::Zone::sparse`]) once this percentage of its disk usage is not live records.
+    /// Default 25: live data takes at least three quarters of the disk, and at most three bytes are rewritten per byte freed. 100
+    /// disables compaction.
     pub sparse_percent: u64,
-    /// Records in one segment, count: bounds the index and what is held in memory for the segment in use. Default 65,536.
+    /// Maximum records per segment. Bounds the index and the memory of the active segment. Default 65,536.
     pub segment_records_max: usize,
 }
 
@@ -81,12 +79,12 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// What stays free whatever a chunk is written for.
+    /// Free space that even compaction must leave.
     pub(super) fn keep_free_for_all(&self) -> u64 {
         self.keep_free_bytes / 2
     }
 
-    /// Says in words what cannot work.
+    /// Validates the settings.
     pub(crate) fn check(&self) -> Result<(), String> {
         let longest = record_bytes(self.chunk_bytes_max as u64);
         if self.segment_bytes < BLOCK_BYTES + longest {
@@ -98,10 +96,10 @@ impl Settings {
             ));
         }
         if self.segment_bytes > u64::from(u32::MAX) * BLOCK_BYTES || u32::try_from(self.chunk_bytes_max).is_err() {
-            return Err("segment_bytes is at most 16 TiB and chunk_bytes_max less than 4 GiB".to_owned());
+            return Err("segment_bytes must be at most 16 TiB and chunk_bytes_max less than 4 GiB".to_owned());
         }
         if self.queue_bytes_max < self.chunk_bytes_max || u32::try_from(self.queue_bytes_max).is_err() {
-            return Err("queue_bytes_max is at least chunk_bytes_max and less than 4 GiB".to_owned());
+            return Err("queue_bytes_max must be at least chunk_bytes_max and less than 4 GiB".to_owned());
         }
         let counts = [
             self.batch_count_max,
@@ -114,10 +112,10 @@ impl Settings {
             self.segment_records_max,
         ];
         if !(SPARSE_PERCENT_MIN..=100).contains(&self.sparse_percent) {
-            return Err(format!("sparse_percent is from {SPARSE_PERCENT_MIN} to 100"));
+            return Err(format!("sparse_percent must be from {SPARSE_PERCENT_MIN} to 100"));
         }
         if counts.contains(&0) || self.prewrite_bytes_per_second == 0 {
-            return Err("counts and rates are at least 1".to_owned());
+            return Err("counts and rates must be at least 1".to_owned());
         }
         Ok(())
     }

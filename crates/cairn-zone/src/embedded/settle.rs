@@ -1,13 +1,15 @@
-//! Deciding, from what was found on disk and what the catalog recorded, which records count. Changes nothing.
+//! Crash recovery: decides which records are valid, from the files on disk and the position recorded in the catalog. Changes
+//! nothing.
 //!
-//! *Known durable* is the highest position of which anybody says that it was durable: the catalog's record (L7), the base of any
-//! generation, the index of any sealed segment, and what the records themselves say (L5). Then
+//! The *known durable* position is the highest that any source reports: the catalog (L7), the base of any generation, the index
+//! of any sealed segment, or the records themselves (L5). The rules are:
 //!
-//! - a record up to it counts by its header alone; where one is missing or bad, that is damage, and is reported;
-//! - a record above it is from the last batch before a crash. It counts when it and all before it are whole; the first that is not
-//!   is the torn tail, and it and everything behind it is cut;
-//! - a record above the base of a later generation does not count: the zone went on without it;
-//! - where even the known durable end is not reached, and nothing is left of what should be there, the zone has lost its memory.
+//! - A record up to that position is valid if its header is. A missing or bad record there is corruption and is reported.
+//! - A record above it belongs to the last batch before a crash. It is valid if it and all records before it are intact. The
+//!   first bad record starts the torn tail, which is truncated.
+//! - A record above the base of a later generation is invalid, because the zone continued without it.
+//! - If the files end before the recorded position and show no trace of the missing records, the zone has lost acknowledged
+//!   writes.
 
 use std::ops::RangeInclusive;
 
@@ -17,33 +19,34 @@ use super::scan::read_whole;
 use super::shared::file_name;
 use super::{Damage, OpenError};
 
-/// What counts.
+/// The outcome of recovery.
 pub(super) struct Settled {
-    /// The zone's position: the next record has the next sequence.
+    /// The zone's position. The next record gets the next sequence.
     pub(super) position: u64,
-    /// What is damaged.
+    /// The corruption found.
     pub(super) damage: Vec<Damage>,
-    /// For each candidate, in order, what to keep; `None` for those with an index, which stay as they are.
+    /// What to keep of each candidate, in order. `None` for indexed segments, which stay unchanged.
     pub(super) kept: Vec<Option<Kept>>,
 }
 
-/// What is kept of a segment without an index.
+/// What to keep of a segment without an index.
 pub(super) struct Kept {
     pub(super) entries: Vec<Entry>,
-    /// Where the file is cut.
+    /// The length to truncate the file to.
     pub(super) data_end: u64,
-    /// Something in it is damaged: the file is left as it is and reported again at each opening.
+    /// The segment is corrupt. The file is left unchanged and reported at every open.
     pub(super) damaged: bool,
-    /// Records above what is known durable: perhaps only in the page cache. They are written again and synced before they count.
+    /// Records above the known durable position. They may exist only in the page cache, so they are rewritten and synced before
+    /// use.
     pub(super) unsure: Vec<Entry>,
 }
 
-/// The zone is behind what was recorded of it (L7).
+/// The zone is behind the position recorded in the catalog (L7).
 pub(super) struct Behind {
     pub(super) position: u64,
 }
 
-/// Decides. Candidates are in the order of their generations; `unreadable` says whether there are files that cannot be read.
+/// Runs recovery. `candidates` are sorted by generation. `unreadable` says whether any file could not be read.
 pub(super) async fn settle(
     candidates: &[Box<Candidate>],
     recorded: u64,
@@ -60,7 +63,7 @@ pub(super) async fn settle(
         let base = candidate.header.base_position;
         found = found.max(base);
         if candidate.header_lost {
-            damage.push(candidate.damage(0, "its header is unreadable and was put together from its content", None));
+            damage.push(candidate.damage(0, "its header is unreadable and was reconstructed from its content", None));
         }
         let (scan, file) = match &candidate.content {
             Content::Indexed(index, ..) => {
@@ -82,7 +85,8 @@ pub(super) async fn settle(
         for entry in scan.entries.iter().take_while(|entry| entry.sequence <= limit) {
             let is_cut = entry.payload_end() > candidate.length;
             if entry.sequence <= known {
-                // Nobody misses the end of a deleted chunk, and the file is made long enough for it again: but not for a length that no chunk has.
+                // A truncated deleted chunk loses no data, and the file is extended again. An impossible length is still
+                // corruption.
                 let is_dispensable = entry.state == RecordState::Dead && entry.payload_length as usize <= chunk_bytes_max;
                 if is_cut && !is_dispensable {
                     let missing = Some(entry.sequence..=entry.sequence);
@@ -102,13 +106,13 @@ pub(super) async fn settle(
         let last = entries.last().map_or(base, |entry| entry.sequence);
         found = found.max(last);
         let data_end = entries.last().map_or(BLOCK_BYTES, Entry::record_end);
-        // Only where the next generation follows directly is it known how far this one got.
+        // The end of a generation is known only if the next generation directly follows it.
         let follows = later.is_some_and(|later| later.header.generation == candidate.header.generation.saturating_add(1));
         let lost_end = if follows {
             (!scan.sealed && last < limit).then(|| last.saturating_add(1)..=limit)
         } else if later.is_none() && last < recorded && scan.recognisable {
             let missing = last.saturating_add(1)..=recorded;
-            // Each record takes a block at least: what does not fit cannot have been here.
+            // Each record takes at least a block. Records that do not fit in the file were never in it.
             let fits = (recorded - last) <= candidate.length_blocks().saturating_sub(scan.end) / BLOCK_BYTES;
             fits.then_some(missing)
         } else {

@@ -1,4 +1,4 @@
-//! What the workers and the callers of one open zone share.
+//! State shared by the workers and callers of one open zone.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::future::Future;
@@ -22,7 +22,7 @@ use super::segment::{Segment, Table};
 use super::settings::Settings;
 use crate::ZoneError;
 
-/// Whose segments these are.
+/// The store, zone and incarnation that the segments belong to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Owner {
     pub(super) store: StoreId,
@@ -31,7 +31,7 @@ pub(super) struct Owner {
 }
 
 impl Owner {
-    /// Whether a file with this header is one of theirs.
+    /// Whether a file with this header belongs to this owner.
     pub(super) fn owns(&self, header: &SegmentHeader) -> bool {
         (header.store, header.zone, header.incarnation) == (self.store, self.zone, self.incarnation)
     }
@@ -49,7 +49,7 @@ impl Owner {
     }
 }
 
-/// A record header that was verified, good for as long as its segment's epoch stays.
+/// A verified record header. It stays valid until its segment's epoch changes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Verified {
     pub(super) epoch: u64,
@@ -58,18 +58,17 @@ pub(super) struct Verified {
     pub(super) payload_length: u32,
 }
 
-/// Files that hold no generation.
+/// Files without a current generation.
 #[derive(Default)]
 pub(super) struct Pool {
-    /// Prewritten, with their sizes.
+    /// Prewritten spares, with their sizes.
     pub(super) ready: VecDeque<(u32, u64)>,
-    /// Over, and durably marked so.
+    /// Files that are durably marked as retired.
     pub(super) retired: VecDeque<u32>,
-    /// What one sync makes durable, in the long run, bytes. None before the zone has taken a write since it was opened.
+    /// Moving average of the bytes per sync. `None` until the first write after opening.
     pub(super) bytes_per_sync: Option<u64>,
 }
 
-/// See the module.
 pub(super) struct Shared {
     pub(super) environment: Environment,
     pub(super) directory: PathBuf,
@@ -82,18 +81,18 @@ pub(super) struct Shared {
     pub(super) pool: Mutex<Pool>,
     pub(super) pool_changed: Notify,
     pub(super) closing: AtomicBool,
-    /// Generations whose index was found damaged; maintenance makes it again.
+    /// Generations with a corrupt index, for the maintenance worker to rebuild.
     pub(super) indexes_damaged: Mutex<BTreeSet<u64>>,
     pub(super) slot_next: AtomicU32,
     pub(super) chunks: AtomicU64,
     pub(super) bytes: AtomicU64,
-    /// Whether the file system gives parts of files back; until it has refused, it is taken to.
+    /// Whether the file system supports hole punching. Assumed until it refuses.
     pub(super) gives_back: AtomicBool,
     pub(super) headers: Mutex<LruCache<(u64, u64), Verified>>,
     files: Mutex<LruCache<u32, Arc<dyn File>>>,
     position: watch::Sender<u64>,
     away: RwLock<Option<String>>,
-    /// For what occupies threads that may block, and for listings among that.
+    /// Permits for blocking threads, and for the listings among them.
     blocking_room: Arc<Semaphore>,
     listing_room: Arc<Semaphore>,
 }
@@ -150,11 +149,11 @@ impl Shared {
         self.position.subscribe()
     }
 
-    /// Takes the zone away until it is opened again: something happened after which nothing that it says could be trusted.
+    /// Takes the zone offline until it is reopened. Called after a failure that leaves its state unknown.
     pub(super) fn go_away(&self, reason: String) -> ZoneError {
         let mut away = self.away.write();
         if away.is_none() {
-            tracing::error!(directory = %self.directory.display(), %reason, "the zone's segments are away until opened again");
+            tracing::error!(directory = %self.directory.display(), %reason, "the zone's segments are offline until they are reopened");
         }
         ZoneError::Away(away.get_or_insert(reason).clone())
     }
@@ -166,12 +165,12 @@ impl Shared {
         }
     }
 
-    /// L6: whether the paths still lead to the zone and to the directory that were opened. The second does not follow from the first: only this
-    /// directory may have been exchanged, for one with the same names.
+    /// L6: checks that the paths still lead to the zone and to the segments directory that were opened. Both checks are needed,
+    /// because the segments directory alone may have been swapped for one with the same file names.
     pub(super) async fn check_present(&self) -> io::Result<()> {
         self.presence.check().await?;
         let found = directory_id(&*self.environment.disk, &self.directory).await.map_err(|error| {
-            io::Error::new(error.kind(), format!("the directory {} was removed, or is away: {error}", self.directory.display()))
+            io::Error::new(error.kind(), format!("the directory {} was removed or is unavailable: {error}", self.directory.display()))
         })?;
         if found != self.opened {
             return Err(io::Error::other(format!("the directory {} was replaced by another", self.directory.display())));
@@ -179,12 +178,12 @@ impl Shared {
         Ok(())
     }
 
-    /// L6 for a file that was just made: whether a restart would find it by its name in the directory that was opened.
+    /// L6 for a new file: checks that a restart would find it by name in the directory that was opened.
     pub(super) async fn check_named(&self, slot: u32, file: &dyn File) -> io::Result<()> {
-        // The device is that of the directory.
+        // `check_present` covers the device.
         let (found, made) = (self.environment.disk.metadata(&self.path(slot)).await?, file.metadata().await?);
         if found.inode != made.inode {
-            return Err(io::Error::other(format!("{} was made in another directory", file_name(slot))));
+            return Err(io::Error::other(format!("{} was created in another directory", file_name(slot))));
         }
         self.check_present().await
     }
@@ -193,16 +192,15 @@ impl Shared {
         self.directory.join(file_name(slot))
     }
 
-    /// The file of a segment, from the cache or opened.
+    /// Returns a segment's file from the cache, or opens it.
     pub(super) async fn file(&self, segment: &Segment) -> io::Result<Arc<dyn File>> {
         let is_its = |header: &SegmentHeader| (header.generation, header.nonce) == (segment.generation, segment.nonce);
         self.file_if(segment.slot, is_its).await
     }
 
-    /// The file of a slot, if its header says that it is what the caller takes it for. Names of files are alike in all zones: where
-    /// directories were swapped under the process, and nobody has noticed yet, the name leads to a file of another zone or of another
-    /// store, which must neither be believed nor, above all, be written to (L6, L9). A header that cannot be read says nothing; then the zone's
-    /// directory has to be the one that was opened.
+    /// Returns a slot's file if its header matches `expected`. All zones use the same file names. After an undetected directory
+    /// swap, the name leads to a file of another zone or store, which must not be trusted and above all not be written (L6, L9).
+    /// An unreadable header proves nothing, so in that case the directory must be the one that was opened.
     pub(super) async fn file_if(&self, slot: u32, expected: impl Fn(&SegmentHeader) -> bool) -> io::Result<Arc<dyn File>> {
         if let Some(file) = self.files.lock().get(&slot).cloned() {
             return Ok(file);
@@ -213,7 +211,7 @@ impl Shared {
             Ok(header) if self.owner.owns(&header) && expected(&header) => {}
             Ok(header) => {
                 return Err(io::Error::other(format!(
-                    "{} was replaced: it is now of store {}, zone {}, incarnation {}, generation {}",
+                    "{} was replaced: it now belongs to store {}, zone {}, incarnation {}, generation {}",
                     file_name(slot),
                     header.store,
                     header.zone,
@@ -227,7 +225,7 @@ impl Shared {
         Ok(file)
     }
 
-    /// Removes a file of which nothing counts, if the name still leads to it.
+    /// Removes a file without valid records, after checking that the directory was not swapped.
     pub(super) async fn remove_file(&self, slot: u32) -> io::Result<()> {
         self.forget_file(slot);
         self.check_present().await?;
@@ -242,8 +240,8 @@ impl Shared {
         self.files.lock().pop(&slot);
     }
 
-    /// Syncs, and asks whether what was synced is still what a restart would find (L6). An error means that nothing is known of
-    /// the file since its last good sync, and the sync is never tried again.
+    /// Syncs the file and checks that a restart would still find it (L6). After an error, everything since the last successful
+    /// sync is in an unknown state, and the sync must not be retried.
     pub(super) async fn sync(&self, file: &dyn File) -> io::Result<()> {
         file.sync_data().await?;
         self.check_present().await?;
@@ -253,15 +251,15 @@ impl Shared {
         Ok(())
     }
 
-    /// [`Shared::sync`] for a segment that writer and maintenance may both be changing. The kernel tells of pages that it could not
-    /// write once, to whoever syncs first, and calls them clean: the other's sync would then succeed without its pages. So one
-    /// failure fails all that follow, and nobody is answered between the two.
+    /// [`Shared::sync`] for a segment that both the writer and the maintenance worker may be changing. The kernel reports a
+    /// writeback error only to the first sync and then marks the pages clean, so the other worker's sync would succeed without
+    /// its data. One failure therefore fails all later syncs, and the lock keeps any from succeeding in between.
     pub(super) async fn sync_segment(&self, segment: &Segment, file: &dyn File) -> io::Result<()> {
         let mut failed = segment.sync_failed.lock().await;
         if *failed {
             return Err(io::Error::other("an earlier sync of this segment failed"));
         }
-        // Also when it is dropped half way: then nobody knows.
+        // Set first, because the outcome is also unknown if this future is dropped.
         *failed = true;
         self.sync(file).await?;
         *failed = false;
@@ -272,7 +270,7 @@ impl Shared {
         self.table.read().segments.get(&generation).cloned()
     }
 
-    /// The name of a record.
+    /// The address of a record.
     pub(super) fn place(&self, segment: &Segment, entry: &Entry) -> Place {
         Place {
             incarnation: self.owner.incarnation,
@@ -283,13 +281,13 @@ impl Shared {
         }
     }
 
-    /// Whether a place may be one of this segment's. One of another life of the zone, or of a history that it has lost, is not, although
-    /// numbers begin anew with each life (B2, B7).
+    /// Whether an address can refer to this segment. One from another incarnation or a rolled-back history cannot, even though
+    /// its numbers may match (B2, B7).
     pub(super) fn may_be_in(&self, segment: &Segment, place: &Place) -> bool {
         place.incarnation == self.owner.incarnation && place.tag == segment.tag()
     }
 
-    /// A generation that is not there: never was, is gone, or lies in a file that cannot be read.
+    /// The error for a generation that is not loaded. It never existed, was retired, or is in an unreadable file.
     pub(super) fn missing(&self, generation: u64) -> ZoneError {
         let table = self.table.read();
         match table.unreadable.first() {
@@ -300,7 +298,7 @@ impl Shared {
         }
     }
 
-    /// Runs disk work where it may block, and waits for it. Work that hangs keeps its room: only so much of it can.
+    /// Runs disk work on a blocking thread. Hung work keeps its permit, which bounds the number of hung threads.
     pub(super) async fn blocking<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl Future<Output = T> + Send + 'static,
@@ -335,12 +333,12 @@ impl Shared {
     }
 }
 
-/// What tells a directory from any other that its path may lead to: device and inode.
+/// A directory's identity: its device and inode.
 pub(super) async fn directory_id(disk: &dyn Disk, path: &Path) -> io::Result<(u64, u64)> {
     disk.metadata(path).await.map(|metadata| (metadata.device, metadata.inode))
 }
 
-/// Runs disk work where it may block; `None` when the runtime dropped it.
+/// Runs disk work on a blocking thread. Returns `None` if the runtime dropped it.
 pub(super) async fn run_blocking<T: Send + 'static>(environment: &Environment, work: BoxFuture<'static, T>) -> Option<T> {
     let (answer, answered) = oneshot::channel();
     environment.executor.spawn_blocking(Box::pin(async move {
@@ -360,13 +358,13 @@ pub(super) fn slot_of(name: &str) -> Option<u32> {
     (file_name(slot) == name).then_some(slot)
 }
 
-/// Zeros without a copy.
+/// Up to 4,096 zero bytes, without allocating.
 pub(super) fn zeros(length: usize) -> Bytes {
     static ZEROS: [u8; 4096] = [0; 4096];
     Bytes::from_static(ZEROS.get(..length).unwrap_or(&ZEROS))
 }
 
-/// Whether an error says that there is no space, so that writing may resume when there is.
+/// Whether an error means that the disk is full. Writing can resume once there is space.
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

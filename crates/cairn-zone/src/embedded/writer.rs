@@ -1,9 +1,9 @@
-//! The one that appends: a worker of its own, with group commit.
+//! The writer: a single worker that appends records with group commit.
 //!
-//! It takes whatever waits, up to a bound, writes it behind the last record in one vectored call without copying payload, syncs
-//! once, asks whether the zone is still there (L6), and answers everybody. While it syncs, the next group gathers; a lone writer never
-//! waits for company. A batch goes to one file, and the next file is begun only when the last is durable: so a generation's
-//! base covers everything before it.
+//! It takes a bounded batch from the queue and appends it in one vectored write without copying payloads. It then syncs once,
+//! checks that the zone is still present (L6), and responds to all callers. The next batch accumulates during the sync, so a lone
+//! request never waits for others. A batch goes to one file, and the next file starts only after the previous one is durable. A
+//! generation's base position therefore covers everything before it.
 
 use std::collections::VecDeque;
 use std::io;
@@ -22,15 +22,15 @@ use super::segment::{Index, Inner, Segment};
 use super::shared::{Shared, is_full, zeros};
 use crate::{Placed, ZoneError};
 
-/// The least that is worth a file of its own on a nearly full disk, bytes beyond the first record.
+/// On a nearly full disk, the segment size is halved only while it leaves this many bytes after the first record.
 const SMALL_SEGMENT_EXTRA_BYTES: u64 = 1024 * 1024;
 
-/// What a chunk is written for.
+/// Why a chunk is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// To be stored.
+    /// A normal write.
     Store,
-    /// So that a sparse segment can be given back.
+    /// A rewrite that empties a sparse segment.
     MakeRoom,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Request {
     pub(super) payload_crc: u32,
     pub(super) purpose: Purpose,
     pub(super) answer: oneshot::Sender<Result<Placed, ZoneError>>,
-    /// Room in the queue, given back with the answer.
+    /// The queue permit, released with the response.
     pub(super) _room: OwnedSemaphorePermit,
 }
 
@@ -53,7 +53,6 @@ impl Request {
     }
 }
 
-/// The worker's state.
 pub(super) struct Writer {
     shared: Arc<Shared>,
     requests: mpsc::Receiver<Request>,
@@ -62,15 +61,15 @@ pub(super) struct Writer {
     active: Option<Active>,
 }
 
-/// The segment in use.
+/// The segment being appended to.
 struct Active {
     segment: Arc<Segment>,
     file: Arc<dyn File>,
-    /// Where the next record begins.
+    /// Offset of the next record.
     offset: u64,
-    /// Where the file's space ends.
+    /// The file's allocated size.
     capacity: u64,
-    /// The header, until it was written with the first batch.
+    /// The segment header, until the first batch has written it.
     header: Option<Bytes>,
     records: usize,
 }
@@ -85,7 +84,7 @@ impl Writer {
         Self { shared, requests, maintenance, generation_next, active: None }
     }
 
-    /// Works until every sender is gone and everything that waited is answered.
+    /// Runs until all senders are dropped and the queue is empty.
     pub(super) async fn run(mut self) {
         let mut waiting = VecDeque::new();
         loop {
@@ -107,7 +106,7 @@ impl Writer {
         self.retire_active();
     }
 
-    /// Takes what waits, without waiting.
+    /// Takes queued requests without waiting.
     fn gather(&mut self, waiting: &mut VecDeque<Request>) {
         let settings = &self.shared.settings;
         let mut bytes: u64 = waiting.iter().map(Request::record_bytes).sum();
@@ -118,7 +117,7 @@ impl Writer {
         }
     }
 
-    /// Writes as many of the first as fit into the segment in use, or begins a new one; answers them.
+    /// Writes as many of the first requests as fit in the active segment, starting a new segment if needed, and responds to them.
     async fn write_some(&mut self, waiting: &mut VecDeque<Request>) {
         let Some(first) = waiting.front() else { return };
         let (needed, purpose) = (first.record_bytes(), first.purpose);
@@ -154,7 +153,7 @@ impl Writer {
             Ok(places) => {
                 for (request, place) in batch.into_iter().zip(places) {
                     let placed = Placed { locator: place.encode(), incarnation: self.shared.owner.incarnation };
-                    // A caller that gave up is found by the collector (S2).
+                    // If the caller has left, garbage collection finds the chunk (S2).
                     let _ = request.answer.send(Ok(placed));
                 }
             }
@@ -169,7 +168,7 @@ impl Writer {
         }
     }
 
-    /// Hands the segment in use over to be sealed.
+    /// Hands the active segment to the maintenance worker for sealing.
     fn retire_active(&mut self) {
         let Some(active) = self.active.take() else { return };
         {
@@ -177,16 +176,16 @@ impl Writer {
             (inner.active, inner.capacity) = (false, 0);
         }
         let task = if active.header.is_some() {
-            // Its first batch failed: nothing in it ever counted.
+            // Its first batch failed, so it never held a valid record.
             Task::Discard(active.segment.slot)
         } else {
             Task::Seal(active.segment)
         };
-        // Maintenance outlives the writer; if it is gone all the same, the next opening seals.
+        // The maintenance worker outlives the writer. If it has stopped anyway, the next open seals the segment.
         let _ = self.maintenance.send(task);
     }
 
-    /// A file for the next generation: prewritten where there is one, else allocated, smaller where space is short.
+    /// Starts the next generation in a prewritten spare, or else in a new file, which is smaller if space is short.
     async fn begin_segment(&mut self, record: u64, purpose: Purpose) -> Result<Active, ZoneError> {
         let needed = BLOCK_BYTES + record;
         let ready = {
@@ -219,14 +218,14 @@ impl Writer {
         })
     }
 
-    /// Makes a file with space for so many bytes. It has a durable name and the header of a spare when it is given out: a file
-    /// without a readable header was never used.
+    /// Creates a file of at least `needed` bytes. On return it has a durable name and a spare's header, so a file without a
+    /// readable header was never used.
     async fn allocate(&self, needed: u64, purpose: Purpose) -> Result<(u32, u64), ZoneError> {
         let shared = &self.shared;
         let disk = &shared.environment.disk;
         let free = match disk.free_bytes(&shared.directory).await {
             Ok(free) => free,
-            Err(error) => return Err(ZoneError::Away(format!("asking for free space failed: {error}"))),
+            Err(error) => return Err(ZoneError::Away(format!("cannot read the free disk space: {error}"))),
         };
         let available = free.saturating_sub(shared.settings.keep_free_bytes);
         let mut capacity = shared.settings.segment_bytes;
@@ -237,11 +236,11 @@ impl Writer {
             capacity = needed;
         }
         let capacity = blocks_up(capacity);
-        // A file of its own, of which nothing is left for what is stored anew.
+        // Compaction may use the reserved space. Its file fits exactly one record, so normal writes get none of that space.
         let makes_room = purpose == Purpose::MakeRoom && capacity <= free.saturating_sub(shared.settings.keep_free_for_all());
         if capacity > available && !makes_room {
             return Err(ZoneError::Full(format!(
-                "{free} bytes are free, {} of them are kept free, and {needed} are needed",
+                "{free} bytes are free, {} of them are reserved, and {needed} are needed",
                 shared.settings.keep_free_bytes
             )));
         }
@@ -258,30 +257,30 @@ impl Writer {
                 if is_full(&error) {
                     Err(ZoneError::Full(format!("no space for a new segment of {capacity} bytes: {error}")))
                 } else {
-                    Err(shared.go_away(format!("making a new segment failed: {error}")))
+                    Err(shared.go_away(format!("creating a segment failed: {error}")))
                 }
             }
         }
     }
 }
 
-/// Makes an allocated file with a spare's header, durable with its name.
+/// Creates and allocates a file with a spare's header, and syncs the file and its name.
 async fn create(shared: &Shared, slot: u32, capacity: u64) -> io::Result<Arc<dyn File>> {
     shared.check_present().await?;
     let file = shared.environment.disk.open(&shared.path(slot), OpenMode::CreateNew).await?;
-    // Before it gets a header: one of ours in another zone's directory would have that zone refuse to open.
+    // Check before writing the header: a header of this zone in another zone's directory would keep that zone from opening.
     shared.check_named(slot, &*file).await?;
     allocate_or_extend(&*file, capacity).await?;
     let header = shared.owner.header(SegmentState::Spare, 0, 0, 0);
     file.write_at(0, &[Bytes::from(header.encode_block())]).await?;
     shared.sync(&*file).await?;
     shared.environment.disk.sync_directory(&shared.directory).await?;
-    // What was synced is the directory that the path leads to.
+    // Confirm that the sync went to the right directory.
     shared.check_named(slot, &*file).await?;
     Ok(file)
 }
 
-/// Reserves space; where the file system cannot, the file just gets its length.
+/// Allocates space. If the file system cannot, only sets the file's length.
 pub(super) async fn allocate_or_extend(file: &dyn File, capacity: u64) -> io::Result<()> {
     match file.allocate(0, capacity).await {
         Err(error) if error.kind() == io::ErrorKind::Unsupported => file.set_length(capacity).await,
@@ -289,7 +288,7 @@ pub(super) async fn allocate_or_extend(file: &dyn File, capacity: u64) -> io::Re
     }
 }
 
-/// Writes a batch, makes it durable, and only then counts it.
+/// Writes and syncs a batch, and only then adds it to the index.
 async fn append(shared: &Shared, active: &mut Active, batch: &[Request]) -> Result<Vec<Place>, ZoneError> {
     let segment = &active.segment;
     let durable_position = shared.position();
@@ -298,7 +297,7 @@ async fn append(shared: &Shared, active: &mut Active, batch: &[Request]) -> Resu
     let mut start = offset;
     let mut pieces = Vec::new();
     if let Some(header) = &active.header {
-        // The header goes with the first batch: beginning a segment costs no write and no sync of its own.
+        // The header is written with the first batch, so a new segment costs no extra write or sync.
         pieces.push(header.clone());
         start = 0;
     }
@@ -327,14 +326,14 @@ async fn append(shared: &Shared, active: &mut Active, batch: &[Request]) -> Resu
     }
     if let Err(error) = active.file.write_at(start, &pieces).await {
         return Err(if is_full(&error) {
-            // What was written in part lies behind the last record; sealing cuts it off.
+            // A partial write lies after the last record, and sealing truncates it.
             ZoneError::Full(format!("writing to a segment: {error}"))
         } else {
             shared.go_away(format!("writing to a segment failed: {error}"))
         });
     }
     if let Err(error) = shared.sync_segment(segment, &*active.file).await {
-        return Err(shared.go_away(format!("making a write durable failed: {error}")));
+        return Err(shared.go_away(format!("syncing a write failed: {error}")));
     }
     let first = active.header.take().is_some();
     let length = offset - active.offset;
@@ -354,7 +353,7 @@ async fn append(shared: &Shared, active: &mut Active, batch: &[Request]) -> Resu
     Ok(places)
 }
 
-/// Takes durable records up into the index and the counts.
+/// Adds durable records to the index and the counters.
 fn count(shared: &Shared, segment: &Segment, entries: Vec<Entry>, data_end: u64, last_sequence: u64) {
     let bytes: u64 = entries.iter().map(|entry| u64::from(entry.payload_length)).sum();
     shared.chunks.fetch_add(entries.len() as u64, Ordering::Relaxed);

@@ -1,7 +1,7 @@
-//! A zone in memory: nothing outlives the process.
+//! An in-memory zone.
 //!
-//! It is the reference that the conformance suite was written against, and the zone of tests that are about other things. It
-//! has no I/O and no clock, so it answers at once and in the same way every time.
+//! It is the reference for the conformance suite and the zone used by tests of other layers. It has no I/O and no clock, so it
+//! responds immediately and deterministically.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::{Capabilities, Found, Page, Placed, Usage, Zone, ZoneError};
 
-/// The longest chunk unless set otherwise, bytes.
+/// Default maximum chunk size, bytes.
 pub const CHUNK_BYTES_MAX_DEFAULT: usize = 8 * 1024 * 1024;
 
 /// A zone in memory. Clones share their content.
@@ -26,7 +26,7 @@ pub struct MemoryZone {
 
 struct State {
     incarnation: Incarnation,
-    /// Bytes of live chunks that may be stored at once.
+    /// Maximum total bytes of live chunks.
     capacity_bytes: u64,
     next: u64,
     chunks: BTreeMap<u64, Stored>,
@@ -40,32 +40,32 @@ struct Stored {
 }
 
 impl MemoryZone {
-    /// An empty zone of this incarnation, without a limit.
+    /// Creates an empty zone with unlimited capacity.
     #[must_use]
     pub fn new(incarnation: Incarnation) -> Self {
         Self::with_capacity(incarnation, u64::MAX)
     }
 
-    /// An empty zone that is full at so many stored bytes.
+    /// Creates an empty zone with this capacity in stored bytes.
     #[must_use]
     pub fn with_capacity(incarnation: Incarnation, capacity_bytes: u64) -> Self {
         let state = State { incarnation, capacity_bytes, next: 1, chunks: BTreeMap::new(), bytes: 0 };
         Self { shared: Arc::new(Mutex::new(state)), chunk_bytes_max: CHUNK_BYTES_MAX_DEFAULT }
     }
 
-    /// Changes the longest chunk it takes, bytes.
+    /// Sets the maximum chunk size, bytes.
     #[must_use]
     pub fn with_chunk_bytes_max(mut self, chunk_bytes_max: usize) -> Self {
         self.chunk_bytes_max = chunk_bytes_max;
         self
     }
 
-    /// Changes how many stored bytes it takes.
+    /// Sets the capacity in stored bytes.
     pub fn set_capacity(&self, capacity_bytes: u64) {
         self.shared.lock().capacity_bytes = capacity_bytes;
     }
 
-    /// Forgets everything and begins a new life, as a zone whose disk was replaced does (L7).
+    /// Drops all chunks and starts a new incarnation, like a zone whose disk was replaced (L7).
     pub fn lose_memory(&self, incarnation: Incarnation) {
         let mut state = self.shared.lock();
         state.incarnation = incarnation;
@@ -74,7 +74,7 @@ impl MemoryZone {
     }
 }
 
-/// Incarnation and serial number, so that a locator of an earlier life finds nothing.
+/// A locator holds the incarnation and a serial number, so one from an earlier incarnation finds nothing.
 fn encode(incarnation: Incarnation, serial: u64) -> Locator {
     let mut bytes = BytesMut::with_capacity(16);
     bytes.extend_from_slice(&incarnation.0.to_be_bytes());
@@ -96,7 +96,7 @@ impl State {
     fn write(&mut self, session: SessionId, id: ChunkId, pieces: &[Bytes], chunk_bytes_max: usize) -> Result<Placed, ZoneError> {
         let length: usize = pieces.iter().map(Bytes::len).sum();
         if length > chunk_bytes_max {
-            return Err(ZoneError::Refused(format!("a chunk of {length} bytes; the longest is {chunk_bytes_max}")));
+            return Err(ZoneError::Refused(format!("a chunk of {length} bytes exceeds the limit of {chunk_bytes_max}")));
         }
         if self.bytes.saturating_add(length as u64) > self.capacity_bytes {
             return Err(ZoneError::Full(format!("{} of {} bytes are in use", self.bytes, self.capacity_bytes)));
@@ -119,12 +119,12 @@ impl State {
         }
         let Stored { id: stored, payload, .. } = self.chunks.get(&serial).ok_or(ZoneError::NotFound)?;
         if *stored != id {
-            return Err(ZoneError::Mismatch(format!("it names {stored:?}, not {id:?}")));
+            return Err(ZoneError::Mismatch(format!("found {stored:?}, expected {id:?}")));
         }
         let range = usize::try_from(offset).ok().and_then(|start| Some(start..start.checked_add(length)?));
         match range {
             Some(range) if range.end <= payload.len() => Ok(payload.slice(range)),
-            _ => Err(ZoneError::Refused(format!("{length} bytes from {offset} on pass the chunk's end at {}", payload.len()))),
+            _ => Err(ZoneError::Refused(format!("{length} bytes at offset {offset} exceed the chunk's length of {}", payload.len()))),
         }
     }
 
@@ -135,7 +135,7 @@ impl State {
         }
         match self.chunks.get(&serial) {
             None => Ok(()),
-            Some(stored) if stored.id != id => Err(ZoneError::Mismatch(format!("it names {:?}, not {id:?}", stored.id))),
+            Some(stored) if stored.id != id => Err(ZoneError::Mismatch(format!("found {:?}, expected {id:?}", stored.id))),
             Some(Stored { payload, .. }) => {
                 self.bytes -= payload.len() as u64;
                 self.chunks.remove(&serial);

@@ -1,9 +1,9 @@
-//! Volumes to write to: a few at a time, each for a few hundred writes or a few seconds, so that writes rarely wait for a master and
-//! those of one moment share their syncs.
+//! Chooses the volumes to write to. A few volumes are in use at a time, each for a few hundred writes or a few seconds. Writes
+//! therefore rarely wait for a master, and concurrent writes share their syncs.
 //!
-//! From an assignment only the volume is taken, never the key: masters hand keys out from memory and may hand them out again after a change of
-//! leader. So nothing that was reserved can be reissued, and an old assignment is as good as its volume still is. While no master answers, the
-//! volumes that work are written to on.
+//! Only the volume of an assignment is used, never its key: masters generate keys in memory and may repeat them after a leader
+//! change. An old assignment therefore stays usable as long as its volume does. While no master responds, writes continue on the
+//! volumes that work.
 //!
 //! Recent masters book `count` x `expected_data_size` of every `Assign` call against the volume and withdraw the volume once its
 //! bookings reach the size limit. An assignment therefore books about as much as the gateway will write under it. Booking more
@@ -20,9 +20,9 @@ use tokio::time::Instant;
 use super::masters::{AssignError, Masters, Server};
 use super::settings::Settings;
 
-/// Between two questions to a master that had only volumes that are avoided.
+/// Backoff after a master assigned only avoided volumes.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// How often that is asked before the caller is told. Its own deadline is what ends it.
+/// Attempts before the caller gets an error. The caller retries until its own deadline.
 const ASKED_MAX: usize = 5;
 /// The most that one assignment books. A fast writer renews its assignments more often instead of booking more.
 const BOOKED_BYTES_MAX: u64 = 16 << 20;
@@ -30,9 +30,9 @@ const BOOKED_BYTES_MAX: u64 = 16 << 20;
 /// A volume to write to.
 #[derive(Debug, Clone)]
 pub struct Assigned {
-    /// Which.
+    /// The volume's number.
     pub volume: u32,
-    /// Who holds it; the first is written to and passes the write on.
+    /// The volume's servers. The first receives the write and replicates it.
     pub servers: Arc<[Server]>,
 }
 
@@ -53,17 +53,17 @@ struct State {
     avoided_servers: HashMap<String, Instant>,
 }
 
-/// What there is to be had.
+/// The result of picking a volume.
 enum Picked {
-    /// A volume that a master named a moment ago.
+    /// A recent assignment.
     Fresh(Assigned),
-    /// One that it named longer ago: it may do, but it is time to ask.
+    /// An expired or used-up assignment. It is usable, but needs renewal.
     Old(Assigned),
     Nothing,
 }
 
 impl State {
-    /// The next in turn.
+    /// Picks the next volume, round robin.
     fn pick(&mut self, bytes: u64, now: Instant) -> Picked {
         for _ in 0..self.ready.len() {
             let Some(mut ready) = self.ready.pop_front() else { break };
@@ -90,7 +90,7 @@ impl State {
         (written.saturating_mul(2) / assignments).min(BOOKED_BYTES_MAX).max(write_bytes)
     }
 
-    /// Takes what masters answered: each volume once, and none that is avoided. What they did not name any more goes.
+    /// Replaces the assignments with the master's responses, merging duplicates and dropping avoided volumes.
     fn renew(&mut self, answers: Vec<(u32, Vec<Server>)>, booked_bytes: u64, settings: &Settings, now: Instant) {
         self.avoided_volumes.retain(|_, until| now < *until);
         self.avoided_servers.retain(|_, until| now < *until);
@@ -120,7 +120,7 @@ impl State {
     }
 }
 
-/// Volumes to write to.
+/// The current assignments of one zone.
 pub struct Assignments {
     masters: Arc<Masters>,
     settings: Settings,
@@ -129,12 +129,12 @@ pub struct Assignments {
 }
 
 impl Assignments {
-    /// None yet.
+    /// Starts without assignments.
     pub fn new(masters: Arc<Masters>, settings: Settings) -> Self {
         Self { masters, settings, state: Mutex::default(), asking: Arc::default() }
     }
 
-    /// A volume for one write of about so many bytes.
+    /// Returns a volume for one write of about `bytes`.
     pub async fn take(self: &Arc<Self>, bytes: u64) -> Result<Assigned, AssignError> {
         let assigned = self.choose(bytes).await?;
         self.state.lock().written_bytes += bytes;
@@ -149,19 +149,19 @@ impl Assignments {
             match self.pick(bytes) {
                 Picked::Fresh(assigned) => return Ok(assigned),
                 Picked::Old(assigned) => {
-                    // One asks, beside the writes: no write waits for a master while there is a volume that works.
+                    // One task renews in the background, so no write waits for a master while a volume works.
                     if let Ok(asking) = self.asking.clone().try_lock_owned() {
                         let assignments = self.clone();
                         tokio::spawn(async move {
                             match assignments.renew(bytes).await {
                                 Ok(()) => {}
                                 Err(error @ AssignError::NoMaster(_)) => {
-                                    tracing::debug!(%error, "the volumes that were assigned are written to on");
+                                    tracing::debug!(%error, "no master responds; keeping the current assignments");
                                     assignments.extend();
                                 }
-                                // A leader that names none knows why: these are full, or unfit. A volume server would take more.
+                                // The leader knows that these volumes are full or unfit. Their servers would still accept writes.
                                 Err(error) => {
-                                    tracing::debug!(%error, "the volumes that were assigned are not written to any more");
+                                    tracing::debug!(%error, "the master assigns no volume; dropping the current assignments");
                                     assignments.state.lock().ready.clear();
                                 }
                             }
@@ -182,14 +182,14 @@ impl Assignments {
                 return Ok(assigned);
             }
         }
-        Err(AssignError::Later("masters name only volumes that have just failed".to_owned()))
+        Err(AssignError::Later("the master assigns only volumes that have just failed".to_owned()))
     }
 
     fn pick(&self, bytes: u64) -> Picked {
         self.state.lock().pick(bytes, Instant::now())
     }
 
-    /// Asks for as many volumes as are to be in use. One answer is enough.
+    /// Requests [`Settings::volumes_in_use`] assignments. One success is enough.
     async fn renew(&self, bytes: u64) -> Result<(), AssignError> {
         let count = self.settings.volumes_in_use.max(1) as u64;
         let booked_bytes = self.state.lock().next_booking(bytes, count);
@@ -199,7 +199,7 @@ impl Assignments {
         for answer in asked {
             match answer {
                 Ok(answer) => answers.push(answer),
-                // Of concurrent calls, the master tells only one that it has no free slot.
+                // Among concurrent calls, only one reports that the master has no free slot.
                 Err(_) if matches!(failed, Some(AssignError::Full(_))) => {}
                 Err(error) => failed = Some(error),
             }
@@ -213,7 +213,7 @@ impl Assignments {
         }
     }
 
-    /// Takes what there is for fresh again: no master has anything better to say.
+    /// Extends the current assignments while no master responds.
     fn extend(&self) {
         let until = Instant::now() + self.settings.avoid_for;
         for ready in &mut self.state.lock().ready {
@@ -223,14 +223,14 @@ impl Assignments {
         }
     }
 
-    /// Passes this volume over for a while: it refused a write or failed at one.
+    /// Avoids a volume for a while after it refused or failed a write.
     pub fn avoid_volume(&self, volume: u32) {
         let mut state = self.state.lock();
         state.ready.retain(|ready| ready.assigned.volume != volume);
         state.avoided_volumes.insert(volume, Instant::now() + self.settings.avoid_for);
     }
 
-    /// Passes all volumes of this server over for a while: it did not answer.
+    /// Avoids all volumes of a server for a while after it failed to respond.
     pub fn avoid_server(&self, server: &Server) {
         let mut state = self.state.lock();
         state.ready.retain(|ready| !ready.assigned.servers.contains(server));

@@ -1,4 +1,4 @@
-//! Connections to SeaweedFS: TCP, with TLS where the cluster has it, and how often each address ended one.
+//! TCP and TLS connections to SeaweedFS, and a count of connection failures per address.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -21,25 +21,25 @@ use tower_service::Service;
 
 use super::settings::Tls;
 
-/// How often each address, host and port, did not answer or ended a connection. Whoever did may have been killed, and may come back as another or
-/// with less than it had (L7): what was known of it before holds no longer. A connection that was only idle for too long counts, too; then one look too many is
-/// taken.
+/// Counts, per `host:port`, the requests without a response and the connections closed by the server. Such a server may have been
+/// killed and may return as another instance or with less data (L7), so it must be verified again. An idle timeout also counts,
+/// which only costs one extra check.
 #[derive(Debug, Default)]
 pub struct Losses(Mutex<HashMap<String, u64>>);
 
 impl Losses {
-    /// One more.
+    /// Records a failure.
     pub fn add(&self, address: &str) {
         *self.0.lock().entry(address.to_owned()).or_default() += 1;
     }
 
-    /// So many until now.
+    /// The number of failures so far.
     pub fn count(&self, address: &str) -> u64 {
         self.0.lock().get(address).copied().unwrap_or(0)
     }
 }
 
-/// Makes connections.
+/// Opens connections.
 #[derive(Clone)]
 pub struct Connector {
     tls: Option<(TlsConnector, Option<ServerName<'static>>)>,
@@ -48,7 +48,7 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// A connector that offers this protocol of HTTP (ALPN) where there is TLS.
+    /// Creates a connector. With TLS it offers `protocol` by ALPN.
     pub fn new(tls: Option<&Tls>, protocol: &[u8], timeout: Duration, losses: Arc<Losses>) -> Self {
         let tls = tls.map(|tls| {
             let mut config = (*tls.config).clone();
@@ -61,7 +61,7 @@ impl Connector {
     async fn connect(self, uri: Uri) -> io::Result<TokioIo<Stream>> {
         let host = uri.host().ok_or_else(|| invalid("an address without a host"))?;
         let port = uri.port_u16().ok_or_else(|| invalid("an address without a port"))?;
-        // An IPv6 address stands in brackets in a URI, and not where it is resolved.
+        // A URI puts an IPv6 address in brackets, but the resolver does not accept them.
         let bare = host.trim_start_matches('[').trim_end_matches(']');
         let address = uri.authority().map(ToString::to_string).unwrap_or_default();
         let connecting = async {
@@ -73,7 +73,7 @@ impl Connector {
                     let name = match name {
                         Some(name) => name,
                         None => {
-                            ServerName::try_from(bare.to_owned()).map_err(|_| invalid("no certificate could have this host"))?
+                            ServerName::try_from(bare.to_owned()).map_err(|_| invalid("the host is not a valid TLS server name"))?
                         }
                     };
                     Ok(Kind::Tls(Box::new(connector.connect(name, tcp).await?)))
@@ -105,17 +105,15 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// A connection.
+/// A connection that reports when the peer closes it.
 pub struct Stream {
     kind: Kind,
-    /// Its other end, and where to note that this ended it; nothing once it did.
+    /// The peer's address and the counter to report to. `None` once reported.
     lost: Option<(String, Arc<Losses>)>,
 }
 
 enum Kind {
-    /// As it is.
     Plain(TcpStream),
-    /// With TLS.
     Tls(Box<TlsStream<TcpStream>>),
 }
 

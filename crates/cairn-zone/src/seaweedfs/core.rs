@@ -1,4 +1,4 @@
-//! What all operations of a zone share.
+//! State shared by all operations of a SeaweedFS zone.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,19 +27,17 @@ use super::volumes::Volumes;
 use super::wire::{Call, CopyFileRequest};
 use crate::ZoneError;
 
-/// So long a volume server's answer shows that its zone is there.
+/// For this long after a volume server's response, its zone is considered online.
 const HEARD_FOR: Duration = Duration::from_secs(5);
 
-/// What a token is for.
+/// The access that a token grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// Reading.
     Read,
-    /// Writing.
     Write,
 }
 
-/// What all operations of a zone share.
+/// State shared by all operations of a zone.
 pub struct Core {
     pub settings: Settings,
     pub environment: Environment,
@@ -47,21 +45,21 @@ pub struct Core {
     pub zone: ZoneIndex,
     pub incarnation: Incarnation,
     pub collection: String,
-    /// What the collections' names begin with.
+    /// The prefix of collection names.
     pub prefix: String,
-    /// When each volume server last answered anything.
+    /// When each volume server last responded.
     heard: Mutex<HashMap<String, Instant>>,
-    /// How often each server has failed.
+    /// Failure counts per server.
     pub losses: Arc<Losses>,
-    /// What is remembered of the cluster.
+    /// The cluster record.
     pub ledger: Arc<Ledger>,
-    /// What may be written to.
+    /// Which volumes are verified for writing.
     pub trust: Trust,
-    /// Nobody looks at the cluster through this any more.
+    /// Set once probing has stopped.
     pub closed: AtomicBool,
-    /// Something is amiss that a look would tell.
+    /// Requests an early probe.
     pub doubted: Notify,
-    /// Needles that listings have passed over, since they cannot be read.
+    /// Unreadable needles that listings have skipped.
     pub damaged: AtomicU64,
     pub http: HttpClient,
     pub grpc: Arc<GrpcClient>,
@@ -74,11 +72,11 @@ pub struct Core {
     syncs: Mutex<HashMap<(u32, String), Arc<Sync>>>,
 }
 
-/// Syncs of one volume on one server, of which callers share.
+/// Coalesces the syncs of one volume on one server.
 #[derive(Default)]
 struct Sync {
     asked: AtomicU64,
-    /// One is to come that nobody waits for.
+    /// A background sync is scheduled.
     awaited: AtomicBool,
     done: tokio::sync::Mutex<u64>,
 }
@@ -102,7 +100,7 @@ impl Core {
             assignments: Arc::new(Assignments::new(masters, settings.clone())),
             walks: Walks::default(),
             keys: cluster.keys.clone(),
-            // Where counting begins does not matter, only that two processes that share a session, which should not be, begin apart.
+            // A random start keeps keys apart even if two processes wrongly share a session.
             counter: AtomicU64::new(environment.random.next_u64()),
             room: Semaphore::new(settings.requests_max),
             syncs: Mutex::default(),
@@ -124,15 +122,15 @@ impl Core {
         }
     }
 
-    /// A name for a needle that no needle ever had. The cookie is what refuses another's needle, should a key come twice all the same: SeaweedFS
-    /// overwrites only where it is given the cookie that it knows. 0 would be taken for "whatever it is".
+    /// Generates an unused file ID. If a key repeats anyway, the cookie protects the existing needle, because SeaweedFS
+    /// overwrites only when the cookie matches. It treats cookie 0 as a wildcard, so that value is avoided.
     pub fn new_fid(&self, volume: u32, session: SessionId) -> Fid {
         let key = format::key(session, self.counter.fetch_add(1, Ordering::Relaxed));
         let cookie = (self.environment.random.next_u64() as u32).max(1);
         Fid { volume, key, cookie }
     }
 
-    /// The headers that prove to a volume server that we may.
+    /// The authorization header for one needle, if the cluster uses signing keys.
     pub fn authorization(&self, purpose: Purpose, fid: Fid) -> HeaderMap {
         let mut headers = HeaderMap::new();
         let key = match purpose {
@@ -148,7 +146,7 @@ impl Core {
         headers
     }
 
-    /// Room for a request.
+    /// Acquires a request permit.
     pub async fn room(&self) -> Result<SemaphorePermit<'_>, ZoneError> {
         self.room.acquire().await.map_err(|_| ZoneError::Away("the zone is closed".to_owned()))
     }
@@ -164,19 +162,19 @@ impl Core {
         answer
     }
 
-    /// A volume server has not answered. When it does again, it may have come back with less than it had.
+    /// Records that a volume server failed to respond. It may return with less data than it had.
     pub fn doubt(&self, server: &Server) {
         self.heard.lock().remove(&server.http);
         self.losses.add(&server.http);
         self.doubted.notify_one();
     }
 
-    /// A volume server has answered something.
+    /// Records a response from a volume server.
     pub fn heard(&self, server: &Server) {
         self.heard.lock().insert(server.http.clone(), Instant::now());
     }
 
-    /// What to say of a chunk whose servers do not answer: it is the zone that is away, unless another of its servers has answered just now.
+    /// Narrows a zone-wide error to these servers if another server of the zone has responded recently.
     pub fn place_or_zone(&self, error: ZoneError, servers: &[Server]) -> ZoneError {
         let ZoneError::Away(why) = error else { return error };
         let mut heard = self.heard.lock();
@@ -188,15 +186,15 @@ impl Core {
         }
     }
 
-    /// Makes all of a volume durable on each of these servers, its index too. Callers that come while a sync runs share the next one.
+    /// Syncs a volume's data and index on each server. Callers that arrive during a sync share the next one.
     ///
-    /// SeaweedFS has no call for it: it syncs both files before it sends one of them to a peer, and here none of it is asked for. A
-    /// sync of the index that fails is in its log only; that of the data file is what `fsync=true` reports.
+    /// SeaweedFS has no sync call. `CopyFile` syncs both files before it sends one, so this requests a copy of 0 bytes. A failed
+    /// index sync appears only in SeaweedFS's log. A failed data sync is reported by `fsync=true`.
     pub async fn sync(&self, volume: u32, servers: &[Server]) -> Result<(), CallError> {
         futures::future::try_join_all(servers.iter().map(|server| self.sync_one(volume, server))).await.map(drop)
     }
 
-    /// Has a volume synced before so long, and waits for nothing.
+    /// Schedules a background sync within `span`.
     pub fn sync_within(self: &Arc<Self>, span: Duration, volume: u32, servers: &[Server]) {
         for server in servers {
             let sync = self.syncs.lock().entry((volume, server.grpc.clone())).or_default().clone();
@@ -208,7 +206,7 @@ impl Core {
                 tokio::time::sleep(span).await;
                 sync.awaited.store(false, Ordering::SeqCst);
                 if let Err(error) = core.sync_one(volume, &server).await {
-                    tracing::warn!(%error, volume, "the index of a volume was not synced");
+                    tracing::warn!(%error, volume, "cannot sync the index of a volume");
                 }
             });
         }
@@ -221,7 +219,7 @@ impl Core {
         if *done >= ticket {
             return Ok(());
         }
-        // Whatever was asked for until now was also written until now.
+        // Every caller so far has finished its write, so this sync covers them all.
         let covered = sync.asked.load(Ordering::SeqCst);
         let request = CopyFileRequest {
             volume_id: volume,
@@ -246,34 +244,35 @@ impl Core {
         Ok(())
     }
 
-    /// One step of a stream, which has to come in time.
+    /// Runs one step of a stream with a timeout.
     pub async fn timed<T>(&self, step: impl Future<Output = Result<T, CallError>>, timeout: Duration) -> Result<T, CallError> {
-        let late = |_| CallError::NoAnswer(format!("nothing came within {timeout:?}"));
+        let late = |_| CallError::NoAnswer(format!("no response within {timeout:?}"));
         tokio::time::timeout(timeout, step).await.map_err(late)?
     }
 }
 
-/// The collection of a zone's life. Its volumes hold nothing else: no other store, and nothing of an earlier life. Collections are per
-/// zone and not per bucket, because each keeps volumes of its own.
+/// The collection name of a zone's incarnation. Its volumes hold no data of other stores or incarnations. Collections are per
+/// zone and not per bucket, because collections cannot share volumes.
 #[must_use]
 pub fn collection(prefix: &str, store: StoreId, zone: ZoneIndex, incarnation: Incarnation) -> String {
     format!("{prefix}-{:032x}-{}-{}", store.0, zone.0, incarnation.0)
 }
 
-/// Whose life a collection is, where it is of this store, whatever its name begins with: another zone may have been given another beginning.
+/// Parses the zone and incarnation from a collection name of this store. Accepts any prefix, because another zone may use a
+/// different one.
 pub fn life_of(store: StoreId, name: &str) -> Option<(ZoneIndex, Incarnation)> {
     let (_, rest) = name.rsplit_once(&format!("-{:032x}-", store.0))?;
     let (zone, incarnation) = rest.split_once('-')?;
     Some((ZoneIndex(zone.parse().ok()?), Incarnation(incarnation.parse().ok()?)))
 }
 
-/// The store that a collection is of, where its name begins so.
+/// Parses the store ID from a collection name with this prefix.
 pub fn store_of(prefix: &str, name: &str) -> Option<StoreId> {
     let store = name.strip_prefix(prefix)?.strip_prefix('-')?.split('-').next()?;
     (store.len() == 32).then(|| u128::from_str_radix(store, 16).ok().map(StoreId))?
 }
 
-/// Nobody answered, or answered as we need it: the zone is away, for this at least.
+/// Reports a failed call as an unavailable zone.
 pub fn away(error: &CallError) -> ZoneError {
     ZoneError::Away(error.to_string())
 }

@@ -1,4 +1,4 @@
-//! Deleting, by whole batches, from each server of a volume, and durable on return: SeaweedFS deletes without a sync.
+//! Deletes needles in batches from every replica of a volume. SeaweedFS does not sync deletions, so this module does.
 
 use std::collections::BTreeMap;
 
@@ -15,17 +15,17 @@ use super::wire::{BatchDeleteRequest, DeleteResult};
 use crate::ZoneError;
 
 impl Core {
-    /// Deletes chunks, one answer for each in order.
+    /// Deletes chunks and returns one result for each, in order.
     pub async fn delete(&self, chunks: &[(Locator, ChunkId)]) -> Vec<Result<(), ZoneError>> {
         let mut answers: Vec<Option<Result<(), ZoneError>>> = Vec::with_capacity(chunks.len());
         let mut wanted: Vec<Fid> = Vec::new();
         for (locator, id) in chunks {
             let (answer, fid) = match Place::decode(locator) {
                 None => (Some(Err(foreign())), None),
-                // Another life's: its volumes are not ours.
+                // Another incarnation's chunks are in another collection.
                 Some(place) if place.incarnation != self.incarnation => (Some(Ok(())), None),
                 Some(place) if place.id != *id => {
-                    (Some(Err(ZoneError::Mismatch(format!("it names {:?}, not {id:?}", place.id)))), None)
+                    (Some(Err(ZoneError::Mismatch(format!("found {:?}, expected {id:?}", place.id)))), None)
                 }
                 Some(place) => (None, Some(place.fid)),
             };
@@ -37,7 +37,7 @@ impl Core {
         answers.into_iter().map(fill).collect()
     }
 
-    /// Deletes needles, one answer for each in order.
+    /// Deletes needles and returns one result for each, in order.
     pub async fn remove(&self, fids: &[Fid]) -> Vec<Result<(), ZoneError>> {
         let mut by_volume: BTreeMap<u32, Vec<(usize, Fid)>> = BTreeMap::new();
         for (at, fid) in fids.iter().enumerate() {
@@ -65,9 +65,9 @@ impl Core {
         answers.into_iter().map(|answer| answer.unwrap_or_else(unanswered)).collect()
     }
 
-    /// Deletes needles of one volume, from where it is known to be, and where that fails, from where a master says that it is.
+    /// Deletes needles of one volume at its cached location. On failure, retries with a fresh lookup.
     async fn remove_from_volume(&self, volume: u32, fids: &[Fid]) -> Vec<Result<(), ZoneError>> {
-        // What was there has been given up, and is not read again.
+        // A volume that was declared lost is never read again.
         if self.volumes.is_given_up(volume) {
             return vec![Ok(()); fids.len()];
         }
@@ -80,16 +80,16 @@ impl Core {
             }
             results = match servers {
                 Err(error) => vec![Err(error); fids.len()],
-                // Shards take deletions each for itself, and sync none.
+                // Each shard records deletions separately and never syncs them.
                 Ok(_) if self.volumes.is_cut(volume) => {
                     let why =
-                        format!("volume {volume} was cut into shards (ec.encode), from which nothing can be deleted durably");
+                        format!("volume {volume} is erasure-coded (ec.encode), so deletions in it cannot be made durable");
                     vec![Err(ZoneError::Away(why)); fids.len()]
                 }
                 Ok(servers) => match self.volumes.copies(volume).await {
                     Err(error) => vec![Err(error); fids.len()],
                     Ok(copies) if servers.len() < copies => {
-                        let why = format!("{} of {copies} copies of volume {volume} are there", servers.len());
+                        let why = format!("only {} of {copies} replicas of volume {volume} are online", servers.len());
                         vec![Err(ZoneError::Away(why)); fids.len()]
                     }
                     Ok(_) => self.remove_everywhere(volume, &servers, fids).await,
@@ -114,7 +114,7 @@ impl Core {
         if servers.is_empty() {
             results.fill(Err(ZoneError::Away(format!("no server has volume {volume}"))));
         }
-        // What is gone already may be gone in memory only, so it is synced too.
+        // Sync even if the needle was already gone: that deletion may exist only in memory.
         if results.iter().any(Result::is_ok)
             && let Err(error) = self.sync(volume, servers).await
         {
@@ -127,8 +127,8 @@ impl Core {
         results
     }
 
-    /// Deletes needles on one server. That one is gone already is believed only where the server says so twice, and between that shows that it has the very volume
-    /// that is remembered and reads from it.
+    /// Deletes needles on one server. "Not found" is accepted only if the server reports it twice and, in between, proves that it
+    /// holds the recorded volume and can read it.
     async fn remove_from(&self, volume: u32, server: &Server, fids: &[Fid]) -> Vec<Result<(), ZoneError>> {
         let mut told = self.ask_to_remove(server, fids, false).await;
         let claimed: Vec<usize> = (0..told.len()).filter(|at| matches!(told.get(*at), Some(Removed::Gone))).collect();
@@ -161,13 +161,13 @@ impl Core {
             Ok(answer) if answer.results.len() == fids.len() => {
                 answer.results.iter().map(|told| told_of_deletion(server, told)).collect()
             }
-            Ok(_) => vec![Removed::Not(format!("{} did not answer for each deletion", server.http)); fids.len()],
+            Ok(_) => vec![Removed::Not(format!("{} did not return a result for each deletion", server.http)); fids.len()],
             Err(error) => vec![Removed::Not(error.to_string()); fids.len()],
         }
     }
 
-    /// Deletes a needle that SeaweedFS cannot read, and would therefore never delete: it reads a needle to compare its cookie. Here that is compared by what stands at the
-    /// needle's offset (B7).
+    /// Deletes a corrupt needle. SeaweedFS reads a needle to compare its cookie, so it never deletes an unreadable one. This
+    /// compares the cookie at the needle's offset instead (B7) and then skips SeaweedFS's check.
     async fn remove_damaged(&self, server: &Server, fid: Fid, why: &str) -> Result<(), ZoneError> {
         let not = |more: &str| Err(ZoneError::Away(format!("{}: {fid} was not deleted: {why}; {more}", server.http)));
         let mut replay = Replay::new(fid.key, 1);
@@ -176,11 +176,11 @@ impl Core {
         }
         let window = replay.window(fid.volume, [server.clone()].into());
         let Some(needle) = window.needles.first().filter(|needle| needle.key == fid.key) else {
-            return not("its volume's index does not name it");
+            return not("it is not in the volume's index");
         };
         match self.opened(&window, *needle).await {
             Ok(Some((opening, _))) if (opening.key, opening.cookie) == (fid.key, fid.cookie) => {}
-            _ => return not("what stands in its place does not say whose it is"),
+            _ => return not("the needle at its offset cannot be identified"),
         }
         match self.ask_to_remove(server, &[fid], true).await.pop() {
             Some(Removed::Now | Removed::Gone) => Ok(()),
@@ -190,16 +190,16 @@ impl Core {
     }
 }
 
-/// What a volume server says of one deletion.
+/// A volume server's result for one deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Removed {
-    /// It deleted it.
+    /// Deleted by this request.
     Now,
-    /// It has no such needle; or the volume is not open.
+    /// The needle does not exist, or the volume is not open.
     Gone,
-    /// It cannot read it, in words.
+    /// The server cannot read the needle.
     Damaged(String),
-    /// It did not delete it, in words.
+    /// The deletion failed.
     Not(String),
 }
 
@@ -210,9 +210,9 @@ fn told_of_deletion(server: &Server, told: &DeleteResult) -> Removed {
         202 => Removed::Now,
         304 => Removed::Gone,
         404 if error == "not found" || error == "already deleted" => Removed::Gone,
-        // The key names another needle, so the chunk is gone (B7): that one was not touched.
+        // The key belongs to another needle, which was left alone, so the chunk is gone (B7).
         400 if error.contains("Cookie") => Removed::Gone,
-        // It says 404 for a volume that it does not have, too; only the words tell.
+        // A missing volume is also a 404. Only the message differs.
         404 if !error.starts_with("volume") => Removed::Damaged(words()),
         _ => Removed::Not(words()),
     }
@@ -227,7 +227,7 @@ fn not_synced(volume: u32, error: &CallError) -> ZoneError {
 }
 
 fn unanswered() -> Result<(), ZoneError> {
-    Err(ZoneError::Away("the deletion was not answered".to_owned()))
+    Err(ZoneError::Away("the deletion got no response".to_owned()))
 }
 
 #[cfg(test)]
@@ -247,7 +247,7 @@ mod tests {
         {
             assert_eq!(told(status, error), Removed::Gone);
         }
-        assert!(matches!(told(404, "volume 3 not found"), Removed::Not(_)), "moved away, perhaps");
+        assert!(matches!(told(404, "volume 3 not found"), Removed::Not(_)), "the volume may have moved");
         assert!(matches!(told(404, "invalid CRC for needle 7"), Removed::Damaged(_)));
         for (status, error) in [(400, "parse error"), (500, "volume 3 is read only"), (406, "")] {
             assert!(matches!(told(status, error), Removed::Not(_)));

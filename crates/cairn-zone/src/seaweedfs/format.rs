@@ -1,12 +1,14 @@
-//! What the engine puts into SeaweedFS and what it hands out, byte by byte.
+//! Byte formats of needles, locators and cursors.
 //!
-//! - A *needle* is SeaweedFS's unit: a key of 64 bits, a cookie of 32, data. The engine makes key and cookie itself.
-//! - Its data is a head of 64 bytes ([`Head`]) and then the chunk. The head names store, zone, incarnation, session and chunk (S1), so that
-//!   a needle tells by itself whose it is, and no needle is ever empty: SeaweedFS takes an empty one for a deleted one.
-//! - The [`Place`] in a locator names volume, key and cookie, and beside these the chunk's id, its length and the incarnation, so that a range past
-//!   the end, another chunk's locator and another life's are refused without asking anybody (B2, B7).
-//! - The *key* begins with the session of whoever writes, as far as [`HINT_BITS`] go. The index of a volume holds nothing but keys, offsets and
-//!   sizes: that is what lets [`crate::Zone::enumerate`] pass over earlier sessions without reading a needle of them (S2, S3).
+//! - A *needle* is SeaweedFS's unit of storage: a 64-bit key, a 32-bit cookie and data. The engine generates the key and the
+//!   cookie.
+//! - The data is a 64-byte header ([`Head`]) followed by the chunk. The header holds the store, zone, incarnation, session and
+//!   chunk ID (S1), so every needle identifies its owner. It also keeps needles from being empty, which SeaweedFS treats as
+//!   deleted.
+//! - A locator ([`Place`]) holds the volume, key and cookie, and also the chunk's ID, length and incarnation. A range past the
+//!   end, a locator of another chunk or one of another incarnation is therefore refused without a request (B2, B7).
+//! - The top [`HINT_BITS`] of a *key* are the writer's session. A volume's index holds only keys, offsets and sizes, so
+//!   [`crate::Zone::enumerate`] can skip earlier sessions without reading their needles (S2, S3).
 
 use std::fmt;
 
@@ -15,21 +17,21 @@ use cairn_types::{BlobId, ChunkId, Incarnation, Locator, SessionId, StoreId, Zon
 
 use crate::embedded::format::locator::{put_number, take_number};
 
-/// Bytes of the head before each chunk.
+/// Size of the header before each chunk.
 pub const HEAD_BYTES: usize = 64;
-/// Bytes of a needle's header, and of the length of its data, before the data.
+/// Size of SeaweedFS's needle header and data length field, which precede the data.
 pub const NEEDLE_HEADER_BYTES: usize = 16 + 4;
-/// Bytes that SeaweedFS counts for a needle beside its data: the data's length (4), flags (1), name (1 + 1), content type (1 + 19), time (5).
+/// Overhead that SeaweedFS counts per needle: data length (4), flags (1), name (1 + 1), content type (1 + 19) and time (5).
 pub const NEEDLE_COUNTED_BYTES: u64 = 32;
-/// The name that each needle is stored under. SeaweedFS would take the URL's last part, of varying length.
+/// The name of every needle. Otherwise SeaweedFS uses the last URL segment, whose length varies.
 pub const NEEDLE_NAME: &str = "attachment; filename=\"c\"";
-/// The content type of each needle. Without one SeaweedFS guesses, and compresses what looks like text; and one of its own making
-/// (`application/octet-stream`) it stores in one replica and not in the other.
+/// The content type of every needle. Without one, SeaweedFS guesses and compresses what looks like text. It stores its default,
+/// `application/octet-stream`, in only one of the replicas.
 pub const CONTENT_TYPE: &str = "application/x-cairn";
 
-/// Bits of the session in a key.
+/// Session bits in a key.
 pub const HINT_BITS: u32 = 30;
-/// Bits of the counter below.
+/// Counter bits in a key, below the session.
 pub const COUNTER_BITS: u32 = 33;
 
 const MAGIC: [u8; 4] = *b"CRN\0";
@@ -38,26 +40,26 @@ const HEAD_VERSION: u8 = 1;
 const LOCATOR_VERSION: u8 = 1;
 const CURSOR_VERSION: u8 = 1;
 const CHECK_BYTES: usize = 4;
-/// Bytes of what makes a seal one of its kind, beside its name.
+/// Size of a seal's random nonce.
 const NONCE_BYTES: usize = 16;
 
-/// What stands before each chunk.
+/// The header before each chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Head {
-    /// Whose store.
+    /// The store.
     pub store: StoreId,
-    /// Which of its zones.
+    /// The zone.
     pub zone: ZoneIndex,
-    /// In which life of the zone it was written.
+    /// The zone's incarnation at the time of writing.
     pub incarnation: Incarnation,
-    /// The session of whoever wrote this copy (S1).
+    /// The session that wrote this copy (S1).
     pub session: SessionId,
-    /// Which chunk.
+    /// The chunk.
     pub id: ChunkId,
 }
 
 impl Head {
-    /// As bytes, with a check sum: the index leads to a head without SeaweedFS having verified it.
+    /// Encodes the header with a checksum. Listings read it by offset, which bypasses SeaweedFS's own verification.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(HEAD_BYTES);
@@ -71,7 +73,7 @@ impl Head {
         Bytes::from(out)
     }
 
-    /// `None` for anything that [`Head::encode`] does not make.
+    /// Returns `None` for bytes that [`Head::encode`] cannot produce.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; HEAD_BYTES] = bytes.try_into().ok()?;
@@ -97,14 +99,14 @@ impl Head {
     }
 }
 
-/// A needle's name within a cluster.
+/// A SeaweedFS file ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fid {
     /// The volume.
     pub volume: u32,
-    /// The needle in it.
+    /// The needle's key within the volume.
     pub key: u64,
-    /// What whoever asks for it must know.
+    /// A random value that every request for the needle must include.
     pub cookie: u32,
 }
 
@@ -114,46 +116,46 @@ impl fmt::Display for Fid {
     }
 }
 
-/// The lowest key of this session: keys of earlier sessions are below it. Sessions past [`HINT_BITS`] share the highest hint, so that they are found
-/// all the same, only not as cheaply. Below the first session's there are only seals.
+/// The lowest key of a session. Keys of earlier sessions are below it, and seals are below all sessions. Sessions beyond
+/// [`HINT_BITS`] share the highest prefix, so listings still find them but read more.
 #[must_use]
 pub fn first_key(session: SessionId) -> u64 {
     session.0.clamp(1, (1 << HINT_BITS) - 1) << COUNTER_BITS
 }
 
-/// The key of a needle that is written under this session.
+/// The key of a needle written under this session.
 #[must_use]
 pub fn key(session: SessionId, counter: u64) -> u64 {
     first_key(session) | (counter & ((1 << COUNTER_BITS) - 1))
 }
 
-/// The key of a seal, from any number.
+/// Derives a seal's key from a random number.
 #[must_use]
 pub fn seal_key(random: u64) -> u64 {
-    // Key 0 is none to SeaweedFS.
+    // SeaweedFS treats key 0 as no key.
     (random & ((1 << COUNTER_BITS) - 1)).max(1)
 }
 
-/// What a seal's needle holds. A seal is a needle that the engine puts into a volume of its own, and remembers outside of the cluster: as long as it is there, this is that
-/// volume, and holds all that was durable in it before the seal was.
+/// The data of a seal. A seal is a marker needle that the engine writes into a volume and records outside the cluster. Its
+/// presence identifies the volume and proves that it holds everything that was durable before the seal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SealHead {
-    /// Whose store.
+    /// The store.
     pub store: StoreId,
-    /// Which of its zones.
+    /// The zone.
     pub zone: ZoneIndex,
-    /// In which life of the zone.
+    /// The zone's incarnation.
     pub incarnation: Incarnation,
-    /// In which volume.
+    /// The volume.
     pub volume: u32,
-    /// One more than the revision of the memory when it was made.
+    /// The cluster record's revision at the time of writing, plus 1.
     pub number: u64,
-    /// What no other seal has.
+    /// Random bytes that make the seal unique.
     pub nonce: [u8; NONCE_BYTES],
 }
 
 impl SealHead {
-    /// As bytes, as long as a chunk's head.
+    /// Encodes the seal. It has the same length as a chunk's header.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(HEAD_BYTES);
@@ -168,7 +170,7 @@ impl SealHead {
         Bytes::from(out)
     }
 
-    /// `None` for anything that [`SealHead::encode`] does not make.
+    /// Returns `None` for bytes that [`SealHead::encode`] cannot produce.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; HEAD_BYTES] = bytes.try_into().ok()?;
@@ -196,21 +198,21 @@ impl SealHead {
     }
 }
 
-/// What a locator says.
+/// A decoded locator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
-    /// The zone's life.
+    /// The zone's incarnation.
     pub incarnation: Incarnation,
     /// The needle.
     pub fid: Fid,
-    /// The chunk's length, bytes, without the head.
+    /// The chunk's length in bytes, without the header.
     pub length: u32,
     /// The chunk.
     pub id: ChunkId,
 }
 
 impl Place {
-    /// As opaque bytes, about 30 of them.
+    /// Encodes the address as an opaque locator of about 30 bytes.
     #[must_use]
     pub fn encode(&self) -> Locator {
         let mut out = Vec::with_capacity(Locator::LENGTH_MAX);
@@ -233,7 +235,7 @@ impl Place {
         Locator::new(Bytes::from(out)).unwrap_or_else(|| unreachable!("a locator of at most 62 bytes"))
     }
 
-    /// `None` for anything that [`Place::encode`] does not make.
+    /// Returns `None` for bytes that [`Place::encode`] cannot produce.
     #[must_use]
     pub fn decode(locator: &Locator) -> Option<Self> {
         let (body, check) = locator.as_bytes().split_last_chunk::<CHECK_BYTES>()?;
@@ -259,19 +261,19 @@ impl Place {
     }
 }
 
-/// Where a walk is: behind this needle.
+/// A listing resumes after this needle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cursor {
-    /// Which walk: what of it is remembered between its pages.
+    /// Identifies the scan's cached state between pages.
     pub walk: u64,
-    /// The volume it is in; volumes come by their numbers.
+    /// The current volume. Volumes are listed in ascending order.
     pub volume: u32,
-    /// The last key that it has passed; keys come by their numbers.
+    /// The last key visited. Keys are listed in ascending order.
     pub key: u64,
 }
 
 impl Cursor {
-    /// As opaque bytes.
+    /// Encodes the cursor as opaque bytes.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = vec![CURSOR_VERSION];
@@ -282,7 +284,7 @@ impl Cursor {
         Bytes::from(out)
     }
 
-    /// `None` for anything that [`Cursor::encode`] does not make.
+    /// Returns `None` for bytes that [`Cursor::encode`] cannot produce.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (body, check) = bytes.split_last_chunk::<CHECK_BYTES>()?;
@@ -300,19 +302,19 @@ impl Cursor {
     }
 }
 
-/// What stands at a needle's offset, as far as the head of the chunk.
+/// SeaweedFS's own header at a needle's offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Opening {
-    /// Its key.
+    /// The needle's key.
     pub key: u64,
-    /// Its cookie.
+    /// The needle's cookie.
     pub cookie: u32,
-    /// Bytes of its data, head and chunk.
+    /// Length of the needle's data: the chunk and its header.
     pub data_bytes: u32,
 }
 
 impl Opening {
-    /// Reads a needle's header and the length of its data, and gives what follows.
+    /// Parses the needle header and the data length, and returns the remaining bytes.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let (cookie, rest) = bytes.split_first_chunk()?;
@@ -331,22 +333,22 @@ impl Opening {
 /// An entry of a volume's index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IndexEntry {
-    /// Which needle.
+    /// The needle's key.
     pub key: u64,
-    /// Where it begins in the data file, bytes.
+    /// Byte offset in the data file.
     pub offset: u64,
-    /// Whether this says that it was deleted.
+    /// Whether the entry records a deletion.
     pub deleted: bool,
 }
 
 impl IndexEntry {
-    /// Bytes of an entry whose offset takes so many.
+    /// Size of an entry whose offset field has `offset_bytes`.
     #[must_use]
     pub fn bytes(offset_bytes: usize) -> usize {
         8 + offset_bytes + 4
     }
 
-    /// Decodes an entry of that length. An offset counts units of 8 bytes; of its 5 bytes the last is the highest.
+    /// Decodes an entry. Offsets are in units of 8 bytes. In a 5-byte offset the last byte is the most significant.
     #[must_use]
     pub fn decode(entry: &[u8]) -> Option<Self> {
         let (key, rest) = entry.split_first_chunk()?;

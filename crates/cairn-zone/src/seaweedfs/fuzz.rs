@@ -1,5 +1,5 @@
-//! Entry points for fuzzing what masters and volume servers answer. They panic when a property does not hold that callers rely on; `cairn-fuzz`
-//! runs them.
+//! Fuzz entry points for the responses of masters and volume servers. Each panics if a property that callers rely on is violated.
+//! `cairn-fuzz` runs them.
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
@@ -8,7 +8,7 @@ use super::format::IndexEntry;
 use super::wire::VolumeListResponse;
 use super::{core, grpc, listing, masters, usage};
 
-/// A volume's index, behind a byte for the pieces in which it comes: they make no difference.
+/// Parses a volume index. The first byte sets the size of the pieces it arrives in, which must not affect the result.
 pub fn index(data: &[u8]) {
     let Some((piece, index)) = data.split_first() else { return };
     for offset_bytes in [4, 5] {
@@ -20,7 +20,7 @@ pub fn index(data: &[u8]) {
     }
 }
 
-/// Messages of gRPC, each a master's list of volumes. Whoever holds a volume of the collection `c` is a server of the cluster.
+/// Parses gRPC messages as volume lists. Every server that holds a volume of collection `c` must be listed as a server.
 pub fn volume_lists(data: &[u8]) {
     let mut body = BytesMut::from(data);
     while let Ok(Some(message)) = grpc::take_message(&mut body) {
@@ -30,7 +30,7 @@ pub fn volume_lists(data: &[u8]) {
     }
 }
 
-/// A volume server's status, the words of a failure, or the name of a collection, which is read again from how it is written.
+/// Parses the input as a volume server's status, an error message and a collection name. The name must round-trip.
 pub fn texts(data: &[u8]) {
     for volume in usage::decoded(&Bytes::copy_from_slice(data)).ok().and_then(|status| status.volumes).unwrap_or_default() {
         usage::live(&volume);
@@ -43,7 +43,7 @@ pub fn texts(data: &[u8]) {
     }
 }
 
-/// A valid input of [`volume_lists`].
+/// A valid input for [`volume_lists`].
 #[must_use]
 pub fn volume_list() -> Vec<u8> {
     use super::wire::{DataCenterInfo, DataNodeInfo, DiskInfo, RackInfo, TopologyInfo, VolumeInformation};

@@ -1,8 +1,9 @@
-//! As much of gRPC as six calls need, over hyper: one message out, one message or a stream of them back, and a status at the end.
-//! (<https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>)
+//! A minimal gRPC client on hyper, for unary and server-streaming calls
+//! (<https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>).
 //!
-//! All calls to a server share one connection. One that hangs would take them all with it until the kernel gives it up, which is minutes; so after a
-//! call without an answer the next ones get a new connection. SeaweedFS ends connections whose client pings more often than every 20 s.
+//! All calls to a server share one connection. A hung connection would block them until the kernel times out, which takes
+//! minutes. After a call without a response, later calls therefore use a new connection. SeaweedFS closes connections whose
+//! client pings more often than every 20 s.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,30 +21,30 @@ use super::http_client::{Pieces, described, next_frame};
 use super::settings::{Cluster, Settings};
 use super::wire::Call;
 
-/// The longest message that is taken, bytes: a list of a hundred thousand volumes has some 10 MB.
+/// Maximum message size, bytes. A list of 100,000 volumes takes about 10 MB.
 const MESSAGE_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Before each message: whether it is compressed, and its length.
+/// Each message starts with a compression flag and its length.
 const PREFIX_BYTES: usize = 5;
-/// SeaweedFS's own interval is 60 s, and it takes pings as often as every 20 s.
+/// SeaweedFS pings every 60 s and accepts pings at most every 20 s.
 const PING_EVERY: Duration = Duration::from_secs(25);
 
-/// A call that did not end well.
+/// A failed call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// There was no answer; nothing is known of what became of the call.
+    /// No response arrived, so the outcome is unknown.
     #[error("{0}")]
     NoAnswer(String),
-    /// The server said no: a code of gRPC, and words.
+    /// The server returned an error status.
     #[error("{message} (gRPC {code})")]
     Status {
         /// <https://grpc.io/docs/guides/status-codes/>
         code: u32,
-        /// The server's words.
+        /// The server's message.
         message: String,
     },
 }
 
-/// The client.
+/// A gRPC client for one cluster.
 pub struct GrpcClient {
     connector: Connector,
     idle_for: Duration,
@@ -52,7 +53,7 @@ pub struct GrpcClient {
 }
 
 impl GrpcClient {
-    /// A client of this cluster's masters and volume servers.
+    /// Creates a client for the cluster's masters and volume servers.
     pub fn new(cluster: &Cluster, settings: &Settings, losses: Arc<Losses>) -> Self {
         let connector = Connector::new(cluster.grpc_tls.as_ref(), b"h2", settings.connect_timeout, losses);
         let scheme = if cluster.grpc_tls.is_some() { "https" } else { "http" };
@@ -60,19 +61,19 @@ impl GrpcClient {
         Self { connector, idle_for: settings.idle_for, scheme, client: RwLock::new((0, client)) }
     }
 
-    /// Calls, and takes the one answer.
+    /// Makes a unary call.
     pub async fn call<C: Call>(&self, server: &str, call: &C, timeout: Duration) -> Result<C::Answer, CallError> {
         let calling = async {
             let mut stream = self.open(server, call).await?;
             let answer = stream.next().await?;
-            // The status stands behind the answer.
+            // The status follows the response.
             while stream.next().await?.is_some() {}
-            answer.ok_or_else(|| CallError::NoAnswer(format!("{server} answered {} with nothing", C::PATH)))
+            answer.ok_or_else(|| CallError::NoAnswer(format!("{server} sent an empty response to {}", C::PATH)))
         };
         self.timed(server, calling, timeout).await
     }
 
-    /// Calls, and gives the stream of answers. Whoever takes them bounds the time of each.
+    /// Makes a streaming call. The caller sets a timeout for each message.
     pub async fn stream<C: Call>(&self, server: &str, call: &C, timeout: Duration) -> Result<Answers<C::Answer>, CallError> {
         self.timed(server, self.open(server, call), timeout).await
     }
@@ -86,7 +87,7 @@ impl GrpcClient {
         let serial = self.client.read().0;
         let answer = match tokio::time::timeout(timeout, calling).await {
             Ok(answer) => answer,
-            Err(_) => Err(CallError::NoAnswer(format!("{server} did not answer within {timeout:?}"))),
+            Err(_) => Err(CallError::NoAnswer(format!("{server} did not respond within {timeout:?}"))),
         };
         if let Err(CallError::NoAnswer(_)) = &answer {
             let mut client = self.client.write();
@@ -102,23 +103,23 @@ impl GrpcClient {
         let length = call.encoded_len();
         let mut body = BytesMut::with_capacity(PREFIX_BYTES + length);
         body.put_u8(0);
-        body.put_u32(u32::try_from(length).map_err(|_| no_answer("a message too long to send".to_owned()))?);
+        body.put_u32(u32::try_from(length).map_err(|_| no_answer("the request is too large".to_owned()))?);
         call.encode(&mut body).map_err(|error| no_answer(error.to_string()))?;
         let mut request = Request::new(Pieces::new([body.freeze()]));
         *request.method_mut() = Method::POST;
         *request.version_mut() = http::Version::HTTP_2;
         *request.uri_mut() = format!("{}://{server}{}", self.scheme, C::PATH)
             .parse()
-            .map_err(|error| no_answer(format!("no address: {error}")))?;
+            .map_err(|error| no_answer(format!("invalid address: {error}")))?;
         request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
         let client = self.client.read().1.clone();
         let answer = client.request(request).await.map_err(|error| no_answer(described(&error)))?;
         let (parts, body) = answer.into_parts();
         if parts.status != StatusCode::OK {
-            return Err(no_answer(format!("it does not speak gRPC there: {}", parts.status)));
+            return Err(no_answer(format!("not a gRPC endpoint: {}", parts.status)));
         }
-        // A call that fails at once has its status in the headers.
+        // A call that fails immediately has its status in the headers.
         if let Some(status) = status_of(&parts.headers) {
             status?;
         }
@@ -137,7 +138,7 @@ fn made(connector: &Connector, idle_for: Duration) -> Client<Connector, Pieces> 
         .build(connector.clone())
 }
 
-/// Answers as they come.
+/// A stream of response messages.
 pub struct Answers<A> {
     server: String,
     body: Incoming,
@@ -146,7 +147,7 @@ pub struct Answers<A> {
 }
 
 impl<A: Message + Default> Answers<A> {
-    /// The next answer; `None` when the server has said that all went well.
+    /// Returns the next message, or `None` after a successful end of the stream.
     pub async fn next(&mut self) -> Result<Option<A>, CallError> {
         let no_answer = |why: &str| CallError::NoAnswer(format!("{}: {why}", self.server));
         loop {
@@ -154,29 +155,29 @@ impl<A: Message + Default> Answers<A> {
                 return A::decode(message).map(Some).map_err(|error| no_answer(&error.to_string()));
             }
             let Some(frame) = next_frame(&mut self.body).await else {
-                return Err(no_answer("the answer ended without a status"));
+                return Err(no_answer("the response ended without a status"));
             };
             match frame.map_err(|error| no_answer(&described(&error)))?.into_data() {
                 Ok(data) => self.buffer.extend_from_slice(&data),
                 Err(frame) => {
                     let status = frame.trailers_ref().and_then(status_of);
-                    status.unwrap_or_else(|| Err(no_answer("the answer ended without a status")))?;
-                    return if self.buffer.is_empty() { Ok(None) } else { Err(no_answer("the answer ended in a message")) };
+                    status.unwrap_or_else(|| Err(no_answer("the response ended without a status")))?;
+                    return if self.buffer.is_empty() { Ok(None) } else { Err(no_answer("the response ended inside a message")) };
                 }
             }
         }
     }
 }
 
-/// A whole message from the front of the buffer.
+/// Removes one complete message from the front of the buffer.
 pub(super) fn take_message(buffer: &mut BytesMut) -> Result<Option<Bytes>, String> {
     let Some(([compressed, length @ ..], rest)) = buffer.split_first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
     let length = u32::from_be_bytes(*length) as usize;
     if *compressed != 0 {
-        return Err("a compressed message, which was not asked for".to_owned());
+        return Err("unexpected compressed message".to_owned());
     }
     if length > MESSAGE_BYTES_MAX {
-        return Err(format!("a message of {length} bytes; the longest is {MESSAGE_BYTES_MAX}"));
+        return Err(format!("a message of {length} bytes exceeds the limit of {MESSAGE_BYTES_MAX}"));
     }
     if rest.len() < length {
         return Ok(None);
@@ -185,7 +186,7 @@ pub(super) fn take_message(buffer: &mut BytesMut) -> Result<Option<Bytes>, Strin
     Ok(Some(buffer.split_to(length).freeze()))
 }
 
-/// What the headers or trailers say of how the call ended, if they do.
+/// Reads the call's status from headers or trailers, if present.
 fn status_of(headers: &HeaderMap) -> Option<Result<(), CallError>> {
     let status = headers.get("grpc-status")?;
     match status.to_str().ok().and_then(|status| status.parse().ok()) {
@@ -198,7 +199,7 @@ fn status_of(headers: &HeaderMap) -> Option<Result<(), CallError>> {
     }
 }
 
-/// A message is percent-encoded UTF-8.
+/// Decodes `grpc-message`, which is percent-encoded UTF-8.
 pub(super) fn percent_decoded(encoded: &[u8]) -> String {
     percent_encoding::percent_decode(encoded).decode_utf8_lossy().into_owned()
 }
@@ -223,7 +224,7 @@ mod tests {
             assert!(buffer.is_empty());
         }
         assert!(take_message(&mut BytesMut::from(&[1, 0, 0, 0, 0][..])).is_err(), "compressed");
-        assert!(take_message(&mut BytesMut::from(&[0, 0xff, 0, 0, 0][..])).is_err(), "too long to be true");
+        assert!(take_message(&mut BytesMut::from(&[0, 0xff, 0, 0, 0][..])).is_err(), "over the size limit");
     }
 
     #[test]
@@ -237,6 +238,6 @@ mod tests {
         let expected = CallError::Status { code: 14, message: "warm ing up 100%, é".to_owned() };
         assert_eq!(status_of(&headers), Some(Err(expected)));
         headers.insert("grpc-status", HeaderValue::from_static("good"));
-        assert!(matches!(status_of(&headers), Some(Err(CallError::Status { code: 2, .. }))), "what cannot be read is no success");
+        assert!(matches!(status_of(&headers), Some(Err(CallError::Status { code: 2, .. }))), "an invalid status is an error");
     }
 }

@@ -1,7 +1,7 @@
-//! HTTP/1.1 to volume servers: what carries the chunks.
+//! The HTTP/1.1 client that carries chunks to and from volume servers.
 //!
-//! Connections are kept and counted; a request that was given up takes its connection with it, so that no answer is ever taken for another
-//! request's. There is no `Accept-Encoding`, so bytes come as they are stored.
+//! Connections are pooled. A cancelled request closes its connection, so a response is never matched to another request. The
+//! client sends no `Accept-Encoding`, so bytes arrive as stored.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -19,10 +19,10 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use super::connect::{Connector, Losses};
 use super::settings::{Cluster, Settings};
 
-/// The longest answer that is not a chunk, bytes: messages of errors, and a server's status with thousands of volumes.
+/// Maximum size of a response that is not a chunk: an error message, or the status of a server with thousands of volumes.
 pub const OTHER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// A body of several pieces, whose length is known.
+/// A request body of known length, made of several buffers.
 #[derive(Debug, Default)]
 pub struct Pieces {
     pieces: VecDeque<Bytes>,
@@ -30,7 +30,7 @@ pub struct Pieces {
 }
 
 impl Pieces {
-    /// These pieces, one after the other.
+    /// Creates a body from consecutive buffers.
     pub fn new(pieces: impl IntoIterator<Item = Bytes>) -> Self {
         let pieces: VecDeque<Bytes> = pieces.into_iter().filter(|piece| !piece.is_empty()).collect();
         let left = pieces.iter().map(|piece| piece.len() as u64).sum();
@@ -57,24 +57,22 @@ impl Body for Pieces {
     }
 }
 
-/// An answer, whole.
+/// A fully read response.
 #[derive(Debug)]
 pub struct Answer {
-    /// Its status.
     pub status: StatusCode,
-    /// Its headers.
     pub headers: HeaderMap,
-    /// Its body, as it came in.
+    /// The body, in the buffers that it arrived in.
     pub pieces: Vec<Bytes>,
 }
 
 impl Answer {
-    /// Its body in one piece.
+    /// The body in one buffer.
     pub fn body(&self) -> Bytes {
         joined(self.pieces.clone())
     }
 
-    /// The text of an error, as SeaweedFS sends it: JSON with a field `error`, or plain.
+    /// The error message. SeaweedFS sends either plain text or JSON with an `error` field.
     pub fn error(&self) -> String {
         #[derive(serde::Deserialize)]
         struct Failure {
@@ -95,23 +93,20 @@ impl Answer {
     }
 }
 
-/// What is asked of a volume server.
+/// A request to a volume server.
 pub struct Asked {
-    /// How.
     pub method: Method,
     /// Host and port.
     pub server: String,
     /// Path and query.
     pub path: String,
-    /// Headers.
     pub headers: HeaderMap,
-    /// Body.
     pub body: Pieces,
-    /// The longest body of an answer that is taken, bytes.
+    /// Maximum size of the response body, bytes.
     pub answer_bytes_max: usize,
 }
 
-/// The client.
+/// An HTTP client for one cluster.
 pub struct HttpClient {
     client: Client<Connector, Pieces>,
     scheme: &'static str,
@@ -119,7 +114,7 @@ pub struct HttpClient {
 }
 
 impl HttpClient {
-    /// A client of this cluster's volume servers.
+    /// Creates a client for the cluster's volume servers.
     pub fn new(cluster: &Cluster, settings: &Settings, losses: Arc<Losses>) -> Self {
         let connector = Connector::new(cluster.http_tls.as_ref(), b"http/1.1", settings.connect_timeout, losses);
         let client = Client::builder(TokioExecutor::new())
@@ -132,16 +127,16 @@ impl HttpClient {
         Self { client, scheme, timeout: settings.request_timeout }
     }
 
-    /// Asks, and takes the whole answer.
+    /// Sends a request and reads the whole response.
     ///
     /// # Errors
-    /// In words, where there is none: then nothing is known of what became of the request.
+    /// The reason that no response arrived. The outcome of the request is then unknown.
     pub async fn ask(&self, asked: Asked) -> Result<Answer, String> {
         let Asked { method, server, path, headers, body, answer_bytes_max } = asked;
         let mut request = Request::new(body);
         *request.method_mut() = method;
         *request.uri_mut() =
-            format!("{}://{server}{path}", self.scheme).parse().map_err(|error| format!("{server} is no address: {error}"))?;
+            format!("{}://{server}{path}", self.scheme).parse().map_err(|error| format!("invalid address {server}: {error}"))?;
         *request.headers_mut() = headers;
         let asking = async {
             let answer = self.client.request(request).await.map_err(|error| described(&error))?;
@@ -151,12 +146,12 @@ impl HttpClient {
         };
         match tokio::time::timeout(self.timeout, asking).await {
             Ok(answer) => answer.map_err(|error: String| format!("{server}: {error}")),
-            Err(_) => Err(format!("{server} did not answer within {:?}", self.timeout)),
+            Err(_) => Err(format!("{server} did not respond within {:?}", self.timeout)),
         }
     }
 }
 
-/// An error with what caused it: hyper's own words alone say little.
+/// Formats an error with its causes. hyper's top-level message alone says little.
 pub fn described(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -168,25 +163,25 @@ pub fn described(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// The whole body, refused once it is longer than this. Nothing is copied: a megabyte comes in some ten pieces.
+/// Reads a body of at most `bytes_max` without copying. A megabyte arrives in about ten buffers.
 async fn whole(mut body: hyper::body::Incoming, bytes_max: usize) -> Result<Vec<Bytes>, String> {
     let expected = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     if expected > bytes_max {
-        return Err(format!("an answer of {expected} bytes, where at most {bytes_max} were expected"));
+        return Err(format!("a response of {expected} bytes exceeds the limit of {bytes_max}"));
     }
     let (mut pieces, mut length) = (Vec::new(), 0);
     while let Some(frame) = next_frame(&mut body).await {
         let Ok(data) = frame.map_err(|error| described(&error))?.into_data() else { continue };
         length += data.len();
         if length > bytes_max {
-            return Err(format!("an answer of more than {bytes_max} bytes"));
+            return Err(format!("the response exceeds the limit of {bytes_max} bytes"));
         }
         pieces.push(data);
     }
     Ok(pieces)
 }
 
-/// Pieces as one, copied only where there are several.
+/// Concatenates buffers. Copies only if there are several.
 pub fn joined(mut pieces: Vec<Bytes>) -> Bytes {
     match pieces.len() {
         0 | 1 => pieces.pop().unwrap_or_default(),

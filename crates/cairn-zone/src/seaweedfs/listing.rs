@@ -1,12 +1,12 @@
-//! Listing what a zone holds (S3). SeaweedFS has no call for it that would not send all data.
+//! Lists a zone's chunks (S3). SeaweedFS has no listing call that does not also send all data.
 //!
-//! A volume's index is a file of keys, offsets and sizes. It is fetched as a peer would fetch it that copies the volume, and replayed: puts, and
-//! deletions of them. What is left and belongs to the sessions asked for (their number stands in the key) is looked at in the data file, no further than the
-//! head that stands before each chunk. So a walk costs 16 or 17 bytes for each needle ever put into a volume since it was last vacuumed, and a small read for each
-//! that it lists.
+//! A volume's index is a log of keys, offsets and sizes. The engine fetches it with the call that peers use to copy a volume, and
+//! replays its puts and deletions. The key contains the session, so only the live needles of the requested sessions are read, and
+//! only up to the end of their header. A scan costs 16 or 17 bytes for each needle written since the last vacuum, plus one small
+//! read per listed chunk.
 //!
-//! Between the pages of a walk its volume's keys are remembered; where they are not any more, the index is fetched again. Keys only rise
-//! along a walk, so nothing is listed twice. A page ends with a volume, or when it took long, even where it found nothing.
+//! The current volume's keys are cached between pages, and fetched again if they were evicted. Keys only increase during a scan,
+//! so nothing is listed twice. A slow page ends at the next volume boundary, even if it is empty.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -26,46 +26,46 @@ use super::masters::Server;
 use super::wire::{CopyFileRequest, ReadNeedleBlobRequest, ReadVolumeFileStatusRequest};
 use crate::{Found, Page, ZoneError};
 
-/// What to ask for so that at least a header and a head come. What is asked for is a needle's size, to which SeaweedFS adds what stands around.
+/// The needle size to request in order to get at least the chunk header. SeaweedFS adds its own header and trailer.
 const OPENING_SIZE: i32 = 4 + 64;
 const _: () = assert!(OPENING_SIZE as usize == 4 + HEAD_BYTES);
-/// A page is cut short after so long, at the end of a volume.
+/// After this long, a page ends at the next volume boundary.
 const PAGE_TIME: Duration = Duration::from_secs(1);
-/// How often a volume's index is fetched again because the volume was vacuumed meanwhile.
+/// Attempts to fetch an index while the volume is being vacuumed.
 const ATTEMPTS: u32 = 3;
 
-/// A needle that an index names.
+/// A needle in an index.
 #[derive(Debug, Clone, Copy)]
 pub struct Needle {
     pub key: u64,
     offset: u64,
-    /// Which of the volume's servers says so.
+    /// The replica whose index lists it.
     server: u8,
 }
 
-/// Live needles of a volume, by key.
+/// A key range of a volume's live needles, sorted by key.
 #[derive(Debug)]
 pub struct Window {
     volume: u32,
     servers: Arc<[Server]>,
-    /// How often each copy had been vacuumed.
+    /// The compaction revision of each replica.
     revisions: Vec<u32>,
-    /// The lowest key it could hold.
+    /// The inclusive lower bound of the range.
     from: u64,
-    /// It holds all below this one; `None` where it holds all there are.
+    /// The exclusive upper bound, or `None` if the range reaches the end of the volume.
     until: Option<u64>,
     pub needles: Vec<Needle>,
 }
 
 /// Why a needle was not listed.
 pub enum NotListed {
-    /// Something else stands at its offset, or nothing that can be read.
+    /// Its offset holds another needle or unreadable data.
     Unreadable(String),
-    /// Its server did not answer.
+    /// Its server did not respond.
     Away(ZoneError),
 }
 
-/// A walk under way.
+/// A scan in progress.
 #[derive(Clone)]
 struct Walk {
     number: u64,
@@ -73,7 +73,7 @@ struct Walk {
     window: Option<Arc<Window>>,
 }
 
-/// Walks that are remembered.
+/// Cached state of the scans in progress.
 #[derive(Default)]
 pub struct Walks(Mutex<VecDeque<Walk>>);
 
@@ -94,7 +94,7 @@ impl Walks {
 }
 
 impl Core {
-    /// One page.
+    /// Lists one page.
     pub async fn enumerate(&self, since: SessionId, from: Option<Bytes>, count_max: usize) -> Result<Page, ZoneError> {
         let foreign = || ZoneError::Refused("this is not a cursor of the SeaweedFS engine".to_owned());
         let mut cursor = match &from {
@@ -105,11 +105,11 @@ impl Core {
         let mut walk = if let Some(walk) = remembered {
             walk
         } else {
-            // Other gateways may have taken up volumes since this one last looked.
+            // Other gateways may have adopted volumes since this one's last probe.
             let remembered = self.ledger.load().await?;
             let listing = self.volumes.list(&remembered).await?;
             if let Some((volume, _)) = listing.volumes.iter().find(|(_, found)| found.erasure_coded) {
-                let why = format!("volume {volume} was cut into shards (ec.encode): its chunks are read, and cannot be listed");
+                let why = format!("volume {volume} is erasure-coded (ec.encode): its chunks can be read but not listed");
                 return Err(ZoneError::Away(why));
             }
             Walk { number: cursor.walk, volumes: listing.volumes.into_keys().collect(), window: None }
@@ -134,7 +134,7 @@ impl Core {
         Ok(page)
     }
 
-    /// Adds what a volume holds behind a key, and gives the key that it came to, or `None` where it came to the volume's end.
+    /// Appends a volume's chunks after the key `after`. Returns the last key visited, or `None` at the end of the volume.
     async fn list_volume(
         &self,
         walk: &mut Walk,
@@ -147,7 +147,7 @@ impl Core {
         let mut failed = ZoneError::Away(format!("volume {volume} changes faster than it can be listed"));
         let Some(behind) = after.checked_add(1) else { return Ok(None) };
         let from = behind.max(first_key(since));
-        // Of which revisions the index was that led to something else.
+        // The revisions of the last index whose offsets were wrong.
         let mut misled: Option<Vec<u32>> = None;
         for _ in 0..ATTEMPTS {
             let window = match &walk.window {
@@ -162,7 +162,7 @@ impl Core {
             let wanted: Vec<Needle> = window.needles.iter().skip(start).take(count_max - found.len()).copied().collect();
             let last = wanted.last().map(|needle| needle.key);
             let ended = start + wanted.len() == window.needles.len();
-            // Fetched anew, of a volume that was not vacuumed meanwhile: what is not there is damaged.
+            // If a fresh index has the same revisions, no vacuum ran, so an unreadable needle is corrupt.
             let passes_over = misled.as_ref() == Some(&window.revisions);
             match self.heads(&window, &wanted, passes_over).await {
                 Ok(listed) => {
@@ -173,7 +173,7 @@ impl Core {
                         (true, None) => None,
                     });
                 }
-                // Vacuumed or moved meanwhile: all offsets are others.
+                // A vacuum or a move has changed all offsets.
                 Err(error) => {
                     failed = match error {
                         NotListed::Unreadable(why) => {
@@ -182,7 +182,7 @@ impl Core {
                         }
                         NotListed::Away(error) => error,
                     };
-                    tracing::debug!(error = %failed, volume, "the index of a volume is fetched again");
+                    tracing::debug!(error = %failed, volume, "fetching the volume's index again");
                     walk.window = None;
                     self.volumes.look_up(volume).await?;
                 }
@@ -191,7 +191,7 @@ impl Core {
         Err(failed)
     }
 
-    /// What stands at these needles' offsets, in order. A needle that is not this engine's is passed over; one that cannot be read where that is asked for.
+    /// Reads the headers of these needles, in order. Skips foreign needles, and unreadable ones if `passes_over` is set.
     async fn heads(&self, window: &Window, needles: &[Needle], passes_over: bool) -> Result<Vec<Found>, NotListed> {
         let listed = stream::iter(needles.iter().copied())
             .map(|needle| async move {
@@ -202,7 +202,7 @@ impl Core {
                             volume = window.volume,
                             key = needle.key,
                             why,
-                            "a needle that cannot be read is passed over"
+                            "skipping an unreadable needle"
                         );
                         Ok(None)
                     }
@@ -221,7 +221,7 @@ impl Core {
             .and_then(Head::decode)
             .filter(|head| (head.store, head.zone, head.incarnation) == (self.store, self.zone, self.incarnation));
         let (Some(head), Some(length)) = (head, opening.data_bytes.checked_sub(HEAD_BYTES as u32)) else {
-            tracing::warn!(volume = window.volume, key = needle.key, "a needle without a head of this zone is passed over");
+            tracing::warn!(volume = window.volume, key = needle.key, "skipping a needle without this zone's header");
             return Ok(None);
         };
         let fid = Fid { volume: window.volume, key: opening.key, cookie: opening.cookie };
@@ -229,11 +229,11 @@ impl Core {
         Ok(Some(Found { session: head.session, id: head.id, locator, length: u64::from(length) }))
     }
 
-    /// What stands at a needle's offset, as far as it is asked for: the needle's header, and the beginning of its data.
+    /// Reads a needle's header and the start of its data.
     pub async fn opened(&self, window: &Window, needle: Needle) -> Result<Option<(Opening, Bytes)>, NotListed> {
         let Some(server) = window.servers.get(usize::from(needle.server)) else { return Ok(None) };
         let unreadable = |why: &str| NotListed::Unreadable(format!("{}: volume {}: {why}", server.http, window.volume));
-        let offset = i64::try_from(needle.offset).map_err(|_| unreadable("an offset past all volumes"))?;
+        let offset = i64::try_from(needle.offset).map_err(|_| unreadable("the offset is out of range"))?;
         let request = ReadNeedleBlobRequest { volume_id: window.volume, offset, size: OPENING_SIZE };
         let answer = match self.call(server, &request).await {
             Ok(answer) => answer.needle_blob,
@@ -242,11 +242,12 @@ impl Core {
         };
         match Opening::decode(&answer).filter(|(opening, _)| opening.key == needle.key) {
             Some((opening, rest)) => Ok(Some((opening, answer.slice_ref(rest)))),
-            None => Err(unreadable("another needle stands where the index leads")),
+            None => Err(unreadable("the index points at another needle")),
         }
     }
 
-    /// The live needles of a volume from a key on, of all its copies together: what only one of them holds was left by a write that failed.
+    /// Loads a volume's live needles from the key `from`, merged over all replicas. A needle in only one replica was left by a
+    /// failed write.
     pub async fn window(&self, volume: u32, from: u64) -> Result<Window, ZoneError> {
         let servers = self.volumes.locate(volume).await?;
         let birth = self.ledger.seen().memory.volumes.get(&volume).map(|known| known.birth.key);
@@ -267,11 +268,11 @@ impl Core {
             }
             match failed {
                 None if replay.awaited.is_some() => {
-                    return Err(ZoneError::Away(format!("volume {volume} is not the one that is remembered")));
+                    return Err(ZoneError::Away(format!("volume {volume} is not the recorded volume")));
                 }
                 None => return Ok(replay.window(volume, servers)),
                 Some(error) if turn + 1 == ATTEMPTS => return Err(away(&error)),
-                Some(error) => tracing::debug!(%error, volume, "the index of a volume is fetched again"),
+                Some(error) => tracing::debug!(%error, volume, "fetching the volume's index again"),
             }
         }
         Ok(replay.window(volume, servers))
@@ -282,7 +283,7 @@ impl Core {
         let offset_bytes = match status.volume_info.map_or(0, |info| info.bytes_offset) {
             0 | 4 => 4,
             5 => 5,
-            other => return Err(CallError::NoAnswer(format!("{}: offsets of {other} bytes, which are not known", server.http))),
+            other => return Err(CallError::NoAnswer(format!("{}: unsupported offset size of {other} bytes", server.http))),
         };
         replay.revisions.push(status.compaction_revision);
         let request = CopyFileRequest {
@@ -298,18 +299,18 @@ impl Core {
         while let Some(answer) = self.timed(answers.next(), timeout).await? {
             parser.take(&answer.file_content, |entry| replay.add(entry));
         }
-        if parser.rest.is_empty() { Ok(()) } else { Err(CallError::NoAnswer(format!("{}: half an index entry", server.http))) }
+        if parser.rest.is_empty() { Ok(()) } else { Err(CallError::NoAnswer(format!("{}: truncated index entry", server.http))) }
     }
 }
 
 impl Window {
-    /// Whether it holds all of this volume from this key on, as far as it goes, and goes on at all.
+    /// Whether this window covers the key `from` of this volume.
     fn holds(&self, volume: u32, from: u64) -> bool {
         self.volume == volume && self.from <= from && self.until.is_none_or(|until| from < until)
     }
 }
 
-/// Cuts a stream of bytes into entries.
+/// Splits a byte stream into index entries.
 pub(super) struct Parser {
     entry_bytes: usize,
     rest: Vec<u8>,
@@ -336,7 +337,7 @@ impl Parser {
     }
 }
 
-/// Replays indexes, and keeps the lowest keys that are left.
+/// Replays indexes and keeps the lowest live keys.
 pub struct Replay {
     from: u64,
     most: usize,
@@ -344,7 +345,7 @@ pub struct Replay {
     live: BTreeMap<u64, (u64, u8)>,
     until: Option<u64>,
     revisions: Vec<u32>,
-    /// A key that has to be there, and was not seen yet.
+    /// A key that must be present and has not been seen yet.
     awaited: Option<u64>,
 }
 
@@ -365,7 +366,7 @@ impl Replay {
             return;
         }
         if entry.deleted {
-            // Only what this copy said: another may still hold it.
+            // A deletion applies only to this replica's entry. Another replica may still hold the needle.
             if self.live.get(&entry.key).is_some_and(|(_, server)| *server == self.server) {
                 self.live.remove(&entry.key);
             }

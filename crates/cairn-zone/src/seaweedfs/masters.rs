@@ -1,4 +1,5 @@
-//! The masters of a cluster: only their leader assigns and lists, so whoever refuses for not being it, or does not answer, is passed over.
+//! The client of a cluster's masters. Only the leader assigns and lists, so a call moves on from followers and unresponsive
+//! masters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,11 +13,11 @@ use super::wire::{
     VolumeListRequest, VolumeListResponse,
 };
 
-/// gRPC's code for a server that cannot serve now; a master that has just become the leader says so until it knows its volumes.
+/// The gRPC status `UNAVAILABLE`. A new leader returns it until it has loaded its topology.
 const UNAVAILABLE: u32 = 14;
-/// SeaweedFS's port of gRPC, above that of HTTP, where nothing else is said.
+/// By default, SeaweedFS's gRPC port is this far above its HTTP port.
 const GRPC_PORT_ABOVE: u16 = 10_000;
-/// The longest name of a host (RFC 1035), a colon and a port. Each volume has a copy of its server's.
+/// The longest host name (RFC 1035) with a colon and a port. The limit matters because each volume holds a copy of the address.
 const ADDRESS_BYTES_MAX: usize = 255 + 6;
 /// A master with a writable volume responds to `Assign` sooner. Without one, SeaweedFS 4.18 waits 10 s even if it has no free slot.
 const ASSIGN_SLOW_AFTER: Duration = Duration::from_millis(250);
@@ -28,14 +29,14 @@ const GROWTH_MAX: usize = 7;
 /// A volume server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Server {
-    /// Host and port of its HTTP.
+    /// Its HTTP host and port.
     pub http: String,
-    /// Host and port of its gRPC.
+    /// Its gRPC host and port.
     pub grpc: String,
 }
 
 impl Server {
-    /// `None` for an address without a port, or longer than any.
+    /// Returns `None` if the address has no port or is too long.
     pub fn new(http: &str, grpc_port: u32) -> Option<Self> {
         let (host, port) = http.rsplit_once(':').filter(|_| http.len() <= ADDRESS_BYTES_MAX)?;
         let port: u16 = port.parse().ok()?;
@@ -51,22 +52,22 @@ impl Server {
     }
 }
 
-/// A volume that a master knows.
+/// A volume as the master lists it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Volume {
-    /// Who holds it.
+    /// The servers that hold it.
     pub servers: Vec<Server>,
-    /// Needles that were not deleted, as of the last heartbeat.
+    /// Live needles, as of the last heartbeat.
     pub live: u64,
-    /// Bytes in it, as of the last heartbeat.
+    /// Size in bytes, as of the last heartbeat.
     pub size: u64,
-    /// Whether it takes no writes.
+    /// Whether it refuses writes.
     pub read_only: bool,
-    /// It was cut into shards.
+    /// Whether it was converted to erasure-coded shards.
     pub erasure_coded: bool,
-    /// What is in it expires.
+    /// Whether it has a TTL.
     pub expires: bool,
-    /// How many copies of it there are to be.
+    /// The required number of replicas.
     pub copies: u64,
 }
 
@@ -79,7 +80,7 @@ pub struct Slots {
     pub volume_sizes: Vec<u64>,
 }
 
-/// What the masters say of one collection, and of the room there is.
+/// The master's view of one collection and of the cluster's capacity.
 #[derive(Debug, Clone, Default)]
 pub struct Listing {
     /// The collection's volumes.
@@ -88,11 +89,11 @@ pub struct Listing {
     pub servers: Vec<Server>,
     /// The slots of each server. A listing of one collection may omit the volumes of other collections.
     pub slots: BTreeMap<Server, Slots>,
-    /// Bytes that the file systems of the volume servers have free.
+    /// Free bytes on the volume servers' file systems.
     pub disk_free_bytes: u64,
-    /// How large a volume grows, bytes.
+    /// The volume size limit, bytes.
     pub volume_bytes_max: u64,
-    /// The names of all collections that any volume of the answer is of.
+    /// The names of all collections in the response.
     pub collections: BTreeSet<String>,
 }
 
@@ -114,10 +115,10 @@ impl Listing {
     }
 }
 
-/// What is asked of the masters.
+/// A client of one cluster's masters.
 pub struct Masters {
     addresses: Vec<String>,
-    /// Which one answered last.
+    /// The master that responded last.
     current: AtomicUsize,
     /// Volume servers in the latest listing.
     server_count: AtomicUsize,
@@ -130,19 +131,19 @@ pub struct Masters {
 /// Why no volume was assigned.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AssignError {
-    /// There is no room for another volume, and none can be written to.
+    /// No volume is writable and there is no free slot.
     #[error("{0}")]
     Full(String),
-    /// It may go better later: volumes are being made, or a new leader does not know its volumes yet.
+    /// A retry may succeed: volumes are being created, or a new leader has not loaded its topology.
     #[error("{0}")]
     Later(String),
-    /// No master answered as a leader does.
+    /// No leader responded.
     #[error("{0}")]
     NoMaster(String),
 }
 
 impl Masters {
-    /// The masters of this cluster; `collection` is where volumes are assigned.
+    /// Creates a client that assigns volumes in `collection`.
     pub fn new(cluster: &Cluster, settings: &Settings, collection: &str, grpc: Arc<GrpcClient>) -> Self {
         let assign = AssignRequest {
             // The gateway makes its own file IDs, and the master multiplies the booking by this count.
@@ -165,7 +166,7 @@ impl Masters {
         }
     }
 
-    /// Asks one after the other, beginning with the one that answered last, until one answers as a leader does.
+    /// Tries each master in turn, starting with the last one that responded, until the leader responds.
     async fn call<C: Call>(&self, call: &C, timeout: Duration) -> Result<C::Answer, CallError> {
         let first = self.current.load(Ordering::Relaxed);
         let mut failed = CallError::NoAnswer("no master is configured".to_owned());
@@ -229,16 +230,17 @@ impl Masters {
         let servers: Option<Vec<Server>> = answer.location.iter().chain(&answer.replicas).map(Server::of).collect();
         match (volume, servers) {
             (Some(volume), Some(servers)) if !servers.is_empty() => Ok((volume, servers)),
-            _ => Err(AssignError::Later(format!("an assignment that says nothing: {answer:?}"))),
+            _ => Err(AssignError::Later(format!("invalid assignment: {answer:?}"))),
         }
     }
 
-    /// Who holds this volume; empty where the leader knows of nobody, and where it was cut into shards.
+    /// The servers that hold a volume. Empty if the leader knows none, or if the volume is erasure-coded.
     pub async fn look_up(&self, volume: u32) -> Result<Vec<Server>, CallError> {
         self.look_up_in(volume, self.assign.collection.clone()).await
     }
 
-    /// Who holds shards of this volume. Where a collection has volumes, a master does not look among its shards; so this asks for one of any collection.
+    /// The servers that hold shards of a volume. A master ignores shards if the given collection has normal volumes, so this
+    /// names no collection.
     pub async fn look_up_shards(&self, volume: u32) -> Result<Vec<Server>, CallError> {
         self.look_up_in(volume, String::new()).await
     }
@@ -250,18 +252,18 @@ impl Masters {
         Ok(locations.filter_map(|location| Server::of(&location)).collect())
     }
 
-    /// All volumes of the collection, and the names of all others in the cluster.
+    /// Lists the collection's volumes and the names of all collections.
     pub async fn list_cluster(&self) -> Result<Listing, CallError> {
         let answer = self.call(&VolumeListRequest::default(), self.timeout).await?;
         Ok(self.record(answer))
     }
 
-    /// Deletes a collection. What a server holds of it that is away now is not deleted.
+    /// Deletes a collection. Volumes on offline servers remain.
     pub async fn delete_collection(&self, name: String) -> Result<(), CallError> {
         self.call(&CollectionDeleteRequest { name }, self.assign_timeout).await.map(drop)
     }
 
-    /// All volumes of the collection.
+    /// Lists the collection's volumes.
     pub async fn list(&self) -> Result<Listing, CallError> {
         let collection = &self.assign.collection;
         let answer = self.call(&VolumeListRequest { collection: collection.clone() }, self.timeout).await?;
@@ -278,7 +280,7 @@ impl Masters {
 fn passed_over(error: &CallError) -> bool {
     match error {
         CallError::NoAnswer(_) => true,
-        // Raft's own words reach the client as an unknown error.
+        // Raft's "not leader" error arrives with the status `UNKNOWN`.
         CallError::Status { code, message } => *code == UNAVAILABLE || message.to_ascii_lowercase().contains("leader"),
     }
 }
@@ -305,7 +307,7 @@ pub(super) fn listing(answer: VolumeListResponse, collection: &str) -> Listing {
             listing.disk_free_bytes = listing.disk_free_bytes.saturating_add(disk.disk_free_bytes);
             listing.collections.extend(disk.volume_infos.iter().map(|found| found.collection.clone()));
             listing.collections.extend(disk.ec_shard_infos.iter().map(|found| found.collection.clone()));
-            // An older master takes no notice of the collection that was asked for.
+            // Older masters ignore the collection filter.
             for found in disk.volume_infos.into_iter().filter(|found| found.collection == collection) {
                 add(listing.volumes.entry(found.id).or_default(), &found, &server);
             }
@@ -329,7 +331,7 @@ fn add(volume: &mut Volume, found: &VolumeInformation, server: &Server) {
     volume.size = volume.size.max(found.size);
     volume.read_only |= found.read_only;
     volume.expires |= found.ttl != 0;
-    // Three decimal digits: copies in other data centres, on other racks, on other servers of the same rack.
+    // Three decimal digits: additional replicas in other data centres, on other racks, and on the same rack.
     let placement = u64::from(found.replica_placement);
     volume.copies = 1 + placement / 100 + placement / 10 % 10 + placement % 10;
 }

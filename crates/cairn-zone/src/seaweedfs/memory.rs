@@ -1,12 +1,12 @@
-//! What is remembered of a cluster outside of it (L5, L7).
+//! The cluster record: what Cairn stores about a SeaweedFS cluster outside that cluster (L5, L7).
 //!
-//! A cluster cannot tell by itself that it has forgotten something: an emptied one, another one at the same address and one that was restored from
-//! a backup all answer politely. So each volume is remembered, with needles of our own that are in it: *seals*. A seal is random and written once. Where the
-//! latest one is found, this is the volume that is remembered, and nothing is missing of what was durable in it before that seal, whatever was vacuumed,
-//! moved or copied since.
+//! A cluster cannot detect its own data loss. An emptied cluster, another cluster at the same address and one restored from a
+//! backup all respond normally. The record therefore lists each volume with its *seals*: random marker needles that are written
+//! once. A volume that contains its latest seal is the recorded volume and holds everything that was durable before that seal,
+//! whatever has been vacuumed, moved or copied since.
 //!
-//! All gateways of a store share one record of each zone's life, which is where the catalog is. It changes by [`Ledger::update`] only: whoever saves names the revision
-//! that its change is made on, and begins again where there is a later one. A volume is in the record before the first chunk in it is confirmed.
+//! All gateways share one record per zone incarnation, stored in the catalog. It changes only through [`Ledger::update`], a
+//! compare-and-swap loop on its revision. A volume is recorded before the first write to it is acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,28 +20,30 @@ use serde::{Deserialize, Serialize};
 
 use crate::ZoneError;
 
-/// The format that is written.
+/// The format version that this build writes.
 pub const FORMAT: u32 = 1;
-/// So often a change begins again because somebody else has saved meanwhile.
+/// Maximum compare-and-swap attempts for one update.
 const TURNS_MAX: usize = 16;
 
-/// Where the record of one life of a zone is kept: next to the locators of its chunks, so that neither is restored without the other.
+/// Storage for the cluster record of one zone incarnation. It is kept with the chunks' locators, so that neither is restored
+/// without the other.
 pub trait ClusterMemory: Send + Sync + 'static {
-    /// The record and its revision; `None` where none was ever saved. Never an earlier one than any that was saved before it was asked for.
+    /// Returns the revision and the record, or `None` if none was ever saved. The result reflects every save that completed
+    /// before the call.
     ///
     /// # Errors
-    /// In words, where it cannot be known now.
+    /// The reason that the record is unavailable.
     fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>>;
 
-    /// Saves a record under the next revision, durably and at once for everybody, if the present revision is this one; 0 says that there is none yet. `false` where it is
-    /// another: then nothing has changed.
+    /// Durably and atomically saves the record as the next revision if the current one is `revision` (0 if there is no record
+    /// yet). Otherwise returns `false` and changes nothing.
     ///
     /// # Errors
-    /// In words, where it cannot be known whether it was saved.
+    /// The reason that the outcome is unknown.
     fn save(&self, revision: u64, record: Bytes) -> BoxFuture<'_, Result<bool, String>>;
 }
 
-/// The memory of whoever only looks: there is none, and none is made.
+/// Storage for read-only callers: it has no record and saves none.
 pub struct NoMemory;
 
 impl ClusterMemory for NoMemory {
@@ -50,102 +52,103 @@ impl ClusterMemory for NoMemory {
     }
 
     fn save(&self, _: u64, _: Bytes) -> BoxFuture<'_, Result<bool, String>> {
-        Box::pin(std::future::ready(Err("nothing is remembered here".to_owned())))
+        Box::pin(std::future::ready(Err("this zone is opened read-only".to_owned())))
     }
 }
 
-/// How far a volume is, in the copy that is least far.
+/// A volume's write position, taken from the replica that is furthest behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Mark {
-    /// How often it was vacuumed, of 65,536.
+    /// The number of vacuums, modulo 65,536.
     pub revision: u32,
-    /// The length of its data file, bytes. Only a vacuum makes it shorter.
+    /// Length of the data file, bytes. Only vacuum shortens it.
     pub bytes: u64,
 }
 
 impl Mark {
-    /// Whether a volume that is as far as this has lost something by its length. Of different revisions a length says nothing; that is what seals are for.
+    /// Whether the length proves data loss. Lengths of different revisions are not comparable; seals cover that case.
     #[must_use]
     pub fn is_behind(self, known: Self) -> bool {
         self.revision == known.revision && self.bytes < known.bytes
     }
 }
 
-/// A needle of ours that tells which volume this is, and how far it is.
+/// A marker needle that identifies a volume and proves how much of its data it holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Seal {
-    /// Its key.
+    /// The needle's key.
     pub key: u64,
-    /// Its cookie.
+    /// The needle's cookie.
     pub cookie: u32,
-    /// One more than the revision of the memory when it was made.
+    /// The cluster record's revision at the time of writing, plus 1.
     pub number: u64,
-    /// What no other has.
+    /// Random bytes that make the seal unique.
     pub nonce: [u8; 16],
 }
 
-/// What is remembered of a volume.
+/// The record of one volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Known {
-    /// The first seal, which stays: without it this is another volume of the same number.
+    /// The first seal, which is never deleted. A volume without it is another volume with the same number.
     pub birth: Seal,
-    /// The latest one: without it the volume has forgotten something.
+    /// The latest seal. A volume without it has lost data.
     pub seal: Seal,
-    /// The one before, which is not needed any more and is deleted before the next is made.
+    /// The seal before the latest. It is obsolete and is deleted before the next one is written.
     pub previous: Option<Seal>,
-    /// How far it was.
+    /// The recorded write position.
     pub mark: Mark,
-    /// Who held it: host and port of their HTTP. While it is moved these are more than there are to be copies.
+    /// HTTP addresses of the servers that held the volume. During a move there are more servers than replicas.
     pub servers: BTreeSet<String>,
-    /// How many copies of it there are to be.
+    /// The required number of replicas.
     pub copies: usize,
-    /// In words, why it was found to have forgotten something. It is read and deleted from, and not written to, until somebody who knows what should be in it has looked.
+    /// Why the volume is quarantined. It serves reads and deletions but takes no writes until its chunks have been verified
+    /// against the catalog.
     pub suspect: Option<String>,
 }
 
 impl Known {
-    /// A volume whose first seal this is.
+    /// The record of a volume that has only its first seal.
     #[must_use]
     pub fn born(seal: Seal, mark: Mark, servers: BTreeSet<String>) -> Self {
         let copies = servers.len();
         Self { birth: seal, seal, previous: None, mark, servers, copies, suspect: None }
     }
 
-    /// How many needles in it are seals.
+    /// The number of seal needles in the volume.
     #[must_use]
     pub fn seals(&self) -> u64 {
         1 + u64::from(self.seal != self.birth) + u64::from(self.previous.is_some())
     }
 
-    /// Takes a new latest seal.
+    /// Records a new latest seal.
     pub fn take_seal(&mut self, seal: Seal) {
         let before = std::mem::replace(&mut self.seal, seal);
         self.previous = (before != self.birth).then_some(before);
     }
 }
 
-/// What is remembered of one life of a zone.
+/// The cluster record of one zone incarnation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Memory {
     /// [`FORMAT`].
     pub format: u32,
-    /// Whose zone, as 32 hexadecimal digits.
+    /// The store ID, as 32 hexadecimal digits.
     pub store: String,
-    /// Which of the three.
+    /// The zone's index.
     pub zone: u8,
-    /// Its life.
+    /// The zone's incarnation.
     pub incarnation: u64,
-    /// Each volume that a chunk may have been confirmed in.
+    /// Every volume that may hold an acknowledged chunk.
     pub volumes: BTreeMap<u32, Known>,
-    /// Volumes that an administrator has given up, whether or not they are known.
+    /// Volumes that an administrator has declared lost, whether recorded or not.
     pub given_up: BTreeSet<u32>,
 }
 
 impl Memory {
-    /// Of a life that begins.
+    /// The empty record of a new incarnation.
     #[must_use]
     pub fn new(store: StoreId, zone: ZoneIndex, incarnation: Incarnation) -> Self {
         Self {
@@ -158,15 +161,15 @@ impl Memory {
         }
     }
 
-    /// The volumes that should be there.
+    /// The recorded volumes that were not declared lost.
     pub fn expected(&self) -> impl Iterator<Item = (u32, &Known)> {
         self.volumes.iter().filter(|(volume, _)| !self.given_up.contains(volume)).map(|(volume, known)| (*volume, known))
     }
 
-    /// As bytes, with a check sum.
+    /// Encodes the record with a checksum.
     ///
     /// # Errors
-    /// None that is known.
+    /// Not expected: every record serializes.
     pub fn encode(&self) -> Result<Bytes, serde_json::Error> {
         let mut text = serde_json::to_vec(self)?;
         let check = crc32c::crc32c(&text);
@@ -174,16 +177,16 @@ impl Memory {
         Ok(text.into())
     }
 
-    /// What [`Memory::encode`] made.
+    /// Decodes the output of [`Memory::encode`].
     ///
     /// # Errors
-    /// In words, for what is damaged and for what another version has written. Neither says anything of the cluster.
+    /// If the record is corrupt or has another format version. Neither implies anything about the cluster.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         #[derive(Deserialize)]
         struct Format {
             format: u32,
         }
-        let damaged = || "what is remembered of the cluster is damaged".to_owned();
+        let damaged = || "the cluster record is corrupt".to_owned();
         let text = bytes.strip_suffix(b"\n").ok_or_else(damaged)?;
         let end = text.iter().rposition(|byte| *byte == b'\n').ok_or_else(damaged)?;
         let (text, check) = (text.get(..end).unwrap_or_default(), text.get(end + 1..).unwrap_or_default());
@@ -193,49 +196,49 @@ impl Memory {
         let Format { format } = serde_json::from_slice(text).map_err(|error| format!("{}: {error}", damaged()))?;
         if format != FORMAT {
             return Err(format!(
-                "what is remembered of the cluster is of format {format}, and this version knows format {FORMAT}: another version of Cairn wrote it"
+                "the cluster record has format {format}, but this version reads format {FORMAT}: another version of Cairn wrote it"
             ));
         }
         serde_json::from_slice(text)
-            .map_err(|error| format!("what is remembered of the cluster cannot be read by this version of Cairn: {error}"))
+            .map_err(|error| format!("this version of Cairn cannot read the cluster record: {error}"))
     }
 }
 
-/// A record as it was loaded or saved.
+/// A cluster record with its revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Remembered {
-    /// Its revision; 0 where nothing was ever saved.
+    /// The revision, or 0 if no record was ever saved.
     pub revision: u64,
-    /// What it says.
+    /// The record.
     pub memory: Memory,
 }
 
-/// The record of one life, as this process last saw it.
+/// Caches and updates the cluster record of one incarnation.
 pub struct Ledger {
     port: Arc<dyn ClusterMemory>,
     blank: Memory,
     timeout: Duration,
-    /// One loads or changes at a time, so that what is remembered here only rises.
+    /// Serializes loads and updates, so that the cached revision never decreases.
     busy: tokio::sync::Mutex<()>,
     seen: RwLock<Arc<Remembered>>,
 }
 
 impl Ledger {
-    /// Nothing was loaded yet.
+    /// Starts with the blank record, without loading.
     pub fn new(port: Arc<dyn ClusterMemory>, blank: Memory, timeout: Duration) -> Self {
         let seen = Remembered { revision: 0, memory: blank.clone() };
         Self { port, blank, timeout, busy: tokio::sync::Mutex::default(), seen: RwLock::new(Arc::new(seen)) }
     }
 
-    /// What was seen last.
+    /// The cached record.
     pub fn seen(&self) -> Arc<Remembered> {
         self.seen.read().clone()
     }
 
-    /// Loads it anew.
+    /// Reloads the record.
     ///
     /// # Errors
-    /// [`ZoneError::Away`] where it cannot be loaded now; [`ZoneError::Refused`] for a record that this version cannot read.
+    /// [`ZoneError::Away`] if the record is unavailable; [`ZoneError::Refused`] if this version cannot read it.
     pub async fn load(&self) -> Result<Arc<Remembered>, ZoneError> {
         let _busy = self.busy.lock().await;
         self.fetch().await
@@ -257,7 +260,7 @@ impl Ledger {
             return Ok(memory);
         }
         Err(ZoneError::Refused(format!(
-            "what is remembered is of zone {} of store {} in incarnation {}, and not of zone {} of store {} in incarnation {}",
+            "the cluster record belongs to zone {} of store {}, incarnation {}, not to zone {} of store {}, incarnation {}",
             memory.zone, memory.store, memory.incarnation, self.blank.zone, self.blank.store, self.blank.incarnation
         )))
     }
@@ -268,10 +271,11 @@ impl Ledger {
         remembered
     }
 
-    /// Changes the record, and returns once the change is durable. The change is made on what is there now, and made again where somebody else has saved meanwhile.
+    /// Applies `change` to the current record and returns once the result is durable. If another gateway saves first, `change`
+    /// runs again on the new record.
     ///
     /// # Errors
-    /// As for [`Ledger::load`]. It may be saved all the same.
+    /// As for [`Ledger::load`]. The change may still have been saved.
     pub async fn update<T>(&self, mut change: impl FnMut(&mut Memory) -> T) -> Result<T, ZoneError> {
         let _busy = self.busy.lock().await;
         for _ in 0..TURNS_MAX {
@@ -287,16 +291,16 @@ impl Ledger {
                 return Ok(made);
             }
         }
-        Err(ZoneError::Away("what is remembered of the cluster changes faster than it can be changed from here".to_owned()))
+        Err(ZoneError::Away("cannot update the cluster record: too many concurrent updates".to_owned()))
     }
 
     async fn timed<T>(&self, asked: BoxFuture<'_, Result<T, String>>) -> Result<T, ZoneError> {
         let why = match tokio::time::timeout(self.timeout, asked).await {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(why)) => why,
-            Err(_) => format!("no answer within {:?}", self.timeout),
+            Err(_) => format!("no response within {:?}", self.timeout),
         };
-        Err(ZoneError::Away(format!("what is remembered of the cluster is not to be had now: {why}")))
+        Err(ZoneError::Away(format!("the cluster record is unavailable: {why}")))
     }
 }
 

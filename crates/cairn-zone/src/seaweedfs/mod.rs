@@ -1,15 +1,15 @@
-//! The engine on SeaweedFS: one zone is one SeaweedFS cluster of its own in its own datacentre.
+//! The SeaweedFS engine: each zone is a separate SeaweedFS cluster in its own datacentre.
 //!
-//! What it guarantees, and what of SeaweedFS stands in the way, trap by trap, is argued in `docs/adr/0012-seaweedfs-zone.md`:
+//! `docs/design/seaweedfs-zone.md` lists the SeaweedFS behaviours ("traps") that the engine works around. It guarantees:
 //!
-//! - a confirmed write is durable in each copy of its volume, data and index, and is what was given, by check sum;
-//! - a confirmed deletion is durable likewise, and never hits another chunk (B7);
-//! - every needle tells its store, zone, incarnation, session and chunk, and all of them can be listed (S1, S3);
-//! - no name is ever given out twice: the engine makes names itself, a new one for each attempt, and a new life of the zone has a collection of
-//!   its own (B2).
+//! - An acknowledged write is durable, data and index, in every replica of its volume, and its checksum matches what was sent.
+//! - An acknowledged deletion is equally durable and never affects another chunk (B7).
+//! - Every needle identifies its store, zone, incarnation, session and chunk, and all needles can be listed (S1, S3).
+//! - No file ID is used twice. The engine generates a new one for each attempt, and each incarnation has its own collection (B2).
 //!
-//! It keeps nothing on the gateway: what is remembered of the cluster is in a record that all gateways of the store share ([`memory::ClusterMemory`]), and a zone may be opened by any
-//! number of them at once. It runs nothing by itself: somebody has to look at the cluster ([`SeaweedZone::watch`]), or nothing is written.
+//! The engine keeps no state on the gateway. All gateways of a store share one cluster record ([`memory::ClusterMemory`]), and
+//! any number of them may open a zone at once. It starts no background task: the caller must probe the cluster
+//! ([`SeaweedZone::watch`]), or writes stop.
 
 mod assignments;
 mod connect;
@@ -56,28 +56,28 @@ use self::http_client::joined;
 use self::memory::ClusterMemory;
 use crate::{Capabilities, Page, Placed, Usage, Zone, ZoneError};
 
-/// What is needed to open a zone.
+/// Parameters for opening a zone.
 pub struct Opening {
     /// Time and randomness.
     pub environment: Environment,
     /// The cluster.
     pub cluster: Cluster,
-    /// Whose zone.
+    /// The store.
     pub store: StoreId,
-    /// Which of the three.
+    /// The zone's index.
     pub zone: ZoneIndex,
-    /// Its present life.
+    /// The zone's current incarnation.
     pub incarnation: Incarnation,
-    /// Where the record of this life is.
+    /// Storage for this incarnation's cluster record.
     pub memory: Arc<dyn ClusterMemory>,
     /// Limits.
     pub settings: Settings,
 }
 
-/// The stores of which a cluster holds anything, by the names of its collections. Nothing is changed.
+/// The stores that have collections in a cluster. Changes nothing.
 ///
 /// # Errors
-/// [`ZoneError::Away`] where no master answers.
+/// [`ZoneError::Away`] if no master responds.
 pub async fn stores(environment: Environment, cluster: &Cluster) -> Result<BTreeSet<StoreId>, ZoneError> {
     let nobody = (StoreId(0), ZoneIndex(0), Incarnation(0));
     let core = Core::new(environment, cluster, Settings::default(), Arc::new(memory::NoMemory), nobody);
@@ -85,33 +85,32 @@ pub async fn stores(environment: Environment, cluster: &Cluster) -> Result<BTree
     Ok(listing.collections.iter().filter_map(|name| self::core::store_of(&cluster.collection_prefix, name)).collect())
 }
 
-/// A zone on SeaweedFS. Clones share connections and what is remembered.
+/// A zone on SeaweedFS. Clones share connections and caches.
 #[derive(Clone)]
 pub struct SeaweedZone {
     core: Arc<Core>,
 }
 
 impl SeaweedZone {
-    /// Opens a zone: a master must answer, and what its volumes are must be what this engine can serve. It is read from; nothing is written before the first
-    /// [`SeaweedZone::look`].
+    /// Opens a zone. It serves reads at once, and writes after the first [`SeaweedZone::look`].
     ///
     /// # Errors
-    /// [`ZoneError::Away`] where no master answers, a volume cannot be served, or what is remembered cannot be had; [`ZoneError::Refused`] for settings that
-    /// cannot be, and for a memory that this version cannot read.
+    /// [`ZoneError::Away`] if no master responds, a volume has a TTL, or the cluster record is unavailable.
+    /// [`ZoneError::Refused`] for invalid settings or a record that this version cannot read.
     pub async fn open(opening: Opening) -> Result<Self, ZoneError> {
         let Opening { environment, cluster, store, zone, incarnation, memory, settings } = opening;
         if cluster.masters.is_empty() {
             return Err(ZoneError::Refused("a SeaweedFS zone needs the address of a master".to_owned()));
         }
         if u32::try_from(settings.chunk_bytes_max).is_err() {
-            return Err(ZoneError::Refused(format!("chunks of {} bytes; the longest is 4 GiB", settings.chunk_bytes_max)));
+            return Err(ZoneError::Refused(format!("a chunk size of {} bytes exceeds the limit of 4 GiB", settings.chunk_bytes_max)));
         }
         let core = Core::new(environment, &cluster, settings, memory, (store, zone, incarnation));
         core.ledger.load().await?;
         let listing = core.volumes.list_cluster().await?;
         if let Some((volume, _)) = listing.volumes.iter().find(|(_, volume)| volume.expires) {
             return Err(ZoneError::Away(format!(
-                "what is in volume {volume} expires (ttl); nothing may be written to such a volume"
+                "volume {volume} has a TTL, so SeaweedFS would expire the chunks in it"
             )));
         }
         Ok(Self { core: Arc::new(core) })
@@ -125,7 +124,7 @@ impl SeaweedZone {
         self.core.vacuum_reserves().await
     }
 
-    /// Needles that listings have passed over because they cannot be read. The sum over all listings of this process.
+    /// The number of unreadable needles that this process's listings have skipped.
     #[must_use]
     pub fn damaged_needles(&self) -> u64 {
         self.core.damaged.load(std::sync::atomic::Ordering::Relaxed)
@@ -134,7 +133,7 @@ impl SeaweedZone {
 
 impl Zone for SeaweedZone {
     fn capabilities(&self) -> Capabilities {
-        // SeaweedFS reads a needle of up to 1 MiB whole, to check its sum, and of a longer one the range only.
+        // SeaweedFS reads a needle of up to 1 MiB whole to verify its checksum. Only for larger ones does it read just the range.
         Capabilities {
             engine: "seaweedfs",
             chunk_bytes_max: self.core.settings.chunk_bytes_max,
@@ -191,7 +190,7 @@ impl Zone for SeaweedZone {
 
     fn suspects(&self) -> BTreeSet<u32> {
         let seen = self.core.ledger.seen();
-        // Those that were given up, too: what they held is to be looked for, and made anew.
+        // Includes volumes declared lost, because their chunks must be found and repaired.
         seen.memory.volumes.iter().filter(|(_, known)| known.suspect.is_some()).map(|(volume, _)| *volume).collect()
     }
 
@@ -202,7 +201,7 @@ impl Zone for SeaweedZone {
     }
 
     fn acquit(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
-        // The engine's own, which stands before the trait's.
+        // Calls the inherent method, which takes precedence over the trait's.
         Self::acquit(self, place).boxed()
     }
 }

@@ -1,4 +1,4 @@
-//! Reading a range of a chunk.
+//! Reads a range of a chunk.
 
 use bytes::Bytes;
 use cairn_types::ChunkId;
@@ -10,30 +10,30 @@ use super::http_client::{Answer, Asked, OTHER_BYTES_MAX, Pieces};
 use super::masters::Server;
 use crate::ZoneError;
 
-/// What one server said.
+/// One server's result for a read.
 enum Told {
     Bytes(Vec<Bytes>),
-    /// It has no such needle; or no such volume, or not open.
+    /// The needle or the volume does not exist, or the volume is not open.
     Nothing,
-    /// It failed, and does not say why: the needle's check sum does not hold, its disk does not read, it has no file handles left, or it is closing the volume.
+    /// A failure without a cause: a bad checksum, a disk error, no file descriptors, or a volume that is being closed.
     Failed(String),
-    /// It has it and cannot give it.
+    /// The needle exists but is corrupt.
     Damaged(String),
-    /// It did not answer, or not now.
+    /// The server is unavailable.
     Away(String),
 }
 
 impl Core {
-    /// Reads a range. What is not there is said to be gone only where each copy of the volume is there, and says so.
+    /// Reads a range. Reports `NotFound` only if every replica of the volume is online and agrees.
     pub async fn read(&self, place: Place, id: ChunkId, offset: u64, length: usize) -> Result<Vec<Bytes>, ZoneError> {
         if place.incarnation != self.incarnation {
             return Err(ZoneError::NotFound);
         }
         if place.id != id {
-            return Err(ZoneError::Mismatch(format!("it names {:?}, not {id:?}", place.id)));
+            return Err(ZoneError::Mismatch(format!("found {:?}, expected {id:?}", place.id)));
         }
         if offset.checked_add(length as u64).is_none_or(|end| end > u64::from(place.length)) {
-            return Err(ZoneError::Refused(format!("{length} bytes from {offset} on pass the chunk's end at {}", place.length)));
+            return Err(ZoneError::Refused(format!("{length} bytes at offset {offset} exceed the chunk's length of {}", place.length)));
         }
         let volume = place.fid.volume;
         if self.volumes.is_given_up(volume) {
@@ -54,7 +54,7 @@ impl Core {
         let volume = place.fid.volume;
         let mut failed = ZoneError::NotFound;
         for turn in 0..2 {
-            // Remembered places first; when these do not have it, those that a master names now.
+            // Try the cached location first, then a fresh lookup.
             let servers = if turn == 0 { self.volumes.locate(volume).await? } else { self.volumes.look_up(volume).await? };
             asked.extend(servers.iter().cloned());
             for server in servers.iter() {
@@ -66,12 +66,12 @@ impl Core {
                 }
             }
             if matches!(failed, ZoneError::NotFound) {
-                // One that is not there now may have it.
+                // An offline replica may still have the chunk.
                 let copies = self.volumes.copies(volume).await?;
                 if servers.len() >= copies {
                     break;
                 }
-                failed = ZoneError::Away(format!("{} of {copies} copies of volume {volume} are there", servers.len()));
+                failed = ZoneError::Away(format!("only {} of {copies} replicas of volume {volume} are online", servers.len()));
             }
             if matches!(failed, ZoneError::Damaged(_)) {
                 break;
@@ -83,8 +83,8 @@ impl Core {
         Err(failed)
     }
 
-    /// Reads from one server. That a chunk is gone or damaged is believed only where the server says so twice, and between that shows that it has the very volume
-    /// that is remembered and reads from it.
+    /// Reads from one server. A missing or corrupt chunk is accepted as such only if the server reports it twice and, in between,
+    /// proves that it holds the recorded volume and can read it.
     async fn read_surely(&self, server: &Server, place: Place, offset: u64, length: usize) -> Told {
         let first = self.read_from(server, place, offset, length).await;
         if !matches!(first, Told::Nothing | Told::Failed(_)) {
@@ -97,7 +97,7 @@ impl Core {
             (Told::Nothing, Told::Nothing) => Told::Nothing,
             (Told::Failed(why), Told::Failed(_)) => Told::Damaged(why),
             (_, Told::Nothing | Told::Failed(_)) => {
-                Told::Away(format!("{}: {} is one thing and then another", server.http, place.fid))
+                Told::Away(format!("{}: inconsistent responses for {}", server.http, place.fid))
             }
             (_, second) => second,
         }
@@ -105,7 +105,7 @@ impl Core {
 
     async fn read_from(&self, server: &Server, place: Place, offset: u64, length: usize) -> Told {
         let mut headers = self.authorization(Purpose::Read, place.fid);
-        // Nothing of a chunk is asked for as its being there: SeaweedFS does not do empty ranges.
+        // SeaweedFS does not support empty ranges, so an empty read only checks that the chunk exists.
         let method = if length == 0 { Method::HEAD } else { Method::GET };
         let first = offset + HEAD_BYTES as u64;
         if length > 0 {
@@ -140,33 +140,33 @@ impl Core {
                 if answer.header(header::CONTENT_RANGE) == Some(range.as_str()) && read == length && plain(&answer) {
                     return Told::Bytes(answer.pieces);
                 }
-                Told::Damaged(format!("{}: {} is not as long as it was written", server.http, place.fid))
+                Told::Damaged(format!("{}: {} has the wrong length", server.http, place.fid))
             }
             StatusCode::OK if length == 0 => {
                 let length = answer.header(header::CONTENT_LENGTH).and_then(|length| length.parse().ok());
                 if length == Some(whole) && plain(&answer) {
                     return Told::Bytes(Vec::new());
                 }
-                Told::Damaged(format!("{}: {} is not as long as it was written", server.http, place.fid))
+                Told::Damaged(format!("{}: {} has the wrong length", server.http, place.fid))
             }
-            // Gone, or a volume that this server sends elsewhere for.
+            // A redirect means that this server does not hold the volume.
             StatusCode::NOT_FOUND | StatusCode::MOVED_PERMANENTLY => Told::Nothing,
             StatusCode::RANGE_NOT_SATISFIABLE => {
-                Told::Damaged(format!("{}: {} is shorter than it was written", server.http, place.fid))
+                Told::Damaged(format!("{}: {} is truncated", server.http, place.fid))
             }
             StatusCode::INTERNAL_SERVER_ERROR => Told::Failed(format!("{}: {}: {}", server.http, place.fid, answer.error())),
-            StatusCode::UNAUTHORIZED => Told::Away(format!("{} refuses our token: {}", server.http, answer.error())),
+            StatusCode::UNAUTHORIZED => Told::Away(format!("{} rejects the gateway's token: {}", server.http, answer.error())),
             other => Told::Away(format!("{}: {other}: {}", server.http, answer.error())),
         }
     }
 }
 
-/// Whether the bytes are those that are stored.
+/// Whether the body is unencoded.
 fn plain(answer: &Answer) -> bool {
     !answer.headers.contains_key(header::CONTENT_ENCODING)
 }
 
-/// What of two failures to tell: that it is damaged says more than that a server was away, and that says more than that it is gone.
+/// Chooses the failure to report. Corruption outranks an unavailable server, which outranks `NotFound`.
 fn worse(known: ZoneError, new: ZoneError) -> ZoneError {
     if matches!(known, ZoneError::Damaged(_)) { known } else { new }
 }

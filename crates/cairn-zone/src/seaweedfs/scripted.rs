@@ -1,4 +1,4 @@
-//! The engine against a SeaweedFS that does what a test tells it to: answers that real processes give only at a bad moment.
+//! Tests of the engine against a scripted SeaweedFS, for responses that real processes give only in rare races.
 
 mod fake;
 mod gateways;
@@ -26,20 +26,20 @@ fn id(counter: u64) -> ChunkId {
     ChunkId { blob: BlobId { session: SessionId(7), counter }, ordinal: 0 }
 }
 
-/// A record in this process, for all zones that are opened with it.
+/// An in-memory cluster record, shared by all zones opened with it.
 #[derive(Clone, Default)]
 struct Kept(Arc<KeptState>);
 
 #[derive(Default)]
 struct KeptState {
     record: Mutex<Option<(u64, Bytes)>>,
-    /// Why nothing can be saved or loaded now.
+    /// If set, loads and saves fail with this reason.
     away: Mutex<Option<&'static str>>,
-    /// What else is done when something is saved.
+    /// A hook that runs on each save.
     saved: Mutex<Option<OnSaved>>,
 }
 
-/// Is told the revision and the record.
+/// Receives the revision and the record.
 type OnSaved = Box<dyn Fn(u64, &Memory) + Send>;
 
 impl Kept {
@@ -69,7 +69,7 @@ impl ClusterMemory for Kept {
     fn save(&self, revision: u64, record: Bytes) -> BoxFuture<'_, Result<bool, String>> {
         async move {
             self.check()?;
-            // Others come in between.
+            // Let other gateways interleave.
             tokio::task::yield_now().await;
             let mut known = self.0.record.lock();
             if known.as_ref().map_or(0, |(revision, _)| *revision) != revision {
@@ -89,7 +89,7 @@ async fn open(fake: &Fake, settings: Settings) -> SeaweedZone {
     open_with(fake, settings, &Kept::default()).await
 }
 
-/// Opens a zone and looks at its cluster once; the log begins after that.
+/// Opens a zone, probes its cluster once and clears the log.
 async fn open_with(fake: &Fake, settings: Settings, kept: &Kept) -> SeaweedZone {
     let zone = opened(fake, settings, kept).await.expect("opening");
     let looked = zone.look(true).await.expect("looking");
@@ -111,13 +111,13 @@ async fn opened(fake: &Fake, settings: Settings, kept: &Kept) -> Result<SeaweedZ
     SeaweedZone::open(opening).await
 }
 
-/// Gives up soon: what is refused in these tests stays refused.
+/// Short timeouts, because failures in these tests are permanent.
 fn impatient() -> Settings {
     let short = Duration::from_millis(600);
     Settings { write_timeout: short, request_timeout: Duration::from_millis(300), assign_timeout: short, ..Settings::default() }
 }
 
-/// Has masters name this volume from now on.
+/// Makes the master assign this volume from now on.
 fn assign(fake: &Fake, zones: &[&SeaweedZone], volume: u32) {
     fake.assign(volume);
     for zone in zones {
@@ -129,7 +129,7 @@ async fn write(zone: &SeaweedZone, counter: u64) -> Result<crate::Placed, ZoneEr
     zone.write(SessionId(9), id(counter), vec![Bytes::from_static(b"some bytes")]).await
 }
 
-/// Waits for something that a task of the engine does by itself.
+/// Waits for a condition that a background task of the engine brings about.
 async fn until(mut done: impl FnMut() -> bool) {
     for _ in 0..2_000 {
         if done() {
@@ -137,11 +137,11 @@ async fn until(mut done: impl FnMut() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("it never came to that");
+    panic!("timed out");
 }
 
-/// Trap 2: an attempt that failed, in whatever way, is never repeated under its name, because SeaweedFS might call it unchanged; and what it
-/// may have left is deleted.
+/// Trap 2: a failed attempt is never retried under the same file ID, because SeaweedFS might report it as unchanged. Whatever the
+/// attempt left is deleted.
 #[tokio::test]
 async fn each_attempt_has_a_name_of_its_own() {
     let fake = Fake::start().await;
@@ -161,10 +161,10 @@ async fn each_attempt_has_a_name_of_its_own() {
     assert_eq!(puts.iter().collect::<BTreeSet<_>>().len(), puts.len(), "{puts:?}");
     let deleted = || fake.logged("delete ").into_iter().collect::<BTreeSet<String>>();
     until(|| deleted().len() >= bad.len()).await;
-    assert_eq!(deleted(), puts[..bad.len()].iter().cloned().collect(), "all that failed, and not the one that was confirmed");
+    assert_eq!(deleted(), puts[..bad.len()].iter().cloned().collect(), "only the failed attempts are deleted");
 }
 
-/// Trap 1: a write is confirmed after the index was synced, a deletion after both files were.
+/// Trap 1: a write is acknowledged after the index is synced, and a deletion after both files are.
 #[tokio::test]
 async fn nothing_is_confirmed_before_it_is_synced() {
     let fake = Fake::start().await;
@@ -191,21 +191,21 @@ async fn nothing_is_confirmed_before_it_is_synced() {
     assert!(deleting.await.remove(0).is_ok());
 }
 
-/// Trap 1: a sync that was not answered confirms nothing.
+/// Trap 1: a failed sync acknowledges nothing.
 #[tokio::test]
 async fn a_sync_that_failed_confirms_nothing() {
     let fake = Fake::start().await;
     let zone = open(&fake, Settings::default()).await;
     fake.fail_syncs(1);
     let placed = write(&zone, 1).await.expect("the second attempt");
-    assert_eq!(fake.logged("put ").len(), 2, "under another name");
+    assert_eq!(fake.logged("put ").len(), 2, "retried under another file ID");
     fake.fail_syncs(2);
     let answer = zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0);
     assert!(matches!(answer, Err(ZoneError::Away(_))), "{answer:?}");
     assert!(zone.delete(&[(placed.locator, id(1))]).await.remove(0).is_ok(), "and can be repeated");
 }
 
-/// Writes that come while a sync runs share the next one.
+/// Writes that arrive during a sync share the next one.
 #[tokio::test]
 async fn syncs_are_shared() {
     let fake = Fake::start().await;
@@ -222,7 +222,7 @@ async fn syncs_are_shared() {
     assert!((1..=3).contains(&syncs), "{syncs} syncs for 20 writes of which 19 waited for the first");
 }
 
-/// A sync that had begun before a write landed says nothing of it.
+/// A sync that started before a write landed does not cover it.
 #[tokio::test]
 async fn a_write_waits_for_a_sync_that_began_after_it() {
     let fake = Fake::start().await;
@@ -250,7 +250,7 @@ async fn a_write_waits_for_a_sync_that_began_after_it() {
     second.await.expect("the second");
 }
 
-/// Where the index may be synced later it is, though nobody waits for it.
+/// With `IndexSync::Within`, the index is synced in the background.
 #[tokio::test]
 async fn an_index_that_may_wait_is_synced_all_the_same() {
     let fake = Fake::start().await;
@@ -263,7 +263,7 @@ async fn an_index_that_may_wait_is_synced_all_the_same() {
     until(|| fake.logged("sync ").len() == 2).await;
 }
 
-/// Trap 9: that a chunk is gone is believed only of a server that has its volume.
+/// Trap 9: "not found" is trusted only from a server that has the volume.
 #[tokio::test]
 async fn a_server_without_the_volume_knows_nothing_of_the_chunk() {
     let fake = Fake::start().await;
@@ -286,7 +286,7 @@ async fn a_server_without_the_volume_knows_nothing_of_the_chunk() {
     assert!(zone.delete(&[(placed.locator, id(1))]).await.remove(0).is_ok());
 }
 
-/// Trap 4: a listing without a volume that held something is no listing.
+/// Trap 4: a listing fails if a recorded volume is missing.
 #[tokio::test]
 async fn a_volume_that_vanished_is_missed() {
     let fake = Fake::start().await;
@@ -298,7 +298,7 @@ async fn a_volume_that_vanished_is_missed() {
     assert!(zone.usage().await.is_err());
 }
 
-/// A volume server that fails says nothing of why: that a chunk is damaged is believed only while the server reads others.
+/// A volume server's failure has no cause, so a chunk counts as corrupt only while the server can read other needles.
 #[tokio::test]
 async fn damage_is_believed_only_twice_and_of_a_server_that_reads() {
     let fake = Fake::start().await;
@@ -321,7 +321,7 @@ fn needle(counter: u64, offset: u64) -> Needle {
     Needle { key: super::format::key(SessionId(9), counter), offset, listed_offset: None, head: head.encode() }
 }
 
-/// Trap 11: the volume is vacuumed between two pages of a walk, so that another needle stands where one was.
+/// Trap 11: a vacuum between two pages of a scan moves needles to other offsets.
 #[tokio::test]
 async fn a_walk_goes_on_over_a_vacuum() {
     let fake = Fake::start().await;
@@ -331,7 +331,7 @@ async fn a_walk_goes_on_over_a_vacuum() {
     let mut page = zone.enumerate(SessionId(0), None, 2).await.expect("listing");
     let mut seen: Vec<_> = page.found.iter().map(|found| found.id).collect();
     assert_eq!(seen, [id(1), id(2)]);
-    // What was at 3 and 4 is at 2 and 3 now.
+    // Needles 3 and 4 move to the offsets of 2 and 3.
     fake.hold((2..=4).map(|counter| needle(counter, (counter - 1) * 800)).collect());
     fake.change(|volume| volume.revision += 1);
     while let Some(next) = page.next {
@@ -339,10 +339,10 @@ async fn a_walk_goes_on_over_a_vacuum() {
         seen.extend(page.found.iter().map(|found| found.id));
     }
     assert_eq!(seen, (1..=4).map(id).collect::<Vec<_>>());
-    assert_eq!(fake.logged("index").len(), 2, "once for the walk, and once more for the vacuum");
+    assert_eq!(fake.logged("index").len(), 2, "once for the scan, and once more after the vacuum");
 }
 
-/// Needles of others in our collection, and damaged heads, are passed over; sessions that were not asked for are not even looked at.
+/// Foreign needles and corrupt headers are skipped. Needles of earlier sessions are not even read.
 #[tokio::test]
 async fn a_walk_lists_what_is_ours_and_was_asked_for() {
     let fake = Fake::start().await;
@@ -357,13 +357,13 @@ async fn a_walk_lists_what_is_ours_and_was_asked_for() {
     assert!(page.next.is_none());
 }
 
-/// A needle that cannot be read does not keep all others from being listed: what stays wrong though nothing was vacuumed is passed over, and counted.
+/// An unreadable needle does not block the listing. If no vacuum explains it, it is skipped and counted.
 #[tokio::test]
 async fn a_walk_passes_over_what_stays_unreadable() {
     let fake = Fake::start().await;
     let zone = open(&fake, Settings::default()).await;
     write(&zone, 100).await.expect("so that the volume is listed");
-    // The index leads to 4 where 2 stands, and for 3 past the end of the file.
+    // The index points needle 2 at another needle, and needle 3 past the end of the file.
     let past = Needle { listed_offset: Some(80_000), ..needle(3, 2_400) };
     let wrong = Needle { listed_offset: Some(800), ..needle(2, 1_600) };
     fake.hold(vec![needle(1, 800), wrong, past, needle(4, 3_200)]);
@@ -372,7 +372,8 @@ async fn a_walk_passes_over_what_stays_unreadable() {
     assert_eq!((zone.damaged_needles(), fake.logged("index").len()), (2, 2), "after the index was fetched once more");
 }
 
-/// SeaweedFS reads a needle before it deletes it, so one that it cannot read is deleted by what stands at its offset; never another one (B7).
+/// SeaweedFS reads a needle before it deletes it. An unreadable one is identified by the header at its offset instead, and no
+/// other needle is deleted (B7).
 #[tokio::test]
 async fn what_cannot_be_read_can_be_deleted() {
     let fake = Fake::start().await;

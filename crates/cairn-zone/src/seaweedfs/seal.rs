@@ -1,4 +1,4 @@
-//! Seals in volumes: making one, and asking whether one is there. What is gone is told from what cannot be known now.
+//! Writes and checks seals. Every check distinguishes a missing needle from an unknown state.
 
 use std::collections::BTreeSet;
 
@@ -14,41 +14,40 @@ use super::memory::{Known, Mark, Seal};
 use super::wire::ReadVolumeFileStatusRequest;
 use crate::ZoneError;
 
-/// A volume's data file begins with its own head. One that is shorter is not loaded: SeaweedFS says so of a volume whose vacuum failed at its end, and of a disk that does not
-/// say how long its files are.
+/// A data file starts with an 8-byte superblock. SeaweedFS reports a shorter length for a volume that is not loaded, after a
+/// vacuum failed in its last step or when the disk cannot report file sizes.
 const LOADED_BYTES_MIN: u64 = 8;
 
-/// What a server says of a needle that should be there.
+/// Whether a server holds an expected needle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Checked {
-    /// It is there.
     There,
-    /// The server has the volume open, in our collection, and not the needle.
+    /// The server has the volume open, in the right collection, and lacks the needle.
     Gone,
-    /// That cannot be known now, in words.
+    /// The state cannot be determined, for this reason.
     Unknown(String),
 }
 
-/// What all copies of a volume say of a seal.
+/// Whether a volume's replicas hold a seal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Sealed {
-    /// It is in each.
+    /// All replicas hold it.
     Everywhere,
-    /// It is in none.
+    /// No replica holds it.
     Nowhere,
-    /// It is in some, or not all of them say so now, in words. The number is that of the copies that have it.
+    /// Only some hold it, or not all responded. Carries the number that hold it and the reason.
     Partly(usize, String),
 }
 
 impl Seal {
-    /// Where it is.
+    /// The seal's file ID.
     #[must_use]
     pub fn fid(&self, volume: u32) -> Fid {
         Fid { volume, key: self.key, cookie: self.cookie }
     }
 }
 
-/// The addresses of these.
+/// The servers' HTTP addresses.
 pub fn names(servers: &[Server]) -> BTreeSet<String> {
     servers.iter().map(|server| server.http.clone()).collect()
 }
@@ -59,7 +58,7 @@ impl Core {
         SealHead { store: self.store, zone: self.zone, incarnation: self.incarnation, volume, number, nonce }.encode()
     }
 
-    /// Puts a seal into a volume, and returns once it is durable in all of its copies. Who fails leaves a needle that nobody remembers.
+    /// Writes a seal and returns once it is durable in all replicas. A failure may leave an unrecorded needle.
     pub async fn put_seal(&self, volume: u32, servers: &[Server]) -> Result<Seal, ZoneError> {
         let Some(server) = servers.first() else {
             return Err(ZoneError::Away(format!("volume {volume} has no server")));
@@ -92,13 +91,13 @@ impl Core {
         self.heard(server);
         let stored = answer.header(header::ETAG).map(|tag| tag.trim_matches('"').to_owned());
         if answer.status != StatusCode::CREATED || stored != Some(format!("{:08x}", crc32c::crc32c(&data))) {
-            return Err(ZoneError::Away(format!("{}: volume {volume} took no seal: {}", server.http, answer.error())));
+            return Err(ZoneError::Away(format!("{}: cannot write a seal to volume {volume}: {}", server.http, answer.error())));
         }
         self.sync(volume, servers).await.map_err(|error| away(&error))?;
         Ok(seal)
     }
 
-    /// Whether a volume has a seal, by each of these servers, which are all of its copies.
+    /// Checks for a seal on `servers`, which must be all of the volume's replicas.
     pub async fn sealed(&self, volume: u32, servers: &[Server], seal: &Seal) -> Sealed {
         let checks = futures::future::join_all(servers.iter().map(|server| self.check_seal(volume, server, seal))).await;
         let there = checks.iter().filter(|check| **check == Checked::There).count();
@@ -112,11 +111,12 @@ impl Core {
         match unknown {
             Some(why) => Sealed::Partly(there, why),
             None if there == 0 && !servers.is_empty() => Sealed::Nowhere,
-            None => Sealed::Partly(there, format!("{there} of {} copies of volume {volume} have its latest seal", servers.len())),
+            None => Sealed::Partly(there, format!("{there} of {} replicas of volume {volume} have its latest seal", servers.len())),
         }
     }
 
-    /// Whether a volume that a master lists shows that it is the one that is remembered, though it may be in shards or have forgotten something since: its first seal is in any copy.
+    /// Whether a listed volume is the recorded one: some replica holds its first seal. It may still be erasure-coded or have lost
+    /// data.
     pub async fn shows_whose(&self, volume: u32, known: &Known, found: &Volume) -> bool {
         let mut servers = found.servers.clone();
         if servers.is_empty() && found.erasure_coded {
@@ -135,7 +135,7 @@ impl Core {
         self.check(volume, server, seal.fid(volume), Some(expected)).await
     }
 
-    /// Whether a needle is there: with these bytes where some are given, else of whatever bytes, even deleted.
+    /// Checks that a needle exists. With `expected`, its bytes must match. Without, any content counts, even a deleted needle.
     pub async fn check(&self, volume: u32, server: &Server, fid: Fid, expected: Option<Bytes>) -> Checked {
         for turn in 0..2 {
             let answer = match self.ask_for(server, fid, expected.is_some()).await {
@@ -144,14 +144,14 @@ impl Core {
             };
             match answer.status {
                 StatusCode::OK if expected.as_ref().is_none_or(|expected| answer.body() == *expected) => return Checked::There,
-                StatusCode::OK => return Checked::Unknown(format!("{}: {fid} is not what was written", server.http)),
+                StatusCode::OK => return Checked::Unknown(format!("{}: {fid} has unexpected content", server.http)),
                 StatusCode::NOT_FOUND => {}
                 _ => return Checked::Unknown(format!("{}: {fid}: {}", server.http, answer.error())),
             }
             if turn == 1 {
                 return Checked::Gone;
             }
-            // A server says the same of a volume that it does not have, and of one that is not loaded.
+            // A server also returns 404 for a volume that is missing or not loaded.
             if let Err(error) = self.mark(volume, server).await {
                 return Checked::Unknown(error.to_string());
             }
@@ -173,13 +173,13 @@ impl Core {
         Ok(answer)
     }
 
-    /// How far a server's copy of a volume is. An error where it has none of ours, or has not loaded it.
+    /// The write position of a server's replica. Fails if the server has not loaded this volume in this collection.
     pub async fn mark(&self, volume: u32, server: &Server) -> Result<Mark, ZoneError> {
         let status = self.call(server, &ReadVolumeFileStatusRequest { volume_id: volume }).await;
         let status = status.map_err(|error| ZoneError::Away(format!("{}: volume {volume}: {error}", server.http)))?;
         if status.collection != self.collection {
             return Err(ZoneError::Away(format!(
-                "{}: volume {volume} is of the collection {:?}",
+                "{}: volume {volume} belongs to the collection {:?}",
                 server.http, status.collection
             )));
         }
@@ -189,31 +189,32 @@ impl Core {
         Ok(Mark { revision: status.compaction_revision, bytes: status.dat_file_size })
     }
 
-    /// Whether a server can be believed that a chunk is not in this volume: it has the very volume that is remembered, and reads needles of it. In words where it cannot.
+    /// Verifies that a server holds the recorded volume and can read it, so that its "not found" can be trusted.
     pub async fn holds(&self, server: &Server, volume: u32) -> Result<(), String> {
         if self.volumes.is_cut(volume) {
-            return Err(format!("volume {volume} was cut into shards (ec.encode), of which none says what is not there"));
+            return Err(format!("volume {volume} is erasure-coded (ec.encode), so a missing chunk cannot be confirmed"));
         }
         self.mark(volume, server).await.map_err(|error| error.to_string())?;
         let known = self.known(volume).await.map_err(|error| error.to_string())?;
         match self.check_seal(volume, server, &known.birth).await {
             Checked::There => Ok(()),
-            Checked::Gone => Err(format!("{}: volume {volume} is not the one that is remembered", server.http)),
+            Checked::Gone => Err(format!("{}: volume {volume} is not the recorded volume", server.http)),
             Checked::Unknown(why) => Err(why),
         }
     }
 
-    /// What is remembered of a volume that a locator names. Another gateway may have taken it up since this one last looked.
+    /// The record of a locator's volume. Reloads if needed, since another gateway may have adopted the volume after the last
+    /// probe.
     async fn known(&self, volume: u32) -> Result<Known, ZoneError> {
         if let Some(known) = self.ledger.seen().memory.volumes.get(&volume) {
             return Ok(known.clone());
         }
         let remembered = self.ledger.load().await?;
         let known = remembered.memory.volumes.get(&volume).cloned();
-        known.ok_or_else(|| ZoneError::Away(format!("volume {volume} is not remembered")))
+        known.ok_or_else(|| ZoneError::Away(format!("volume {volume} is not in the cluster record")))
     }
 
-    /// The numbers of all seals that stand in a volume, by its index.
+    /// The numbers of all seals in a volume, found through its index.
     pub async fn seal_numbers(&self, volume: u32) -> Result<Vec<u64>, ZoneError> {
         let below = first_key(SessionId(0));
         let window = self.window(volume, 1).await?;

@@ -1,4 +1,4 @@
-//! Which cluster a zone is, and every limit of the engine with its default and its reason.
+//! A zone's cluster configuration, and the engine's limits with their defaults and reasons.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,29 +7,29 @@ use std::time::Duration;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-/// One SeaweedFS cluster: what an operator has to say about it.
+/// The configuration of one SeaweedFS cluster.
 #[derive(Debug, Clone)]
 pub struct Cluster {
-    /// Addresses of its masters' gRPC, `host:port` (SeaweedFS's default is 19333). All of them: only the leader assigns.
+    /// The gRPC addresses of all masters, `host:port` (SeaweedFS's default port is 19333). Only the leader assigns volumes.
     pub masters: Vec<String>,
-    /// What the names of its collections begin with. It never changes.
+    /// The prefix of collection names. It must never change.
     pub collection_prefix: String,
-    /// Replication inside the zone, as SeaweedFS writes it, for example `000` or `001`; the master's default where it is empty.
+    /// Replication inside the zone in SeaweedFS's notation, such as `000` or `001`. Empty means the master's default.
     pub replication: String,
-    /// SeaweedFS's kind of disk; any where it is empty.
+    /// The SeaweedFS disk type. Empty means any.
     pub disk_type: String,
-    /// SeaweedFS's data centre, for a cluster that has several of them; any where it is empty.
+    /// The SeaweedFS data centre, for a cluster that has several. Empty means any.
     pub data_center: String,
-    /// Keys for its tokens, where `security.toml` of the volume servers has any.
+    /// Token signing keys, if the volume servers' `security.toml` has any.
     pub keys: SigningKeys,
-    /// TLS to its gRPC (`[grpc]` in `security.toml`), with the client's certificate.
+    /// TLS for gRPC (`[grpc]` in `security.toml`), with the client certificate.
     pub grpc_tls: Option<Tls>,
-    /// TLS to the volume servers' HTTP (`[https.volume]`).
+    /// TLS for the volume servers' HTTP (`[https.volume]`).
     pub http_tls: Option<Tls>,
 }
 
 impl Cluster {
-    /// A cluster with these masters and nothing out of the ordinary.
+    /// A cluster with these masters and default settings.
     #[must_use]
     pub fn new(masters: Vec<String>) -> Self {
         Self {
@@ -45,7 +45,7 @@ impl Cluster {
     }
 }
 
-/// Keys that SeaweedFS's tokens are signed with.
+/// The keys that sign SeaweedFS tokens.
 #[derive(Clone, Default)]
 pub struct SigningKeys {
     /// `jwt.signing.key`: for writes and deletions.
@@ -55,96 +55,98 @@ pub struct SigningKeys {
 }
 
 impl fmt::Debug for SigningKeys {
-    /// Says whether there are keys, not which.
+    /// Shows only whether each key is set.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("SigningKeys").field("write", &self.write.is_some()).field("read", &self.read.is_some()).finish()
     }
 }
 
-/// TLS to one kind of service of a cluster.
+/// TLS settings for one of a cluster's protocols.
 #[derive(Debug, Clone)]
 pub struct Tls {
-    /// Whom to trust and what to show. Protocols (ALPN) are set by the engine.
+    /// The CA and the client certificate. The engine sets ALPN.
     pub config: Arc<ClientConfig>,
-    /// The name that certificates must have. SeaweedFS's own clients do not look at names, so certificates often carry one name for a whole
-    /// cluster and none of its addresses; where this is `None`, the host of the address it is.
+    /// The name to verify in server certificates; `None` means the host of the address. SeaweedFS's own clients do not verify
+    /// names, so certificates often carry one name for the whole cluster and none of its addresses.
     pub server_name: Option<ServerName<'static>>,
 }
 
-/// When the indexes of volumes are synced. SeaweedFS's `fsync=true` syncs the data file alone, and a needle that a volume's index does not have after
-/// power loss is not read any more, although it is there: only `weed fix`, by hand, finds it.
+/// When volume indexes are synced. SeaweedFS's `fsync=true` syncs only the data file. After power loss, a needle that is missing
+/// from the index is unreadable until an administrator runs `weed fix`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IndexSync {
-    /// Before a write is confirmed. What is confirmed is read again after power loss, whatever else is lost.
+    /// Before a write is acknowledged. Acknowledged writes survive power loss.
     BeforeConfirming,
-    /// So long after the first write that was not synced, at most. Writes are confirmed a sync and a round trip sooner, and a zone that loses power no
-    /// longer shows those of this span. They must be found missing, and repaired from other zones.
+    /// At most this long after a write. This saves a sync and a round trip per write, but power loss can hide the writes of this
+    /// interval. They must then be detected as missing and repaired from other zones.
     Within(Duration),
 }
 
-/// The longest chunk that is made where nothing else is said: 63 whole frames of 64 KiB with their check sums. With its head it stays below 4 MiB, up to which a volume server takes memory for a
-/// body at once; for a longer one it takes twice as much again and again, and copies (SeaweedFS 4.48, `needle_parse_upload.go`).
+/// Default size of new chunks: 63 frames of 64 KiB with their checksums. With its header, such a chunk stays below 4 MiB, up to
+/// which a volume server allocates the request buffer in one step. Above that it doubles and copies the buffer repeatedly
+/// (SeaweedFS 4.48, `needle_parse_upload.go`).
 pub const CHUNK_BYTES_WANTED: usize = 63 * (64 * 1024 + 4);
 
-/// Limits of the engine. They may change from one opening to the next.
+/// The engine's limits. They may change between opens.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The longest chunk, bytes. Default 8 MiB, the replica layer's own limit, because other zones may have such; SeaweedFS's is 256 MiB (`-fileSizeLimitMB`).
+    /// Maximum chunk size, bytes. Default 8 MiB, the replica layer's limit, because other zones may hold such chunks. SeaweedFS's
+    /// own limit is 256 MiB (`-fileSizeLimitMB`).
     pub chunk_bytes_max: usize,
-    /// The longest that is made anew, bytes. Default [`CHUNK_BYTES_WANTED`].
+    /// Maximum size of new chunks, bytes. Default [`CHUNK_BYTES_WANTED`].
     pub chunk_bytes_wanted: usize,
-    /// When the indexes of volumes are synced. Default: before a write is confirmed.
+    /// When volume indexes are synced. Default: before a write is acknowledged.
     pub index_sync: IndexSync,
-    /// Volumes written to at one time. Default 3. A volume syncs one batch after the other, so more volumes mean more syncs side by side and
-    /// fewer writes in each.
+    /// Volumes written to concurrently. Default 3. Each volume syncs one batch at a time, so more volumes mean more parallel
+    /// syncs with fewer writes in each.
     pub volumes_in_use: usize,
-    /// Writes that one assignment of a volume serves. Default 256: a master is asked that much less often.
+    /// Maximum writes per assignment. Default 256, which keeps the master off the path of small writes.
     pub assign_count: u64,
-    /// How long an assigned volume is used, at most. Default 5 s, the pulse of SeaweedFS's heartbeats: what a volume server has become unfit
-    /// for, its master knows by then.
+    /// Maximum age of an assignment. Default 5 s, SeaweedFS's heartbeat interval, after which the master knows about an unfit
+    /// volume.
     pub assignment_age_max: Duration,
-    /// How many volumes a master makes when it has too few. Default 0: two for each volume server, at least 3 and at most 7.
+    /// How many volumes the master creates when it has too few. Default 0: two for each volume server, at least 3 and at most 7.
     pub volume_growth_count: u32,
-    /// How long a volume or a server that refused or failed is passed over. Default 2 s.
+    /// How long a volume or server is avoided after a failure. Default 2 s.
     pub avoid_for: Duration,
-    /// How long a place that a master named is believed. Default 10 min; a failure ends it sooner.
+    /// How long a volume's location is cached. Default 10 min. A failure invalidates it earlier.
     pub location_age_max: Duration,
-    /// For how long a volume is written to after it was found to be the one that is remembered, with all that it is remembered to hold. Default 5 s, as
-    /// an assignment. A server that ends a connection or does not answer ends it at once.
+    /// How long a verified volume takes writes before it is verified again. Default 5 s, like an assignment. A closed connection
+    /// or a missing response ends it at once.
     pub trust_age_max: Duration,
-    /// For how long volumes are written to after the last whole look at the cluster that ended, with its memory at hand. Default 60 s, six looks: without
-    /// looks nobody notices what a cluster forgets.
+    /// How long writes continue after the last successful probe. Default 60 s, or six probes. Without probes, data loss in the
+    /// cluster would go unnoticed.
     pub look_age_max: Duration,
-    /// Until a connection stands. Default 1 s: within a datacentre it takes less than a millisecond, or does not come.
+    /// Connection timeout. Default 1 s. Within a datacentre, connecting takes under a millisecond or never succeeds.
     pub connect_timeout: Duration,
-    /// One question to a master. Default 3 s; then the next master is asked.
+    /// Timeout of one call to a master, after which the next master is tried. Default 3 s.
     pub master_timeout: Duration,
-    /// One assignment by a master. Default 12 s: it waits up to 10 s for volumes that are being made. Writes rarely wait for it.
+    /// Timeout of an assignment. Default 12 s, because a master waits up to 10 s for new volumes. Writes rarely wait for it.
     pub assign_timeout: Duration,
-    /// One request to a volume server. Default 10 s.
+    /// Timeout of one request to a volume server. Default 10 s.
     pub request_timeout: Duration,
-    /// One whole write, with all its attempts. Default 30 s; the replica layer's own deadline is mostly shorter.
+    /// Timeout of a write with all its attempts. Default 30 s. The replica layer's deadline is usually shorter.
     pub write_timeout: Duration,
-    /// Between pieces of an index that is being listed. Default 10 s.
+    /// Timeout between messages while an index is streamed. Default 10 s.
     pub stream_timeout: Duration,
-    /// Requests under way at one time, reads and writes. Default 256; beyond, callers wait.
+    /// Maximum concurrent reads and writes. Further callers wait. Default 256.
     pub requests_max: usize,
-    /// Idle connections kept to each volume server. Default 64.
+    /// Maximum idle connections per volume server. Default 64.
     pub idle_connections_max: usize,
-    /// How long they are kept. Default 20 s: shorter than a volume server keeps them, which is 30 s, so that it is not the one to end them.
+    /// Idle timeout of a connection. Default 20 s, below the volume server's 30 s, so that the gateway closes it first.
     pub idle_for: Duration,
-    /// Deletions in one call. Default 256.
+    /// Maximum deletions per call. Default 256.
     pub delete_count_max: usize,
-    /// Volumes that deletions and questions go to side by side. Default 8.
+    /// Volumes that deletions and probes work on concurrently. Default 8.
     pub parallelism: usize,
-    /// Needles whose heads are read side by side in a listing. Default 16.
+    /// Needle headers that a listing reads concurrently. Default 16.
     pub listing_parallelism: usize,
-    /// The longest page of a listing, chunks. Default 10,000.
+    /// Maximum chunks per page of a listing. Default 10,000.
     pub enumerate_count_max: usize,
-    /// Keys of one volume that a walk remembers between its pages. Default 1,000,000, 24 bytes each; the index of a volume with more is fetched once for each
-    /// million.
+    /// Keys of one volume that a scan caches between pages, 24 bytes each. Default 1,000,000. The index of a larger volume is
+    /// fetched once per million keys.
     pub walk_keys_max: usize,
-    /// Walks that are remembered. Default 4; beyond, the oldest reads its volume's index again.
+    /// Maximum cached scans. Default 4. An evicted scan fetches its volume's index again.
     pub walks_max: usize,
 }
 
@@ -187,7 +189,7 @@ mod tests {
 
     use super::*;
 
-    /// Other zones may have any chunk that can be: it is copied here when it is repaired, and when a store moves in.
+    /// Repair and migration copy chunks of any valid size from other zones.
     #[test]
     fn every_chunk_that_there_can_be_is_taken() {
         let settings = Settings::default();

@@ -1,4 +1,5 @@
-//! Looks at a whole cluster: whose it is, which volumes are there, and whether each still holds what it is remembered to hold.
+//! Probes a cluster: checks that it belongs to this zone, which volumes are online, and whether each still holds its recorded
+//! data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -18,34 +19,34 @@ use super::seal::{Sealed, names};
 use super::trust::{Epochs, Fresh, Standing, suspect};
 use crate::ZoneError;
 
-/// Between a look that found something amiss and the next, at least.
+/// Delay between a failure and the early probe that it triggers.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// What a look came to.
+/// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Looked {
-    /// When it began. Whatever it says was so after that.
+    /// When the probe started. All its observations are later than this.
     pub began: Instant,
-    /// Why the cluster is not to be written to, in words; `None` where it is the zone's own.
+    /// Why the cluster must not be written to, or `None` if it is verified as this zone's.
     pub stranger: Option<String>,
-    /// Volumes that no server has, given up ones aside: their chunks are away.
+    /// Volumes that no server has, except those declared lost. Their chunks are unavailable.
     pub missing: BTreeSet<u32>,
-    /// Volumes whose state cannot be known now, in words: servers that do not answer, copies that are away, volumes in shards.
+    /// Volumes in an unknown state, with the reason: an unresponsive server, an offline replica or erasure coding.
     pub unknown: BTreeMap<u32, String>,
-    /// Volumes that are remembered to have forgotten something.
+    /// Quarantined volumes.
     pub suspects: BTreeSet<u32>,
-    /// Volumes that hold later seals than the one that is remembered: it is the memory that has forgotten something, and the catalog with it (P5).
+    /// Volumes with newer seals than the record. The record, and the catalog with it, has been rolled back (P5).
     pub ahead: BTreeSet<u32>,
 }
 
-/// What a look says of one remembered volume.
+/// A probe's result for one recorded volume.
 enum Seen {
     Missing,
-    /// It is as it is remembered, or further.
+    /// It holds at least the recorded data.
     Sound(Box<Sound>),
-    /// It is the volume, but not all of it can be vouched for now, in words; whether any copy showed a seal.
+    /// It cannot be fully verified. Carries the reason and whether any replica returned a seal.
     Unknown(String, bool),
-    /// It has forgotten something, in words; whether that is beyond doubt.
+    /// It has lost data. Carries the reason and whether the evidence is conclusive.
     Behind(String, bool),
     Ahead,
 }
@@ -55,24 +56,24 @@ struct Sound {
     servers: Vec<Server>,
     copies: usize,
     epochs: Epochs,
-    /// How far it is, where that is to be remembered: what has grown is remembered with a new seal only, or where it takes none.
+    /// The write position to record. Growth is recorded only with a new seal, or if the volume is read-only.
     mark: Option<Mark>,
     seal: Option<Seal>,
     covered: Vec<Fid>,
 }
 
 impl SeaweedZone {
-    /// Looks at the cluster, and remembers how far its volumes are. What it finds decides what is written to from now on. One gateway of a store is enough to look with
-    /// `sealing`; the others look without, and remember only what has forgotten something.
+    /// Probes the cluster and updates the cluster record. The result decides which volumes take writes. One gateway per store is
+    /// enough to probe with `sealing`. The others record only data loss.
     ///
     /// # Errors
-    /// [`ZoneError::Away`] where no master answers or nothing can be remembered now: nothing has changed then, and after [`super::Settings::look_age_max`] nothing is
-    /// written any more. [`ZoneError::Full`] where a life begins and there is no room for a volume.
+    /// [`ZoneError::Away`] if no master responds or the record is unavailable. Nothing changes then, and writes stop after
+    /// [`super::Settings::look_age_max`]. [`ZoneError::Full`] if a new incarnation finds no free volume slot.
     pub async fn look(&self, sealing: bool) -> Result<Looked, ZoneError> {
         self.core.look(sealing).await
     }
 
-    /// Looks every so often, and sooner after a server has not answered. It never ends.
+    /// Probes at this interval, and earlier after a server failure. Never returns.
     pub async fn watch(&self, every: Duration, sealing: bool) {
         loop {
             tokio::select! {
@@ -84,62 +85,62 @@ impl SeaweedZone {
             }
             match self.look(sealing).await {
                 Ok(Looked { stranger: Some(why), .. }) => {
-                    tracing::warn!(zone = self.core.zone.0, why, "a zone's cluster is not written to");
+                    tracing::warn!(zone = self.core.zone.0, why, "not writing to the zone's SeaweedFS cluster");
                 }
                 Ok(_) => {}
-                Err(error) => tracing::warn!(zone = self.core.zone.0, %error, "a zone's cluster cannot be looked at now"),
+                Err(error) => tracing::warn!(zone = self.core.zone.0, %error, "cannot probe the zone's SeaweedFS cluster"),
             }
         }
     }
 
-    /// The lives of this store's zones of which the cluster holds any volume.
+    /// The zones and incarnations of this store that have volumes in the cluster.
     ///
     /// # Errors
-    /// [`ZoneError::Away`] where no master answers.
+    /// [`ZoneError::Away`] if no master responds.
     pub async fn lives(&self) -> Result<BTreeSet<(ZoneIndex, Incarnation)>, ZoneError> {
         let listing = self.core.volumes.list_cluster().await?;
         Ok(self.core.lives(&listing))
     }
 
-    /// Removes all that is left of an earlier life of the zone. What servers hold of it that are away now is left.
+    /// Deletes the collection of an earlier incarnation. Volumes on offline servers remain.
     ///
     /// # Errors
-    /// [`ZoneError::Refused`] for the present life and later ones; [`ZoneError::Away`] where not all of it went.
+    /// [`ZoneError::Refused`] for the current or a later incarnation; [`ZoneError::Away`] if the deletion was incomplete.
     pub async fn drop_life(&self, incarnation: Incarnation) -> Result<(), ZoneError> {
         let core = &self.core;
         if incarnation >= core.incarnation {
-            return Err(ZoneError::Refused(format!("incarnation {} is not an earlier one", incarnation.0)));
+            return Err(ZoneError::Refused(format!("incarnation {} is not older than the current one", incarnation.0)));
         }
         core.volumes.delete_collection(collection(&core.prefix, core.store, core.zone, incarnation)).await
     }
 
-    /// Removes all that the zone's present life holds: for whoever has only tried a cluster.
+    /// Deletes the collection of the current incarnation. For callers that only tested the cluster.
     ///
     /// # Errors
-    /// [`ZoneError::Away`] where not all of it went.
+    /// [`ZoneError::Away`] if the deletion was incomplete.
     pub async fn remove_life(self) -> Result<(), ZoneError> {
         self.core.volumes.delete_collection(self.core.collection.clone()).await
     }
 
-    /// Nobody looks at the cluster any more: nothing is written any more.
+    /// Stops all writes. Call this when probing ends.
     pub fn close(&self) {
         self.core.closed.store(true, Ordering::SeqCst);
     }
 
-    /// Returns when a volume server has not answered, or a volume was not as it should be, and somebody should look.
+    /// Waits until a server failure or a failed volume check calls for an early probe.
     pub async fn doubted(&self) {
         self.core.doubted.notified().await;
     }
 
-    /// Gives a volume up for good: what it held is gone from now on, and repaired from other zones when it is next looked at. Any number can be given up, also of a
-    /// volume that is not remembered.
+    /// Declares a volume permanently lost. Its chunks then read as missing and are repaired from other zones when they are next
+    /// checked. The volume need not be in the cluster record.
     ///
     /// # Errors
-    /// [`ZoneError::Away`] where that cannot be remembered now.
+    /// [`ZoneError::Away`] if the record cannot be updated.
     pub async fn give_up(&self, volume: u32) -> Result<(), ZoneError> {
         let given_up = |memory: &mut Memory| {
             if let Some(known) = memory.volumes.get_mut(&volume) {
-                known.suspect = Some("it was given up".to_owned());
+                known.suspect = Some("it was declared lost".to_owned());
             }
             memory.given_up.insert(volume)
         };
@@ -149,10 +150,10 @@ impl SeaweedZone {
         Ok(())
     }
 
-    /// Takes these volumes for suspect: what is remembered of them is not what they are, for a reason that the engine does not know. Those that are not remembered are passed over.
+    /// Quarantines volumes for a reason that the caller found. Skips volumes that are not in the cluster record.
     ///
     /// # Errors
-    /// [`ZoneError::Away`] where that cannot be remembered now.
+    /// [`ZoneError::Away`] if the record cannot be updated.
     pub async fn suspect(&self, volumes: &BTreeSet<u32>, why: &str) -> Result<(), ZoneError> {
         let suspect = |memory: &mut Memory| {
             for volume in volumes {
@@ -164,26 +165,27 @@ impl SeaweedZone {
         self.core.ledger.update(suspect).await
     }
 
-    /// Says that every chunk that a suspect volume should hold was found there, or is not said to be there any more. It is written to again.
+    /// Releases a volume from quarantine, so that it takes writes again. The caller has verified that every chunk expected in it
+    /// is either present or no longer referenced.
     ///
     /// # Errors
-    /// [`ZoneError::Refused`] for a volume that is not suspect; [`ZoneError::Away`] where it cannot be sealed or remembered now.
+    /// [`ZoneError::Refused`] if the volume is not quarantined; [`ZoneError::Away`] if it cannot be sealed or recorded.
     pub async fn acquit(&self, volume: u32) -> Result<(), ZoneError> {
         let core = &self.core;
         let remembered = core.ledger.load().await?;
         let Some(known) = remembered.memory.volumes.get(&volume).filter(|known| known.suspect.is_some()) else {
-            return Err(ZoneError::Refused(format!("volume {volume} is not suspect")));
+            return Err(ZoneError::Refused(format!("volume {volume} is not quarantined")));
         };
         if remembered.memory.given_up.contains(&volume) {
-            // Nothing names anything there any more: it need not be remembered but as given up.
+            // Nothing references the volume any more, so only its entry in the list of lost volumes stays.
             return core.ledger.update(|memory| drop(memory.volumes.remove(&volume))).await;
         }
         let servers = core.volumes.look_up(volume).await?;
         if servers.len() < known.copies {
-            return Err(ZoneError::Away(format!("{} of {} copies of volume {volume} are there", servers.len(), known.copies)));
+            return Err(ZoneError::Away(format!("only {} of {} replicas of volume {volume} are online", servers.len(), known.copies)));
         }
         if core.sealed(volume, &servers, &known.birth).await != Sealed::Everywhere {
-            return Err(ZoneError::Away(format!("volume {volume} is not there as it was, in all of its copies")));
+            return Err(ZoneError::Away(format!("not all replicas of volume {volume} have its first seal")));
         }
         let mut marks = Vec::new();
         for server in servers.iter() {
@@ -204,7 +206,7 @@ impl SeaweedZone {
             .await?;
         if acquitted.is_none() {
             let _ = core.remove(&[seal.fid(volume)]).await;
-            return Err(ZoneError::Away(format!("what is remembered of volume {volume} has changed meanwhile")));
+            return Err(ZoneError::Away(format!("the record of volume {volume} changed concurrently")));
         }
         core.trust.forget(&fresh);
         Ok(())
@@ -272,27 +274,28 @@ impl Core {
         Looked { stranger: Some(why), ..looked }
     }
 
-    /// Why the cluster is not this zone's by the names of its collections, in words.
+    /// Checks the collection names for evidence that the cluster is not this zone's.
     fn whose(&self, listing: &Listing, begins: bool) -> Option<String> {
         let lives = self.lives(listing);
         let (own, life) = (self.zone, self.incarnation);
         if let Some((_, later)) = lives.iter().find(|(zone, incarnation)| *zone == own && *incarnation > life) {
             return Some(format!(
-                "the cluster holds chunks of the zone's incarnation {}, and the catalog says {}: the catalog is older than the cluster",
+                "the cluster holds chunks of the zone's incarnation {}, but the catalog records {}: the catalog is older than the cluster",
                 later.0, life.0
             ));
         }
-        // A zone that begins looks again after it has made its first volumes: of two that begin at once the later one sees the other.
+        // A new zone probes again after it has created its first volumes. Of two zones that start together, the later one sees
+        // the other.
         let (other, incarnation) = lives.into_iter().find(|(zone, _)| *zone != own && (begins || *zone < own))?;
         Some(format!(
-            "the cluster holds volumes of this store's zone number {} (incarnation {}): two zones on one cluster are one zone. Give each a cluster of its own; where \
-             they are left over, remove them with SeaweedFS's collection.delete",
+            "the cluster holds volumes of this store's zone number {} (incarnation {}), and two zones on one cluster fail together. \
+             Give each zone its own cluster, or remove leftover volumes with SeaweedFS's collection.delete",
             u64::from(other.0) + 1,
             incarnation.0
         ))
     }
 
-    /// Begins a life: has a volume made, looks again whether another zone is there, and only then remembers it.
+    /// Starts an incarnation: has a volume created, checks again for another zone, and only then records the volume.
     async fn begin(&self) -> Result<Result<Listing, String>, ZoneError> {
         let assigned = self.assignments.take(1).await.map_err(|error| match error {
             AssignError::Full(why) => ZoneError::Full(why),
@@ -306,7 +309,8 @@ impl Core {
         Ok(Ok(listing))
     }
 
-    /// `silent` are servers that have failed in this look. They are not asked again in it: it has to end before all trust in the others does.
+    /// Probes one volume. `silent` lists the servers that have already failed in this probe. They are skipped, so that the probe
+    /// ends before the verification of the other servers expires.
     async fn look_at(
         &self,
         volume: u32,
@@ -318,15 +322,15 @@ impl Core {
         let Some(found) = found else { return Seen::Missing };
         if found.erasure_coded {
             let shows = self.shows_whose(volume, known, found).await;
-            return Seen::Unknown(format!("volume {volume} was cut into shards (ec.encode)"), shows);
+            return Seen::Unknown(format!("volume {volume} is erasure-coded (ec.encode)"), shows);
         }
         let servers = &found.servers;
         let copies = usize::try_from(found.copies).unwrap_or(usize::MAX).max(1);
         if servers.is_empty() || servers.len() < copies {
-            return Seen::Unknown(format!("{} of {copies} copies of volume {volume} are there", servers.len()), false);
+            return Seen::Unknown(format!("only {} of {copies} replicas of volume {volume} are online", servers.len()), false);
         }
         if let Some(server) = servers.iter().find(|server| silent.lock().contains(&server.http)) {
-            return Seen::Unknown(format!("{} has not answered in this look", server.http), false);
+            return Seen::Unknown(format!("{} did not respond to this probe", server.http), false);
         }
         let epochs = self.epochs(servers);
         let marks = match self.marks(volume, servers).await {
@@ -342,11 +346,11 @@ impl Core {
             return self.without_seal(volume, known, servers, before).await;
         }
         if known.suspect.is_some() {
-            return Seen::Unknown(format!("volume {volume} is suspect"), true);
+            return Seen::Unknown(format!("volume {volume} is quarantined"), true);
         }
         if marks.iter().all(|mark| mark.is_behind(known.mark)) {
             let (now, then) = (marks.iter().max().map_or(0, |mark| mark.bytes), known.mark.bytes);
-            return Seen::Behind(format!("it ends at byte {now}, and byte {then} was durable"), true);
+            return Seen::Behind(format!("it ends at byte {now}, but byte {then} was durable"), true);
         }
         match self.fresh_is_there(volume, servers, &epochs).await {
             Fresh::There => {}
@@ -364,7 +368,7 @@ impl Core {
         });
         let moved = names(servers) != known.servers;
         if moved || marks.iter().any(|mark| *mark != known.mark) {
-            // A server that copies a volume does not sync what it wrote. Until it did, it is not taken for the volume.
+            // A server does not sync a volume that it has copied. The replica counts only after a sync.
             if let Err(error) = self.sync(volume, servers).await {
                 return Seen::Unknown(error.to_string(), true);
             }
@@ -385,8 +389,8 @@ impl Core {
         Ok(marks)
     }
 
-    /// Seals a volume that has grown. What is remembered of it is asked for once more behind the new seal: had the volume lost something before that was put into it, it would be without the
-    /// old one.
+    /// Seals a volume that has grown. Checks the recorded seal again after writing the new one: a volume that lost data before
+    /// the new seal would lack the old one.
     async fn seal_anew(&self, volume: u32, mut sound: Box<Sound>) -> Seen {
         let (known, servers) = (sound.known.clone(), sound.servers.clone());
         let covered = self.trust.fresh(volume);
@@ -409,13 +413,13 @@ impl Core {
         }
     }
 
-    /// What a volume is that does not show its latest seal in all of its copies.
+    /// Classifies a volume whose latest seal is not in all replicas.
     async fn without_seal(&self, volume: u32, known: &Known, servers: &[Server], sealed: Sealed) -> Seen {
         if let Sealed::Partly(there, why) = sealed {
             return Seen::Unknown(why, there > 0);
         }
         match self.sealed(volume, servers, &known.birth).await {
-            // Another volume of that number: the one that is remembered is not there.
+            // This is another volume with the same number, so the recorded one is missing.
             Sealed::Nowhere => return Seen::Missing,
             Sealed::Partly(0, why) => return Seen::Unknown(why, false),
             Sealed::Everywhere | Sealed::Partly(..) => {}
@@ -428,15 +432,15 @@ impl Core {
             Ok(remembered) => remembered.revision,
             Err(error) => return Seen::Unknown(error.to_string(), true),
         };
-        // Another gateway may be sealing under the next revision now.
+        // Another gateway may be writing a seal for the next revision right now.
         if numbers.into_iter().any(|number| number > revision + 1) {
             return Seen::Ahead;
         }
-        Seen::Behind("it is without its latest seal".to_owned(), false)
+        Seen::Behind("its latest seal is missing".to_owned(), false)
     }
 
-    /// Remembers what a look has found, and trusts what it has vouched for. It speaks of what was remembered when it began: a volume that was sealed since, or acquitted, is
-    /// for the next one to judge.
+    /// Saves a probe's results and enables writes to the verified volumes. The results refer to the record at the start of the
+    /// probe. A volume that was sealed or released since is left to the next probe.
     async fn conclude(&self, mut looked: Looked, remembered: &Memory, seen: Vec<(u32, Seen)>) -> Result<Looked, ZoneError> {
         let mut sound = Vec::new();
         let mut behind = Vec::new();
@@ -451,7 +455,7 @@ impl Core {
                 Seen::Missing => drop(looked.missing.insert(volume)),
                 Seen::Unknown(why, _) => drop(looked.unknown.insert(volume, why)),
                 Seen::Ahead => drop(looked.ahead.insert(volume)),
-                // Once may be a moment: a volume that is being loaded. Twice is not.
+                // One miss can be transient, for example while a volume loads. Two in a row are not.
                 Seen::Behind(why, beyond_doubt) if beyond_doubt || missed.contains(&volume) => behind.push((volume, why)),
                 Seen::Behind(why, _) => {
                     missed.insert(volume);
@@ -481,7 +485,7 @@ impl Core {
                 self.trust.forget(&found.covered);
                 self.trust.trust(volume, found.epochs);
             } else if let Some(seal) = found.seal {
-                // Another gateway has sealed it meanwhile. Whoever writes to it asks for that seal first.
+                // Another gateway sealed it in the meantime. The next write checks that seal first.
                 self.trust.distrust(volume);
                 let _ = self.remove(&[seal.fid(volume)]).await;
             }
@@ -490,7 +494,7 @@ impl Core {
             tracing::error!(
                 volume,
                 why,
-                "a volume has forgotten what was durable in it: it is not written to any more, and what it holds has to be looked through"
+                "a volume has lost durable data and is quarantined: it takes no writes until its chunks are verified"
             );
         }
         *self.trust.missed.lock() = missed;
@@ -501,25 +505,25 @@ impl Core {
     }
 }
 
-/// Why a cluster has not shown that it is the zone's own, in words: one volume with a seal shows it.
+/// Why the cluster cannot be verified as this zone's. One volume with a recorded seal is enough to verify it.
 fn not_shown(seen: &[(u32, Seen)], listing: &Listing) -> Option<String> {
     let shows = |seen: &Seen| matches!(seen, Seen::Sound(_) | Seen::Unknown(_, true) | Seen::Behind(..) | Seen::Ahead);
     if seen.iter().any(|(_, seen)| shows(seen)) {
         return None;
     }
     if listing.servers.is_empty() {
-        return Some("the cluster's master knows no volume server now".to_owned());
+        return Some("the cluster's master knows no volume server".to_owned());
     }
     if let Some(why) = seen.iter().find_map(|(_, seen)| if let Seen::Unknown(why, _) = seen { Some(why) } else { None }) {
-        return Some(format!("no volume of the cluster can be asked now: {why}"));
+        return Some(format!("no volume of the cluster can be checked: {why}"));
     }
     Some(format!(
-        "the cluster has none of the {} volumes that it should have: all of its volume servers are away, or it is another cluster",
+        "the cluster has none of its {} recorded volumes: all its volume servers are offline, or it is another cluster",
         seen.len()
     ))
 }
 
-/// Takes up what a look has found of a volume, if that is still what is remembered of it; whether it is.
+/// Applies a probe's result for a volume if its record has not changed since. Returns whether it did.
 fn take(memory: &mut Memory, volume: u32, found: &Sound) -> bool {
     let given_up = memory.given_up.contains(&volume);
     let Some(known) = memory.volumes.get_mut(&volume).filter(|known| known.seal == found.known.seal && known.suspect.is_none())

@@ -1,5 +1,5 @@
-//! Tokens for volume servers (RFC 7519, HS256), signed here. A master would sign them too, but they live 10 s from when it assigns, and it
-//! signs none for keys that it did not give out.
+//! Signs JSON Web Tokens for volume servers (RFC 7519, HS256). A master's tokens expire 10 s after the assignment and cover only
+//! the file IDs that it generated.
 
 use std::time::Duration;
 
@@ -12,14 +12,13 @@ use super::format::Fid;
 
 /// `{"alg":"HS256","typ":"JWT"}`.
 const HEADER: &str = "eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9";
-/// How long a token is good for. It covers the clocks of two machines and one request; it is for one needle only.
+/// Token lifetime. It covers clock skew between two machines and one request. Each token is valid for one needle.
 const LIFE: Duration = Duration::from_secs(120);
 
-/// A token for one needle, as the value of `Authorization`. `now` is the time since 1970.
+/// The `Authorization` value for one needle. `now` is the time since 1970.
 pub fn bearer(key: &[u8], fid: Fid, now: Duration) -> String {
     let claims = format!("{{\"fid\":\"{fid}\",\"exp\":{}}}", (now + LIFE).as_secs());
     let signed = format!("{HEADER}.{}", URL_SAFE_NO_PAD.encode(claims));
-    // HMAC takes keys of any length.
     let mut mac = Hmac::<Sha256>::new_from_slice(key).unwrap_or_else(|_| unreachable!("HMAC takes keys of any length"));
     mac.update(signed.as_bytes());
     format!("Bearer {signed}.{}", URL_SAFE_NO_PAD.encode(mac.finalize().into_bytes()))
@@ -33,7 +32,7 @@ mod tests {
     fn a_token_names_its_needle_and_ends() {
         let fid = Fid { volume: 3, key: 0x01, cookie: 0x6370_37d6 };
         let token = bearer(b"secret", fid, Duration::from_secs(1_000));
-        // Made with `openssl dgst -sha256 -hmac secret` over header and claims {"fid":"3,1637037d6","exp":1120}.
+        // Computed with `openssl dgst -sha256 -hmac secret` over the header and the claims {"fid":"3,1637037d6","exp":1120}.
         assert_eq!(
             token,
             "Bearer eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9.eyJmaWQiOiIzLDE2MzcwMzdkNiIsImV4cCI6MTEyMH0.WLQ0AJCy0JSycXRkvE1SZry7bHo0IzJubDuU5jZfMiY"

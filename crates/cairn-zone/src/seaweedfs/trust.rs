@@ -1,14 +1,15 @@
-//! Which volumes may be written to now (L7).
+//! Decides which volumes may be written to (L7).
 //!
-//! A volume takes a chunk that is to be confirmed only where all of this holds:
+//! A volume takes a write only if all of these hold:
 //!
-//! - it is remembered, durably and for all gateways, since before its first such chunk, and not as suspect or given up;
-//! - each server that a master names for it has shown its latest seal, not long ago, and has neither failed to answer nor ended a connection since;
-//! - what this process itself confirmed in it after that seal is still there, where any of its servers did;
-//! - the last look found the cluster to be the zone's own, and is not older than [`super::Settings::look_age_max`].
+//! - It is durably in the shared cluster record, and is neither quarantined nor declared lost.
+//! - Each of its assigned servers has recently returned its latest seal, and has since neither failed a request nor closed a
+//!   connection.
+//! - If a server has failed, the chunks that this process wrote after that seal are still there.
+//! - The last probe verified the cluster and is not older than [`super::Settings::look_age_max`].
 //!
-//! So neither a server that came back with less than it had, nor another cluster at the same address, nor another volume of the same number is written to, whether
-//! or not anybody has looked since.
+//! Even between probes, this prevents writes to a server that returned with less data, to another cluster at the same address,
+//! and to another volume with the same number.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -25,43 +26,43 @@ use super::memory::{Known, Memory};
 use super::seal::{Checked, Sealed, names};
 use crate::ZoneError;
 
-/// How many of the latest chunks confirmed here in each volume are asked for after a doubt. The last one that a volume took is among them unless more were written at one
-/// time.
+/// How many of this process's latest chunks per volume are checked after a server failure. They include the volume's last write
+/// unless more than this many were concurrent.
 const FRESH_MAX: usize = 16;
-/// How many volumes are tried whether the cluster is the one that is remembered. One with its seal shows it.
+/// How many recorded volumes are tried when verifying the cluster's identity. One seal is enough.
 const PROOFS_MAX: usize = 3;
 
-/// What the last look said of the cluster.
+/// The last probe's verdict on the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Standing {
-    /// Nobody has looked yet.
+    /// No probe has run yet.
     Unseen,
-    /// It is the zone's own. Since when is the beginning of that look.
+    /// Verified as this zone's, by a probe that started at this time.
     Own(Instant),
-    /// It is not to be written to, in words.
+    /// Must not be written to, for this reason.
     Not(String),
 }
 
-/// How often each server of a volume, by its address, had failed when it was asked.
+/// The failure count of each of a volume's servers at the time of a check.
 pub type Epochs = BTreeMap<String, u64>;
 
 struct Trusted {
     epochs: Epochs,
     since: Instant,
-    /// It is not written to any more; who held it then is still known.
+    /// Writes are disabled, but the failure counts are kept.
     over: bool,
 }
 
-/// What is known in this process of what volumes hold.
+/// This process's verification state of the cluster and its volumes.
 pub struct Trust {
     standing: Mutex<Standing>,
     volumes: Mutex<HashMap<u32, Trusted>>,
     fresh: Mutex<HashMap<u32, VecDeque<Fid>>>,
     /// Volumes whose latest seal the last look did not find.
     pub missed: Mutex<HashSet<u32>>,
-    /// Each volume is found out about once at a time.
+    /// Serializes the verification of each volume.
     finding_out: Mutex<HashMap<u32, Arc<tokio::sync::Mutex<()>>>>,
-    /// One look at a time.
+    /// Serializes probes.
     pub looking: tokio::sync::Mutex<()>,
 }
 
@@ -79,7 +80,7 @@ impl Default for Trust {
 }
 
 impl Trust {
-    /// What a look said.
+    /// Records a probe's verdict.
     pub fn stand(&self, standing: Standing) {
         if !matches!(standing, Standing::Own(_)) {
             self.volumes.lock().values_mut().for_each(|trusted| trusted.over = true);
@@ -87,7 +88,7 @@ impl Trust {
         *self.standing.lock() = standing;
     }
 
-    /// Notes what was confirmed here.
+    /// Records a chunk that this process has written.
     pub fn confirmed(&self, fid: Fid) {
         let mut fresh = self.fresh.lock();
         let fids = fresh.entry(fid.volume).or_default();
@@ -97,12 +98,12 @@ impl Trust {
         }
     }
 
-    /// What was confirmed here of a volume since its latest seal.
+    /// This process's latest chunks in a volume since its latest seal.
     pub fn fresh(&self, volume: u32) -> Vec<Fid> {
         self.fresh.lock().get(&volume).map(|fids| fids.iter().copied().collect()).unwrap_or_default()
     }
 
-    /// These are covered by a seal, or are deleted.
+    /// Stops tracking chunks that a seal covers or that were deleted.
     pub fn forget(&self, fids: &[Fid]) {
         let mut fresh = self.fresh.lock();
         for fid in fids {
@@ -113,35 +114,35 @@ impl Trust {
         fresh.retain(|_, fids| !fids.is_empty());
     }
 
-    /// A volume was found as it is remembered, by servers that had failed so often before they were asked.
+    /// Marks a volume as verified. `epochs` are its servers' failure counts from before the check.
     pub fn trust(&self, volume: u32, epochs: Epochs) {
         self.volumes.lock().insert(volume, Trusted { epochs, since: Instant::now(), over: false });
     }
 
-    /// A volume is not to be written to.
+    /// Disables writes to a volume.
     pub fn distrust(&self, volume: u32) {
         if let Some(trusted) = self.volumes.lock().get_mut(&volume) {
             trusted.over = true;
         }
     }
 
-    /// Whether none of a volume's servers has failed since the volume was last found as it is remembered.
+    /// Whether none of a volume's servers has failed since its last verification.
     fn is_undoubted(&self, volume: u32, epochs: &Epochs) -> bool {
         self.volumes.lock().get(&volume).is_some_and(|trusted| trusted.epochs == *epochs)
     }
 }
 
 impl Core {
-    /// How often these servers have failed until now.
+    /// The current failure counts of these servers.
     pub fn epochs(&self, servers: &[Server]) -> Epochs {
         let count = |server: &Server| self.losses.count(&server.http) + self.losses.count(&server.grpc);
         servers.iter().map(|server| (server.http.clone(), count(server))).collect()
     }
 
-    /// Whether this volume may be written to, finding it out where it is not known; how often its servers had failed before.
+    /// Checks that a volume may be written to, verifying it first if needed. Returns its servers' failure counts.
     ///
     /// # Errors
-    /// [`ZoneError::Away`] where this volume may not, and another may; [`ZoneError::Refused`] where none may.
+    /// [`ZoneError::Away`] if another volume may work; [`ZoneError::Refused`] if none will.
     pub async fn may_write(&self, assigned: &Assigned) -> Result<Epochs, ZoneError> {
         self.may_write_anywhere()?;
         if let Some(epochs) = self.trusted(assigned) {
@@ -155,7 +156,7 @@ impl Core {
         let volume = assigned.volume;
         let remembered = self.ledger.seen();
         if remembered.memory.given_up.contains(&volume) {
-            return Err(ZoneError::Away(format!("volume {volume} was given up")));
+            return Err(ZoneError::Away(format!("volume {volume} was declared lost")));
         }
         let known = match remembered.memory.volumes.get(&volume) {
             Some(known) => known.clone(),
@@ -172,7 +173,7 @@ impl Core {
         }
     }
 
-    /// Whether any volume may be written to.
+    /// Checks that the cluster may be written to.
     pub fn may_write_anywhere(&self) -> Result<(), ZoneError> {
         if self.closed.load(Ordering::SeqCst) {
             return Err(ZoneError::Refused("the zone was closed".to_owned()));
@@ -180,8 +181,8 @@ impl Core {
         let age_max = self.settings.look_age_max;
         match &*self.trust.standing.lock() {
             Standing::Own(since) if since.elapsed() <= age_max => Ok(()),
-            Standing::Own(_) => Err(ZoneError::Refused(format!("nobody has looked at the cluster for {age_max:?}"))),
-            Standing::Unseen => Err(ZoneError::Refused("nobody has looked at the cluster yet".to_owned())),
+            Standing::Own(_) => Err(ZoneError::Refused(format!("no probe of the cluster has succeeded for {age_max:?}"))),
+            Standing::Unseen => Err(ZoneError::Refused("the cluster has not been probed yet".to_owned())),
             Standing::Not(why) => Err(ZoneError::Refused(why.clone())),
         }
     }
@@ -193,7 +194,7 @@ impl Core {
         (is_fresh && trusted.epochs == self.epochs(&assigned.servers)).then(|| trusted.epochs.clone())
     }
 
-    /// Whether a volume is the one that is remembered, with all that it is remembered to hold.
+    /// Verifies that a volume is the recorded one and holds all recorded data.
     async fn find_out(&self, volume: u32, servers: &[Server], known: &Known) -> Result<Epochs, ZoneError> {
         let no = |why: String| {
             self.trust.distrust(volume);
@@ -202,15 +203,15 @@ impl Core {
         };
         if let Some(why) = &known.suspect {
             self.trust.distrust(volume);
-            return Err(ZoneError::Away(format!("volume {volume} has forgotten something: {why}")));
+            return Err(ZoneError::Away(format!("volume {volume} is quarantined: {why}")));
         }
         if servers.len() < known.copies {
-            return no(format!("{} of {} copies of volume {volume} are there", servers.len(), known.copies));
+            return no(format!("only {} of {} replicas of volume {volume} are online", servers.len(), known.copies));
         }
         let epochs = self.epochs(servers);
         match self.sealed(volume, servers, &known.seal).await {
             Sealed::Everywhere => {}
-            Sealed::Nowhere => return no(format!("volume {volume} is without its latest seal")),
+            Sealed::Nowhere => return no(format!("the latest seal of volume {volume} is missing")),
             Sealed::Partly(_, why) => return no(why),
         }
         match self.fresh_is_there(volume, servers, &epochs).await {
@@ -225,7 +226,8 @@ impl Core {
         Ok(epochs)
     }
 
-    /// Whether what was confirmed here in a volume since its latest seal is still there. That is asked only where a server has failed since it was last known.
+    /// Checks that this process's writes since the volume's latest seal are still there. Skipped unless a server has failed since
+    /// the last verification.
     pub async fn fresh_is_there(&self, volume: u32, servers: &[Server], epochs: &Epochs) -> Fresh {
         if self.trust.is_undoubted(volume, epochs) {
             return Fresh::There;
@@ -237,30 +239,29 @@ impl Core {
                 return Fresh::Unknown(why.clone());
             }
             if checks.iter().all(|check| *check == Checked::Gone) {
-                return Fresh::Lost(format!("{fid} was confirmed, and is not there after a server had not answered"));
+                return Fresh::Lost(format!("acknowledged chunk {fid} is missing after a server failure"));
             }
         }
         Fresh::There
     }
 
-    /// Remembers that a volume has forgotten something that it was remembered to hold by this.
+    /// Quarantines a volume that has lost data recorded in `known`.
     pub async fn suspect(&self, volume: u32, known: &Known, why: &str) -> Result<(), ZoneError> {
         tracing::error!(
             volume,
             why,
-            "a volume has forgotten what was durable in it: it is not written to any more, and what it holds has to be looked through"
+            "a volume has lost durable data and is quarantined: it takes no writes until its chunks are verified"
         );
         self.trust.distrust(volume);
         self.ledger.update(|memory| suspect(memory, volume, known, why)).await
     }
 
-    /// Takes up a volume that nobody remembers: shows that the cluster is the one that is remembered, puts a seal into the volume, and remembers it. All of it before
-    /// the first chunk in it can be confirmed.
+    /// Adopts an unrecorded volume before its first write: verifies the cluster's identity, seals the volume and records it.
     async fn take_up(&self, volume: u32, servers: &[Server]) -> Result<Known, ZoneError> {
         let listing = self.volumes.list_cluster().await?;
         let listed = listing.volumes.get(&volume).filter(|found| names(&found.servers) == names(servers));
         if listed.is_none() {
-            return Err(ZoneError::Away(format!("a master names volume {volume}, and does not list it there")));
+            return Err(ZoneError::Away(format!("the master assigned volume {volume} but does not list it on the same servers")));
         }
         let remembered = self.ledger.seen();
         let mut proofs = 0;
@@ -275,10 +276,10 @@ impl Core {
             }
         }
         self.doubted.notify_one();
-        Err(ZoneError::Away(format!("volume {volume} is of a cluster that does not show that it is the zone's own")))
+        Err(ZoneError::Away(format!("volume {volume} is in a cluster that cannot be verified as this zone's")))
     }
 
-    /// Puts the first seal into a volume and remembers it; of a life that begins only if nothing is remembered of it yet.
+    /// Writes a volume's first seal and records it. With `begins`, only if the incarnation has no recorded volume yet.
     pub async fn bear(&self, volume: u32, servers: &[Server], begins: bool) -> Result<Known, ZoneError> {
         for server in servers {
             self.mark(volume, server).await?;
@@ -286,7 +287,7 @@ impl Core {
         let seal = self.put_seal(volume, servers).await?;
         match self.sealed(volume, servers, &seal).await {
             Sealed::Everywhere => {}
-            Sealed::Nowhere => return Err(ZoneError::Away(format!("volume {volume} has not kept its first seal"))),
+            Sealed::Nowhere => return Err(ZoneError::Away(format!("volume {volume} lost its first seal"))),
             Sealed::Partly(_, why) => return Err(ZoneError::Away(why)),
         }
         let mut marks = Vec::new();
@@ -295,7 +296,7 @@ impl Core {
         }
         let mark = marks.into_iter().min().ok_or_else(|| ZoneError::Away(format!("volume {volume} has no server")))?;
         let born = Known::born(seal, mark, names(servers));
-        // Where this fails, it may be remembered all the same: the seal stays.
+        // A failed update may still have been saved, so the seal stays.
         let known = self
             .ledger
             .update(|memory| {
@@ -310,25 +311,25 @@ impl Core {
             let _ = self.remove(&[seal.fid(volume)]).await;
         }
         known.ok_or_else(|| {
-            ZoneError::Away(format!("volume {volume} was not taken up: another gateway has changed what is remembered"))
+            ZoneError::Away(format!("volume {volume} was not adopted: another gateway changed the cluster record"))
         })
     }
 }
 
-/// Notes in a memory that a volume has forgotten something, unless somebody has sealed it since.
+/// Marks a volume as quarantined in the record, unless it has been sealed since `known` was read.
 pub fn suspect(memory: &mut Memory, volume: u32, known: &Known, why: &str) {
     if let Some(now) = memory.volumes.get_mut(&volume).filter(|now| now.seal == known.seal && now.suspect.is_none()) {
         now.suspect = Some(why.to_owned());
     }
 }
 
-/// What became of chunks that were confirmed here and are not covered by a seal.
+/// The state of this process's writes that no seal covers yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fresh {
-    /// They are there, as far as they were asked for.
+    /// All checked chunks are present.
     There,
-    /// One is gone from all copies, in words.
+    /// A chunk is missing from all replicas.
     Lost(String),
-    /// That cannot be known now, in words.
+    /// The state cannot be determined, for this reason.
     Unknown(String),
 }

@@ -1,4 +1,4 @@
-//! How full a zone is, as its volume servers count at this moment.
+//! A zone's used and free capacity, from the current counters of its volume servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,13 +13,13 @@ use super::masters::Server;
 use super::memory::Known;
 use crate::{Usage, ZoneError};
 
-/// What a volume server's `/status` says of a volume.
+/// One volume in a volume server's `/status` response.
 #[derive(Debug, serde::Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct VolumeStatus {
     id: u32,
     collection: String,
-    /// Bytes of all needles that its index has, deleted ones too.
+    /// Bytes of all needles in the index, including deleted ones.
     size: u64,
     file_count: u64,
     delete_count: u64,
@@ -45,7 +45,7 @@ pub(super) struct Status {
 }
 
 impl Core {
-    /// Live chunks and their bytes, one copy of each, and the room for more.
+    /// Counts live chunks and their bytes, each replica set once, and the free capacity.
     pub async fn usage(&self) -> Result<Usage, ZoneError> {
         let remembered = self.ledger.seen();
         let listing = self.volumes.list(&remembered).await?;
@@ -91,7 +91,7 @@ impl Core {
         if answer.status != StatusCode::OK {
             return Err(ZoneError::Away(format!("{}: {}", server.http, answer.error())));
         }
-        decoded(&answer.body()).map_err(|error| ZoneError::Away(format!("{}: its status cannot be read: {error}", server.http)))
+        decoded(&answer.body()).map_err(|error| ZoneError::Away(format!("{}: invalid status response: {error}", server.http)))
     }
 }
 
@@ -99,7 +99,7 @@ pub(super) fn decoded(body: &Bytes) -> Result<Status, serde_json::Error> {
     serde_json::from_slice(body)
 }
 
-/// Live needles, and the bytes of chunks in them.
+/// The number of live needles and their chunk bytes.
 pub(super) fn live(volume: &VolumeStatus) -> (u64, u64) {
     let chunks = volume.file_count.saturating_sub(volume.delete_count);
     let counted = volume.size.saturating_sub(volume.deleted_byte_count);

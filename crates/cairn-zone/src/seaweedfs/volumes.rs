@@ -1,7 +1,7 @@
-//! Where volumes are, as far as is known: places that masters named are remembered, and asked for again when they prove wrong.
+//! Caches the locations of volumes, and looks them up again when they prove wrong.
 //!
-//! A master lists the volumes of the servers that are there. A server that is away takes its volumes out of the list, and a walk over
-//! what is left would pass for a whole one. So while one of the volumes that are remembered is missing there is no listing (S3).
+//! A master lists only the volumes of online servers, so a scan of that list could silently miss an offline server's chunks.
+//! Listing therefore fails while any recorded volume is missing (S3).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,23 +15,23 @@ use super::memory::{Ledger, Remembered};
 use super::settings::Settings;
 use crate::ZoneError;
 
-/// So often at most all volumes are listed because somebody asks for one that is not found.
+/// Minimum interval between full volume listings triggered by a missing volume.
 const LIST_EVERY: Duration = Duration::from_secs(1);
 
-/// Who holds a volume, and when a master said so.
+/// A volume's servers and the time of the lookup.
 type Places = (Arc<[Server]>, Instant);
 
-/// What is known of volumes beside where they are.
+/// Cached volume properties other than location.
 #[derive(Default)]
 struct Kinds {
-    /// How many copies of each volume there are to be. It never changes.
+    /// The required number of replicas, which never changes.
     copies: HashMap<u32, usize>,
-    /// Whether it was cut into shards, as last seen.
+    /// Whether the volume was erasure-coded in the last listing.
     cut: HashMap<u32, bool>,
     listed: Option<Instant>,
 }
 
-/// The places of one collection's volumes.
+/// The locations of one collection's volumes.
 pub struct Volumes {
     masters: Arc<Masters>,
     ledger: Arc<Ledger>,
@@ -41,22 +41,22 @@ pub struct Volumes {
 }
 
 impl Volumes {
-    /// Nothing is known yet.
+    /// Starts with an empty cache.
     pub fn new(masters: Arc<Masters>, ledger: Arc<Ledger>, settings: Settings) -> Self {
         Self { masters, ledger, settings, places: Mutex::default(), kinds: Mutex::default() }
     }
 
-    /// Whether an administrator has said that this volume is lost for good. Should it come back, it is not looked at.
+    /// Whether an administrator has declared this volume lost. It is ignored even if it returns.
     pub fn is_given_up(&self, volume: u32) -> bool {
         self.ledger.seen().memory.given_up.contains(&volume)
     }
 
-    /// Whether this volume was cut into shards, as last seen.
+    /// Whether this volume was erasure-coded in the last listing.
     pub fn is_cut(&self, volume: u32) -> bool {
         self.kinds.lock().cut.get(&volume).copied().unwrap_or(false)
     }
 
-    /// Who holds this volume, as remembered or as a master says. Empty where nobody does.
+    /// The volume's servers, from the cache or the master. Empty if it has none.
     pub async fn locate(&self, volume: u32) -> Result<Arc<[Server]>, ZoneError> {
         if let Some((servers, since)) = self.places.lock().get(&volume)
             && since.elapsed() < self.settings.location_age_max
@@ -66,9 +66,9 @@ impl Volumes {
         self.look_up(volume).await
     }
 
-    /// Who holds this volume, or shards of it, as a master says now.
+    /// Asks the master which servers hold this volume or its shards.
     pub async fn look_up(&self, volume: u32) -> Result<Arc<[Server]>, ZoneError> {
-        let failed = |error| ZoneError::Away(format!("no master says where volume {volume} is: {error}"));
+        let failed = |error| ZoneError::Away(format!("cannot look up volume {volume}: {error}"));
         let mut servers = self.masters.look_up(volume).await.map_err(failed)?;
         if servers.is_empty() {
             self.places.lock().remove(&volume);
@@ -85,13 +85,13 @@ impl Volumes {
         Ok(servers)
     }
 
-    /// A master has named these.
+    /// Caches a location reported by the master.
     pub fn remember(&self, volume: u32, servers: Arc<[Server]>) {
         self.places.lock().insert(volume, (servers, Instant::now()));
     }
 
-    /// How many copies of this volume there are to be, at least one. A master that has lost sight of a server names the others as if they were all; what is
-    /// deleted from these alone would come back with it.
+    /// The required number of replicas, at least 1. A master that has lost a server lists the remaining replicas as if they were
+    /// all. A needle deleted only from those would reappear with the server.
     pub async fn copies(&self, volume: u32) -> Result<usize, ZoneError> {
         if !self.kinds.lock().copies.contains_key(&volume) {
             self.list_again().await?;
@@ -109,15 +109,15 @@ impl Volumes {
     }
 
     async fn listed(&self) -> Result<Listing, ZoneError> {
-        let listing = self.masters.list().await.map_err(|error| ZoneError::Away(format!("no master lists volumes: {error}")))?;
+        let listing = self.masters.list().await.map_err(|error| ZoneError::Away(format!("cannot list the volumes: {error}")))?;
         self.learn(&listing);
         Ok(listing)
     }
 
-    /// All volumes of the collection, whichever of them are missing, and the names of all collections.
+    /// Lists the collection's online volumes and the names of all collections.
     pub async fn list_cluster(&self) -> Result<Listing, ZoneError> {
         let listing = self.masters.list_cluster().await;
-        let listing = listing.map_err(|error| ZoneError::Away(format!("no master lists volumes: {error}")))?;
+        let listing = listing.map_err(|error| ZoneError::Away(format!("cannot list the volumes: {error}")))?;
         self.learn(&listing);
         Ok(listing)
     }
@@ -131,7 +131,7 @@ impl Volumes {
         let mut kinds = self.kinds.lock();
         for (volume, found) in &listing.volumes {
             kinds.cut.insert(*volume, found.erasure_coded);
-            // What was cut has no copies.
+            // An erasure-coded volume has no replicas.
             if !found.servers.is_empty() {
                 kinds.copies.insert(*volume, usize::try_from(found.copies).unwrap_or(usize::MAX));
             }
@@ -139,13 +139,13 @@ impl Volumes {
         kinds.listed = Some(Instant::now());
     }
 
-    /// All volumes; none where one that is remembered is missing.
+    /// Lists the collection's volumes. Fails if a recorded volume is missing.
     pub async fn list(&self, remembered: &Remembered) -> Result<Listing, ZoneError> {
         let mut listing = self.listed().await?;
         let memory = &remembered.memory;
         listing.volumes.retain(|volume, _| !memory.given_up.contains(volume));
         if let Some((volume, _)) = memory.expected().find(|(volume, _)| !listing.volumes.contains_key(volume)) {
-            return Err(ZoneError::Away(format!("volume {volume} holds chunks, and no server has it now")));
+            return Err(ZoneError::Away(format!("volume {volume} holds chunks but is on no online server")));
         }
         for (volume, found) in listing.volumes.iter().filter(|(_, found)| !found.servers.is_empty()) {
             self.places.lock().insert(*volume, (found.servers.clone().into(), Instant::now()));

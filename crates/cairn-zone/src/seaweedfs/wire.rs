@@ -1,15 +1,15 @@
-//! The few messages of SeaweedFS's gRPC that the engine speaks, by hand: six calls do not pay for a compiler of `.proto` files in the build.
-//! Numbers and types are those of `master.proto` and `volume_server.proto`; fields that nobody reads are left out, as Protocol Buffers allow.
+//! The SeaweedFS gRPC messages that the engine uses. They are written by hand, because eight calls do not justify a `.proto`
+//! compiler in the build. Field numbers and types follow `master.proto` and `volume_server.proto`. Unused fields are omitted.
 
 use std::collections::HashMap;
 
 use prost::Message;
 
-/// A call: where it goes, and what it takes and gives.
+/// A request message, with its method path and response type.
 pub trait Call: Message + Default + 'static {
     /// The path of the method.
     const PATH: &'static str;
-    /// What comes back, once or as a stream.
+    /// The response message, unary or streamed.
     type Answer: Message + Default + 'static;
 }
 
@@ -36,10 +36,10 @@ calls! {
 /// A volume server.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Location {
-    /// Host and port of its HTTP.
+    /// Its HTTP host and port.
     #[prost(string, tag = "1")]
     pub url: String,
-    /// Port of its gRPC; 0 means 10,000 above the other.
+    /// Its gRPC port; 0 means the HTTP port plus 10,000.
     #[prost(uint32, tag = "3")]
     pub grpc_port: u32,
 }
@@ -55,20 +55,19 @@ pub struct AssignRequest {
     pub collection: String,
     #[prost(string, tag = "5")]
     pub data_center: String,
-    /// How many volumes to make when there are too few; 0 is the master's own choice.
+    /// How many volumes to create when there are too few; 0 means the master's default.
     #[prost(uint32, tag = "9")]
     pub writable_volume_count: u32,
     #[prost(string, tag = "10")]
     pub disk_type: String,
-    /// Bytes of each file, by which a master spreads what it gives out between two heartbeats.
+    /// Bytes per file. Recent masters book `count` times this against the volume.
     #[prost(uint64, tag = "11")]
     pub expected_data_size: u64,
 }
 
-/// The answer.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AssignResponse {
-    /// `volume,key and cookie`; only the volume is used.
+    /// A file ID. Only its volume is used.
     #[prost(string, tag = "1")]
     pub fid: String,
     #[prost(uint64, tag = "4")]
@@ -90,7 +89,6 @@ pub struct LookupVolumeRequest {
     pub collection: String,
 }
 
-/// The answer.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LookupVolumeResponse {
     #[prost(message, repeated, tag = "1")]
@@ -106,14 +104,14 @@ pub struct VolumeIdLocation {
     pub error: String,
 }
 
-/// Asks a master for the volumes of one collection; of all where it is empty.
+/// Lists the volumes of one collection, or of all if the name is empty.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct VolumeListRequest {
     #[prost(string, tag = "1")]
     pub collection: String,
 }
 
-/// Has all volumes of a collection deleted, on all servers that the master sees.
+/// Deletes a collection's volumes on all online servers.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CollectionDeleteRequest {
     #[prost(string, tag = "1")]
@@ -123,12 +121,12 @@ pub struct CollectionDeleteRequest {
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CollectionDeleteResponse {}
 
-/// The answer: data centres, racks, servers, disks, volumes.
+/// The topology: data centres, racks, servers, disks and volumes.
 #[derive(Clone, PartialEq, Message)]
 pub struct VolumeListResponse {
     #[prost(message, optional, tag = "1")]
     pub topology_info: Option<TopologyInfo>,
-    /// How large a volume grows, MiB.
+    /// The volume size limit, MiB.
     #[prost(uint64, tag = "2")]
     pub volume_size_limit_mb: u64,
 }
@@ -154,19 +152,19 @@ pub struct RackInfo {
 /// A volume server in the topology.
 #[derive(Clone, PartialEq, Message)]
 pub struct DataNodeInfo {
-    /// Host and port, or a name that an operator gave.
+    /// Host and port, or a name set by the administrator.
     #[prost(string, tag = "1")]
     pub id: String,
     #[prost(map = "string, message", tag = "2")]
     pub disk_infos: HashMap<String, DiskInfo>,
     #[prost(uint32, tag = "3")]
     pub grpc_port: u32,
-    /// Host and port; empty where the master is an older one.
+    /// Host and port. Older masters leave it empty.
     #[prost(string, tag = "4")]
     pub address: String,
 }
 
-/// What one kind of disks of a server holds.
+/// A server's disks of one type.
 #[derive(Clone, PartialEq, Message)]
 pub struct DiskInfo {
     #[prost(int64, tag = "4")]
@@ -200,7 +198,7 @@ pub struct VolumeInformation {
     pub ttl: u32,
 }
 
-/// A volume that was cut into shards.
+/// An erasure-coded volume.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct EcShardInformation {
     #[prost(uint32, tag = "1")]
@@ -209,7 +207,7 @@ pub struct EcShardInformation {
     pub collection: String,
 }
 
-/// Deletes needles of one server; it does not pass deletions on to replicas.
+/// Deletes needles on one server. The server does not forward deletions to replicas.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BatchDeleteRequest {
     #[prost(string, repeated, tag = "1")]
@@ -218,7 +216,7 @@ pub struct BatchDeleteRequest {
     pub skip_cookie_check: bool,
 }
 
-/// One result for each.
+/// One result per needle.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BatchDeleteResponse {
     #[prost(message, repeated, tag = "1")]
@@ -229,21 +227,21 @@ pub struct BatchDeleteResponse {
 pub struct DeleteResult {
     #[prost(string, tag = "1")]
     pub file_id: String,
-    /// As a status of HTTP.
+    /// An HTTP status code.
     #[prost(int32, tag = "2")]
     pub status: i32,
     #[prost(string, tag = "3")]
     pub error: String,
 }
 
-/// Syncs a volume's files and sends one of them, as far as `stop_offset`.
+/// Syncs a volume's files and streams one of them up to `stop_offset`.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CopyFileRequest {
     #[prost(uint32, tag = "1")]
     pub volume_id: u32,
     #[prost(string, tag = "2")]
     pub ext: String,
-    /// The revision the volume must have; the largest number takes any.
+    /// The required compaction revision; `u32::MAX` accepts any.
     #[prost(uint32, tag = "3")]
     pub compaction_revision: u32,
     #[prost(uint64, tag = "4")]
@@ -259,7 +257,7 @@ pub struct CopyFileResponse {
     pub file_content: bytes::Bytes,
 }
 
-/// Reads bytes of a volume's data file, whatever stands there.
+/// Reads raw bytes of a volume's data file.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ReadNeedleBlobRequest {
     #[prost(uint32, tag = "1")]
@@ -276,7 +274,7 @@ pub struct ReadNeedleBlobResponse {
     pub needle_blob: bytes::Bytes,
 }
 
-/// Asks a volume server about its files of one volume.
+/// Queries a volume server about one volume's files.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ReadVolumeFileStatusRequest {
     #[prost(uint32, tag = "1")]
@@ -295,14 +293,14 @@ pub struct ReadVolumeFileStatusResponse {
     pub collection: String,
     #[prost(message, optional, tag = "10")]
     pub volume_info: Option<VolumeInfo>,
-    /// The version of needles.
+    /// The needle format version.
     #[prost(uint32, tag = "11")]
     pub version: u32,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct VolumeInfo {
-    /// Bytes of an offset in the index: 4, or 5 in builds for large disks.
+    /// Size of an index offset: 4 bytes, or 5 in the large-disk build.
     #[prost(uint32, tag = "4")]
     pub bytes_offset: u32,
 }

@@ -1,4 +1,4 @@
-//! Writing: a needle with a name of its own for each attempt, until one is durable in all its copies.
+//! Writes a chunk as a needle. Each attempt uses a new file ID, until one is durable in all replicas.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,17 +19,17 @@ use super::settings::IndexSync;
 use super::trust::Epochs;
 use crate::{Placed, ZoneError};
 
-/// Before an attempt after one that failed for want of room or of a server.
+/// Backoff after an attempt that found no space or no server.
 const PAUSE: Duration = Duration::from_millis(100);
-/// So many times in a row no volume was to be had because there is no space: the zone is full. Once does not say so: a master that knows of no
-/// volume server yet says the same.
+/// The zone is full after this many consecutive "no space" responses. One is not enough: a master that knows no volume server yet
+/// responds the same way.
 const FULL_AFTER: u32 = 5;
 
 /// Why an attempt failed.
 enum Failed {
-    /// Another volume may do.
+    /// Retryable: another volume may work.
     Again { why: String, pause: Duration, full: bool },
-    /// No other would do.
+    /// Not retryable.
     Finally(ZoneError),
 }
 
@@ -48,7 +48,7 @@ impl Core {
         let longest = self.settings.chunk_bytes_max;
         let length = match u32::try_from(length) {
             Ok(fits) if length <= longest => fits,
-            _ => return Err(ZoneError::Refused(format!("a chunk of {length} bytes; the longest is {longest}"))),
+            _ => return Err(ZoneError::Refused(format!("a chunk of {length} bytes exceeds the limit of {longest}"))),
         };
         let head = Head { store: self.store, zone: self.zone, incarnation: self.incarnation, session, id };
         let data: Vec<Bytes> = std::iter::once(head.encode()).chain(pieces).collect();
@@ -69,9 +69,9 @@ impl Core {
                     }
                     (why, pause)
                 }
-                Err(_) => (format!("it took longer than {:?}", self.settings.write_timeout), Duration::MAX),
+                Err(_) => (format!("the write timed out after {:?}", self.settings.write_timeout), Duration::MAX),
             };
-            tracing::debug!(%why, "writing a chunk is tried again");
+            tracing::debug!(%why, "retrying a chunk write");
             if deadline.saturating_duration_since(Instant::now()) <= pause {
                 return Err(ZoneError::Away(why));
             }
@@ -81,7 +81,7 @@ impl Core {
 
     async fn attempt(self: &Arc<Self>, session: SessionId, data: &[Bytes], crc: u32) -> Result<Fid, Failed> {
         let bytes: usize = data.iter().map(Bytes::len).sum();
-        // A cluster that is not known to be the zone's own is not even asked for a volume: it would make some.
+        // Do not even request a volume from an unverified cluster, because it would create some.
         if let Err(error) = self.may_write_anywhere() {
             return Err(if self.closed.load(Ordering::SeqCst) {
                 Failed::Finally(away(error))
@@ -95,24 +95,25 @@ impl Core {
         })?;
         let epochs = match self.may_write(&assigned).await {
             Ok(epochs) => epochs,
-            // Another look may tell otherwise, before the deadline.
+            // Another probe may clear this before the deadline.
             Err(ZoneError::Refused(why)) => return Err(again(why, PAUSE)),
             Err(error) => {
                 self.assignments.avoid_volume(assigned.volume);
                 return Err(again(error.to_string(), PAUSE));
             }
         };
-        // A name is never tried twice. After a sync that failed SeaweedFS may find the bytes of the first attempt where they were not
-        // written, call the second one unchanged, and say that it is durable.
+        // Never reuse a file ID. After a failed sync, SeaweedFS may compare a retry with the first attempt's unsynced bytes,
+        // report it as unchanged, and so acknowledge data that is not on disk.
         let leftover = Leftover { core: self, fid: self.new_fid(assigned.volume, session) };
         self.put(leftover.fid, &assigned, data, crc).await?;
         self.still_there(leftover.fid, &assigned, &epochs).await?;
         Ok(leftover.keep())
     }
 
-    /// Whether a needle that was made durable is there, if one of its servers has failed meanwhile: it may have come back without it, and synced what it had.
+    /// Verifies that a synced needle still exists if one of its servers failed during the write. The server may have restarted
+    /// without the needle and then completed the sync.
     async fn still_there(&self, fid: Fid, assigned: &Assigned, epochs: &Epochs) -> Result<(), Failed> {
-        // Noted first: whoever finds out about this volume from now on asks for it.
+        // Record it first, so that every later verification of this volume checks for it.
         self.trust.confirmed(fid);
         if self.epochs(&assigned.servers) == *epochs {
             return Ok(());
@@ -122,13 +123,13 @@ impl Core {
             if checked != Checked::There {
                 self.trust.forget(&[fid]);
                 self.assignments.avoid_volume(fid.volume);
-                return Err(again(format!("{} has failed while {fid} was written: {checked:?}", server.http), Duration::ZERO));
+                return Err(again(format!("{} failed while {fid} was being written: {checked:?}", server.http), Duration::ZERO));
             }
         }
         Ok(())
     }
 
-    /// Writes one needle, and returns once it is durable on all servers of its volume.
+    /// Writes one needle and returns once it is durable on all of its volume's servers.
     async fn put(self: &Arc<Self>, fid: Fid, assigned: &Assigned, data: &[Bytes], crc: u32) -> Result<(), Failed> {
         let Some(server) = assigned.servers.first() else {
             return Err(again(format!("volume {} has no server", fid.volume), PAUSE));
@@ -156,12 +157,12 @@ impl Core {
         match answer.status {
             StatusCode::CREATED => {}
             StatusCode::UNAUTHORIZED => {
-                return Err(Failed::Finally(ZoneError::Away(format!("{} refuses our token: {}", server.http, answer.error()))));
+                return Err(Failed::Finally(ZoneError::Away(format!("{} rejects the gateway's token: {}", server.http, answer.error()))));
             }
             StatusCode::BAD_REQUEST => {
-                return Err(Failed::Finally(ZoneError::Away(format!("{} refuses the chunk: {}", server.http, answer.error()))));
+                return Err(Failed::Finally(ZoneError::Away(format!("{} rejects the chunk: {}", server.http, answer.error()))));
             }
-            // Read only, moved away, no room, a copy that is missing, a key that is taken: another volume, or at least another key.
+            // The volume is read-only, moved, full or missing a replica, or the key is taken. Retry with another volume or key.
             _ => {
                 let error = answer.error();
                 if !error.contains("mismatching cookie") {
@@ -171,11 +172,11 @@ impl Core {
                 return Err(again(format!("{}: {error}", server.http), if overloaded { PAUSE } else { Duration::ZERO }));
             }
         }
-        // The check sum of what it stores, which is not what it was given when it was cut short, compressed or turned.
+        // The ETag is the checksum of the stored bytes. It differs if they were truncated, compressed or corrupted.
         let stored = answer.header(header::ETAG).map(|tag| tag.trim_matches('"'));
         if stored != Some(format!("{crc:08x}").as_str()) {
             self.assignments.avoid_volume(fid.volume);
-            return Err(again(format!("{} stored other bytes than it was given (check sum {stored:?})", server.http), PAUSE));
+            return Err(again(format!("{} stored different bytes than were sent (checksum {stored:?})", server.http), PAUSE));
         }
         match self.settings.index_sync {
             IndexSync::BeforeConfirming => self.sync(fid.volume, &assigned.servers).await.map_err(|error| {
@@ -188,8 +189,8 @@ impl Core {
     }
 }
 
-/// A needle that nobody will name unless its write is confirmed. Dropped, also with a caller that gave up, it is deleted; where that fails, or the
-/// write lands later, the collector finds it by its session (S2).
+/// A needle whose write has not been acknowledged. Dropping the guard, also on cancellation, deletes the needle. If that fails or
+/// the write lands later, garbage collection finds the needle by its session (S2).
 struct Leftover<'a> {
     core: &'a Arc<Core>,
     fid: Fid,

@@ -1,4 +1,4 @@
-//! How the embedded engine behaves beyond the suite: group commit, failing disks, files used again, space given back.
+//! Behaviour specific to the embedded engine: group commit, failing disks, file reuse and space reclamation.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -63,7 +63,7 @@ fn after_a_failed_sync_the_zone_is_away_until_opened_again() {
             } else {
                 zone.write(WRITER, chunk_id(2), vec![bytes.clone()]).await.map(|_| ())
             };
-            assert!(matches!(&answer, Err(ZoneError::Away(words)) if words.contains("durable failed")), "{answer:?}");
+            assert!(matches!(&answer, Err(ZoneError::Away(words)) if words.starts_with("syncing a ")), "{answer:?}");
             machine.disk.lift(fault);
             let operations = machine.disk.operations();
             assert!(matches!(zone.write(WRITER, chunk_id(3), vec![bytes.clone()]).await, Err(ZoneError::Away(_))));
@@ -85,8 +85,8 @@ fn after_a_failed_sync_the_zone_is_away_until_opened_again() {
     });
 }
 
-/// Linux marks the pages of a failed sync clean: what an opening finds in the page cache may never reach the disk unless it is
-/// written again.
+/// Linux marks the pages of a failed sync clean. Data that an open finds in the page cache may never reach the disk unless it is
+/// rewritten.
 #[test]
 fn what_a_failed_sync_left_in_the_page_cache_is_written_again() {
     simulate(async {
@@ -108,7 +108,7 @@ fn what_a_failed_sync_left_in_the_page_cache_is_written_again() {
             let position = zone.position();
             machine.disk = machine.disk.crash();
             let zone = machine.open(no_reserve()).await;
-            assert_eq!(walk(&zone, 10).await, listed, "what an opening counted outlives the power");
+            assert_eq!(walk(&zone, 10).await, listed, "recovered records survive power loss");
             assert_eq!(zone.position(), position);
             for found in listed {
                 let number = (0..100).find(|number| chunk_id(*number) == found.id).expect("one of ours");
@@ -119,8 +119,8 @@ fn what_a_failed_sync_left_in_the_page_cache_is_written_again() {
     });
 }
 
-/// Writer and deletion change the same file. Of a failed sync the kernel tells only the one who asked, and then calls the other's
-/// pages clean too: whoever syncs next must not be told that all is well.
+/// A write and a deletion change the same file. The kernel reports a failed sync only to its caller and marks the other's pages
+/// clean too, so the next sync must not report success.
 #[test]
 fn a_failed_sync_fails_everybody_who_changed_that_file() {
     let (mut failed, mut confirmed) = (0, 0);
@@ -160,17 +160,17 @@ async fn closed_with_one_chunk() -> (Machine, cairn_types::Locator) {
     (machine, locator)
 }
 
-/// L6, L7: whether a zone that is gone has lost its memory is not for its segments to say. It may be back in a moment.
+/// L6, L7: the segments cannot decide that an absent zone has lost its data. It may return at any moment.
 #[test]
 fn a_directory_that_was_moved_away_is_neither_behind_nor_made_anew() {
     simulate(async {
         let (mut machine, locator) = closed_with_one_chunk().await;
         let (place, aside) = (Path::new("/data/gland"), Path::new("/data/aside"));
         machine.disk.boot().rename(place, aside).await.expect("moving it away");
-        // The record trails: of a young zone there is none yet.
+        // The recorded position lags, and a new zone has none.
         for recorded_position in [1, 0] {
             let opened = machine.try_open(no_reserve(), recorded_position).await;
-            assert!(matches!(opened, Err(OpenError::Io(_))), "judged in its absence, with {recorded_position} recorded");
+            assert!(matches!(opened, Err(OpenError::Io(_))), "an absent zone was evaluated, with {recorded_position} recorded");
             assert!(machine.disk.boot().metadata(place).await.is_err(), "a directory was made in its place");
         }
         machine.disk.boot().rename(aside, place).await.expect("putting it back");
@@ -178,7 +178,7 @@ fn a_directory_that_was_moved_away_is_neither_behind_nor_made_anew() {
     });
 }
 
-/// Says that the zone is there, and moves a directory at that very moment.
+/// Reports the zone as present and moves a directory at that moment.
 struct MovedWhenAsked(SimDisk, &'static Path, &'static Path);
 
 impl Presence for MovedWhenAsked {
@@ -214,10 +214,10 @@ fn an_answer_counts_only_while_the_directory_is_there() {
         here.0.store(true, Ordering::SeqCst);
         let answer = zone.write(WRITER, chunk_id(2), vec![payload(2, 10)]).await;
         assert!(matches!(&answer, Err(ZoneError::Away(words)) if words.contains("gone")), "{answer:?}");
-        assert!(matches!(zone.read(&locator, chunk_id(1), 0, 1).await, Err(ZoneError::Away(_))), "and it stays away");
+        assert!(matches!(zone.read(&locator, chunk_id(1), 0, 1).await, Err(ZoneError::Away(_))), "and it stays offline");
         zone.close().await;
 
-        // The directory is emptied or removed by somebody's hand; the sync on the removed file succeeds all the same (L6).
+        // An administrator empties or removes the directory. A sync of the removed file still succeeds (L6).
         for only_files in [true, false] {
             let here = Arc::new(Here::default());
             let opening = Opening { presence: here, ..machine.opening(no_reserve()) };
@@ -252,7 +252,7 @@ fn a_hanging_disk_holds_its_callers_and_nobody_elses_data() {
             async move { put(&*zone, chunk_id(2), &bytes).await }
         });
         tokio::time::sleep(Duration::from_secs(60)).await;
-        assert!(!writing.is_finished(), "an answer before its sync");
+        assert!(!writing.is_finished(), "a response before the sync");
         let position = zone.position();
         expect(&*zone, &locator, chunk_id(1), &bytes).await;
         machine.disk.lift(fault);
@@ -262,7 +262,7 @@ fn a_hanging_disk_holds_its_callers_and_nobody_elses_data() {
     });
 }
 
-/// Writes chunks until so many segments were begun; returns them all.
+/// Writes chunks until this many segments are full, and returns them.
 async fn through_segments(zone: &EmbeddedZone, segments: u64) -> Vec<(cairn_types::ChunkId, cairn_types::Locator)> {
     let mut chunks = Vec::new();
     let mut number = 0;
@@ -290,7 +290,7 @@ fn dead_segments_are_used_again_and_prewritten_ones_come_first() {
         let chunks = through_segments(&zone, 4).await;
         tokio::time::sleep(Duration::from_secs(60)).await;
         let before: Vec<PathBuf> = machine.files().into_iter().map(|(path, _)| path).collect();
-        // 4 sealed, 1 in use, 2 in reserve.
+        // 4 sealed, 1 active, 2 spare.
         assert_eq!(before.len(), 7, "{before:?}");
         let (last, dead) = chunks.split_last().expect("some");
         for (id, locator) in dead {
@@ -299,7 +299,7 @@ fn dead_segments_are_used_again_and_prewritten_ones_come_first() {
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(machine.files().len(), 3, "the reserve is full, so dead files are removed: {:?}", machine.files());
 
-        // From the reserve: no new file appears, and no length changes.
+        // The next segment is a spare: no new file appears and no length changes.
         let lengths = machine.files();
         let again = through_segments(&zone, generation(&last.1)).await;
         assert!(generation(&again.last().expect("some").1) > generation(&last.1));

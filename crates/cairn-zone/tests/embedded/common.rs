@@ -1,4 +1,4 @@
-//! Embedded zones on simulated and on real files, for the tests of this crate.
+//! Test helpers: embedded zones on simulated and real files.
 #![allow(dead_code, reason = "each test file uses a part")]
 
 use std::io;
@@ -16,7 +16,7 @@ use cairn_zone::embedded::{Damage, EmbeddedZone, OpenError, Opened, Opening, Pre
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-/// Small enough that a handful of chunks goes through every state of a segment.
+/// Settings small enough that a few chunks take a segment through all its states.
 pub fn small() -> Settings {
     Settings {
         segment_bytes: 512 * 1024,
@@ -31,7 +31,7 @@ pub fn small() -> Settings {
     }
 }
 
-/// Says yes until told otherwise.
+/// Reports the zone as present until the flag is set.
 #[derive(Default)]
 pub struct Here(pub AtomicBool);
 
@@ -42,7 +42,7 @@ impl Presence for Here {
     }
 }
 
-/// Asks for the identity file, as a zone's directory does.
+/// Checks for the identity file, as a zone's directory does.
 struct Identity(Environment);
 
 impl Presence for Identity {
@@ -74,7 +74,7 @@ pub async fn ready(opening: Opening) -> (EmbeddedZone, Vec<Damage>) {
     }
 }
 
-/// A machine for simulations: disk, clock and the seed of each process.
+/// A simulated machine: a disk, a clock and a seed for each process.
 pub struct Machine {
     pub disk: SimDisk,
     pub clock: Arc<SimClock>,
@@ -89,7 +89,7 @@ impl Machine {
         Self { disk, clock: Arc::new(SimClock::new()), seed }
     }
 
-    /// The environment of the process that runs now.
+    /// The environment of the current process.
     pub fn environment(&mut self) -> Environment {
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         environment(&self.disk.boot(), self.clock.clone(), self.seed)
@@ -117,11 +117,11 @@ impl Machine {
     }
 }
 
-/// A zone that closes and opens again with the position it had.
+/// A zone that can be closed and reopened at its last position.
 pub struct Reopenable {
     zone: Option<Arc<EmbeddedZone>>,
     make: Box<dyn FnMut() -> Opening + Send + Sync>,
-    /// How many lives there were before this one.
+    /// The number of earlier incarnations.
     life: u64,
 }
 
@@ -153,7 +153,7 @@ impl Subject for Reopenable {
             drop(zone);
             let opening = self.opening();
             let (zone, damage) = ready(Opening { recorded_position: position, ..opening }).await;
-            assert_eq!(damage, Vec::new(), "a restart damages nothing");
+            assert_eq!(damage, Vec::new(), "a restart corrupts nothing");
             assert_eq!(zone.position(), position, "the position stays");
             self.zone = Some(Arc::new(zone));
         }
@@ -165,11 +165,11 @@ impl Subject for Reopenable {
             self.zone.take().expect("open").close().await;
             self.life += 1;
             let opening = self.opening();
-            // As the log's keeper does: the contents go aside, and the directory starts afresh.
+            // As the log's supervisor does: move the contents aside and start with an empty directory.
             let aside = opening.directory.with_file_name(format!("retired-{}", self.life));
             opening.environment.disk.rename(&opening.directory, &aside).await.expect("setting the old contents aside");
             let (zone, damage) = ready(opening).await;
-            assert_eq!((damage, zone.position()), (Vec::new(), 0), "a new life begins with nothing");
+            assert_eq!((damage, zone.position()), (Vec::new(), 0), "a new incarnation starts empty");
             self.zone = Some(Arc::new(zone));
         }
         .boxed()

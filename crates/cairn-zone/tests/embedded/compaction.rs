@@ -1,5 +1,5 @@
-//! What a zone takes of its disk when nearly everything is deleted, and how the rest of it comes back: whoever names the chunks that
-//! [`Zone::sparse`] lists writes them again, and deletes them where they were.
+//! Disk usage after nearly everything is deleted, and how compaction reclaims the rest. The tests play the compactor: they
+//! rewrite the chunks that the zone lists as sparse and delete the originals.
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use futures::future::join_all;
 
 const BLOCK: usize = 4096;
 
-/// Bytes that the segments take of a disk that gives holes back. Blocks of zeros are holes: no payload here has one.
+/// Disk usage of the segments with hole punching. Blocks of zeros count as holes, and no payload here contains one.
 fn held(machine: &Machine) -> u64 {
     let files = machine.disk.backup(Path::new(DIRECTORY));
     let blocks = files.values().flat_map(|bytes| bytes.chunks(BLOCK)).filter(|block| block.iter().any(|byte| *byte != 0));
@@ -35,7 +35,7 @@ async fn listed(zone: &EmbeddedZone, is_sparse: bool) -> Vec<Found> {
     }
 }
 
-/// Moves what stands in the way, and says how many chunks that were.
+/// Compacts the sparse segments and returns the number of chunks moved.
 async fn compact(zone: &EmbeddedZone) -> usize {
     let found = listed(zone, true).await;
     for Found { id, locator, length, .. } in &found {
@@ -43,7 +43,7 @@ async fn compact(zone: &EmbeddedZone) -> usize {
         zone.rewrite(WRITER, *id, vec![bytes]).await.expect("the copy");
         zone.delete(&[(locator.clone(), *id)]).await.remove(0).expect("the old one");
     }
-    // Retired files are given back by another worker.
+    // Another worker removes retired files.
     tokio::time::sleep(Duration::from_secs(60)).await;
     found.len()
 }
@@ -60,13 +60,13 @@ fn settings() -> Settings {
     Settings { segment_bytes: 1 << 20, reserve_bytes: 0, ..small() }
 }
 
-/// ADR 5, "Space": however little is left of however much, the disk holds at most four thirds of the live records, the newest segments apart.
+/// ADR 5, "Space": however much was deleted, disk usage is at most four thirds of the live records, plus the newest segments.
 #[test]
 fn little_that_is_left_of_much_holds_little() {
     const CHUNKS: u64 = 3000;
     const KEPT_ONE_IN: u64 = 50;
     simulate(async {
-        // One block, of which nothing can be punched; more.
+        // One-block records, which cannot be punched, and larger ones.
         for (length, record) in [(3_000, 4_096), (20_000, 20_480)] {
             let mut machine = Machine::new(length as u64);
             let zone = machine.open(settings()).await;
@@ -83,10 +83,10 @@ fn little_that_is_left_of_much_holds_little() {
             let live = CHUNKS / KEPT_ONE_IN * record;
             let newest = 2 * settings().segment_bytes;
             let before = held(&machine);
-            assert!(before > 3 * (live + newest), "{length}: {before} bytes: the test does not test");
-            // What was the newest segment before is not, once others are begun.
+            assert!(before > 3 * (live + newest), "{length}: only {before} bytes before compaction");
+            // The previously newest segment becomes eligible once others have started.
             let moved = [compact(&zone).await, compact(&zone).await, compact(&zone).await];
-            assert!(moved[0] > 40 && moved[1] < 30 && moved[2] == 0, "{length}: {moved:?} chunks stood in the way");
+            assert!(moved[0] > 40 && moved[1] < 30 && moved[2] == 0, "{length}: {moved:?} chunks were moved");
             let after = held(&machine);
             assert!(after <= live * 4 / 3 + newest, "{length}: {after} bytes are held for {live}, {before} before");
             for number in (7..CHUNKS).step_by(1000) {
@@ -99,7 +99,7 @@ fn little_that_is_left_of_much_holds_little() {
     });
 }
 
-/// A segment is not offered while most of it is live, nor is the newest one, and what is offered stays so over a restart.
+/// Mostly live segments and the newest segment are not offered for compaction. Offered segments stay offered after a restart.
 #[test]
 fn what_is_mostly_live_stays_where_it_is() {
     simulate(async {
@@ -116,7 +116,7 @@ fn what_is_mostly_live_stays_where_it_is() {
         let sparse = listed(&zone, true).await;
         assert!(sparse.len() > 150, "{} chunks of half-empty segments", sparse.len());
         let newest = chunks.last().expect("the last").1;
-        assert!(sparse.iter().all(|found| found.id != newest), "the newest segment cannot be given back");
+        assert!(sparse.iter().all(|found| found.id != newest), "the newest segment cannot be retired");
         zone.close().await;
         let zone = machine.open(settings()).await;
         let again = listed(&zone, true).await;
@@ -128,7 +128,7 @@ fn what_is_mostly_live_stays_where_it_is() {
     });
 }
 
-/// Chunks of 100,000 bytes that begin with so many zeros.
+/// Writes chunks of 100,000 bytes that start with this many zeros.
 async fn write_with_zeros(zone: &EmbeddedZone, zeros: usize) -> (Vec<(Locator, ChunkId)>, Vec<bytes::Bytes>) {
     let (mut chunks, mut payloads) = (Vec::new(), Vec::new());
     for number in 0..40 {
@@ -140,7 +140,7 @@ async fn write_with_zeros(zone: &EmbeddedZone, zeros: usize) -> (Vec<(Locator, C
     (chunks, payloads)
 }
 
-/// Puts back what deletions have punched since `before`: as a crash would have left it, the marks and the payloads behind them.
+/// Restores the payloads punched since `before` and keeps the deletion marks, as a crash between the two would.
 fn unpunch(machine: &Machine, before: &std::collections::BTreeMap<std::path::PathBuf, Vec<u8>>) {
     let mut files = machine.disk.backup(Path::new(DIRECTORY));
     for (path, bytes) in &mut files {
@@ -154,11 +154,11 @@ fn unpunch(machine: &Machine, before: &std::collections::BTreeMap<std::path::Pat
     machine.disk.restore(Path::new(DIRECTORY), &files);
 }
 
-/// A crash between a deletion's mark and giving its space back keeps the space only until the zone is opened again.
+/// Space that a crash left unpunched is reclaimed after the next open.
 #[test]
 fn space_that_a_crash_kept_comes_back() {
     simulate(async {
-        // Payloads that begin with zeros look given back where they begin.
+        // A payload that starts with zeros looks punched at its start.
         for zeros in [0, 8_192] {
             let mut machine = Machine::new(4);
             let zone = machine.open(settings()).await;
@@ -175,11 +175,11 @@ fn space_that_a_crash_kept_comes_back() {
             let punched = held(&machine);
             unpunch(&machine, &full);
             let kept = held(&machine);
-            assert!(kept > punched + 1_000_000, "{kept} bytes, {punched} when given back: the test does not test");
+            assert!(kept > punched + 1_000_000, "only {kept} bytes before, and {punched} when punched");
             let zone = machine.open(settings()).await;
             tokio::time::sleep(Duration::from_secs(5)).await;
             let opened = held(&machine);
-            assert!(opened <= punched, "{opened} bytes are held, of {kept}; {punched} when given back");
+            assert!(opened <= punched, "{opened} of {kept} bytes remain, and {punched} when punched");
             let live: Vec<_> = listed(&zone, false).await.into_iter().map(|found| (found.locator, found.id)).collect();
             assert_eq!(live.len(), chunks.len() - dead.len());
             for (locator, id) in live {
@@ -191,7 +191,7 @@ fn space_that_a_crash_kept_comes_back() {
     });
 }
 
-/// What the index alone calls dead is left alone: a record that says itself that it lives may be wrong, and what is given back is lost.
+/// A record that only the index marks as deleted is not punched. The index may be wrong, and punching cannot be undone.
 #[test]
 fn what_says_itself_that_it_lives_is_not_given_back() {
     simulate(async {
@@ -208,7 +208,7 @@ fn what_says_itself_that_it_lives_is_not_given_back() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         zone.close().await;
         unpunch(&machine, &full);
-        // The words of the records are as they were; the index has its marks.
+        // The records' state words are restored, and the index keeps its marks.
         let mut files = machine.disk.backup(Path::new(DIRECTORY));
         for (path, bytes) in &mut files {
             let Some(before) = full.get(path) else { continue };
@@ -236,7 +236,7 @@ async fn delete_most(zone: &EmbeddedZone) {
     }
 }
 
-/// Where the file system gives nothing back, each opening finds that out once, and asks no more.
+/// Without hole punching, each open tries it once and then stops.
 #[test]
 fn an_opening_costs_little_where_nothing_is_given_back() {
     simulate(async {
@@ -256,7 +256,7 @@ fn an_opening_costs_little_where_nothing_is_given_back() {
     });
 }
 
-/// What an opening does in the background it does slowly.
+/// Background reclamation after an open is rate limited.
 #[test]
 fn giving_back_what_a_crash_kept_keeps_its_pace() {
     simulate(async {
@@ -269,7 +269,7 @@ fn giving_back_what_a_crash_kept_keeps_its_pace() {
         let zone = machine.open(settings()).await;
         let opened = machine.disk.operations();
         tokio::time::sleep(Duration::from_millis(1_050)).await;
-        // Of each record the mark, and the mark in the index; and a sync.
+        // Two marks per record, in its header and in the index, and one sync.
         let second = machine.disk.operations() - opened;
         assert!(second > 2 * 32 && second <= 10 * (32 * 2 + 1), "{second} operations in a second");
         tokio::time::sleep(Duration::from_secs(60)).await;
@@ -279,7 +279,7 @@ fn giving_back_what_a_crash_kept_keeps_its_pace() {
     });
 }
 
-/// What could not be given back at once is given back a little later.
+/// A failed hole punch is retried.
 #[test]
 fn space_that_could_not_be_given_back_comes_back() {
     simulate(async {
@@ -296,7 +296,7 @@ fn space_that_could_not_be_given_back_comes_back() {
     });
 }
 
-/// A sparse segment that cannot be read keeps its own space, and not that of all segments behind it. A listing of everything stays strict.
+/// An unreadable sparse segment does not block compaction of later segments. A full listing still fails.
 #[test]
 fn one_segment_that_cannot_be_read_keeps_only_its_own_space() {
     simulate(async {
@@ -321,13 +321,13 @@ fn one_segment_that_cannot_be_read_keeps_only_its_own_space() {
     });
 }
 
-/// A disk that was filled, and of which nearly everything was deleted then, has room again: what little room there is is enough to make more.
+/// A full disk accepts writes again after most chunks are deleted. The reserved space is enough for compaction to free more.
 #[test]
 fn a_full_disk_gets_its_space_back() {
     const CAPACITY: u64 = 12 << 20;
     simulate(async {
-        // One block, of which nothing can be punched; a file system that gives nothing back; and where the last little files, which go with their only
-        // chunk, are kept: there is no room at all then but for what is kept free.
+        // The cases: one-block records that cannot be punched; a file system without hole punching; and keeping the last small
+        // files, which leaves no space but the reserve.
         for (length, gives_back, kept_last) in [(3_000, true, 0), (20_000, false, 0), (20_000, false, 100), (3_000, true, 500)] {
             let mut machine = Machine::new(11);
             let zone_directory = Path::new(DIRECTORY).parent().expect("the zone's");
@@ -347,11 +347,11 @@ fn a_full_disk_gets_its_space_back() {
             }
             tokio::time::sleep(Duration::from_secs(60)).await;
             let full = zone.write(WRITER, chunk_id(99_999), vec![payload(2, length)]).await;
-            assert!(kept_last == 0 || matches!(full, Err(ZoneError::Full(_))), "{full:?}: the test does not test");
+            assert!(kept_last == 0 || matches!(full, Err(ZoneError::Full(_))), "the disk should still be full: {full:?}");
             let mut moved = Vec::new();
             while moved.last() != Some(&0) {
                 moved.push(compact(&zone).await);
-                assert!(moved.len() < 20, "{length}: {moved:?} chunks stood in the way: without end");
+                assert!(moved.len() < 20, "{length}: compaction does not terminate: {moved:?}");
             }
             let fit = dead.len() * 3 / 4;
             for number in 0..fit {
@@ -363,7 +363,7 @@ fn a_full_disk_gets_its_space_back() {
     });
 }
 
-/// Header and index of a full segment are overhead, too: where that counted as sparse, chunks would be moved without end.
+/// A full segment's header and index are overhead too. If that alone made it sparse, compaction would never end.
 #[test]
 fn the_least_percentage_comes_to_an_end() {
     simulate(async {

@@ -1,6 +1,4 @@
-//! Power loss and `kill -9` at every kind of moment, judged by a model that knows nothing of segments.
-//!
-//! `CAIRN_SEED=n` runs one seed, `CAIRN_SEEDS=n` as many as wanted (the gate runs a few hundred; the long run thousands).
+//! Power loss and `kill -9` at random moments, checked against a model that knows nothing about segments.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,20 +17,20 @@ use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// What the outside knows of one write.
+/// What the client knows about one write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Fate {
-    /// Not answered: whole or absent.
+    /// No response: the chunk is complete or absent.
     Begun,
-    /// Confirmed: there.
+    /// Acknowledged: the chunk exists.
     Live(Locator),
-    /// A deletion was not answered: there or gone.
+    /// A deletion got no response: the chunk may exist.
     Going(Locator),
-    /// A deletion was confirmed: gone.
+    /// A deletion was acknowledged: the chunk is gone.
     Gone(Locator),
 }
 
-/// One write, of a chunk of its own or of one that is moved.
+/// One write of a new or a compacted chunk.
 #[derive(Debug, Clone)]
 struct Write {
     chunk: u64,
@@ -44,7 +42,7 @@ struct Write {
 struct Model {
     writes: BTreeMap<u64, Write>,
     next: u64,
-    /// The highest position that an answer proved.
+    /// The highest position that a response has proved.
     position: u64,
     confirmed: u64,
     moved: u64,
@@ -56,7 +54,7 @@ impl Model {
     }
 }
 
-/// One client: random writes, reads and deletions until the zone answers no more.
+/// One client: random writes, reads and deletions until the zone goes offline.
 async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: ChaCha8Rng) -> Result<(), String> {
     loop {
         match random.random_range(0..11) {
@@ -101,14 +99,14 @@ async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: C
             6..9 => {
                 let chosen: Vec<(u64, Locator)> = {
                     let mut model = model.lock();
-                    // Now and then nearly everything, so that segments die as a whole.
+                    // Sometimes delete nearly everything, so that whole segments empty.
                     let wanted = if random.random_bool(0.05) { 200 } else { random.random_range(1..5) };
                     let mut chosen = Vec::new();
                     for _ in 0..wanted {
                         let at = random.random_range(0..model.writes.len().max(1));
                         if let Some((number, write)) = model.writes.iter_mut().nth(at) {
                             match write.fate.clone() {
-                                // Now and then one that is being deleted already, or is gone.
+                                // Sometimes delete a chunk that is being deleted or already gone.
                                 Fate::Live(locator) | Fate::Going(locator) => {
                                     write.fate = Fate::Going(locator.clone());
                                     chosen.push((*number, locator));
@@ -153,7 +151,7 @@ async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: C
     }
 }
 
-/// Moves some of what stands in the way of space, as a compactor does: the new copy is confirmed before the old one is deleted.
+/// Moves some chunks of sparse segments as the compactor does: the new copy is acknowledged before the old one is deleted.
 async fn move_some(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), String> {
     let page = zone.sparse(None, 3).await.map_err(|error| error.to_string())?;
     for found in page.found {
@@ -162,7 +160,7 @@ async fn move_some(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
             let is_it = |write: &&Write| write.fate == Fate::Live(found.locator.clone());
             model.writes.iter().find(|(_, write)| is_it(write)).map(|(number, write)| (*number, write.clone()))
         };
-        // What is not known as confirmed, or is being deleted, is not the compactor's.
+        // The compactor skips chunks that are unacknowledged or being deleted.
         let Some((number, write)) = old else { continue };
         check_one(zone, model, number, &write).await?;
         let copy = {
@@ -195,11 +193,11 @@ async fn move_some(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
     Ok(())
 }
 
-/// Holds one write against what the zone says.
+/// Checks one write against the zone.
 async fn check_one(zone: &dyn Zone, model: &Mutex<Model>, number: u64, write: &Write) -> Result<(), String> {
     let (Fate::Live(locator) | Fate::Going(locator) | Fate::Gone(locator)) = &write.fate else { return Ok(()) };
     let read = zone.read(locator, chunk_id(write.chunk), 0, write.bytes.len()).await;
-    // It may have been deleted meanwhile by another client.
+    // Another client may have deleted it in the meantime.
     let fate = model.lock().writes.get(&number).map(|write| write.fate.clone());
     match (read, &write.fate) {
         (Ok(_), Fate::Gone(_)) => Err(format!("{number} was deleted and is back")),
@@ -210,7 +208,7 @@ async fn check_one(zone: &dyn Zone, model: &Mutex<Model>, number: u64, write: &W
     }
 }
 
-/// Holds everything against a zone that was just opened.
+/// Checks the whole model against a freshly opened zone.
 async fn check_all(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), String> {
     if zone.position() < model.lock().position {
         return Err(format!("position {} is behind {}", zone.position(), model.lock().position));
@@ -250,7 +248,7 @@ async fn check_all(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
     }
     for (number, write) in writes.iter().filter(|(_, write)| write.fate == Fate::Begun) {
         let Some(one) = listed.values().find(|found| found.id == chunk_id(write.chunk)).cloned() else { continue };
-        // Not confirmed and there all the same: then it is whole, and stays.
+        // An unacknowledged chunk that exists must be complete, and then stays.
         if one.length != write.bytes.len() as u64 {
             return Err(format!("{number} was not confirmed and is there in part"));
         }
@@ -264,13 +262,13 @@ async fn check_all(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Options {
-    /// One sync in so many does nothing.
+    /// One sync in this many is ignored.
     ignore_syncs_one_in: Option<u32>,
     capacity: Option<u64>,
     rounds: usize,
 }
 
-/// Several lives of one machine. Returns how many writes were confirmed, and how many chunks moved, or what is wrong.
+/// Runs one machine through several restarts. Returns the number of acknowledged writes and moved chunks, or the violation.
 fn run(seed: u64, options: Options) -> Result<(u64, u64), String> {
     simulate(async move {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -286,12 +284,12 @@ fn run(seed: u64, options: Options) -> Result<(u64, u64), String> {
             batch_bytes_max: [1, 70_000, 300_000][random.random_range(0..3)],
             reserve_bytes: [0, 100_000, 1_000_000][random.random_range(0..3)],
             prewrite_bytes_per_second: 1 << 30,
-            // The simulated disk wants space for overwriting too, as a copy-on-write file system does.
+            // The simulated disk needs space for overwrites too, like a copy-on-write file system.
             keep_free_bytes: 100_000,
             ..small()
         };
         let model = Arc::new(Mutex::new(Model::default()));
-        // What the catalog recorded; it lags (L7).
+        // The position recorded in the catalog, which lags (L7).
         let mut recorded = 0;
         for _ in 0..options.rounds {
             if random.random_bool(0.3) {
@@ -300,7 +298,7 @@ fn run(seed: u64, options: Options) -> Result<(u64, u64), String> {
             let opened = machine.try_open(settings.clone(), recorded).await;
             let zone = match opened {
                 Ok(Opened::Ready { zone, damage }) if damage.is_empty() => Arc::new(zone),
-                Ok(Opened::Ready { damage, .. }) => return Err(format!("damage without damage: {damage:?}")),
+                Ok(Opened::Ready { damage, .. }) => return Err(format!("corruption reported on an intact disk: {damage:?}")),
                 Ok(Opened::Behind { position, recorded }) => return Err(format!("behind: {position} of {recorded}")),
                 Err(error) if error.to_string().contains("is dead") => {
                     machine.disk = machine.disk.boot();
@@ -309,7 +307,7 @@ fn run(seed: u64, options: Options) -> Result<(u64, u64), String> {
                 Err(error) => return Err(error.to_string()),
             };
             match check_all(&zone, &model).await {
-                // The power went while it was looked at.
+                // Power failed during the check.
                 Err(words) if words.contains("away") || words.contains("dead") => {}
                 answer => answer?,
             }
@@ -385,7 +383,7 @@ fn what_was_confirmed_outlives_crashes_on_a_full_disk() {
     }
 }
 
-/// The simulation is worth something only if it notices a sync that is missing.
+/// The simulation must detect a missing sync.
 #[test]
 fn a_missing_sync_is_noticed() {
     for one_in in [1, 8] {
@@ -395,7 +393,7 @@ fn a_missing_sync_is_noticed() {
     }
 }
 
-/// The same seed does the same again, or a failure could not be looked at.
+/// A seed replays exactly, so that a failure can be investigated.
 #[test]
 fn a_seed_repeats() {
     for seed in 0..4 {

@@ -1,4 +1,4 @@
-//! Damage, lost memory and foreign files: what is reported, what is refused, and that the rest goes on.
+//! Corruption, data loss and foreign files: what is reported, what is refused, and what keeps working.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use proptest::prelude::*;
 
 type Chunks = BTreeMap<u64, (Locator, Bytes)>;
 
-/// Writes these chunks, each of a few blocks.
+/// Writes these chunks, each a few blocks long.
 async fn fill(zone: &EmbeddedZone, numbers: std::ops::Range<u64>) -> Chunks {
     let mut chunks = Chunks::new();
     for number in numbers {
@@ -30,7 +30,7 @@ fn place(locator: &Locator) -> Place {
     Place::decode(locator).expect("our own")
 }
 
-/// The file in which all these chunks are, when they are in one.
+/// The zone's only segment file.
 fn only_file(machine: &Machine) -> PathBuf {
     let files = machine.files();
     assert_eq!(files.len(), 1, "{files:?}");
@@ -48,7 +48,7 @@ async fn open_damaged(machine: &mut Machine, recorded: u64) -> (EmbeddedZone, Ve
     }
 }
 
-/// Overwrites bytes of a file, durably.
+/// Durably overwrites bytes of a file.
 fn overwrite(machine: &Machine, path: &Path, offset: u64, length: u64, with: impl Fn(u64) -> u8) {
     let content = machine.disk.backup(Path::new(DIRECTORY));
     let name = path.strip_prefix(DIRECTORY).expect("a segment");
@@ -66,7 +66,7 @@ fn overwrite(machine: &Machine, path: &Path, offset: u64, length: u64, with: imp
 #[test]
 fn a_damaged_header_in_an_unsealed_segment_costs_its_chunk_alone() {
     simulate(async {
-        // Without the catalog's record the later records themselves say what was durable (L5).
+        // Without a position from the catalog, later records prove what was durable (L5).
         for recorded in [0, 10] {
             let mut machine = Machine::new(1);
             let zone = machine.open(no_reserve()).await;
@@ -125,8 +125,8 @@ fn a_chunk_whose_last_bytes_were_cut_off_is_damage_and_gets_no_zeros() {
 #[test]
 fn records_above_a_later_generations_base_do_not_count() {
     simulate(async {
-        // The same machine twice. In one life five records reach the disk, in the other the power goes after three, and the
-        // zone goes on without the rest. Then the tail that was cut stands there again, as after a truncation that was lost.
+        // Run the same machine twice. In one run five records reach the disk. In the other, power fails after three and the zone
+        // continues without the rest. Then restore the tail, as after a lost truncation.
         let mut longer = Machine::new(11);
         let zone = longer.open(no_reserve()).await;
         fill(&zone, 0..5).await;
@@ -162,7 +162,7 @@ fn a_damaged_index_is_made_again_while_the_zone_serves() {
         zone.close().await;
         let entry = blocks(&chunks, 20) + BLOCK_BYTES + 7 * 40 + 20;
         assert!(machine.disk.flip_bit(&only_file(&machine), entry * 8));
-        // All live, so opening has no need of the entries.
+        // All records are live, so opening does not read the entries.
         let zone = machine.open(no_reserve()).await;
         assert_eq!(walk(&zone, 7).await.len(), 20);
         for number in 0..19 {
@@ -215,7 +215,7 @@ fn damage_at_the_very_end_is_told_from_a_torn_tail_by_what_the_catalog_recorded(
             assert_eq!(damage[0].missing, Some(position..=position));
             assert_eq!(zone.position(), position);
             let next = place(&put(&zone, chunk_id(50), &payload(50, 10)).await);
-            assert_eq!(next.sequence, position + 1, "the lost record's sequence is not given out again");
+            assert_eq!(next.sequence, position + 1, "the lost record's sequence is not reused");
             zone.close().await;
 
             machine.disk.restore(Path::new("/data/gland"), &damaged);
@@ -243,7 +243,7 @@ fn a_payload_torn_in_the_last_batch_is_cut_and_never_comes_back() {
         assert!(machine.disk.flip_bit(&only_file(&machine), (last.offset + 5000) * 8));
         let zone = machine.open(no_reserve()).await;
         assert_eq!((zone.position(), walk(&zone, 100).await.len()), (5, 5));
-        // Healing the bit does not bring it back: the tail was cut, durably.
+        // Restoring the bit does not bring the chunk back, because the tail was durably truncated.
         machine.disk = machine.disk.crash();
         let _ = machine.disk.flip_bit(&machine.files()[0].0, (last.offset + 5000) * 8);
         let zone = machine.open(no_reserve()).await;
@@ -296,7 +296,7 @@ fn sealed_segments_stand_damage_to_headers_and_to_the_index() {
                     }
                 }
                 assert_eq!(walk(&zone, 7).await.len(), 18, "{what}");
-                delete(&zone, &chunks[&7].0, chunk_id(7)).await.expect("a chunk next to damage can be deleted");
+                delete(&zone, &chunks[&7].0, chunk_id(7)).await.expect("a chunk next to corruption can be deleted");
                 assert_eq!(walk(&zone, 7).await.len(), 17, "{what}");
                 zone.close().await;
                 let (zone, _) = open_damaged(&mut machine, position).await;
@@ -308,7 +308,7 @@ fn sealed_segments_stand_damage_to_headers_and_to_the_index() {
     });
 }
 
-/// Where the index begins behind the first `count` chunks.
+/// The offset of the index after the first `count` chunks.
 fn blocks(chunks: &Chunks, count: u64) -> u64 {
     let (locator, bytes) = &chunks[&(count - 1)];
     place(locator).offset + (128 + bytes.len() as u64).div_ceil(BLOCK_BYTES) * BLOCK_BYTES
@@ -359,7 +359,7 @@ fn a_file_of_which_nothing_can_be_read_is_kept_and_reported() {
         let answer = zone.read(&chunks[&2].0, chunk_id(2), 0, 10).await;
         assert!(matches!(answer, Err(ZoneError::Damaged(_))), "{answer:?}");
         let answer = delete(&zone, &chunks[&2].0, chunk_id(2)).await;
-        assert!(matches!(answer, Err(ZoneError::Damaged(_))), "a deletion that nobody can confirm: {answer:?}");
+        assert!(matches!(answer, Err(ZoneError::Damaged(_))), "a deletion that cannot be verified: {answer:?}");
         let new = put(&zone, chunk_id(9), &payload(9, 100)).await;
         assert_eq!(place(&new).sequence, position + 1);
         zone.close().await;
@@ -444,7 +444,7 @@ fn names_that_are_not_ours_are_left_alone() {
     });
 }
 
-/// Anything may stand on the disk: opening, listing, reading, deleting and writing end with an answer.
+/// Whatever is on disk, opening, listing, reading, deleting and writing all return without a panic.
 fn survives(seed: u64, sealed: bool, changes: &[(u64, u64, u8)]) {
     simulate(async {
         let mut machine = Machine::new(seed);
@@ -518,8 +518,8 @@ proptest! {
     }
 }
 
-/// An older copy of the directory that is behind nothing that was recorded goes on with the same sequences in the same incarnation (L7: the
-/// record trails by a moment). What the lost history gave out must name nothing in the new one (B7).
+/// A restored older copy of the directory that is not behind any recorded position reuses sequences in the same incarnation (L7).
+/// The recorded position lags by a moment. Locators of the lost history must refer to nothing in the new one (B7).
 #[test]
 fn b7_an_older_copy_of_the_directory_gives_out_no_locator_of_the_lost_history() {
     simulate(async {

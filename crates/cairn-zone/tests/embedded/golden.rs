@@ -1,6 +1,4 @@
-//! The bytes of version 1, as a fixture that opens for ever.
-//!
-//! `CAIRN_BLESS=1` writes the fixture anew: only right together with a new format version, under a new name, once a version is released.
+//! A fixture of format version 1, which every later version must open.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,7 +12,7 @@ use cairn_zone::{Zone, ZoneError};
 
 const LENGTHS: [usize; 4] = [100, 5000, 0, 3968];
 
-/// The upper half of the nonce that this seed gives the fixture's generation.
+/// The upper half of the nonce that this seed generates for the fixture.
 const TAG: [u8; 4] = [0x88, 0x10, 0x87, 0xa9];
 
 fn settings() -> Settings {
@@ -25,7 +23,7 @@ fn fixture() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/segment-v1.bin")
 }
 
-/// What the locators of the fixture are, byte for byte: they stand in catalogs.
+/// The fixture's exact locators. They must not change, because catalogs store them.
 fn locators() -> Vec<Locator> {
     let [a, b, c, d] = TAG;
     // Version, four bytes of the nonce, incarnation 4, generation 1.

@@ -1,4 +1,4 @@
-//! The engine on directories. One program, because each takes its time to build and link.
+//! Integration tests of the embedded engine. They share one binary to save build and link time.
 
 mod behaviour;
 mod common;

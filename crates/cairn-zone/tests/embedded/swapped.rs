@@ -1,5 +1,6 @@
-//! Directories that are swapped under running zones, before anybody has noticed (L6, L9): names of files are alike in all zones, so a name leads
-//! to another zone's file. It is neither believed nor changed, and when the directories are put back everything is there.
+//! Directories that are swapped under running zones without being detected (L6, L9). All zones use the same file names, so a name
+//! then leads to another zone's file. That file is neither trusted nor changed, and nothing is missing once the directories are
+//! swapped back.
 
 use std::path::Path;
 use std::time::Duration;
@@ -29,7 +30,7 @@ fn machine_of_two(seed: u64) -> Machine {
     machine
 }
 
-/// The second zone's, in another store or the same.
+/// Parameters for the first zone or, with `two`, for the second zone in that store.
 fn open_as(machine: &mut Machine, two: Option<StoreId>, reserve_bytes: u64) -> Opening {
     let settings = Settings { reserve_bytes, open_files_max: 2, header_cache_max: 4, ..small() };
     let environment = machine.environment();
@@ -55,7 +56,7 @@ async fn swap(disk: &SimDisk) {
     disk.rename(aside, Path::new(TWO)).await.expect("renaming");
 }
 
-/// Everything that a zone may be asked, and all that it does by itself.
+/// Runs every operation and lets the background workers run.
 async fn work(zone: &EmbeddedZone, chunks: &[Chunk]) {
     for chunk in chunks {
         match zone.read(&chunk.locator, chunk.id, 0, chunk.bytes.len()).await {
@@ -73,7 +74,7 @@ async fn work(zone: &EmbeddedZone, chunks: &[Chunk]) {
         }
     }
     for chunk in &chunks[..20] {
-        // A deletion that is confirmed is one of this zone's own.
+        // An acknowledged deletion must have hit this zone's own file.
         let _ = delete(zone, &chunk.locator, chunk.id).await;
     }
     tokio::time::sleep(Duration::from_secs(60)).await;
@@ -81,7 +82,7 @@ async fn work(zone: &EmbeddedZone, chunks: &[Chunk]) {
     tokio::time::sleep(Duration::from_secs(60)).await;
 }
 
-/// What was not deleted is there; what was asked to be deleted may be.
+/// Checks that undeleted chunks exist. A chunk whose deletion was requested may exist.
 async fn is_whole(zone: &EmbeddedZone, chunks: &[Chunk]) {
     for chunk in &chunks[20..] {
         expect(zone, &chunk.locator, chunk.id, &chunk.bytes).await;
@@ -96,7 +97,7 @@ async fn is_whole(zone: &EmbeddedZone, chunks: &[Chunk]) {
     }
 }
 
-/// More than the segment in use and those in reserve have room for.
+/// Writes more than the active and spare segments can hold.
 async fn write_much(zone: &EmbeddedZone, first: u64) -> u64 {
     let mut confirmed = 0;
     for number in first..first + 100 {
@@ -114,15 +115,15 @@ fn l6_no_new_segment_is_made_in_a_directory_that_was_swapped_in() {
                 let (one, _) = ready(open_as(&mut machine, None, reserve_bytes)).await;
                 let (two, _) = ready(open_as(&mut machine, Some(StoreId(0xca11)), reserve_bytes)).await;
                 let (of_one, of_two) = (fill(&one, 1000).await, fill(&two, 2000).await);
-                // The other zone has fewer files, so that names which are new here are new there.
+                // The other zone has fewer files, so a new file name here is also unused there.
                 write_much(&one, 2000).await;
                 tokio::time::sleep(Duration::from_secs(60)).await;
                 two.close().await;
                 let disk = machine.disk.boot();
                 let before = machine.disk.files(Path::new(TWO));
-                // `identity` stays in its place, and says that the zone is there: only the directories of segments are swapped.
+                // Only the segments directories are swapped. `identity` stays, so the zone looks present.
                 swap(&disk).await;
-                assert_eq!(write_much(&one, 3000).await, 0, "a write is confirmed that a restart would not find");
+                assert_eq!(write_much(&one, 3000).await, 0, "acknowledged a write that a restart would not find");
                 tokio::time::sleep(Duration::from_secs(60)).await;
                 one.close().await;
                 swap(&disk).await;
@@ -154,7 +155,7 @@ fn l9_swapped_directories_are_neither_believed_nor_changed() {
                 tokio::time::sleep(Duration::from_secs(60)).await;
                 let disk = machine.disk.boot();
                 swap(&disk).await;
-                // At once, as in life.
+                // Without a pause, as in production.
                 futures::join!(work(&one, &of_one), work(&two, &of_two));
                 futures::join!(one.close(), two.close());
                 swap(&disk).await;

@@ -1,5 +1,4 @@
-//! Not a test but a measurement on real files: `cargo test --release -p cairn-zone --test embedded measures_ -- --ignored --nocapture`.
-//! The directory is that of temporary files; set `TMPDIR` to measure another disk.
+//! A benchmark on real files: `cargo test --release -p cairn-zone --test embedded measures_ -- --ignored --nocapture`.
 
 use std::sync::Arc;
 
@@ -18,7 +17,7 @@ async fn measures_writes_a_second() {
                 let directory = tempfile::tempdir().expect("a temporary directory");
                 let settings = Settings {
                     reserve_bytes: if prewritten { 256 << 20 } else { 0 },
-                    // The usual rate: the refill goes on beside the measurement, as it does in life.
+                    // The default rate, so that spares are refilled during the measurement as in production.
                     ..Settings::default()
                 };
                 let (zone, _) = ready(opening(Environment::real(), &directory.path().join("segments"), settings)).await;

@@ -1,4 +1,4 @@
-//! The engine on SeaweedFS against real `weed` processes: the conformance suite, the same as every engine's.
+//! Runs the conformance suite against real `weed` processes.
 
 use cairn_testkit::weed::{Plan, Weed};
 use cairn_testkit::zone_conformance::{self, Subject};

@@ -1,5 +1,5 @@
-//! What SeaweedFS's traps do to the engine on it, with real processes that are killed, hung, moved and filled: what was confirmed stays,
-//! and what cannot be known is never told for "gone". The traps are numbered as in `docs/adr/0012-seaweedfs-zone.md`.
+//! SeaweedFS's traps, with real processes that are killed, hung, moved and filled. Acknowledged data stays, and an unknown state
+//! is never reported as "not found". The trap numbers are those of `docs/design/seaweedfs-zone.md`.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -18,7 +18,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use crate::capacity::overshoot_throttle;
 use crate::zones::{Tried, settings};
 
-/// Gives up early: in these tests a server that is away stays away.
+/// Short timeouts, because an offline server stays offline in these tests.
 fn impatient() -> Settings {
     let short = Duration::from_secs(2);
     Settings { write_timeout: short, request_timeout: short, master_timeout: short, assign_timeout: short, ..settings() }
@@ -42,7 +42,7 @@ impl Kept {
         }
     }
 
-    /// All of them are there, and nothing else.
+    /// Asserts that the zone holds exactly these chunks.
     async fn are_all(&self, zone: &dyn Zone) {
         self.are_there(zone).await;
         let mut listed: Vec<_> = walk(zone, 7).await.into_iter().map(|found| (found.id, found.locator)).collect();
@@ -60,7 +60,7 @@ fn is_away<T: std::fmt::Debug>(answer: Result<T, ZoneError>) -> bool {
     }
 }
 
-/// Tries until it works: a master learns of a server's return by its heartbeat.
+/// Retries until the operation succeeds. The master learns of changes only by heartbeat.
 async fn once_back<T, F: Future<Output = Result<T, ZoneError>>>(mut what: impl FnMut() -> F) -> T {
     let mut failed = None;
     for _ in 0..600 {
@@ -73,8 +73,8 @@ async fn once_back<T, F: Future<Output = Result<T, ZoneError>>>(mut what: impl F
     panic!("it did not come back: {failed:?}");
 }
 
-/// Traps 4, 9 and 12: a volume server that is killed or hangs is away, its chunks are not gone, there is no listing without them, and nothing
-/// that was confirmed is lost by it.
+/// Traps 4, 9 and 12: a killed or hung volume server is unavailable. Its chunks are not reported as missing, listings fail, and
+/// no acknowledged write is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn a_volume_server_that_is_away_takes_nothing_with_it() {
@@ -86,7 +86,7 @@ async fn a_volume_server_that_is_away_takes_nothing_with_it() {
     let (gone, locator, _) = kept.0.remove(4);
     delete(&*zone, &locator, gone).await.expect("deleting");
     let (id, place, bytes) = kept.0.remove(0);
-    // Whether what is tried with this one meanwhile was done after all, nobody knows.
+    // The outcome of deleting this chunk during the outage is unknown.
     let (tried_with, elsewhere, _) = kept.0.remove(0);
 
     weed.hang_volume_server(0);
@@ -100,7 +100,7 @@ async fn a_volume_server_that_is_away_takes_nothing_with_it() {
     assert!(is_away(zone.read(&place, id, 0, 10).await));
     assert!(is_away(zone.write(zone_conformance::WRITER, id, vec![bytes.clone()]).await));
     assert!(is_away(delete(&*zone, &elsewhere, tried_with).await));
-    // Once its master has noticed, its volumes are in no list any more.
+    // Once the master notices, the server's volumes drop out of its list.
     assert!(is_away(zone.enumerate(cairn_types::SessionId(0), None, 100).await));
     assert!(is_away(zone.usage().await));
 
@@ -109,7 +109,7 @@ async fn a_volume_server_that_is_away_takes_nothing_with_it() {
     once_back(|| zone.enumerate(cairn_types::SessionId(0), None, 100)).await;
     kept.are_there(&*zone).await;
     assert!(matches!(zone.read(&locator, gone, 0, 1).await, Err(ZoneError::NotFound)), "a deletion outlives a kill");
-    // What was tried meanwhile may be there or not; what was confirmed is.
+    // Writes attempted during the outage may exist. Acknowledged ones must.
     let listed = walk(&*zone, 100).await;
     for (id, locator, _) in &kept.0 {
         assert!(listed.iter().any(|found| found.id == *id && found.locator == *locator));
@@ -118,7 +118,7 @@ async fn a_volume_server_that_is_away_takes_nothing_with_it() {
     assert_ne!(again.locator, locator);
 }
 
-/// Traps 6 and 7: text, archives and pictures come back as they were given.
+/// Traps 6 and 7: text, archives and images are returned unchanged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn bytes_stay_as_they_are() {
@@ -143,7 +143,7 @@ async fn bytes_stay_as_they_are() {
     assert_eq!((usage.chunks, usage.bytes), (kept.0.len() as u64, total), "nothing was compressed");
 }
 
-/// Traps 8 and 12: volumes that become read-only or move to another server while they are used.
+/// Traps 8 and 12: volumes become read-only or move to another server while in use.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn volumes_that_refuse_or_move_are_followed() {
@@ -190,7 +190,7 @@ async fn volumes_that_refuse_or_move_are_followed() {
     }
     let volumes = volumes_of(&weed, &tried.collection());
     let other = |server: &str| (0..2).map(|number| weed.volume_server(number)).find(|other| other != server).expect("two");
-    // A move takes some 10 s: SeaweedFS waits for latecomers.
+    // A move takes about 10 s, because SeaweedFS waits for late writes.
     let moved = &volumes[..1];
     let moves: Vec<String> = moved
         .iter()
@@ -213,7 +213,7 @@ async fn volumes_that_refuse_or_move_are_followed() {
     kept.are_all(&*zone).await;
 }
 
-/// The volumes of a collection and where they are, as the cluster says.
+/// A collection's volumes and their servers, from the master.
 pub fn volumes_of(weed: &Weed, collection: &str) -> Vec<(u32, String)> {
     let status = weed.ask_master("/vol/status");
     let (_, body) = status.split_once("\r\n\r\n").expect("an answer");
@@ -232,7 +232,7 @@ pub fn volumes_of(weed: &Weed, collection: &str) -> Vec<(u32, String)> {
     found
 }
 
-/// Trap 11: small volumes fill up and are vacuumed while chunks come and go.
+/// Trap 11: small volumes fill up, are vacuumed, and accept writes again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn fills_up_and_resumes_once_it_was_vacuumed() {
@@ -260,7 +260,7 @@ fn while_vacuuming(weed: &Weed, garbage_threshold: &str, test: impl Future<Outpu
     });
 }
 
-/// How often the volumes of a server were vacuumed: the fifth and sixth byte of a data file say so.
+/// The total number of vacuums on a server, from bytes 4 and 5 of each data file.
 fn vacuumed(weed: &Weed) -> u32 {
     let files = std::fs::read_dir(weed.volume_directory(0)).expect("its files").map(|entry| entry.expect("a file").path());
     let data = files.filter(|path| path.extension().is_some_and(|extension| extension == "dat"));
@@ -272,7 +272,7 @@ fn vacuumed(weed: &Weed) -> u32 {
     data.map(revision).sum()
 }
 
-/// Trap 11: a model of the zone holds while its volumes are vacuumed all the time.
+/// Trap 11: the zone matches a model while its volumes are vacuumed continuously.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn is_vacuumed_without_a_trace() {
@@ -301,7 +301,7 @@ async fn is_vacuumed_without_a_trace() {
     });
 }
 
-/// Trap 3: masters fail over, and no write fails meanwhile.
+/// Trap 3: no write fails during a master failover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn masters_fail_over_without_a_failed_write() {
@@ -313,7 +313,7 @@ async fn masters_fail_over_without_a_failed_write() {
     let mut kept = Kept::write(&*zone, 10, 1_000).await;
     let leader = weed.leader().expect("a leader");
     weed.kill_master(leader);
-    // Until another one leads, and on.
+    // Keep writing until after a new leader is elected.
     let mut number = 1_000;
     while weed.leader().is_none() || number < 1_040 {
         let bytes = payload(number, 2_000);
@@ -323,12 +323,12 @@ async fn masters_fail_over_without_a_failed_write() {
     }
     once_back(|| zone.enumerate(cairn_types::SessionId(0), None, 1)).await;
     kept.are_all(&*zone).await;
-    // And with everything forgotten, a new one is asked from the start.
+    // A new zone with empty caches also finds the new leader.
     let fresh = Tried::new(Cluster::new(weed.masters()), settings()).await;
     put(&*fresh.zone(), chunk_id(1), &payload(1, 100)).await;
 }
 
-/// Trap 5: tokens are signed here, for writes and for reads, and without them the zone is away, not empty.
+/// Trap 5: the gateway signs tokens for writes and reads. With wrong keys the zone is unavailable, not empty.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn tokens_are_signed() {
@@ -355,17 +355,17 @@ async fn tokens_are_signed() {
     kept.are_all(&*zone).await;
 }
 
-/// A certificate of this authority, as PEM, with its key.
+/// A certificate signed by this CA, and its key, both in PEM.
 fn certificate(issuer: &rcgen::Issuer<'_, rcgen::KeyPair>) -> (String, String) {
     let key = rcgen::KeyPair::generate().expect("a key");
-    // One name for the whole cluster, and none of its addresses, as SeaweedFS's own clients allow.
+    // One name for the whole cluster and none of its addresses, which SeaweedFS's own clients accept.
     let mut parameters = rcgen::CertificateParams::new(vec!["seaweedfs".to_owned()]).expect("a name");
     parameters.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth, rcgen::ExtendedKeyUsagePurpose::ClientAuth];
     let certificate = parameters.signed_by(&key, issuer).expect("a certificate");
     (certificate.pem(), key.serialize_pem())
 }
 
-/// TLS with certificates for both sides, for gRPC and for chunks.
+/// Mutual TLS for gRPC and for chunks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn tls_is_spoken_to_masters_and_volume_servers() {
@@ -419,7 +419,7 @@ async fn tls_is_spoken_to_masters_and_volume_servers() {
     assert!(is_away(tried.zone().read(locator, *id, 0, 10).await));
 }
 
-/// Trap 10: with two copies inside the zone, a write is in both, and one server's loss costs no read.
+/// Trap 10: with two replicas inside the zone, a write reaches both, and reads survive the loss of either server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn copies_inside_the_zone_are_written_read_and_deleted() {

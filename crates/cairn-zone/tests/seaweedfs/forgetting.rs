@@ -1,5 +1,5 @@
-//! Real clusters that forget: servers that are put back, another cluster at the same addresses, numbers that are given again, volumes that are cut or cleared away. What was
-//! confirmed is there or is named as doubtful, nothing is confirmed where it would be lost, and the zone's life goes on. See `docs/adr/0012-seaweedfs-zone.md`.
+//! Data loss in real clusters: rolled-back servers, another cluster at the same addresses, reused volume numbers, and
+//! erasure-coded or deleted volumes (L7).
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,10 +15,10 @@ use cairn_zone::{Zone, ZoneError};
 
 use crate::zones::{Tried, settings};
 
-/// Nobody looks but the test.
+/// A probe interval so long that only the test probes.
 const NEVER: Duration = Duration::from_secs(3_600);
 
-/// Gives up early: in these tests what is refused stays refused.
+/// Short timeouts, because failures in these tests are permanent.
 fn impatient() -> Settings {
     let short = Duration::from_secs(2);
     let times =
@@ -70,7 +70,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Looks until it is as it should be: a master learns of what happened by heartbeats.
+/// Probes until the condition holds. The master learns of changes only by heartbeat.
 async fn look_until(tried: &Tried, what: &str, is_so: impl Fn(&Looked) -> bool) -> Looked {
     let mut last = None;
     for _ in 0..600 {
@@ -87,13 +87,13 @@ fn is_well(looked: &Looked) -> bool {
     looked.stranger.is_none() && looked.missing.is_empty() && looked.unknown.is_empty()
 }
 
-/// D2, D3, H1: one of two servers is put back to an earlier state, and is written to as hard as can be from the moment that it is back, with no look in between.
+/// One of two servers is rolled back and gets writes at full speed as soon as it returns, with no probe in between.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn a_server_that_was_put_back_takes_nothing_and_the_others_go_on() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan { volume_servers: 2, ..Plan::default() });
-    // So many volumes at once that both servers have some.
+    // Enough volumes that both servers get some.
     let eager = Settings {
         assignment_age_max: Duration::from_millis(200),
         assign_count: 4,
@@ -136,7 +136,7 @@ async fn a_server_that_was_put_back_takes_nothing_and_the_others_go_on() {
     let began = tokio::time::Instant::now();
     let mut number = 500_000;
     let mut listed_for = 0;
-    // On for a while after the master names its volumes again.
+    // Keep writing for a while after the master lists the server again.
     while listed_for < 40 {
         assert!(began.elapsed() < Duration::from_secs(120), "it does not come back");
         if let Ok(placed) = zone.write(WRITER, chunk_id(number), vec![payload(number, 3_000)]).await {
@@ -146,8 +146,8 @@ async fn a_server_that_was_put_back_takes_nothing_and_the_others_go_on() {
         listed_for += u32::from(weed.ask_master("/dir/status").contains(&on_first));
     }
     let taken: BTreeSet<u32> = hard.0.iter().map(|(_, locator, _)| volume_of(locator)).collect();
-    // A volume that was taken up since the state that the server was put back to has none of its seals: it is missing, as if another had its number.
-    // The first look that suspects one may not have heard all of the others yet: it is found out when nothing is unknown but what is suspect.
+    // A volume adopted after the snapshot has none of its seals, so it counts as missing. The first probe that quarantines a
+    // volume may not have checked all the others, so wait until only quarantined volumes are unknown.
     let found_out =
         |looked: &Looked| !looked.suspects.is_empty() && looked.unknown.keys().all(|volume| looked.suspects.contains(volume));
     let Looked { suspects, missing, .. } = look_until(&tried, "it is found out", found_out).await;
@@ -182,7 +182,7 @@ async fn a_server_that_was_put_back_takes_nothing_and_the_others_go_on() {
     put(&*zone, chunk_id(1), &payload(1, 100)).await;
 }
 
-/// H2: another cluster, a fresh one, answers at all addresses of the first while writers go on.
+/// A new cluster takes over all addresses of the first while writes continue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
@@ -200,7 +200,7 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
         std::fs::create_dir_all(place).expect("a directory");
     }
     weed.start_all();
-    // It makes volumes of our name, of the same numbers, as soon as it is asked for one.
+    // It creates volumes with our collection name and the same numbers as soon as it is asked for one.
     for number in 100..104 {
         is_away(zone.write(WRITER, chunk_id(number), vec![payload(number, 3_000)]).await);
     }
@@ -223,11 +223,11 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
     put(&*zone, chunk_id(1), &payload(1, 100)).await;
 }
 
-/// H6: a volume is cut into shards by `ec.encode`.
+/// A volume is converted to shards by `ec.encode`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn a_volume_that_was_cut_into_shards_is_read_and_nothing_else() {
-    // In memory: `ec.encode` refuses a disk that is almost full, of which this test says nothing.
+    // Use a memory file system, because `ec.encode` refuses an almost full disk.
     let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan::default());
     let mut tried = Tried::looked_at_every(NEVER, Cluster::new(weed.masters()), impatient()).await;
@@ -238,7 +238,7 @@ async fn a_volume_that_was_cut_into_shards_is_read_and_nothing_else() {
     delete(&*zone, &gone_at, gone).await.expect("deleting");
     let cut = volume_of(&kept.0[0].1);
     let said = weed.shell(&[format!("ec.encode -volumeId={cut} -collection={} -force", tried.collection())]);
-    let looked = look_until(&tried, &said, |looked| looked.unknown.get(&cut).is_some_and(|why| why.contains("shards"))).await;
+    let looked = look_until(&tried, &said, |looked| looked.unknown.get(&cut).is_some_and(|why| why.contains("erasure-coded"))).await;
     assert!(looked.missing.is_empty() && looked.suspects.is_empty(), "{looked:?}");
     for fresh in [false, true] {
         if fresh {
@@ -260,7 +260,7 @@ async fn a_volume_that_was_cut_into_shards_is_read_and_nothing_else() {
     }
 }
 
-/// H8: a master without its state gives a volume's number again, in our own collection, while the server of the first one is off.
+/// A master that has lost its state reuses a volume number in our collection while the original's server is offline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn a_number_that_is_given_again_is_another_volume() {
@@ -270,7 +270,7 @@ async fn a_number_that_is_given_again_is_another_volume() {
     let zone = tried.zone();
     let kept = Kept::write(&*zone, 0, 12).await;
     let held: BTreeSet<u32> = kept.0.iter().map(|(_, locator, _)| volume_of(locator)).collect();
-    // Off it goes, with all that the master knew; in its place comes an empty one at the same address, so that its first volumes have the same numbers.
+    // Replace the server and the master's state with empty ones at the same addresses, so that new volumes get the same numbers.
     weed.kill_all();
     let aside = directory.path().join("aside");
     std::fs::rename(weed.volume_directory(0), &aside).expect("moving aside");
@@ -306,7 +306,7 @@ async fn a_number_that_is_given_again_is_another_volume() {
     put(&*zone, chunk_id(1), &payload(1, 100)).await;
 }
 
-/// M7: volumes whose chunks were all deleted are vacuumed and cleared of what is empty; what is remembered stays.
+/// Recorded volumes survive vacuum and `volume.deleteEmpty` after all their chunks are deleted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
 async fn no_volume_that_is_remembered_is_ever_empty() {

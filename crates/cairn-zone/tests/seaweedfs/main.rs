@@ -1,6 +1,7 @@
-//! The engine on SeaweedFS against real `weed` processes. One program, so that its tests, which wait for heartbeats most of the time, wait side by side.
+//! Integration tests of the SeaweedFS engine against real `weed` processes. They mostly wait for heartbeats, so they share one
+//! binary and run concurrently.
 //!
-//! `cargo xtask test --only seaweedfs` fetches the program and runs these.
+//! `cargo xtask test --only seaweedfs` fetches the program and runs them.
 
 mod capacity;
 mod conformance;

@@ -1,4 +1,4 @@
-//! How fast the engine on SeaweedFS writes, for decisions and for docs; run by hand:
+//! A write benchmark of the SeaweedFS engine, run by hand:
 //! `CAIRN_WEED=… cargo test --release -p cairn-zone --test seaweedfs measures_ -- --ignored --nocapture`.
 
 use std::time::Duration;
@@ -24,7 +24,7 @@ async fn measures_writes_a_second() {
                     let tried = Tried::new(Cluster::new(weed.masters()), settings).await;
                     let zone = tried.zone();
                     let bytes = payload(1, length);
-                    // The first write makes the volumes.
+                    // The first write creates the volumes.
                     zone.write(WRITER, chunk_id(0), vec![bytes.clone()]).await.expect("writing");
                     let begun = tokio::time::Instant::now();
                     let counts = join_all((0..writers).map(|_| {

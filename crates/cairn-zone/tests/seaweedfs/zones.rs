@@ -1,4 +1,4 @@
-//! Zones on real SeaweedFS clusters.
+//! Test helpers: zones on real SeaweedFS clusters.
 #![allow(dead_code, reason = "each test file uses a part")]
 
 use std::sync::Arc;
@@ -16,15 +16,15 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-/// Each subject is a store of its own, so that many share a cluster.
+/// Each subject is a separate store, so that many can share a cluster.
 static STORES: AtomicU64 = AtomicU64::new(1);
 
-/// Chunks on both sides of the 1 MiB up to which SeaweedFS reads a needle whole, and few volumes.
+/// Few volumes, and chunk sizes on both sides of 1 MiB, up to which SeaweedFS reads a needle whole.
 pub fn settings() -> Settings {
     Settings { chunk_bytes_max: 1_500_000, volume_growth_count: 2, volumes_in_use: 2, ..Settings::default() }
 }
 
-/// A record in this process.
+/// An in-memory cluster record.
 #[derive(Default)]
 pub struct Kept(Mutex<Option<(u64, Bytes)>>);
 
@@ -53,7 +53,7 @@ impl ClusterMemory for Kept {
     }
 }
 
-/// A zone that can be opened again, whose cluster is looked at every so often.
+/// A zone that can be reopened, with a background task that probes its cluster.
 pub struct Tried {
     pub cluster: Cluster,
     pub settings: Settings,
@@ -75,7 +75,7 @@ impl Tried {
         let incarnation = Incarnation(4);
         let (kept, zone, watching) = (Arc::default(), None, None);
         let mut tried = Self { cluster, settings, store, incarnation, look_every, kept, zone, watching };
-        // A master that has just become the leader takes its time.
+        // A new leader needs some time before it responds.
         for turn in 0.. {
             match tried.open().await {
                 Ok(()) => break,
@@ -107,14 +107,14 @@ impl Tried {
         Ok(())
     }
 
-    /// Nobody looks any more but the test.
+    /// Stops the background probes.
     pub fn look_no_more(&mut self) {
         if let Some(watching) = self.watching.take() {
             watching.abort();
         }
     }
 
-    /// The engine itself.
+    /// The zone as its concrete type.
     pub fn engine(&self) -> Arc<SeaweedZone> {
         self.zone.clone().expect("open")
     }

@@ -1,4 +1,4 @@
-//! What the doctor looks at, in order.
+//! The doctor's checks, in the order in which they run.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -20,22 +20,22 @@ use crate::embedded::space::LEFT_FOR_DELETIONS_BYTES;
 use crate::foundation::Foundation;
 use crate::tls::{Certificates, Files, Purpose};
 
-/// With less a zone takes no more, and it is little to begin with, bytes.
+/// Below this much free space a zone refuses writes.
 const FREE_BYTES_MIN: u64 = LEFT_FOR_DELETIONS_BYTES;
-/// Less is soon not enough, bytes.
+/// Below this much free space a zone will soon be full.
 const FREE_BYTES_LITTLE: u64 = 1 << 30;
-/// A disk that takes longer to make 4 KiB durable holds up every write.
+/// A disk that takes longer to sync 4 KiB delays every write.
 const SYNC_SLOW: Duration = Duration::from_millis(20);
-/// Descriptors that a busy service may need: its connections, and its files.
+/// File descriptors that a busy gateway may need for its connections and files.
 const FILES_MIN: u64 = 16_384;
-/// How long before its end a certificate is worth a warning, seconds.
+/// Warn this long before a certificate expires.
 const RENEW_BEFORE_SECONDS: u64 = 14 * 86_400;
-/// No clock that is right says an earlier moment, seconds since 1970: 2026-01-01.
+/// 2026-01-01. A clock that shows an earlier time is wrong.
 const NOW_MIN_SECONDS: u64 = 1_767_225_600;
-/// How far in the future a file may be that was written with this clock, seconds.
+/// How far in the future a file's modification time may be.
 const FUTURE_SECONDS_MAX: u64 = 300;
 
-/// Everything.
+/// Runs all checks.
 pub async fn all(options: &ServeOptions) -> Vec<Finding> {
     let environment = Environment::real();
     let mut findings = Vec::new();
@@ -58,7 +58,7 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
             "zones",
             error.0,
             "`cairn serve` does not start with this configuration.",
-            "Put right what is said; docs/reference/configuration.md has every setting.",
+            "Fix the reported cause. docs/reference/configuration.md lists all settings.",
         )),
     }
     findings.push(open_files());
@@ -75,7 +75,7 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
     findings
 }
 
-/// The path, or the nearest directory on the way to it that there is.
+/// The path itself or its nearest existing ancestor.
 fn existing(path: &Path) -> PathBuf {
     path.ancestors().find(|path| path.is_dir()).unwrap_or(path).to_owned()
 }
@@ -94,13 +94,13 @@ async fn same_disk(environment: &Environment, places: &[ZonePlace; ZONE_COUNT]) 
         .map(|(_, name)| name.as_str())
         .collect();
     if shared.is_empty() {
-        return Finding::good("disks", "Each zone is on a file system of its own.");
+        return Finding::good("disks", "Each zone is on a separate file system.");
     }
     Finding::warning(
         "disks",
         format!("The zones {} are on one file system.", shared.join(", ")),
-        "Whoever loses that disk loses all of them; three copies on one disk protect against damage, not against its loss.",
-        "For data that matters give each zone a disk of its own: --zone NAME=DIR three times.",
+        "A failure of that disk loses all of them. Copies on one disk protect only against corruption.",
+        "For production data, put each zone on its own disk: pass --zone NAME=DIR three times.",
     )
 }
 
@@ -122,9 +122,9 @@ async fn zones(environment: &Environment, places: &[ZonePlace; ZONE_COUNT]) -> V
     }
     let known = found.iter().filter(|(place, found)| has_identity(found) && !unmounted.contains(&&place.name)).count();
     let without = if known < 2 {
-        "`cairn serve` does not start: two zones must be able to vote (L9). Nothing is changed meanwhile."
+        "`cairn serve` does not start, because it needs two zones with their data (L9). It changes nothing."
     } else {
-        "The zone is left alone, and the store runs on two (L9)."
+        "Cairn does not use this zone and runs on the other two (L9)."
     };
     let mut stores = Vec::new();
     for (place, inspection) in found {
@@ -132,9 +132,9 @@ async fn zones(environment: &Environment, places: &[ZonePlace; ZONE_COUNT]) -> V
         findings.push(match inspection {
             Ok(_) if unmounted.contains(&name) => Finding::problem(
                 "zone",
-                format!("{name} ({path}) was a file system of its own, which is not mounted."),
+                format!("Zone {name} ({path}) was a mount point, and its file system is not mounted."),
                 without,
-                "Mount its disk. If there is none any more: `cairn admin zone adopt-directory`.",
+                "Mount its disk. If the zone no longer has a separate disk, run `cairn admin zone adopt-directory`.",
             ),
             Ok(Inspection::Identity(identity)) => {
                 if !stores.contains(&identity.store) {
@@ -143,72 +143,72 @@ async fn zones(environment: &Environment, places: &[ZonePlace; ZONE_COUNT]) -> V
                 if identity.zone != *name {
                     Finding::problem(
                         "zone",
-                        format!("{path} is the zone {} and not {name}.", identity.zone),
-                        "Directories were mixed up; a zone's directory is never used for another.",
-                        "Give each zone its own directory again; copy nothing over anything.",
+                        format!("{path} holds zone {}, not zone {name}.", identity.zone),
+                        "The directories are mixed up. Cairn never uses one zone's directory for another.",
+                        "Point each zone at its own directory again. Do not copy files between them.",
                     )
                 } else if identity.format < IDENTITY_FORMAT {
                     Finding::warning(
                         "zone",
-                        format!("{name} ({path}) has format {}; this version writes {IDENTITY_FORMAT}.", identity.format),
-                        "It was written by an earlier version and is read as it is.",
-                        "Nothing now. Keep a backup before you use a new version for the first time.",
+                        format!("Zone {name} ({path}) has format {}. This version writes format {IDENTITY_FORMAT}.", identity.format),
+                        "An earlier version wrote it, and this version can read it.",
+                        "No action is needed. Take a backup before you start a new version for the first time.",
                     )
                 } else {
                     let (store, life, format) = (identity.store, identity.incarnation.0, identity.format);
                     Finding::good(
                         "zone",
-                        format!("{name} ({path}) is of the store {store}, incarnation {life}, format {format}."),
+                        format!("Zone {name} ({path}) belongs to store {store}, incarnation {life}, format {format}."),
                     )
                 }
             }
             Ok(Inspection::Empty { .. }) if is_new => {
-                Finding::good("zone", format!("{name} ({path}) is empty: the first start makes it."))
+                Finding::good("zone", format!("Zone {name} ({path}) is empty. The first start creates it."))
             }
             Ok(Inspection::Empty { .. } | Inspection::NoIdentity(_)) if known < 2 => Finding::problem(
                 "zone",
-                format!("{name} ({path}) has no zone in it, and too few of the others have."),
+                format!("Zone {name} ({path}) has no zone data, and fewer than two zones have theirs."),
                 without,
-                "Mount its disk, or put back its directory or a backup of it. Empty none.",
+                "Mount its disk, or restore its directory from a backup. Do not empty any zone.",
             ),
             Ok(Inspection::Empty { .. }) => Finding::warning(
                 "zone",
-                format!("{name} ({path}) is empty, and other zones are not."),
-                "Its disk is not mounted, or it was lost; then it is rebuilt from the other two.",
-                "Mount its disk if it has one. Else leave it empty, start, and wait for `cairn admin zone status`.",
+                format!("Zone {name} ({path}) is empty, but the other zones are not."),
+                "Its disk is either not mounted or lost. Cairn rebuilds a lost zone from the other two.",
+                "Mount its disk. If the disk is lost, leave the directory empty, start Cairn and watch `cairn admin zone status`.",
             ),
             Ok(Inspection::NoIdentity(reason)) => Finding::warning(
                 "zone",
-                format!("{name} ({path}) has lost its memory: {reason}."),
-                "It is rebuilt from the other two; what it holds is set aside (L7).",
-                "Look at its disk; do nothing to the other two.",
+                format!("Zone {name} ({path}) has lost its data: {reason}."),
+                "Cairn sets its files aside and rebuilds it from the other two zones (L7).",
+                "Check its disk. Do not change the other two zones.",
             ),
             Ok(Inspection::Foreign(reason)) => Finding::problem(
                 "zone",
-                format!("{name} ({path}) is not to be touched: {reason}."),
-                "The zone is left alone, and the store runs on two (L9).",
-                "Give the zone a directory of its own, or use the version of Cairn that wrote this one.",
+                format!("Cannot use the directory of zone {name} ({path}): {reason}."),
+                "Cairn does not use this zone and runs on the other two (L9).",
+                "Give the zone its own directory, or run the version of Cairn that wrote this one.",
             ),
             Err(error) => Finding::problem(
                 "zone",
-                format!("{name} ({path}) cannot be looked at: {error}."),
-                "The user that looks may not, or the disk fails.",
-                "Run the doctor as the user that serves; look at the disk and at what the kernel says of it.",
+                format!("Cannot read zone {name} ({path}): {error}."),
+                "This user lacks permission, or the disk is failing.",
+                "Run the doctor as the user that runs `cairn serve`. Check the disk and the kernel log.",
             ),
         });
     }
     if stores.len() > 1 {
         findings.push(Finding::problem(
             "stores",
-            format!("The zones are of {} different stores.", stores.len()),
-            "Directories of different stores were mixed up; those of the smaller number are left alone.",
-            "Find the three directories of one store, and give those.",
+            format!("The zones belong to {} different stores.", stores.len()),
+            "Directories of different stores are mixed up. Cairn does not use those in the minority.",
+            "Configure the three directories of one store.",
         ));
     }
     findings
 }
 
-/// Whether a zone remembers that the one of this name was a file system of its own.
+/// Whether this identity file records that the zone `name` was a mount point.
 fn was_mount_point(inspection: &std::io::Result<Inspection>, name: &ZoneName) -> bool {
     let Ok(Inspection::Identity(identity)) = inspection else { return false };
     identity.zones.iter().zip(identity.mount_points).any(|(zone, was_mounted)| zone == name && was_mounted)
@@ -218,21 +218,21 @@ async fn space(environment: &Environment, place: &ZonePlace) -> Finding {
     let name = &place.name;
     match environment.disk.free_bytes(&existing(&place.path)).await {
         Ok(free) => {
-            let found = format!("{name} has {} MiB free.", free >> 20);
+            let found = format!("Zone {name} has {} MiB free.", free >> 20);
             if free < FREE_BYTES_MIN {
-                let means = "The zone takes no writes, or cannot be made; with two such zones nothing can be written.";
+                let means = "The zone refuses writes or cannot be created. With two such zones, all writes fail.";
                 Finding::problem("space", found, means, "Free some space, or move the zone to a larger disk.")
             } else if free < FREE_BYTES_LITTLE {
-                Finding::warning("space", found, "It is soon full, and then takes no writes.", "Free some space on its disk.")
+                Finding::warning("space", found, "The zone will soon be full and refuse writes.", "Free some space on its disk.")
             } else {
                 Finding::good("space", found)
             }
         }
         Err(error) => Finding::problem(
             "space",
-            format!("{name}: how much space is left cannot be learnt: {error}."),
-            "The disk does not answer as it should.",
-            "Look at the disk and at what the kernel says of it.",
+            format!("Cannot read the free space of zone {name}: {error}."),
+            "The disk may be failing.",
+            "Check the disk and the kernel log.",
         ),
     }
 }
@@ -243,13 +243,13 @@ fn disk_speed(place: &ZonePlace) -> Finding {
         Ok(tried) => {
             let (median, longest) = (tried.sync_median.as_micros(), tried.sync_longest.as_micros());
             let found = format!(
-                "{name}: 4 KiB written, made durable and read back; durable after {}.{:02} ms (median), {} ms at the longest.",
+                "Zone {name}: wrote, synced and read 4 KiB. The sync took {}.{:02} ms (median) and at most {} ms.",
                 median / 1000,
                 median % 1000 / 10,
                 longest / 1000
             );
             if tried.sync_median > SYNC_SLOW {
-                let means = "Every write waits for two zones' disks to make it durable.";
+                let means = "Every write waits until two zones have synced it.";
                 Finding::warning("disk", found, means, "Use a faster disk, or find out what else keeps it busy.")
             } else {
                 Finding::good("disk", found)
@@ -257,15 +257,15 @@ fn disk_speed(place: &ZonePlace) -> Finding {
         }
         Err(error) if matches!(error.raw_os_error(), Some(95 | 21 | 22)) => Finding::warning(
             "disk",
-            format!("{name}: the disk could not be tried without leaving a trace ({error})."),
-            "Its file system has no files without names; this alone does no harm.",
+            format!("Cannot test the disk of zone {name} without leaving a file behind ({error})."),
+            "Its file system does not support unnamed files (O_TMPFILE). That alone is harmless.",
             "Prefer ext4 or XFS, on which Cairn is tested.",
         ),
         Err(error) => Finding::problem(
             "disk",
-            format!("{name}: {} could not be written and read: {error}.", directory.display()),
-            "The zone cannot be used by this user now.",
-            "Run the doctor as the user that serves; look at the disk and at what the kernel says of it.",
+            format!("Zone {name}: cannot write and read in {}: {error}.", directory.display()),
+            "This user cannot use the zone.",
+            "Run the doctor as the user that runs `cairn serve`. Check the disk and the kernel log.",
         ),
     }
 }
@@ -280,29 +280,29 @@ fn clock(environment: &Environment, places: &[ZonePlace]) -> Finding {
     let shown = String::from_utf8_lossy(&cairn_s3::text::date::iso8601(now.saturating_mul(1000))).into_owned();
     let is_behind_files = newest > now.saturating_add(FUTURE_SECONDS_MAX);
     if now < NOW_MIN_SECONDS || is_behind_files {
-        let why = if is_behind_files { "and a file of a zone was written later than that" } else { "which is past" };
+        let why = if is_behind_files { "but a zone has a file with a later modification time" } else { "which is in the past" };
         return Finding::problem(
             "clock",
-            format!("The clock says {shown}, {why}."),
-            "Clients whose time is more than 15 minutes from the server's are refused (RequestTimeTooSkewed).",
-            "Set the clock, and keep it right with NTP.",
+            format!("The clock shows {shown}, {why}."),
+            "Requests are refused if the client's clock differs from the server's by more than 15 minutes (RequestTimeTooSkewed).",
+            "Set the clock and synchronise it with NTP.",
         );
     }
-    Finding::good("clock", format!("The clock says {shown}."))
+    Finding::good("clock", format!("The clock shows {shown}."))
 }
 
 fn open_files() -> Finding {
-    // The service raises its own limit as far as it may.
+    // The gateway raises its soft limit to the hard limit.
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
     match limit {
         Some(limit) if limit < FILES_MIN => Finding::warning(
             "openFiles",
-            format!("A process of this user may have {limit} files open."),
-            "A service with many connections runs out of them, and then takes no more.",
-            "Raise the limit to 65536: ulimit -n, or LimitNOFILE= in systemd's unit.",
+            format!("The limit on open files is {limit}."),
+            "A gateway with many connections runs out of file descriptors and stops accepting new ones.",
+            "Raise the limit to 65536 with ulimit -n, or with LimitNOFILE= in the systemd unit.",
         ),
-        Some(limit) => Finding::good("openFiles", format!("A process of this user may have {limit} files open.")),
-        None => Finding::good("openFiles", "A process of this user may have any number of files open."),
+        Some(limit) => Finding::good("openFiles", format!("The limit on open files is {limit}.")),
+        None => Finding::good("openFiles", "There is no limit on open files."),
     }
 }
 
@@ -310,35 +310,35 @@ fn certificate_file(check: &'static str, chain: &Path, key: &Path, now: u64) -> 
     let file = chain.display();
     let files = Files { certificate: chain.to_owned(), key: key.to_owned(), client_authority: None };
     if let Err(words) = Certificates::load(Purpose::S3 { http2: true }, files) {
-        let means = "`cairn serve` does not start with them.";
+        let means = "`cairn serve` does not start with these files.";
         return Finding::problem(
             check,
             format!("The TLS file {words}."),
             means,
-            "Give a certificate chain and its private key, both PEM.",
+            "Provide a certificate chain and its private key, both in PEM format.",
         );
     }
     let first = cairn_config::file::read_pem(chain).ok().and_then(|pem| CertificateDer::from_pem_slice(pem.as_bytes()).ok());
     let Some((from, to)) = first.and_then(|first| certificate::validity(&first)) else {
-        let found = format!("{file}: how long the certificate is good cannot be read.");
-        return Finding::warning(check, found, "Clients may refuse it.", "Look at it with openssl x509 -text.");
+        let found = format!("Cannot read the validity period of the certificate in {file}.");
+        return Finding::warning(check, found, "Clients may reject it.", "Inspect it with openssl x509 -text.");
     };
     let day = |seconds: u64| {
         let moment = cairn_s3::text::date::iso8601(seconds.saturating_mul(1000));
         String::from_utf8_lossy(moment.get(..10).unwrap_or_default()).into_owned()
     };
-    let found = format!("{file} is good from {} to {}.", day(from), day(to));
-    let renew = "Renew it: a service that runs reads the new files by itself.";
+    let found = format!("{file} is valid from {} to {}.", day(from), day(to));
+    let renew = "Renew it. A running gateway reloads the files automatically.";
     if now < from || now > to {
-        Finding::problem(check, found, "It is not good now: every client refuses the connection.", renew)
+        Finding::problem(check, found, "It is not valid now, so clients refuse to connect.", renew)
     } else if to - now < RENEW_BEFORE_SECONDS {
-        Finding::warning(check, found, "It ends within two weeks; then every client refuses the connection.", renew)
+        Finding::warning(check, found, "It expires within two weeks. After that, clients refuse to connect.", renew)
     } else {
         Finding::good(check, found)
     }
 }
 
-/// What the running service says of itself; whether one could be started, where none runs.
+/// Reports the status of the running gateway or, if none is running, whether one could start.
 async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
     let status: StoreStatus = match Client::of_data(data).get("/v1/zones").await {
         Ok(status) => status,
@@ -346,29 +346,29 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
             let listen = options.listen;
             return vec![match std::net::TcpListener::bind(listen) {
                 Ok(_) => {
-                    Finding::good("service", format!("No service runs on {}, and {listen} is free for one.", data.display()))
+                    Finding::good("service", format!("No gateway is running on {}, and {listen} is free.", data.display()))
                 }
                 Err(error) => Finding::problem(
                     "service",
-                    format!("No service runs on {}, and none can listen on {listen}: {error}.", data.display()),
+                    format!("No gateway is running on {}, and none can listen on {listen}: {error}.", data.display()),
                     "`cairn serve` does not start with this configuration.",
-                    "Stop what listens there, or give another address with --listen.",
+                    "Stop the process that listens there, or choose another address with --listen.",
                 ),
             }];
         }
         Err(failure) => {
-            let means = "It is starting, hangs, or belongs to another user.";
-            let found = format!("The service does not say how it is: {}", failure.message);
-            return vec![Finding::problem("service", found, means, "Look at its log; run the doctor as the user that serves.")];
+            let means = "It is starting, is hung, or runs as another user.";
+            let found = format!("The gateway does not report its status: {}", failure.message);
+            return vec![Finding::problem("service", found, means, "Check its log. Run the doctor as the user that runs `cairn serve`.")];
         }
     };
     let mut findings = vec![match &status.reason {
-        None => Finding::good("service", "The service runs, and takes writes."),
+        None => Finding::good("service", "The gateway is running and accepts writes."),
         Some(reason) => Finding::problem(
             "service",
-            format!("The service takes no writes: {reason}."),
-            "Clients are told to come back (503).",
-            "See `cairn admin zone status`, which says what comes next for each zone.",
+            format!("The gateway refuses writes: {reason}."),
+            "Clients get 503 responses and must retry.",
+            "Run `cairn admin zone status`, which shows the next step for each zone.",
         ),
     }];
     for zone in &status.zones {
@@ -377,13 +377,13 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
             && zone.takes_writes
             && zone.takes_reads;
         findings.push(if is_well {
-            Finding::good("zoneState", format!("{} is there, and takes reads and writes.", zone.name))
+            Finding::good("zoneState", format!("Zone {} is online and accepts reads and writes.", zone.name))
         } else {
             Finding::warning(
                 "zoneState",
-                format!("{} is not as it should be.", zone.name),
-                "The other two hold the only copies of what is written now.",
-                "See `cairn admin zone status`, which says what comes next for each zone.",
+                format!("Zone {} is not healthy.", zone.name),
+                "New data is stored only in the other two zones.",
+                "Run `cairn admin zone status`, which shows the next step for each zone.",
             )
         });
     }
@@ -391,19 +391,19 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
     if repair.chunks_without_copy > 0 {
         findings.push(Finding::problem(
             "repair",
-            format!("{} chunks have no good copy in any zone that answers.", repair.chunks_without_copy),
-            "Reads of the objects that they are of fail.",
-            "Bring back the zones that are away, or a backup of one; remove nothing.",
+            format!("{} chunks have no intact copy in any online zone.", repair.chunks_without_copy),
+            "Reads of the objects that contain them fail.",
+            "Bring the offline zones back, or restore one from a backup. Do not delete anything.",
         ));
     } else if !repair.known || repair.is_at_work() {
         findings.push(Finding::warning(
             "repair",
-            "Some chunks have less than three good copies now, or it is not known.",
-            "Repair is at work; until it ends, losing a zone may lose data.",
-            "Wait; do nothing to any zone before `cairn admin zone status` says that nothing is to repair.",
+            "Some chunks are under-replicated, or their state is not known yet.",
+            "Repair is running. Until it finishes, losing a zone may lose data.",
+            "Wait. Do not take a zone offline until `cairn admin zone status` shows nothing to repair.",
         ));
     } else {
-        findings.push(Finding::good("repair", "Nothing is to repair."));
+        findings.push(Finding::good("repair", "Nothing needs repair."));
     }
     findings
 }

@@ -1,4 +1,4 @@
-//! What the doctor looks at of a store on several machines: its database, and each cluster by storing something in it.
+//! Checks of a clustered store: its PostgreSQL databases, and a test write to each SeaweedFS cluster.
 
 use std::time::Duration;
 
@@ -16,24 +16,24 @@ use tokio::time::Instant;
 use super::{Finding, headroom};
 use crate::clustered::settings::{ClusteredSettings, ClusteredZone};
 
-/// What is stored to try a cluster, bytes.
+/// Size of the test chunk.
 const TRIED_BYTES: usize = 64 * 1024;
-/// A cluster that takes longer to make a chunk durable holds up every write.
+/// A slower cluster delays every write.
 const WRITE_SLOW: Duration = Duration::from_millis(50);
-/// A database that is farther away makes itself felt in every request.
+/// A longer round trip is noticeable in every request.
 const DATABASE_FAR: Duration = Duration::from_millis(10);
-/// Deletions of a thousand keys take as many locks.
+/// Deleting 1,000 keys takes 1,000 locks.
 const LOCKS_MIN: i64 = 256;
-/// How long one cluster may take for all of it.
+/// Timeout of each step on a cluster.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Everything.
+/// Runs all checks of a clustered store.
 pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec<Finding> {
     let mut findings = database(&settings.database.postgres).await;
     for further in &settings.further {
         findings.extend(database(&further.postgres).await);
     }
-    // One store for all three: so a cluster that two zones share is found out by what the first one leaves there.
+    // All three zones use one test store, so a second zone on the same cluster finds the first one's collection.
     let mut id = [0; 16];
     environment.random.fill(&mut id);
     let store = StoreId(u128::from_be_bytes(id));
@@ -55,8 +55,8 @@ pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec
         if let Err(error) = zone.remove_life().await {
             findings.push(Finding::warning(
                 "clusterLeft",
-                format!("What was stored to try a cluster could not be removed: {error}."),
-                "Some empty volumes are left in a collection of their own.",
+                format!("Cannot remove the test data from a SeaweedFS cluster: {error}."),
+                "Empty volumes remain in a separate collection and occupy volume slots.",
                 "Remove the collection with SeaweedFS's collection.delete.",
             ));
         }
@@ -65,7 +65,7 @@ pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec
 }
 
 fn late() -> String {
-    format!("it did not answer within {} s", PATIENCE.as_secs())
+    format!("no response within {} s", PATIENCE.as_secs())
 }
 
 async fn database(settings: &PostgresSettings) -> Vec<Finding> {
@@ -74,49 +74,49 @@ async fn database(settings: &PostgresSettings) -> Vec<Finding> {
         Err(error) => {
             return vec![Finding::problem(
                 "database",
-                format!("The catalog's database cannot be used: {error}."),
-                "No gateway with this configuration serves, and those that run make their clients wait.",
-                "Put right what is said; docs/getting-started/three-datacentres.md has what the database needs.",
+                format!("Cannot use the catalog database: {error}."),
+                "Gateways with this configuration cannot start, and running ones make their clients wait.",
+                "Fix the reported cause. docs/getting-started/three-datacentres.md lists the database requirements.",
             )];
         }
     };
     let place = inspected.address.as_deref().unwrap_or("this machine");
     let round_trip = inspected.round_trip.as_micros();
     let found = format!(
-        "PostgreSQL {} on {place} takes writes, {}.{:02} ms away; {} synchronous standbys are connected ({}).",
+        "PostgreSQL {} on {place} accepts writes. Round trip: {}.{:02} ms. Synchronous standbys connected: {} ({}).",
         inspected.version,
         round_trip / 1000,
         round_trip % 1000 / 10,
         inspected.synchronous_standbys,
-        if inspected.standby_names.is_empty() { "none are asked for" } else { &inspected.standby_names }
+        if inspected.standby_names.is_empty() { "none configured" } else { &inspected.standby_names }
     );
     let mut findings = vec![if settings.replication == Replication::Waived {
         Finding::warning(
             "database",
             found,
-            "Replication is waived: whoever loses this server loses the store.",
-            "Set replication = \"required\" for data that matters.",
+            "Replication is waived. Losing this server loses the store.",
+            "Set replication = \"required\" for production data.",
         )
     } else if inspected.synchronous_standbys == 0 {
         Finding::problem(
             "database",
             found,
-            "No commit is acknowledged: nothing can be written.",
-            "Bring the standbys back; patronictl list names them.",
+            "Commits cannot be acknowledged, so all writes fail.",
+            "Bring the standbys back. `patronictl list` shows their state.",
         )
     } else if inspected.synchronous_standbys < 2 {
         Finding::warning(
             "database",
             found,
-            "If one more server goes, nothing can be written.",
-            "Bring the missing standby back; patronictl list names it.",
+            "If one more server fails, all writes fail.",
+            "Bring the missing standby back. `patronictl list` shows its state.",
         )
     } else if inspected.round_trip > DATABASE_FAR {
         Finding::warning(
             "database",
             found,
-            "Every request waits for it at least once.",
-            "Put the datacentres nearer to each other, or this gateway nearer to them.",
+            "Every request waits for at least one round trip to the database.",
+            "Reduce the network latency between this gateway and the primary.",
         )
     } else {
         Finding::good("database", found)
@@ -126,16 +126,16 @@ async fn database(settings: &PostgresSettings) -> Vec<Finding> {
         findings.push(Finding::warning(
             "databaseLocks",
             format!("max_locks_per_transaction is {}.", inspected.locks_per_transaction),
-            "Several requests at one time that delete a thousand objects each are told to come back.",
-            "Set max_locks_per_transaction = 256, which takes a restart.",
+            "Concurrent DeleteObjects requests with 1,000 keys each can run out of locks and must be retried.",
+            "Set max_locks_per_transaction = 256 and restart PostgreSQL.",
         ));
     }
     if settings.witness.is_none() && !settings.has_watchdog && settings.replication == Replication::Required {
         findings.push(Finding::warning(
             "databaseWitness",
-            "Nobody says which server is the primary: Patroni's etcd is not named.",
-            "A primary whose manager has died may go on for a while; to be safe, nothing that nobody names is ever removed from the zones.",
-            "Name Patroni's etcd in [patroni], or give your word for its watchdog.",
+            "Gateways cannot verify which server is the primary, because Patroni's etcd is not configured.",
+            "A primary whose Patroni has died may keep running after a failover. To be safe, garbage collection never removes unreferenced chunks.",
+            "Configure Patroni's etcd in [patroni], or set postgresql.watchdog = true if Patroni runs with a watchdog.",
         ));
     }
     findings
@@ -144,13 +144,13 @@ async fn database(settings: &PostgresSettings) -> Vec<Finding> {
 fn unusable(zone: &ClusteredZone, why: &str) -> Finding {
     Finding::problem(
         "cluster",
-        format!("{} (SeaweedFS at {}) cannot be used: {why}.", zone.name, zone.masters),
-        "The zone takes no writes; the other two hold the only copies of what is written now.",
-        "See whether its masters and volume servers run, and can be reached from here.",
+        format!("Cannot use zone {} (SeaweedFS at {}): {why}.", zone.name, zone.masters),
+        "The zone accepts no writes. New data is stored only in the other two zones.",
+        "Check that its masters and volume servers are running and reachable from this machine.",
     )
 }
 
-/// A zone of its own on the cluster, that nothing else has to do with.
+/// Opens a temporary zone in a separate collection.
 async fn open(
     environment: &Environment,
     store: StoreId,
@@ -158,7 +158,7 @@ async fn open(
     zone: &ClusteredZone,
 ) -> Result<SeaweedZone, ZoneError> {
     let mut cluster = zone.cluster.clone();
-    // What is left of it, should this process be killed, is taken for no store.
+    // With this prefix, leftovers of a killed doctor are not mistaken for a store.
     cluster.collection_prefix = format!("{}-doctor", cluster.collection_prefix);
     let opening = Opening {
         environment: environment.clone(),
@@ -172,15 +172,15 @@ async fn open(
     SeaweedZone::open(opening).await
 }
 
-/// Stores a chunk, reads it and deletes it.
+/// Probes a cluster, then writes, reads and deletes a chunk.
 async fn cluster(opened: &SeaweedZone, zone: &ClusteredZone) -> Finding {
     match opened.look(true).await {
         Ok(looked) => match looked.stranger {
             Some(why) => Finding::problem(
                 "cluster",
-                format!("{} (SeaweedFS at {}) is no cluster of its own: {why}.", zone.name, zone.masters),
-                "Two zones on one cluster are lost together.",
-                "Give each zone the masters of its own datacentre's cluster.",
+                format!("Zone {} (SeaweedFS at {}) shares its cluster with another zone: {why}.", zone.name, zone.masters),
+                "Two zones on one cluster fail together.",
+                "Configure each zone with the masters of its own datacentre's cluster.",
             ),
             None => match tried(opened).await {
                 Ok(times) => timed(zone, times),
@@ -190,21 +190,21 @@ async fn cluster(opened: &SeaweedZone, zone: &ClusteredZone) -> Finding {
         Err(ZoneError::Full(why)) => Finding::warning(
             "cluster",
             format!(
-                "{} (SeaweedFS at {}) has no room for one more volume, so it could not be tried: {why}.",
+                "Cannot test zone {} (SeaweedFS at {}), because it has no free volume slot: {why}.",
                 zone.name, zone.masters
             ),
-            "What has room in its volumes is still written to; once they are full, the zone takes no writes.",
-            "Let its volume servers have more volumes (-max), or add one.",
+            "Existing volumes still accept writes. Once they are full, the zone refuses writes.",
+            "Add a volume server, or enlarge a server's disk and raise its -max.",
         ),
         Err(error) => unusable(zone, &error.to_string()),
     }
 }
 
-/// How long writing and reading took.
+/// Returns the durations of a write and a read.
 async fn tried(zone: &SeaweedZone) -> Result<(Duration, Duration), ZoneError> {
     let id = ChunkId { blob: BlobId { session: SessionId(1), counter: 1 }, ordinal: 0 };
     let bytes = Bytes::from(vec![0x5a; TRIED_BYTES]);
-    // The first one makes connections.
+    // The first write opens the connections and is not timed.
     let first = zone.write(SessionId(1), id, vec![bytes.clone()]).await?;
     let began = Instant::now();
     let placed = zone.write(SessionId(1), id, vec![bytes.clone()]).await?;
@@ -213,7 +213,7 @@ async fn tried(zone: &SeaweedZone) -> Result<(Duration, Duration), ZoneError> {
     let read = zone.read(&placed.locator, id, 0, TRIED_BYTES).await?;
     let read_after = began.elapsed();
     if read != bytes {
-        return Err(ZoneError::Damaged("it gives other bytes than it was given".to_owned()));
+        return Err(ZoneError::Damaged("the data read differs from the data written".to_owned()));
     }
     for deleted in zone.delete(&[(first.locator, id), (placed.locator, id)]).await {
         deleted?;
@@ -224,7 +224,7 @@ async fn tried(zone: &SeaweedZone) -> Result<(Duration, Duration), ZoneError> {
 fn timed(zone: &ClusteredZone, (written, read): (Duration, Duration)) -> Finding {
     let ms = |duration: Duration| format!("{}.{} ms", duration.as_millis(), duration.as_micros() % 1000 / 100);
     let found = format!(
-        "{} (SeaweedFS at {}): {} KiB stored, read back and deleted; durable after {}, read after {}.",
+        "Zone {} (SeaweedFS at {}): wrote, read and deleted {} KiB. The write took {} and the read {}.",
         zone.name,
         zone.masters,
         TRIED_BYTES / 1024,
@@ -232,13 +232,13 @@ fn timed(zone: &ClusteredZone, (written, read): (Duration, Duration)) -> Finding
         ms(read)
     );
     if written > WRITE_SLOW {
-        let means = "Every write waits for two zones to make it durable.";
-        return Finding::warning("cluster", found, means, "Look at the disks of its volume servers, and at the way there.");
+        let means = "Every write waits until two zones have synced it.";
+        return Finding::warning("cluster", found, means, "Check the disks of its volume servers and the network path to them.");
     }
     Finding::good("cluster", found)
 }
 
-/// What is remembered of a cluster that is only tried.
+/// An in-memory cluster record for the temporary zone.
 #[derive(Default)]
 struct InMemory(Mutex<Option<(u64, Bytes)>>);
 

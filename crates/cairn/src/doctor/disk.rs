@@ -1,4 +1,4 @@
-//! Tries a disk: writes, makes durable, reads back. What is written has no name, so that nothing else ever sees it.
+//! Tests a disk: writes, syncs and reads back an unnamed file (`O_TMPFILE`), which no other process can see.
 
 use std::fs::File;
 use std::io;
@@ -9,21 +9,21 @@ use std::time::Duration;
 use rustix::fs::{Mode, OFlags};
 use tokio::time::Instant;
 
-/// How often it is tried.
+/// Number of writes.
 const ROUNDS: usize = 21;
-/// The unit that is written, bytes.
+/// Size of each write.
 const BLOCK_BYTES: usize = 4096;
 
-/// What came of it.
+/// The measured sync latency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tried {
-    /// The median time that `fdatasync` took.
+    /// The median duration of `fdatasync`.
     pub sync_median: Duration,
-    /// The longest.
+    /// The maximum duration.
     pub sync_longest: Duration,
 }
 
-/// Tries the disk that this directory is on. `Unsupported` where its file system has no files without names.
+/// Tests the disk under this directory. Fails with `Unsupported` if its file system has no unnamed files.
 pub fn try_out(directory: &Path) -> io::Result<Tried> {
     let file: File =
         rustix::fs::open(directory, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?.into();
@@ -38,7 +38,7 @@ pub fn try_out(directory: &Path) -> io::Result<Tried> {
         let mut read = [0; BLOCK_BYTES];
         file.read_exact_at(&mut read, offset)?;
         if read != block {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "what was read is not what was written"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the data read differs from the data written"));
         }
     }
     times.sort_unstable();

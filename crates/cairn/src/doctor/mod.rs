@@ -1,9 +1,9 @@
-//! `cairn doctor`: looks whether a configuration and the store behind it are sound, and says what each finding means and what to do.
+//! `cairn doctor`: checks a configuration and its store, and explains each finding and its remedy.
 //!
-//! It changes nothing: what it writes to try a disk has no name, and is gone when it ends; what it stores to try a SeaweedFS cluster stands in a collection of its own, which it
-//! removes. It may run beside a service.
+//! It changes no data and can run beside a gateway. Disks are tested with unnamed files. SeaweedFS clusters are tested in a
+//! temporary collection, which is removed afterwards.
 //!
-//! Exit codes: 0 all is well, 3 there are warnings, 1 there are problems, 2 the command line is wrong.
+//! Exit codes: 0 no findings, 3 warnings, 1 problems, 2 invalid command line.
 
 pub mod certificate;
 mod checks;
@@ -20,43 +20,43 @@ use serde::Serialize;
 
 use crate::cli::ServeOptions;
 
-/// What to look at.
+/// Options of `cairn doctor`.
 #[derive(Debug, Clone, Args)]
 pub struct DoctorOptions {
-    /// The configuration: the same options and variables as those of `cairn serve`.
+    /// The same options and variables as `cairn serve`.
     #[command(flatten)]
     pub serve: ServeOptions,
-    /// Print the findings as JSON, for programs.
+    /// Print the findings as JSON.
     #[arg(long)]
     pub json: bool,
 }
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Level {
-    /// As it should be.
+    /// The check passed.
     Good,
-    /// It works, and may not always.
+    /// It works now but may fail later.
     Warning,
-    /// It does not work, or data is in danger.
+    /// It does not work, or data is at risk.
     Problem,
 }
 
-/// What was found.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Finding {
-    /// What was looked at, for programs: it keeps its name.
+    /// The check's stable name, for scripts.
     pub check: &'static str,
-    /// How bad it is.
+    /// The severity.
     pub level: Level,
-    /// What was seen.
+    /// The observation.
     pub found: String,
-    /// What it means; empty where all is well.
+    /// The consequence. Empty if the check passed.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub means: &'static str,
-    /// What to do; empty where all is well.
+    /// The next step. Empty if the check passed.
     #[serde(rename = "do", skip_serializing_if = "str::is_empty")]
     pub remedy: &'static str,
 }
@@ -75,14 +75,14 @@ impl Finding {
     }
 }
 
-/// All findings, as programs get them.
+/// The JSON output.
 #[derive(Debug, Serialize)]
 struct Report<'a> {
     level: Level,
     findings: &'a [Finding],
 }
 
-/// Looks, and says what it has found.
+/// Runs the checks and prints the findings.
 pub fn run(options: &DoctorOptions) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -98,7 +98,7 @@ pub fn run(options: &DoctorOptions) -> ExitCode {
     } else {
         text(&findings)
     };
-    // A reader that has seen enough (`| head`) is no failure.
+    // A closed pipe (`| head`) is not a failure.
     let _ = std::io::stdout().lock().write_all(printed.as_bytes());
     match worst {
         Level::Good => ExitCode::SUCCESS,
@@ -126,7 +126,7 @@ fn text(findings: &[Finding]) -> String {
     let (problems, warnings) = (number(Level::Problem), number(Level::Warning));
     let plural = |count: usize, word: &str| format!("{count} {word}{}", if count == 1 { "" } else { "s" });
     let _ = match (problems, warnings) {
-        (0, 0) => writeln!(text, "\nAll is well."),
+        (0, 0) => writeln!(text, "\nAll checks passed."),
         _ => writeln!(text, "\n{}, {}.", plural(problems, "problem"), plural(warnings, "warning")),
     };
     text
@@ -153,7 +153,7 @@ WARNING  geneva and gland are on one disk.
 0 problems, 1 warning.
 "
         );
-        assert!(text(&findings[..1]).ends_with("\n\nAll is well.\n"));
+        assert!(text(&findings[..1]).ends_with("\n\nAll checks passed.\n"));
         let json = serde_json::to_value(Report { level: Level::Warning, findings: &findings }).unwrap();
         assert_eq!(json["findings"][1]["do"], "Give each a disk of its own.");
         assert_eq!((&json["level"], &json["findings"][0].get("do")), (&"warning".into(), &None));

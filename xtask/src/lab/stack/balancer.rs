@@ -1,6 +1,6 @@
-//! The one address that users know: HAProxy, as operators run it, in front of the gateways of all datacentres. It asks each gateway whether
-//! it is ready and sends new connections to those that are; it passes bytes on and knows nothing of S3, so that what a client sees is
-//! what a gateway said. Connections to a gateway that is found dead are ended, so that their clients try again elsewhere.
+//! The load balancer: HAProxy in front of the gateways of all datacentres. It health-checks each gateway and sends new
+//! connections to the ready ones. It runs in TCP mode, so clients see exactly what a gateway sent. It closes the connections to a
+//! dead gateway, so that their clients retry elsewhere.
 
 use std::fmt::Write as _;
 use std::io::{Read as _, Write as _};
@@ -14,22 +14,22 @@ use super::{Shape, Stack, configure, words};
 use crate::lab::component::{self, Component, Home};
 use crate::lab::plan::{Name, Place, Zone, ports};
 
-/// What the component is called.
+/// The component's name.
 pub const NAME: &str = "haproxy";
-/// How often a gateway is asked, milliseconds, and how many answers in a row change the opinion of it.
+/// The health check interval, and the consecutive failures that mark a gateway down.
 const ASK_EVERY_MS: u32 = 200;
 const FAILURES: u32 = 2;
-/// How long an answer may take, milliseconds.
+/// The health check timeout.
 const ANSWER_MS_MAX: u32 = 500;
-/// How long a gateway may take to accept a connection, milliseconds, before another one is tried.
+/// The connect timeout, after which another gateway is tried.
 const CONNECT_MS_MAX: u32 = 400;
-/// How long a connection may be idle, seconds: more than the 45 s that a request may wait while a primary is replaced.
+/// The idle timeout. It exceeds the 45 s that a request may wait during a failover.
 const IDLE_SECONDS_MAX: u32 = 75;
 
-/// The balancer.
+/// The load balancer's component.
 ///
 /// # Errors
-/// Where its configuration cannot be written.
+/// If its configuration cannot be written.
 pub fn component(lab: &Name, shape: &Shape, program: &Path) -> anyhow::Result<Component> {
     let path = configure(lab, Home::Client, NAME, "haproxy.cfg", &configuration(shape.stack))?;
     Ok(Component {
@@ -77,19 +77,19 @@ backend gateways
         ports::S3,
     );
     for zone in Zone::ALL {
-        // A string takes any text.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "    server {} {}", zone.name(), zone.at(port));
     }
     text
 }
 
-/// What the balancer thinks of each gateway: its datacentre, and `UP`, `DOWN` or what is between.
+/// Each gateway's state in the load balancer: `UP`, `DOWN` or a transition.
 ///
 /// # Errors
-/// Where it does not answer.
+/// If the load balancer does not respond.
 pub fn servers(lab: &Name) -> anyhow::Result<Vec<(Zone, String)>> {
     let path = component::directory(lab, Home::Client, NAME).join("stats");
-    let mut stream = UnixStream::connect(&path).with_context(|| format!("the balancer does not answer at {}", path.display()))?;
+    let mut stream = UnixStream::connect(&path).with_context(|| format!("cannot reach the load balancer at {}", path.display()))?;
     stream.set_read_timeout(Some(Duration::from_secs(3)))?;
     stream.write_all(b"show stat\n")?;
     let mut table = String::new();
@@ -97,7 +97,7 @@ pub fn servers(lab: &Name) -> anyhow::Result<Vec<(Zone, String)>> {
     Ok(parse(&table))
 }
 
-/// Reads the rows of the gateways in HAProxy's table of comma-separated values.
+/// Parses the gateways' rows from HAProxy's CSV statistics.
 fn parse(table: &str) -> Vec<(Zone, String)> {
     let mut lines = table.lines();
     let header: Vec<&str> = lines.next().unwrap_or_default().trim_start_matches("# ").split(',').collect();

@@ -1,4 +1,4 @@
-//! etcd, in which Patroni keeps who leads: one member in each datacentre, so that any two decide.
+//! etcd, which holds Patroni's leader lock. There is one member per datacentre, so any two form a quorum.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use super::words;
 use crate::lab::component::{Component, Home};
 use crate::lab::plan::{Zone, ports};
 
-/// What the component is called.
+/// The component's name.
 pub const NAME: &str = "etcd";
 
 /// The member of a datacentre.

@@ -1,5 +1,5 @@
-//! The gateway: one process in each datacentre, described by a command and a configuration file, in which the lab fills in what differs between
-//! datacentres. Without anything said, they are Cairn's own. The lab knows of it only that it speaks S3 on one port and answers `/readyz` on another.
+//! The gateway of each datacentre. It is defined by a command and a configuration template, which default to Cairn's. The lab
+//! assumes only that it serves S3 on one port and `/readyz` on another.
 
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -11,23 +11,23 @@ use super::{ACCESS_KEY_ID, SECRET_ACCESS_KEY, Shape, configure, patroni};
 use crate::lab::component::{self, Component, Home};
 use crate::lab::plan::{Name, Zone, ports};
 
-/// In place of a command: a lab without gateways.
+/// The command that means no gateways.
 pub const NONE: &str = "none";
-/// The command where none is given: this project's own program, built as it is released.
+/// The default command.
 pub const CAIRN: &str = "{cairn} serve --config {config}";
-/// Its configuration.
+/// The default configuration template.
 const CONFIGURATION: &str = include_str!("gateway.toml");
-/// What the gateways of a lab seal secrets under. It opens nothing but stores within a lab.
+/// The master key of a lab's gateways. It protects only stores inside a lab.
 const MASTER_KEY: &str = "6c61622d6c61622d6c61622d6c61622d6c61622d6c61622d6c61622d6c61622d";
-/// When it is started: what it stands on is there, and only the one address comes after it.
+/// The start phase: after the storage services and before the load balancer.
 pub const PHASE: u8 = 3;
-/// What the component is called.
+/// The component's name.
 pub const NAME: &str = "gateway";
 
-/// The gateway of a datacentre, where the lab has gateways.
+/// The gateway of a datacentre, if the lab has gateways.
 ///
 /// # Errors
-/// Where its configuration file cannot be read or written, or a word in braces is not known.
+/// If the configuration cannot be read or written, or has an unknown placeholder.
 pub fn component(lab: &Name, shape: &Shape, zone: Zone, program: &Path) -> anyhow::Result<Option<Component>> {
     if shape.gateway == NONE {
         return Ok(None);
@@ -60,24 +60,24 @@ pub fn component(lab: &Name, shape: &Shape, zone: Zone, program: &Path) -> anyho
     }))
 }
 
-/// What the configuration says of catalog databases beside the first.
+/// The configuration of the additional catalog databases.
 fn further_databases(databases: u8) -> String {
     let further = (1..databases)
         .map(|number| format!("\n[[further_databases]]\nconnection = \"{{postgresql}}\"\nschema = \"cairn_{number}\"\n"));
     further.collect()
 }
 
-/// Writes the key that all gateways of a lab share, for its owner alone, and gives its path.
+/// Writes the shared master key, readable only by its owner, and returns its path.
 fn master_key(directory: &Path) -> anyhow::Result<PathBuf> {
     let path = directory.join("master-key");
-    std::fs::create_dir_all(directory).with_context(|| format!("{} cannot be made", directory.display()))?;
+    std::fs::create_dir_all(directory).with_context(|| format!("{} cannot be created", directory.display()))?;
     let opened = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
     let written = opened.and_then(|mut file| writeln!(file, "{MASTER_KEY}"));
     written.with_context(|| format!("{} cannot be written", path.display()))?;
     Ok(path)
 }
 
-/// The words that a command and a configuration may use, in braces, and what stands for them.
+/// The placeholders of commands and configurations, with their values.
 fn words(zone: Zone, directory: &str) -> Vec<(String, String)> {
     let mut words = vec![
         ("zone".to_owned(), zone.name().to_owned()),
@@ -89,14 +89,14 @@ fn words(zone: Zone, directory: &str) -> Vec<(String, String)> {
         ("postgresql".to_owned(), patroni::connection_string()),
     ];
     words.extend(Zone::ALL.map(|zone| (format!("master.{}", zone.name()), zone.at(ports::MASTER).to_string())));
-    // Its own datacentre's etcd first.
+    // The local etcd member comes first.
     let etcd = std::iter::once(zone).chain(zone.others()).map(|zone| format!("\"http://{}\"", zone.at(ports::ETCD)));
     words.push(("etcd".to_owned(), etcd.collect::<Vec<_>>().join(", ")));
     words
 }
 
-/// Puts in place of each `{word}` what it stands for. A brace that does not open a word of letters, dots and underscores stays: TOML has
-/// tables in braces.
+/// Replaces each `{placeholder}`. Braces around anything but letters, dots and underscores stay, because TOML uses them for
+/// tables.
 fn fill(text: &str, words: &[(String, String)]) -> anyhow::Result<String> {
     let mut filled = String::with_capacity(text.len());
     let mut rest = text;
@@ -108,7 +108,7 @@ fn fill(text: &str, words: &[(String, String)]) -> anyhow::Result<String> {
         if let Some(word) = word {
             let (_, meaning) = words.iter().find(|(known, _)| known == word).with_context(|| {
                 let known: Vec<String> = words.iter().map(|(known, _)| format!("{{{known}}}")).collect();
-                format!("nothing is known for {{{word}}}; there are {}", known.join(", "))
+                format!("unknown placeholder {{{word}}}; the known ones are {}", known.join(", "))
             })?;
             filled.push_str(meaning);
             rest = &after[word.len() + 1..];

@@ -1,5 +1,5 @@
-//! PostgreSQL under Patroni: one member in each datacentre. A commit is answered once the primary and one of the two others have it on
-//! disk (`synchronous_mode: quorum`), and where none of them can, not at all (`synchronous_mode_strict`).
+//! PostgreSQL under Patroni, with one member per datacentre. A commit is acknowledged once the primary and one standby have it on
+//! disk (`synchronous_mode: quorum`), and never without a standby (`synchronous_mode_strict`).
 
 use std::path::Path;
 
@@ -9,26 +9,25 @@ use super::{configure, words};
 use crate::lab::component::{self, Component, Home};
 use crate::lab::plan::{Name, Zone, ports};
 
-/// What the component is called.
+/// The component's name.
 pub const NAME: &str = "patroni";
-/// Where PostgreSQL's programs are.
+/// The directory of PostgreSQL's programs.
 pub const PROGRAMS: &str = "/usr/lib/postgresql/15/bin";
-/// How long a leader's claim stands without renewal, seconds: the lowest that Patroni takes. A lost leader is replaced after that at most,
-/// and the time that the election takes.
+/// The leader lock's TTL, the lowest that Patroni accepts. A lost leader is replaced within this time plus the election.
 pub const LEADER_SECONDS: u64 = 20;
-/// How often a member looks around, and how long it tries to reach etcd before it gives up leading, seconds. A leader that is cut off
-/// must have stopped before its claim ends: once around and twice the trying is at most [`LEADER_SECONDS`], which Patroni checks too.
+/// Patroni's `loop_wait` and `retry_timeout`. A partitioned leader must stop before its lock expires, so one loop plus two retry
+/// timeouts must fit in [`LEADER_SECONDS`]. Patroni checks this too.
 const LOOK_EVERY_SECONDS: u64 = 5;
 const TRY_SECONDS: u64 = 5;
 
-/// The role and the database of the gateways. The passwords open nothing but databases that exist within a lab.
+/// The gateways' role and database name.
 pub const USER: &str = "cairn";
-/// Its password.
+/// The password of all roles. It works only inside a lab.
 pub const PASSWORD: &str = "cairn-lab";
-/// PostgreSQL's own administrator in a lab.
+/// The superuser.
 pub const ADMINISTRATOR: &str = "postgres";
 
-/// How gateways reach whichever member is the primary.
+/// The connection string that reaches the current primary.
 pub fn connection_string() -> String {
     let hosts = Zone::ALL.map(|zone| zone.at(ports::POSTGRESQL).to_string()).join(",");
     format!("postgresql://{USER}:{PASSWORD}@{hosts}/{USER}?target_session_attrs=read-write")
@@ -37,10 +36,10 @@ pub fn connection_string() -> String {
 /// The member of a datacentre.
 ///
 /// # Errors
-/// Where its configuration cannot be written.
+/// If its configuration cannot be written.
 pub fn component(lab: &Name, zone: Zone, program: &Path) -> anyhow::Result<Component> {
     let directory = component::directory(lab, Home::Zone(zone), NAME);
-    // Its own datacentre's etcd first.
+    // The local etcd member comes first.
     let etcd: Vec<String> = std::iter::once(zone).chain(zone.others()).map(|zone| zone.at(ports::ETCD).to_string()).collect();
     let (api, database) = (zone.at(ports::PATRONI).to_string(), zone.at(ports::POSTGRESQL).to_string());
     let configuration = json!({
@@ -81,11 +80,11 @@ pub fn component(lab: &Name, zone: Zone, program: &Path) -> anyhow::Result<Compo
             },
             "basebackup": [{"checkpoint": "fast"}],
             "pg_hba": ["host all all 10.90.0.0/16 scram-sha-256", "host replication replicator 10.90.0.0/16 scram-sha-256"],
-            // No socket in the file system, and no memory segment with a name there: killed, it leaves nothing outside its directory.
+            // No Unix socket and no named shared memory, so a killed server leaves nothing outside its directory.
             "parameters": {"unix_socket_directories": "", "dynamic_shared_memory_type": "mmap"},
         },
     });
-    // What is JSON is YAML too.
+    // JSON is valid YAML.
     let path = configure(lab, Home::Zone(zone), NAME, "patroni.yml", &format!("{configuration:#}\n"))?;
     Ok(Component {
         home: Home::Zone(zone),

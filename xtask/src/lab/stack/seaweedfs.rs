@@ -1,5 +1,5 @@
-//! SeaweedFS in one datacentre: for Cairn a cluster of its own, that knows nothing of the other datacentres; in the stock stack one part
-//! of the cluster that spans them, with a filer and an S3 gateway.
+//! SeaweedFS in one datacentre. For Cairn it is an independent cluster. In the stock stack it is part of one cluster across all
+//! datacentres, with a filer and an S3 gateway.
 
 use std::path::Path;
 
@@ -9,13 +9,13 @@ use super::{ACCESS_KEY_ID, SECRET_ACCESS_KEY, Shape, Stack, configure, words};
 use crate::lab::component::{Component, Home};
 use crate::lab::plan::{Name, Zone, ports};
 
-/// What its components are called; a volume server has its number behind the name.
+/// The master's component name.
 pub const MASTER: &str = "seaweedfs-master";
-/// Its volume servers.
+/// The volume servers' component name, followed by a number.
 pub const VOLUME: &str = "seaweedfs-volume";
-/// Its filer, in the stock stack.
+/// The filer's component name, in the stock stack.
 pub const FILER: &str = "seaweedfs-filer";
-/// Its S3 gateway, in the stock stack.
+/// The S3 gateway's component name, in the stock stack.
 pub const S3: &str = "seaweedfs-s3";
 
 /// SeaweedFS's default volume size limit, MiB.
@@ -23,20 +23,20 @@ pub const VOLUME_MIB: u32 = 30_000;
 /// Volume slots of each server: enough for the collections of several stores and of the scenarios.
 pub const VOLUME_SLOTS: u32 = 64;
 
-/// The names of a datacentre's volume servers.
+/// The names and ports of a datacentre's volume servers.
 pub fn volume_servers(shape: &Shape) -> impl Iterator<Item = (String, u16)> + use<> {
     (0..shape.volume_servers).map(|number| (format!("{VOLUME}-{}", number + 1), ports::VOLUME + number))
 }
 
-/// The components of a datacentre.
+/// The SeaweedFS components of a datacentre.
 ///
 /// # Errors
-/// Where a configuration cannot be written.
+/// If a configuration cannot be written.
 pub fn components(lab: &Name, shape: &Shape, zone: Zone, weed: &Path) -> anyhow::Result<Vec<Component>> {
     let stock = shape.stack == Stack::SeaweedFs;
     let home = Home::Zone(zone);
     let component = |name: &str, phase: u8, port: u16, mut arguments: Vec<String>| -> anyhow::Result<Component> {
-        // Made here, because it does not make the directory of its data by itself.
+        // SeaweedFS does not create its data directory.
         std::fs::create_dir_all(crate::lab::component::directory(lab, home, name).join("data"))?;
         let command = name.strip_prefix("seaweedfs-").unwrap_or_default().split('-').next().unwrap_or_default().to_owned();
         let mut all = words(weed, [command, format!("-port={port}"), format!("-port.grpc={}", port + ports::GRPC)]);
@@ -81,7 +81,7 @@ pub fn components(lab: &Name, shape: &Shape, zone: Zone, weed: &Path) -> anyhow:
             format!("-master={masters}"),
             "-localSocket=socket".to_owned(),
         ];
-        // One after the other: a filer asks those it hears of for what they hold, and ends where one has only begun to start.
+        // Start the filers one at a time: a filer queries its peers, and exits if one of them is still starting.
         let phase = 3 + Zone::ALL.iter().position(|other| *other == zone).unwrap_or_default() as u8;
         components.push(component(FILER, phase, ports::FILER, arguments)?);
         let key = json!({"accessKey": ACCESS_KEY_ID, "secretKey": SECRET_ACCESS_KEY});

@@ -1,4 +1,4 @@
-//! A catalog that is divided among two databases, through stock tools.
+//! A catalog sharded over two databases, tested with the AWS CLI.
 
 use anyhow::{Context as _, ensure};
 
@@ -9,19 +9,19 @@ use crate::lab::http;
 use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::patroni;
 
-/// So many that names do not all fall to one database.
+/// Enough that both databases get buckets.
 const BUCKETS: usize = 8;
-/// Too large to ride in the catalog, and for one request of the tool.
+/// Too large to be stored inline, and large enough for a multipart upload.
 const LARGE_BYTES: usize = 9 << 20;
 
 impl Trial<'_, '_> {
-    /// In a lab of its own.
+    /// Runs in a separate lab.
     pub fn several_databases(&mut self) -> anyhow::Result<()> {
         let shape = Shape { databases: 2, round_trip_ms: ROUND_TRIP_MS, ..Shape::default() };
         self.in_new_lab("two", shape, &Programs::of(self.context), Self::in_several_databases)
     }
 
-    /// Buckets whose records a schema has.
+    /// The number of bucket rows in a schema.
     fn buckets_in(&self, schema: &str) -> anyhow::Result<usize> {
         let user = (patroni::USER, patroni::USER);
         let (statement, patience) =
@@ -30,7 +30,7 @@ impl Trial<'_, '_> {
         count.parse().with_context(|| format!("{schema} has {count:?} buckets"))
     }
 
-    /// Chunks that all gateways say they have written.
+    /// The chunks written by all gateways, from their metrics.
     fn chunks_written(&self) -> anyhow::Result<u64> {
         let mut chunks = 0;
         for zone in Zone::ALL {
@@ -57,8 +57,8 @@ impl Trial<'_, '_> {
         for (place, name) in names.iter().enumerate() {
             let written = self.chunks_written()?;
             self.aws(&["s3", "cp", "--quiet", &put.to_string_lossy(), &format!("s3://{name}/put")])?;
-            ensure!(self.chunks_written()? > written, "metrics do not tell of the database of {name}");
-            // Of one bucket into the next: some of these copies go from one database to the other.
+            ensure!(self.chunks_written()? > written, "the metrics omit the database of {name}");
+            // Copy from each bucket to the next, so that some copies cross databases.
             if let Some(before) = place.checked_sub(1).and_then(|before| names.get(before)) {
                 self.aws(&["s3", "cp", "--quiet", &format!("s3://{before}/put"), &format!("s3://{name}/copied")])?;
                 self.aws(&["s3", "cp", "--quiet", &format!("s3://{name}/copied"), &got.to_string_lossy()])?;

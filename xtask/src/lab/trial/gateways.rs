@@ -1,4 +1,5 @@
-//! Cairn itself in the lab: stock clients at the one address write, read and delete while datacentres go away, and what they were told is true.
+//! Cairn under faults: stock clients write, read and delete through the load balancer while datacentres fail, and every
+//! acknowledgement must hold.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -19,28 +20,29 @@ use crate::lab::{http, lose, namespaces, wire};
 use crate::process::{Running, Streams};
 use crate::provision::{AWS_CLI_1, BOTO3};
 
-/// How long clients go on where the primary's datacentre stays, seconds.
+/// Duration of the load when the primary is unaffected.
 const LOAD_SECONDS: u64 = 25;
-/// How long they go on where it is lost: past the time that another takes to lead.
+/// Duration of the load when the primary is lost: well past the failover.
 const LONG_LOAD_SECONDS: u64 = 75;
 /// The same in the default run: just past the failover. Clients wait for the writes that they have begun.
 const FAILOVER_LOAD_SECONDS: u64 = 40;
-/// How long they have written before anything happens.
+/// How long clients write before the fault.
 const BEFORE: Duration = Duration::from_secs(4);
-/// The longest that a request waits for another primary (docs/getting-started/three-datacentres.md), seconds, and what a busy machine and a client that tries again add.
+/// The longest wait for a new primary (docs/getting-started/three-datacentres.md), plus a margin for a busy machine and client
+/// retries.
 const WAIT_SECONDS_MAX: f64 = 45.0 + 15.0;
 
-/// How long a key may go on after it was revoked, seconds.
+/// How long a revoked key may still work.
 const REVOKED_SECONDS_MAX: f64 = 1.0;
 
-/// What happens to a datacentre.
+/// A fault of a whole datacentre.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// Its cable breaks.
+    /// A network partition.
     Cut,
-    /// Everything in it is killed.
+    /// All its processes are killed.
     Kill,
-    /// Everything in it hangs.
+    /// All its processes are suspended.
     Hang,
 }
 
@@ -55,19 +57,19 @@ impl Fault {
 
     const fn word(self) -> &'static str {
         match self {
-            Self::Cut => "cut off",
+            Self::Cut => "partitioned",
             Self::Kill => "killed",
             Self::Hang => "hung",
         }
     }
 }
 
-/// Which datacentre.
+/// The datacentre to inject a fault into.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Which {
-    /// The one that PostgreSQL's primary is in.
+    /// The one with PostgreSQL's primary.
     Primary,
-    /// Another one.
+    /// One with a standby.
     Other,
 }
 
@@ -78,7 +80,7 @@ impl Trial<'_, '_> {
         Ok(directory.join(name))
     }
 
-    /// A program where the clients are, with nothing but the one address and the keys.
+    /// A command in the clients' network, with only the load balancer's address and the root key in its environment.
     pub(super) fn client(&self, program: PathBuf) -> anyhow::Result<Command> {
         let mut command = Command::new("nsenter");
         let namespace = namespaces::path(&self.name()?.namespace(Place::Client));
@@ -101,12 +103,12 @@ impl Trial<'_, '_> {
         self.context.run(command.args(arguments))
     }
 
-    /// Begins `client.py`; what it prints goes into this file.
+    /// Starts `client.py` with its output going to this file.
     fn journal(&self, task: &[&str], said: &Path) -> anyhow::Result<Running> {
         self.journal_at(None, task, said)
     }
 
-    /// The same, of a service that is not the lab's own; then nothing is tried twice.
+    /// Like `journal`. With another endpoint, the client does not retry.
     pub(super) fn journal_at(&self, endpoint: Option<&str>, task: &[&str], said: &Path) -> anyhow::Result<Running> {
         let mut command = self.client(BOTO3.program(&self.context.workspace.tools()))?;
         if let Some(endpoint) = endpoint {
@@ -128,11 +130,11 @@ impl Trial<'_, '_> {
         let primary = self.primary()?;
         match which {
             Which::Primary => Ok(primary),
-            Which::Other => primary.others().next().context("there are three"),
+            Which::Other => primary.others().next().context("no other datacentre"),
         }
     }
 
-    /// A sync by the AWS command line, in whose middle a datacentre is killed, ends well, and what comes back is what went up.
+    /// `aws s3 sync` succeeds although a datacentre is killed in the middle, and the download matches the upload.
     pub fn sync(&mut self) -> anyhow::Result<()> {
         let (up, down) = (self.scratch("up")?, self.scratch("down")?);
         tree::write(&up, Size::SMALL, 3)?;
@@ -158,7 +160,7 @@ impl Trial<'_, '_> {
         self.context.say(&line)
     }
 
-    /// Clients write, read and delete while something happens to a datacentre; then every key holds what its last acknowledged write says.
+    /// Clients write, read and delete during a fault. Afterwards every key holds its last acknowledged write.
     pub fn under_load(&mut self, fault: Fault, which: Which) -> anyhow::Result<()> {
         let zone = self.struck(which)?;
         let load = match which {
@@ -166,7 +168,7 @@ impl Trial<'_, '_> {
             Which::Primary => FAILOVER_LOAD_SECONDS,
             Which::Other => LOAD_SECONDS,
         };
-        // Each time another one: its bucket has the keys of its journal, and no others.
+        // A new journal each time, so that its bucket holds only its own keys.
         let of_primary = if which == Which::Primary { " with the primary" } else { "" };
         let journal = self.scratch(&format!("{} {}{of_primary}", fault.word(), zone.name()))?;
         let journal_text = journal.to_string_lossy().into_owned();
@@ -177,15 +179,15 @@ impl Trial<'_, '_> {
         fault.strike(self.lab()?, zone)?;
         let deadline = struck + Duration::from_secs(load + STANDSTILL_SECONDS);
         let told = Self::said(client, &said, deadline)?;
-        let gap = told["longest_gap_s"].as_f64().context("the client does not say how long nothing was written")?;
+        let gap = told["longest_gap_s"].as_f64().context("the client does not report its longest gap")?;
         ensure!(gap < WAIT_SECONDS_MAX, "nothing was written for {gap} s");
-        // While it is away, too: the other two hold everything.
+        // Verify while the datacentre is still offline: the other two hold everything.
         let judged = Self::said(self.journal(&["judge", &journal_text], &said)?, &said, deadline)?;
         self.lab()?.heal(zone)?;
         let healed = clock::now();
         self.whole()?;
         let line = format!(
-            "       {} {}: {} writes were acknowledged, none for {gap} s at most, and the slowest took {} s; {} keys held what they had to; whole again after {}",
+            "       {} {}: {} writes acknowledged, longest gap {gap} s, slowest write {} s; {} keys verified; healthy again after {}",
             zone.name(),
             fault.word(),
             told["writes"],
@@ -196,7 +198,8 @@ impl Trial<'_, '_> {
         self.context.say(&line)
     }
 
-    /// Answers of the database get lost with their connections, of commits and of anything else, while clients write: each commit whose answer did not come is settled rightly.
+    /// Drops database responses and their connections while clients write. The gateway must resolve each commit with an unknown
+    /// outcome correctly.
     pub fn lost_answers(&mut self) -> anyhow::Result<()> {
         let (times, load) = if self.context.long { (500, 150) } else { (20, 12) };
         let journal = self.scratch("lost answers")?;
@@ -207,11 +210,11 @@ impl Trial<'_, '_> {
         let began = clock::now();
         let end = began + Duration::from_secs(load);
         let lost = || anyhow::Ok(wire::ask(self.name()?, "lost")?.parse::<u64>()? - before);
-        // Some find nothing to lose before the next is asked for.
+        // A rule may be replaced by the next one before it has matched.
         let mut turn = 0;
         while lost()? < times && clock::now() < end {
             turn += 1;
-            // What a write answers that is one statement, and what one in several does.
+            // Alternate between the responses to a single-statement write and to a transaction.
             let text = if turn % 2 == 0 { "SELECT 1\\0" } else { "COMMIT\\0" };
             lose(self.lab()?, ports::POSTGRESQL, text, 1)?;
             std::thread::sleep(Duration::from_secs(load) * 4 / 5 / u32::try_from(times)?);
@@ -219,26 +222,26 @@ impl Trial<'_, '_> {
         let deadline = end + Duration::from_secs(STANDSTILL_SECONDS);
         let told = Self::said(client, &said, deadline)?;
         let lost = lost()?;
-        ensure!(lost >= if self.context.long { times } else { times / 2 }, "{lost} answers were lost");
+        ensure!(lost >= if self.context.long { times } else { times / 2 }, "{lost} responses were dropped");
         let judged = Self::said(self.journal(&["judge", &journal_text], &said)?, &said, deadline)?;
         let line = format!(
-            "       {lost} answers were lost; {} writes were acknowledged, {} keys held what they had to",
+            "       {lost} responses dropped; {} writes acknowledged, {} keys verified",
             told["writes"], judged["keys"]
         );
         self.context.say(&line)
     }
 
-    /// Writers at gateways in all datacentres race for a key: one wins, every time.
+    /// Writers at the gateways of all datacentres race to create a key. Exactly one wins each round.
     pub fn race(&mut self) -> anyhow::Result<()> {
         let rounds = if self.context.long { "1000" } else { "40" };
         let gateways = Zone::ALL.map(|zone| format!("http://{}", zone.at(ports::S3)));
         let said = self.scratch("said")?;
         let racing = self.journal(&["race", rounds, &gateways[0], &gateways[1], &gateways[2]], &said)?;
         let told = Self::said(racing, &said, clock::now() + Duration::from_secs(STANDSTILL_SECONDS))?;
-        self.context.say(&format!("       {rounds} rounds of 6 writers, {} answers that told nothing", told["unknown"]))
+        self.context.say(&format!("       {rounds} rounds of 6 writers, {} unknown outcomes", told["unknown"]))
     }
 
-    /// A key is revoked at one gateway, and clients ask all of them with it.
+    /// Revokes a key at one gateway while clients use it at all of them.
     pub fn revoked(&mut self) -> anyhow::Result<()> {
         let gateways = Zone::ALL.map(|zone| format!("http://{}", zone.at(ports::S3)));
         let made = self.administer(Zone::Geneva, &["key", "create", "--whole-tenant"])?;
@@ -250,19 +253,19 @@ impl Trial<'_, '_> {
         self.administer(Zone::Gland, &["key", "revoke", id])?;
         let revoked = clock::seconds_since_1970();
         let told = Self::said(watching, &said, clock::now() + Duration::from_secs(STANDSTILL_SECONDS))?;
-        let all = told["last_taken_s"].as_array().context("when it was taken last")?;
+        let all = told["last_taken_s"].as_array().context("the client does not report when the key was last accepted")?;
         let late = all.iter().filter_map(Value::as_f64).map(|last| last - revoked).fold(f64::MIN, f64::max);
-        ensure!(late < REVOKED_SECONDS_MAX, "a gateway took it for {late:.2} s more: {told}");
-        self.context.say(&format!("       it was taken for {:.2} s more", late.max(0.0)))
+        ensure!(late < REVOKED_SECONDS_MAX, "a gateway accepted the key for another {late:.2} s: {told}");
+        self.context.say(&format!("       the key was accepted for another {:.2} s", late.max(0.0)))
     }
 
-    /// Asks a gateway's administration.
+    /// Runs `cairn admin` against a datacentre's gateway.
     pub(super) fn administer(&self, zone: Zone, arguments: &[&str]) -> anyhow::Result<Value> {
         let data = component::directory(self.name()?, Home::Zone(zone), gateway::NAME).join("data");
         self.administer_at(&data, arguments)
     }
 
-    /// Asks the administration of the service on this data directory.
+    /// Runs `cairn admin` against the gateway on this data directory.
     pub(super) fn administer_at(&self, data: &Path, arguments: &[&str]) -> anyhow::Result<Value> {
         let mut command = Command::new(self.context.cairn());
         let output = command.args(["admin", "--json", "--data"]).arg(data).args(arguments).output()?;
@@ -271,24 +274,24 @@ impl Trial<'_, '_> {
         serde_json::from_str(&text).with_context(|| format!("{arguments:?} said {text:?}, {errors:?}"))
     }
 
-    /// Waits until PostgreSQL is whole, every gateway is ready, and no chunk lacks a copy.
+    /// Waits until PostgreSQL is healthy, every gateway is ready and no chunk is under-replicated.
     pub(super) fn whole(&self) -> anyhow::Result<()> {
         let lab = self.lab()?;
-        life::wait_until("PostgreSQL is whole", STANDSTILL_SECONDS, || lab.has_quorum())?;
-        life::wait_until("the one address has all gateways", STANDSTILL_SECONDS, || lab.balancer_is_up())?;
-        life::wait_until("each zone has everything", STANDSTILL_SECONDS, || {
+        life::wait_until("PostgreSQL is healthy", STANDSTILL_SECONDS, || lab.has_quorum())?;
+        life::wait_until("the load balancer sees all gateways", STANDSTILL_SECONDS, || lab.balancer_is_up())?;
+        life::wait_until("every zone is fully replicated", STANDSTILL_SECONDS, || {
             let status = self.administer(Zone::Geneva, &["zone", "status"])?;
             let repair = &status["repair"];
             let zones = status["zones"].as_array().context("the zones")?;
             let serving = zones.iter().all(|zone| zone["phase"] == "serving" && zone["takesWrites"] == true);
             ensure!(serving, "not all zones serve: {status}");
-            ensure!(repair["known"] == true && repair["incompleteBlobs"] == 0, "copies are lacking: {repair}");
+            ensure!(repair["known"] == true && repair["incompleteBlobs"] == 0, "blobs are under-replicated: {repair}");
             Ok(())
         })?;
         Ok(())
     }
 
-    /// An audit of every object, and of every copy in every zone, finds everything whole.
+    /// Audits every object and every copy in every zone.
     pub fn audit(&mut self) -> anyhow::Result<()> {
         self.whole()?;
         let audit = self.administer(Zone::Gland, &["audit", "--settle-seconds", "5"])?;
@@ -297,20 +300,20 @@ impl Trial<'_, '_> {
         self.context.say(&line)
     }
 
-    /// A gateway that is cut off with an old primary says so, and serves nothing.
+    /// A gateway that is partitioned together with the old primary reports that it is not ready.
     pub fn isolated(&mut self) -> anyhow::Result<()> {
         let zone = self.struck(Which::Primary)?;
         let name = self.name()?.clone();
         self.lab()?.cut(zone)?;
-        let result = life::wait_until("the gateway that is cut off is not ready", STANDSTILL_SECONDS, || {
+        let result = life::wait_until("the partitioned gateway is not ready", STANDSTILL_SECONDS, || {
             let answer = http::get(&name, Place::Zone(zone), zone.at(ports::ADMIN), "/readyz")?;
-            ensure!(answer.status == 503, "it answers {}", answer.status);
+            ensure!(answer.status == 503, "it returns {}", answer.status);
             Ok(())
         });
-        // A question that needs the catalog: without a signature it is refused before.
+        // Heal before checking the result, so that a failure leaves the lab usable.
         self.lab()?.heal(zone)?;
         self.whole()?;
         let took = result?;
-        self.context.say(&format!("       {} cut off: its gateway was not ready after {}", zone.name(), seconds(took)))
+        self.context.say(&format!("       {} partitioned: its gateway was not ready after {}", zone.name(), seconds(took)))
     }
 }

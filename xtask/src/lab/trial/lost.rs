@@ -1,5 +1,5 @@
-//! Disks are lost for good in one datacentre: those of a volume, and those of the whole cluster. An operator says so (docs/getting-started/three-datacentres.md), and what
-//! they held is made anew from the other two.
+//! Permanent disk loss in one datacentre: of one volume, and of the whole SeaweedFS cluster. An administrator declares the loss
+//! (docs/operations/zones.md), and Cairn rebuilds the data from the other two zones.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +15,7 @@ use crate::lab::plan::Zone;
 use crate::lab::stack::seaweedfs;
 
 impl Trial<'_, '_> {
-    /// Where a datacentre's SeaweedFS keeps what it keeps, by component.
+    /// The data directories of a datacentre's SeaweedFS, by component.
     fn disks(&self, zone: Zone) -> anyhow::Result<Vec<(String, PathBuf)>> {
         let lab = self.lab()?;
         let servers = seaweedfs::volume_servers(lab.shape()).map(|(name, _)| name);
@@ -28,45 +28,45 @@ impl Trial<'_, '_> {
             .collect())
     }
 
-    /// What a gateway elsewhere says of a datacentre's zone.
+    /// A zone's status, as reported by the gateway in `asked`.
     fn zone_status(&self, zone: Zone, asked: Zone) -> anyhow::Result<Value> {
         let status = self.administer(asked, &["zone", "status"])?;
         let zones = status["zones"].as_array().context("the zones")?;
         zones.iter().find(|one| one["name"] == zone.name()).cloned().context("the zone")
     }
 
-    /// The files of a volume are gone. What was in it is read from elsewhere, and made anew once somebody has said that it will not come back.
+    /// Deletes a volume's files. Its chunks are read from other zones, and rebuilt once the volume is declared lost.
     pub fn volume_is_lost(&mut self) -> anyhow::Result<()> {
         self.whole()?;
         let zone = self.struck(Which::Other)?;
-        let asked = zone.others().next().context("there are three")?;
+        let asked = zone.others().next().context("no other datacentre")?;
         let (server, data) = self.disks(zone)?.into_iter().next().context("a volume server")?;
         self.lab()?.kill(zone, Some(&server))?;
         let volume = remove_largest_volume(&data)?;
         self.lab()?.heal(zone)?;
         let named = format!("volume {volume} is on no reachable server");
-        life::wait_until("the volume is missed", STANDSTILL_SECONDS, || {
+        life::wait_until("the volume is reported missing", STANDSTILL_SECONDS, || {
             let status = self.zone_status(zone, asked)?;
             ensure!(status["notices"].to_string().contains(&named), "{status}");
             Ok(())
         })?;
         let given_up = clock::now();
         self.administer(asked, &["zone", "give-up-volume", zone.name(), &volume.to_string()])?;
-        life::wait_until("nothing is missed", STANDSTILL_SECONDS, || {
+        life::wait_until("no volume is reported missing", STANDSTILL_SECONDS, || {
             let status = self.zone_status(zone, asked)?;
             ensure!(status["notices"].is_null(), "{status}");
             Ok(())
         })?;
         self.audit()?;
-        let line = format!("       volume {volume} of {} was made anew in {}", zone.name(), seconds(given_up.elapsed()));
+        let line = format!("       volume {volume} of {} was rebuilt in {}", zone.name(), seconds(given_up.elapsed()));
         self.context.say(&line)
     }
 
-    /// All disks of a datacentre's SeaweedFS are new. Nothing is written there until somebody has said that the old ones are lost.
+    /// Empties all disks of a datacentre's SeaweedFS. The zone takes no writes until an administrator replaces it.
     pub fn cluster_is_lost(&mut self) -> anyhow::Result<()> {
         self.whole()?;
         let zone = self.struck(Which::Other)?;
-        let asked = zone.others().next().context("there are three")?;
+        let asked = zone.others().next().context("no other datacentre")?;
         let disks = self.disks(zone)?;
         for (name, _) in &disks {
             self.lab()?.kill(zone, Some(name))?;
@@ -76,14 +76,14 @@ impl Trial<'_, '_> {
         }
         self.lab()?.heal(zone)?;
         let ask = ["zone", "replace", zone.name()];
-        ensure!(self.administer(asked, &ask).is_err(), "a cluster that was there a moment ago may be given up");
-        life::wait_until("the cluster may be given up", STANDSTILL_SECONDS, || {
+        ensure!(self.administer(asked, &ask).is_err(), "a cluster that has only just gone missing can be replaced");
+        life::wait_until("the cluster can be replaced", STANDSTILL_SECONDS, || {
             let answer = self.administer(asked, &ask)?;
             ensure!(answer["done"] == false, "{answer}");
             Ok(())
         })?;
         let before = self.zone_status(zone, asked)?;
-        ensure!(before["takesWrites"] == false, "a cluster that is not the zone's own is written to: {before}");
+        ensure!(before["takesWrites"] == false, "an unverified cluster takes writes: {before}");
         let replaced = clock::now();
         let answer = self.administer(asked, &[&ask[..], &["--confirm"]].concat())?;
         ensure!(answer["done"] == true && answer["next"].as_u64() > before["incarnation"].as_u64(), "{answer}");
@@ -94,7 +94,7 @@ impl Trial<'_, '_> {
     }
 }
 
-/// Removes the files of the volume that holds most, and gives its number.
+/// Removes the files of the largest volume and returns its number.
 fn remove_largest_volume(data: &Path) -> anyhow::Result<u32> {
     let files: Vec<PathBuf> = std::fs::read_dir(data)?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<_>>()?;
     // `COLLECTION_17.dat`.

@@ -1,4 +1,4 @@
-//! A store moves: from three directories of one machine into three datacentres, and back, while clients write.
+//! Migrates a store from embedded mode into the lab and back, while clients write.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,16 +18,16 @@ use crate::lab::stack::{self, gateway};
 use crate::lab::wire;
 use crate::process::{Running, Streams};
 
-/// Where the service of one machine listens, beside the one address.
+/// The embedded store's port, beside the load balancer's.
 const PORT: u16 = 9100;
-/// How long clients write to the store that is moved away, seconds.
+/// How long clients write to the source store.
 const LOAD_SECONDS: u64 = 14;
-/// What is left of that when the move is finished, seconds.
+/// How much of that load remains when the migration is finished.
 const REST_SECONDS: u64 = 3;
-/// How long a service may take to serve, or to stop, seconds.
+/// Timeout for a gateway to start or stop.
 const SERVICE_SECONDS_MAX: u64 = 60;
 
-/// A service on directories of one machine, where the clients are.
+/// An embedded store in the clients' network.
 struct Small {
     data: PathBuf,
     endpoint: String,
@@ -35,7 +35,7 @@ struct Small {
 }
 
 impl Trial<'_, '_> {
-    /// The journal of what clients were told by the store that moves, and its trees.
+    /// The path of the clients' journal for the migrating store.
     fn moved(&self) -> anyhow::Result<PathBuf> {
         self.scratch("moved")
     }
@@ -49,7 +49,7 @@ impl Trial<'_, '_> {
             ("CAIRN_ROOT_SECRET_ACCESS_KEY", stack::SECRET_ACCESS_KEY),
         ]);
         let running = Running::start(&mut command, Streams::to_log(&self.context.log)?)?;
-        life::wait_until("the service of one machine serves", SERVICE_SECONDS_MAX, || {
+        life::wait_until("the embedded store is ready", SERVICE_SECONDS_MAX, || {
             let status = self.administer_at(&data, &["zone", "status"])?;
             ensure!(status["ready"] == true, "{status}");
             Ok(())
@@ -57,7 +57,7 @@ impl Trial<'_, '_> {
         Ok(Small { data, endpoint: format!("http://{address}"), running })
     }
 
-    /// Moves the store of the service on this data directory, and waits until all was copied once; then `last` happens, and the move is finished.
+    /// Starts a migration, waits for the initial copy, runs `last` and finishes the migration.
     fn move_to(&self, data: &Path, configuration: &Path, last: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<String> {
         let to = configuration.to_string_lossy().into_owned();
         self.administer_at(data, &["migrate", "start", "--to", &to])?;
@@ -70,7 +70,7 @@ impl Trial<'_, '_> {
         let migration = self.administer_at(data, &["migrate", "finish"])?;
         ensure!(migration["state"] == "done", "{migration}");
         Ok(format!(
-            "       {} rows and {} blobs of {} bytes moved in {} s; changes waited for {} ms",
+            "       migrated {} rows and {} blobs of {} bytes in {} s; writes were frozen for {} ms",
             migration["rowsChanged"],
             migration["blobsCopied"],
             migration["bytesCopied"],
@@ -79,7 +79,7 @@ impl Trial<'_, '_> {
         ))
     }
 
-    /// A store in three directories moves into the datacentres while clients write to it; from then on the lab's gateways serve it.
+    /// Migrates an embedded store into the lab under load. The lab's gateways serve it afterwards.
     pub fn moves_in(&mut self) -> anyhow::Result<()> {
         let small = self.small("small")?;
         let up = self.scratch("up")?;
@@ -107,7 +107,7 @@ impl Trial<'_, '_> {
             &said,
             clock::now() + Duration::from_secs(STANDSTILL_SECONDS),
         )?;
-        self.context.say(&format!("       {} keys held what they had to", judged["keys"]))?;
+        self.context.say(&format!("       {} keys verified", judged["keys"]))?;
         self.same_tree("s3://moved/tree", None)
     }
 
@@ -121,7 +121,7 @@ impl Trial<'_, '_> {
         tree::same(&up, &down)
     }
 
-    /// The store moves back into three directories. Only one gateway may serve by then: the others are stopped, as an operator would.
+    /// Migrates the store back to embedded mode. Only one gateway may be running at the end, so the others are stopped first.
     pub fn moves_out(&mut self) -> anyhow::Result<()> {
         let data = self.scratch("back")?;
         let file = self.scratch("back.toml")?;
@@ -148,10 +148,10 @@ impl Trial<'_, '_> {
         let judged = Self::said(judging, &said, clock::now() + Duration::from_secs(STANDSTILL_SECONDS))?;
         let Small { mut running, .. } = small;
         running.stop()?;
-        self.context.say(&format!("       {} keys held what they had to", judged["keys"]))
+        self.context.say(&format!("       {} keys verified", judged["keys"]))
     }
 
-    /// The tests of stock tools, which pass on one machine, pass through the one address, too. `CAIRN_LAB_TOOLS` chooses among them by their names, with commas between.
+    /// Runs the client tool suites through the load balancer. `CAIRN_LAB_TOOLS` selects some of them, separated by commas.
     pub fn tools(&mut self) -> anyhow::Result<()> {
         let parts = [
             "e2e-aws-1",
@@ -174,7 +174,7 @@ impl Trial<'_, '_> {
         command.arg(format!("--net={}", namespace.display())).arg("--").arg(std::env::current_exe()?);
         command.args(["test", "--only", &parts.join(",")]).current_dir(self.context.workspace.root());
         command.env("CAIRN_TEST_ENDPOINT", format!("http://{}:{}", Place::Client.address(), ports::S3));
-        // They ask for thousands of small things one after the other.
+        // They send thousands of small sequential requests, so lower the latency.
         wire::ask(self.name()?, "round-trip 1")?;
         let passed = self.context.run(&mut command);
         wire::ask(self.name()?, &format!("round-trip {ROUND_TRIP_MS}"))?;

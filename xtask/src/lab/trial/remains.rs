@@ -1,4 +1,4 @@
-//! What a lab may leave behind, looked for by other means than those that remove it; and what earlier runs of this part have left.
+//! Detects a lab's leftovers independently of the code that removes them, and cleans up after earlier runs of the suite.
 
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -11,40 +11,40 @@ use crate::lab::life;
 use crate::lab::plan::Name;
 use crate::steps::Context;
 
-/// The labs of a run, in front of its number.
+/// The name prefixes of a run's labs. The run's number follows.
 const KINDS: [&str; 5] = ["gate", "kill", "six", "stock", "two"];
 
-/// How much is told of what was left, things and characters of a command.
+/// Limits on the leftovers listed in an error, and on the length of each command line.
 const TOLD_MAX: usize = 12;
 const COMMAND_CHARACTERS_MAX: usize = 80;
 
-/// A run of this part: a number, and a name that the kernel knows for as long as the run's process is there. It is in no file system, so it
-/// cannot be left behind, and a later process of the same number does not have it.
+/// A run of the suite: its process ID, and an abstract socket that exists as long as the process does. The socket is in no file
+/// system, so it cannot be left behind or inherited by a later process with the same ID.
 pub struct Run {
     number: u32,
     _name: UnixDatagram,
 }
 
 impl Run {
-    /// This process's run.
+    /// Registers this process's run.
     ///
     /// # Errors
-    /// Where the name is taken.
+    /// If the socket name is taken.
     pub fn begin() -> anyhow::Result<Self> {
         let number = std::process::id();
         let name = UnixDatagram::bind_addr(&name(number)?).context("the run cannot be named")?;
         Ok(Self { number, _name: name })
     }
 
-    /// A lab of this run.
+    /// The name of one of this run's labs.
     ///
     /// # Errors
-    /// Never: the kinds are short.
+    /// Never, because the prefixes are short.
     pub fn lab(&self, kind: &str) -> anyhow::Result<Name> {
         format!("{kind}{}", self.number).parse()
     }
 
-    /// All labs that this run may have.
+    /// The names of all labs that this run may create.
     ///
     /// # Errors
     /// Never.
@@ -52,20 +52,20 @@ impl Run {
         KINDS.iter().map(|kind| self.lab(kind)).collect()
     }
 
-    /// Removes what runs have left that are over: they were killed, and what guarded their labs too, or the machine went down.
+    /// Removes the labs of ended runs whose guard was killed too, or whose machine went down.
     ///
     /// # Errors
-    /// Where something cannot be removed.
+    /// If something cannot be removed.
     pub fn remove_of_others(&self, context: &mut Context<'_>) -> anyhow::Result<()> {
         for entry in names(Path::new("/var/tmp")).chain(names(Path::new("/run/netns"))) {
             for kind in KINDS {
                 let rest = entry.strip_prefix("cairn-").and_then(|name| name.strip_prefix(kind));
                 let Some(number) = rest.and_then(|rest| rest.split('-').next()?.parse::<u32>().ok()) else { continue };
-                // What has this process's number is of an earlier process: this one has made nothing yet.
+                // A lab with this process's ID belongs to an earlier process, since this one has created none yet.
                 if number == self.number || !is_there(number)? {
                     let lab = format!("{kind}{number}").parse::<Name>()?;
                     if life::remove(&lab).with_context(|| format!("{entry} cannot be removed"))? != life::Removed::default() {
-                        context.say(&format!("a run that is over had left the lab {lab}; it is removed"))?;
+                        context.say(&format!("removed the lab {lab}, left by an earlier run"))?;
                     }
                 }
             }
@@ -82,10 +82,10 @@ fn is_there(number: u32) -> anyhow::Result<bool> {
     Ok(UnixDatagram::unbound()?.connect_addr(&name(number)?).is_ok())
 }
 
-/// Finds nothing of a lab.
+/// Checks that nothing is left of a lab.
 ///
 /// # Errors
-/// Where something is left, with what it is.
+/// A list of the leftovers.
 pub fn none(lab: &Name) -> anyhow::Result<()> {
     let mut left = Vec::new();
     for directory in ["/run/netns", "/var/tmp", "/tmp", "/dev/shm"] {
@@ -99,7 +99,7 @@ pub fn none(lab: &Name) -> anyhow::Result<()> {
         let told = String::from_utf8_lossy(&told).replace('\0', " ");
         let working = std::fs::read_link(directory.join("cwd")).unwrap_or_default();
         if mentions(&told, &lab.prefix()) || working.starts_with(lab.directory()) {
-            // PostgreSQL's processes fill what they are called with blanks.
+            // PostgreSQL pads its process titles with spaces.
             let told: String = told.trim_end().chars().take(COMMAND_CHARACTERS_MAX).collect();
             left.push(format!("process {process} ({told})"));
         }
@@ -110,10 +110,10 @@ pub fn none(lab: &Name) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Kills the guard that an `up` of this lab has set.
+/// Kills the guard of this lab's `up`.
 ///
 /// # Errors
-/// Where it is not found.
+/// If there is no such guard.
 pub fn kill_guard(lab: &Name) -> anyhow::Result<()> {
     let words = format!("lab\0guard\0{lab}\0");
     let is_it = |process: &i32| {
@@ -124,7 +124,7 @@ pub fn kill_guard(lab: &Name) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a name stands in a text, and not only as the beginning of a longer one.
+/// Whether `text` contains `name` other than as the prefix of a longer name.
 fn mentions(text: &str, name: &str) -> bool {
     text.match_indices(name).any(|(at, _)| !text[at + name.len()..].starts_with(|next: char| next.is_ascii_alphanumeric()))
 }

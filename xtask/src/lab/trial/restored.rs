@@ -1,4 +1,5 @@
-//! The catalog's database is restored from a backup, as docs/getting-started/three-datacentres.md says, while the clusters have gone on since.
+//! Restores the catalog database from a backup, as docs/operations/backup-and-restore.md describes, after the clusters have taken
+//! later writes.
 
 use std::time::Duration;
 
@@ -11,13 +12,13 @@ use crate::lab::life;
 use crate::lab::plan::{Place, Zone};
 use crate::lab::stack::{gateway, patroni};
 
-/// Too large to ride in the catalog, bytes.
+/// Too large to be stored inline.
 const LARGE_BYTES: usize = 1 << 20;
-/// How long the database may take to be copied, seconds.
+/// Timeout for copying the database.
 const COPY_SECONDS_MAX: u64 = 60;
 
 impl Trial<'_, '_> {
-    /// Stops all gateways, has an administrator's statements run one after the other, and starts the gateways.
+    /// Stops all gateways, runs these statements as the superuser, and restarts the gateways.
     fn with_gateways_stopped(&self, statements: &[&str]) -> anyhow::Result<()> {
         let lab = self.lab()?;
         for zone in Zone::ALL {
@@ -25,8 +26,8 @@ impl Trial<'_, '_> {
         }
         let administrator = (patroni::ADMINISTRATOR, "postgres");
         for statement in statements {
-            // Until the connections of those that were killed are gone.
-            life::wait_until("the database is nobody's", STANDSTILL_SECONDS, || {
+            // Retry until the killed gateways' connections are gone.
+            life::wait_until("the database has no connections", STANDSTILL_SECONDS, || {
                 let patience = Duration::from_secs(COPY_SECONDS_MAX);
                 database::run(lab.name(), Place::Client, Target::Primary, administrator, statement, patience).map(drop)
             })?;
@@ -36,7 +37,7 @@ impl Trial<'_, '_> {
         Ok(())
     }
 
-    /// Writes an object full of this byte through the one address.
+    /// Writes an object filled with this byte through the load balancer.
     fn put_large(&mut self, key: &str, byte: u8) -> anyhow::Result<()> {
         let file = self.scratch(key)?;
         std::fs::write(&file, vec![byte; LARGE_BYTES])?;
@@ -50,7 +51,7 @@ impl Trial<'_, '_> {
         Ok(())
     }
 
-    /// What the backup names is there, what came later is not, and new writes do not meet what the clusters hold of it.
+    /// Objects in the backup exist, later ones do not, and new writes do not collide with the later objects' chunks.
     pub fn restored(&mut self) -> anyhow::Result<()> {
         let user = patroni::USER;
         self.whole()?;
@@ -68,7 +69,7 @@ impl Trial<'_, '_> {
         ensure!(told["mayLack"] == true, "{told}");
         self.is_as_put("before")?;
         let later = self.aws(&["s3api", "head-object", "--bucket", "restored", "--key", "later"]);
-        ensure!(later.is_err(), "the backup names what was written after it");
+        ensure!(later.is_err(), "an object written after the backup exists");
         for (key, byte) in [("again", 3), ("once more", 4), ("and more", 5)] {
             self.put_large(key, byte)?;
             self.is_as_put(key)?;

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::{Settings, from_hex, join};
 
-/// A client, and a server at the other end of a cable.
+/// A client and a server connected through the proxy.
 async fn connected(settings: &Arc<Settings>, port: u16) -> (TcpStream, TcpStream) {
     let near_listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let far_listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -73,7 +73,7 @@ async fn a_reset_is_one_at_the_other_end() {
 #[tokio::test]
 async fn an_answer_is_lost_as_often_as_it_was_asked_and_its_request_arrives() {
     let settings = settings(0);
-    // The tag of a COMMIT, as PostgreSQL answers it.
+    // PostgreSQL's command tag for a COMMIT.
     settings.obey("lose 7 434f4d4d495400 1").expect("obeyed");
     assert_eq!(from_hex("434f4d4d495400").expect("bytes"), b"COMMIT\0");
     let (mut client, mut server) = connected(&settings, 7).await;
@@ -83,7 +83,7 @@ async fn an_answer_is_lost_as_often_as_it_was_asked_and_its_request_arrives() {
     server.write_all(b"BEGIN\0").await.expect("sent");
     let mut answer = [0; 6];
     client.read_exact(&mut answer).await.expect("an answer");
-    // In two pieces, as may happen.
+    // The tag arrives in two reads.
     server.write_all(b"COM").await.expect("sent");
     server.flush().await.expect("sent");
     let mut piece = [0; 3];
@@ -92,7 +92,7 @@ async fn an_answer_is_lost_as_often_as_it_was_asked_and_its_request_arrives() {
     let ended = client.read(&mut [0; 1]).await;
     assert_eq!(ended.map_err(|error| error.kind()), Err(std::io::ErrorKind::ConnectionReset));
     assert_eq!(settings.obey("lost").expect("obeyed"), "1");
-    // Who was asked has not noticed.
+    // The server has not noticed.
     server.write_all(b"ready").await.expect("sent");
     let (mut client, mut server) = connected(&settings, 7).await;
     server.write_all(b"COMMIT\0").await.expect("sent");

@@ -1,28 +1,28 @@
-//! The index at the end of a sealed segment: what an opening and a listing read instead of the records.
+//! The index at the end of a sealed segment. Opening and listing read it instead of the records.
 //!
 //! ```text
-//! at the end of the records   head: 512 bytes, then zeros up to the next block
-//! one block later             entries, 48 bytes each, in the order of the records
-//! right behind                one state byte for each entry, overwritten in place by a deletion
-//! at the next sector          the head again; it is the file's last sector
+//! at the end of the records   header: 512 bytes, then zeros up to the next block
+//! one block later             entries, 48 bytes each, in record order
+//! directly after              one state byte per entry, overwritten in place by a deletion
+//! at the next sector          a second copy of the header; the file's last sector
 //!
-//! head      bytes  what                              entry  bytes  what
-//!   0          8   magic "CAIRNIDX"                    0       4   where the record begins, in blocks
+//! header    bytes  field                             entry  bytes  field
+//!   0          8   magic "CAIRNIDX"                    0       4   record offset, in blocks
 //!   8          2   format version                      4       4   payload length
 //!  10          2   zero                                8       8   sequence
-//!  12          4   number of entries                  16       8   session of whoever wrote it
+//!  12          4   number of entries                  16       8   writer session
 //!  16          8   generation                         24      20   chunk id
 //!  24          8   nonce                              44       4   CRC32C of the payload
 //!  32          8   base position
 //!  40          8   the last record's sequence, or the base position
-//!  48          8   where the head is in the file
-//!  56          8   bytes of payload of all entries
-//!  64          8   latest session of any entry
+//!  48          8   offset of the first header copy
+//!  56          8   total payload bytes
+//!  64          8   highest session of any entry
 //!  72          4   CRC32C of the entries
 //! 508          4   CRC32C of bytes 0..508
 //! ```
 //!
-//! Entries and states are durable before either head is written: a head that can be read speaks for what is between the two.
+//! Entries and states are durable before either header is written, so a valid header implies a complete index.
 
 use cairn_disk::SECTOR_BYTES;
 use cairn_types::{ChunkId, SessionId};
@@ -30,59 +30,59 @@ use cairn_types::{ChunkId, SessionId};
 use super::record::{RECORD_HEADER_BYTES, record_bytes};
 use super::{BLOCK_BYTES, FORMAT_VERSION, Get, ParseError, Put, RecordState, ends_with_crc, seal_with_crc};
 
-/// Bytes of a head.
+/// Size of the index header.
 pub const INDEX_HEADER_BYTES: usize = 512;
-/// Bytes of an entry.
+/// Size of an index entry.
 pub const ENTRY_BYTES: usize = 48;
 const MAGIC: [u8; 8] = *b"CAIRNIDX";
-/// Differ in every bit; up to two wrong bits are allowed for.
+/// The two state bytes differ in every bit. Decoding tolerates two flipped bits.
 const LIVE: u8 = 0x6c;
 const DEAD: u8 = !LIVE;
 
-/// The head of an index.
+/// The header of a segment's index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IndexHeader {
     /// The segment's generation.
     pub generation: u64,
-    /// Its nonce.
+    /// The segment's nonce.
     pub nonce: u64,
-    /// Its base position.
+    /// The segment's base position.
     pub base_position: u64,
-    /// The sequence of its last record, or its base position when it has none.
+    /// Sequence of the last record, or the base position if there is none.
     pub last_sequence: u64,
     /// Number of entries.
     pub count: u32,
-    /// Where the first head is: right behind the records.
+    /// Offset of the first header copy, directly after the records.
     pub offset: u64,
-    /// Bytes of payload of all entries, dead ones too.
+    /// Total payload bytes, including deleted records.
     pub payload_bytes: u64,
-    /// The latest session that any of its records was written under; 0 when it has none.
+    /// The highest session of any record, or 0 if there is none.
     pub session_max: SessionId,
     /// CRC32C of the entries.
     pub entries_crc: u32,
 }
 
-/// One record as its segment's index knows it.
+/// The index entry of one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry {
-    /// Where the record begins in its file, bytes.
+    /// Byte offset of the record in its file.
     pub offset: u64,
-    /// Bytes of payload.
+    /// Payload length in bytes.
     pub payload_length: u32,
     /// The record's sequence.
     pub sequence: u64,
-    /// The session of whoever wrote it.
+    /// The writer's session.
     pub session: SessionId,
     /// The chunk.
     pub id: ChunkId,
     /// CRC32C of the payload.
     pub payload_crc: u32,
-    /// Whether the chunk is stored.
+    /// Whether the chunk is live or deleted.
     pub state: RecordState,
 }
 
 impl IndexHeader {
-    /// One head.
+    /// Encodes one copy of the header.
     #[must_use]
     pub fn encode(&self) -> [u8; INDEX_HEADER_BYTES] {
         let mut out = [0; INDEX_HEADER_BYTES];
@@ -103,7 +103,7 @@ impl IndexHeader {
         out
     }
 
-    /// Reads a head. Whether it belongs where it was found is for the caller.
+    /// Parses a header. The caller checks that it belongs to the file it came from.
     pub fn parse(bytes: &[u8]) -> Result<Self, ParseError> {
         let bytes: &[u8; INDEX_HEADER_BYTES] = bytes.first_chunk().ok_or(ParseError::Short)?;
         let mut get = Get::new(bytes);
@@ -132,31 +132,31 @@ impl IndexHeader {
         })
     }
 
-    /// Where the entries are in the file.
+    /// File offset of the entries.
     #[must_use]
     pub fn entries_offset(&self) -> u64 {
         self.offset.saturating_add(BLOCK_BYTES)
     }
 
-    /// Bytes of all entries.
+    /// Total size of the entries.
     #[must_use]
     pub fn entries_bytes(&self) -> u64 {
         u64::from(self.count) * ENTRY_BYTES as u64
     }
 
-    /// Where the state bytes are in the file.
+    /// File offset of the state bytes.
     #[must_use]
     pub fn states_offset(&self) -> u64 {
         self.entries_offset().saturating_add(self.entries_bytes())
     }
 
-    /// Where the second head is in the file.
+    /// File offset of the second header copy.
     #[must_use]
     pub fn second_offset(&self) -> u64 {
         self.states_offset().saturating_add(u64::from(self.count)).saturating_add(SECTOR_BYTES - 1) / SECTOR_BYTES * SECTOR_BYTES
     }
 
-    /// Where the file ends.
+    /// Length of the file.
     #[must_use]
     pub fn file_end(&self) -> u64 {
         self.second_offset().saturating_add(INDEX_HEADER_BYTES as u64)
@@ -164,7 +164,7 @@ impl IndexHeader {
 }
 
 impl Entry {
-    /// The entry, without its state.
+    /// Encodes the entry without its state.
     #[must_use]
     pub fn encode(&self) -> [u8; ENTRY_BYTES] {
         let mut out = [0; ENTRY_BYTES];
@@ -179,7 +179,7 @@ impl Entry {
         out
     }
 
-    /// Reads an entry; the state comes from elsewhere.
+    /// Decodes an entry. The state is stored separately.
     #[must_use]
     pub fn decode(bytes: &[u8; ENTRY_BYTES], state: RecordState) -> Self {
         let mut get = Get::new(bytes);
@@ -194,26 +194,26 @@ impl Entry {
         }
     }
 
-    /// Where the record ends and the next one may begin.
+    /// Offset of the next record.
     #[must_use]
     pub fn record_end(&self) -> u64 {
         self.offset.saturating_add(record_bytes(u64::from(self.payload_length)))
     }
 
-    /// Where its payload ends.
+    /// Offset of the end of the payload.
     #[must_use]
     pub fn payload_end(&self) -> u64 {
         self.offset.saturating_add(RECORD_HEADER_BYTES as u64).saturating_add(u64::from(self.payload_length))
     }
 
-    /// Reads entries one after the other; bytes left over are ignored.
+    /// Decodes consecutive entries and ignores trailing bytes.
     pub fn decode_all(entries: &[u8], states: &[u8]) -> Vec<Self> {
         let (entries, _) = entries.as_chunks::<ENTRY_BYTES>();
         entries.iter().zip(states).map(|(entry, state)| Self::decode(entry, state_from_byte(*state))).collect()
     }
 }
 
-/// The state byte of an index.
+/// Encodes a state as an index state byte.
 #[must_use]
 pub fn state_byte(state: RecordState) -> u8 {
     match state {
@@ -223,7 +223,7 @@ pub fn state_byte(state: RecordState) -> u8 {
     }
 }
 
-/// Reads a state byte, allowing for two wrong bits.
+/// Decodes a state byte, tolerating two flipped bits.
 #[must_use]
 pub fn state_from_byte(byte: u8) -> RecordState {
     match ((byte ^ LIVE).count_ones(), (byte ^ DEAD).count_ones()) {

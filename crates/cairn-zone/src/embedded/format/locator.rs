@@ -1,10 +1,11 @@
-//! The locator: where in which generation a record is, and which record.
+//! The locator of the embedded engine: a record's generation, offset and sequence.
 //!
-//! One version byte, four bytes of the generation's nonce, then the zone's incarnation, generation, offset in blocks and sequence, each as
-//! LEB128 in its shortest form: about 15 bytes. The sequence makes it a name that is never given out twice within a life of the zone,
-//! whatever becomes of the file. A new life counts from 1 again: the incarnation keeps its names apart from those of all lives before
-//! (B2, B7), and the nonce keeps apart two histories that share an incarnation, which happens where an older copy of a directory is put
-//! back that is not behind anything that was recorded of it (L7).
+//! The encoding takes about 15 bytes: a version byte, four bytes of the generation's nonce, then the zone's incarnation, the
+//! generation, the offset in blocks and the sequence, each as minimal LEB128.
+//!
+//! The sequence makes a locator unique within an incarnation, even when a file is reused. A new incarnation counts from 1 again,
+//! so the locator includes the incarnation (B2, B7). The nonce separates two histories of one incarnation. Those arise when an
+//! older copy of a directory is restored that is not behind any recorded position (L7).
 
 use bytes::Bytes;
 use cairn_types::{Incarnation, Locator};
@@ -12,26 +13,26 @@ use cairn_types::{Incarnation, Locator};
 use super::BLOCK_BYTES;
 
 const VERSION: u8 = 1;
-/// LEB128 takes this many bytes for 64 bits.
+/// Maximum LEB128 length of a 64-bit number.
 const NUMBER_BYTES_MAX: usize = 10;
 
-/// What a locator says.
+/// A decoded locator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// The zone's life.
+    /// The zone's incarnation.
     pub incarnation: Incarnation,
-    /// The upper half of the generation's nonce. The rest of it never leaves the disk.
+    /// The upper half of the generation's nonce. The lower half never leaves the disk.
     pub tag: u32,
     /// Generation of the segment.
     pub generation: u64,
-    /// Where the record begins in its file, bytes.
+    /// Byte offset of the record in its file.
     pub offset: u64,
     /// The record's sequence.
     pub sequence: u64,
 }
 
 impl Place {
-    /// As opaque bytes.
+    /// Encodes the address as an opaque locator.
     #[must_use]
     pub fn encode(&self) -> Locator {
         let mut out = Vec::with_capacity(5 + 4 * NUMBER_BYTES_MAX);
@@ -40,11 +41,11 @@ impl Place {
         for number in [self.incarnation.0, self.generation, self.offset / BLOCK_BYTES, self.sequence] {
             put_number(&mut out, number);
         }
-        // At most 45 of 64 bytes.
+        // Uses at most 45 of the 64 bytes allowed.
         Locator::new(Bytes::from(out)).unwrap_or_else(|| unreachable!("a locator of at most 45 bytes"))
     }
 
-    /// `None` for anything that [`Place::encode`] does not make.
+    /// Returns `None` for bytes that [`Place::encode`] cannot produce.
     #[must_use]
     pub fn decode(locator: &Locator) -> Option<Self> {
         let (version, mut rest) = locator.as_bytes().split_first()?;
@@ -71,7 +72,7 @@ pub(crate) fn put_number(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
-/// Takes a number in its shortest form from the front.
+/// Consumes a minimal LEB128 number from the front of `bytes`.
 pub(crate) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
     let mut number: u64 = 0;
     for at in 0..NUMBER_BYTES_MAX {
@@ -80,7 +81,7 @@ pub(crate) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
         let bits = u64::from(byte & 0x7f);
         number |= bits.checked_shl(at as u32 * 7).filter(|shifted| shifted >> (at * 7) == bits)?;
         if byte & 0x80 == 0 {
-            // A last byte of zero would be a longer form of the same number.
+            // A trailing zero byte is a non-minimal encoding.
             return (*byte != 0 || at == 0).then_some(number);
         }
     }

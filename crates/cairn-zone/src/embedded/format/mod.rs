@@ -1,7 +1,7 @@
-//! The bytes on disk, version 1. `docs/adr/0005-segments.md` has them as tables.
+//! On-disk format, version 1. `docs/design/segments.md` has the layout tables.
 //!
-//! Everything here is a pure function of bytes. Parsers take anything, of any length, and never panic: they are what a fuzzer
-//! calls. Numbers are little-endian; a chunk's id is in its encoded form (big-endian, so that its order is kept).
+//! Everything here is a pure function of bytes. The parsers accept input of any length, never panic, and are fuzzed. Numbers are
+//! little-endian. Chunk IDs are big-endian, which preserves their order.
 
 pub mod index;
 pub mod locator;
@@ -13,27 +13,27 @@ pub use locator::Place;
 pub use record::{RecordHeader, RecordState};
 pub use segment::{SegmentHeader, SegmentState};
 
-/// The version that this build writes, and the only one that it reads.
+/// The only format version that this build writes and reads.
 pub const FORMAT_VERSION: u16 = 1;
 
-/// Records, and the index, start at multiples of this, bytes. It is the page and the block of the usual file systems: no record
-/// shares one with another, so nothing that was acknowledged is ever rewritten by an append, and holes come out whole.
+/// Alignment of records and the index, in bytes. It matches the page size and the usual file system block. No two records share a
+/// block, so an append never rewrites acknowledged data and hole punching frees whole blocks.
 pub const BLOCK_BYTES: u64 = 4096;
 
-/// Why bytes are not what they should be.
+/// Why bytes could not be parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
-    /// Fewer bytes than the structure has.
+    /// The input is shorter than the structure.
     #[error("too short")]
     Short,
-    /// They do not begin with the structure's magic.
-    #[error("not of this kind")]
+    /// The magic does not match.
+    #[error("missing its magic number")]
     Other,
-    /// The check sum does not hold.
-    #[error("damaged")]
+    /// The checksum does not match.
+    #[error("corrupt")]
     Damaged,
-    /// Whole, and written by a newer Cairn.
-    #[error("format version {0}, and this build reads {FORMAT_VERSION}")]
+    /// Valid, but written by a newer version of Cairn.
+    #[error("format version {0}, but this build reads version {FORMAT_VERSION}")]
     Version(u16),
 }
 
@@ -43,7 +43,7 @@ pub const fn blocks_up(bytes: u64) -> u64 {
     bytes.saturating_add(BLOCK_BYTES - 1) / BLOCK_BYTES * BLOCK_BYTES
 }
 
-/// Writes fields one after the other into a buffer of fixed size.
+/// Writes consecutive fields into a fixed-size buffer.
 pub(crate) struct Put<'a> {
     buffer: &'a mut [u8],
     at: usize,
@@ -73,7 +73,7 @@ impl<'a> Put<'a> {
     }
 }
 
-/// Reads fields one after the other; past the end everything is zero, which the callers exclude by checking the length first.
+/// Reads consecutive fields. Reads past the end return zeros, so callers check the length first.
 pub(crate) struct Get<'a> {
     rest: &'a [u8],
 }
@@ -106,12 +106,12 @@ impl<'a> Get<'a> {
     }
 }
 
-/// Whether the last four bytes are the CRC32C of those before them.
+/// Whether the last four bytes are the CRC32C of the preceding bytes.
 pub(crate) fn ends_with_crc(bytes: &[u8]) -> bool {
     bytes.split_last_chunk::<4>().is_some_and(|(body, stored)| crc32c::crc32c(body) == u32::from_le_bytes(*stored))
 }
 
-/// Puts the CRC32C of everything before them into the last four bytes.
+/// Stores the CRC32C of the preceding bytes in the last four bytes.
 pub(crate) fn seal_with_crc(bytes: &mut [u8]) {
     if let Some((body, stored)) = bytes.split_last_chunk_mut::<4>() {
         *stored = crc32c::crc32c(body).to_le_bytes();

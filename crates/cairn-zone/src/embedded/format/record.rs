@@ -1,42 +1,42 @@
 //! A record: one chunk in a segment.
 //!
 //! ```text
-//! at    bytes  what
+//! at    bytes  field
 //!   0      8   magic "CAIRNREC"
-//!   8      8   state word: LIVE or DEAD, overwritten in place by a deletion, outside the check sum
+//!   8      8   state word: LIVE or DEAD, overwritten in place by a deletion, not covered by the checksum
 //!  16      2   format version
 //!  18      6   zero
 //!  24      8   generation of the segment
 //!  32      8   nonce of the segment
-//!  40      8   sequence: the zone's position with this record
-//!  48      8   the highest position known durable when this was written (L5)
-//!  56      8   where this record begins in its file
+//!  40      8   sequence: the zone's position including this record
+//!  48      8   the highest position known to be durable at the time of writing (L5)
+//!  56      8   offset of this record in its file
 //!  64     20   chunk id
 //!  84      4   payload length
 //!  88      4   CRC32C of the payload
-//!  92      8   session of whoever wrote it (S1)
+//!  92      8   writer session (S1)
 //! 100     24   zero
 //! 124      4   CRC32C of bytes 0..8 and 16..124
 //! 128      …   payload, then zeros up to the next block
 //! ```
 //!
-//! A header counts only where it says itself that it belongs: generation, nonce and offset must be those of the place where it
-//! was read. The nonce is random for each life of a file and never leaves the disk, so a client cannot put a payload into a store that
-//! passes for a record, not even a copy of one of this store's own files.
+//! A header is valid only if its generation, nonce and offset match the location it was read from. The nonce is random for each
+//! use of a file and never leaves the disk. A client therefore cannot upload a payload that passes for a record, not even a copy
+//! of one of this store's own files.
 
 use cairn_types::{ChunkId, SessionId};
 
 use super::{BLOCK_BYTES, FORMAT_VERSION, Get, ParseError, Put, blocks_up};
 
-/// Bytes before the payload. They lie within one sector, so a deletion's mark is there or not, never half.
+/// Size of the record header. It lies within one sector, so the deletion mark is written atomically.
 pub const RECORD_HEADER_BYTES: usize = 128;
-/// Where the state word is, from the record's start.
+/// Offset of the state word within a record.
 pub const STATE_OFFSET: u64 = 8;
 const MAGIC: [u8; 8] = *b"CAIRNREC";
-/// The two states differ in every bit, so that a few flipped bits do not change one into the other.
+/// The two state words differ in every bit, so a few flipped bits cannot turn one into the other.
 const LIVE: u64 = 0x5ac3_96f0_0f69_3ca5;
 const DEAD: u64 = !LIVE;
-/// So many bits of a state word may be wrong.
+/// How many flipped bits a state word tolerates.
 const STATE_BITS_WRONG_MAX: u32 = 16;
 
 /// Whether a record's chunk is stored or deleted.
@@ -46,12 +46,12 @@ pub enum RecordState {
     Live,
     /// The chunk is deleted.
     Dead,
-    /// The mark is damaged beyond telling. Whoever sees it treats the chunk as stored, so that nothing is lost.
+    /// The state is too corrupt to decode. Readers treat the chunk as live, so that no data is lost.
     Unknown,
 }
 
 impl RecordState {
-    /// The word on disk. There is none for `Unknown`.
+    /// The on-disk state word. `Unknown` has no valid encoding.
     #[must_use]
     pub fn word(self) -> [u8; 8] {
         match self {
@@ -61,7 +61,7 @@ impl RecordState {
         }
     }
 
-    /// Reads a word, allowing for a few wrong bits.
+    /// Decodes a state word, tolerating a few flipped bits.
     #[must_use]
     pub fn from_word(word: [u8; 8]) -> Self {
         let word = u64::from_le_bytes(word);
@@ -75,31 +75,31 @@ impl RecordState {
     }
 }
 
-/// What a record says of itself, without its state.
+/// A record's header, without its state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordHeader {
-    /// Generation of the segment that it was written to.
+    /// Generation of the segment.
     pub generation: u64,
     /// Nonce of that generation.
     pub nonce: u64,
-    /// The zone's position with this record; rises by 1 for ever.
+    /// The zone's position including this record. It increases by 1 with each record.
     pub sequence: u64,
-    /// The highest position known durable when this was written (L5).
+    /// The highest position known to be durable at the time of writing (L5).
     pub durable_position: u64,
-    /// Where the record begins in its file.
+    /// Byte offset of the record in its file.
     pub offset: u64,
-    /// The session of whoever wrote it.
+    /// The writer's session.
     pub session: SessionId,
     /// The chunk.
     pub id: ChunkId,
-    /// Bytes of payload.
+    /// Payload length in bytes.
     pub payload_length: u32,
     /// CRC32C of the payload.
     pub payload_crc: u32,
 }
 
 impl RecordHeader {
-    /// The header of a live record.
+    /// Encodes the header of a live record.
     #[must_use]
     pub fn encode(&self) -> [u8; RECORD_HEADER_BYTES] {
         let mut out = [0; RECORD_HEADER_BYTES];
@@ -124,7 +124,7 @@ impl RecordHeader {
         out
     }
 
-    /// Reads the first [`RECORD_HEADER_BYTES`] of any bytes. Whether the record belongs where it was found is for the caller.
+    /// Parses the first [`RECORD_HEADER_BYTES`]. The caller checks that the record belongs to the location it came from.
     pub fn parse(bytes: &[u8]) -> Result<(Self, RecordState), ParseError> {
         let bytes: &[u8; RECORD_HEADER_BYTES] = bytes.first_chunk().ok_or(ParseError::Short)?;
         let mut get = Get::new(bytes);
@@ -155,27 +155,27 @@ impl RecordHeader {
         Ok((header, state))
     }
 
-    /// Bytes from the record's start to where the next one may begin.
+    /// Size of the record, including header and padding.
     #[must_use]
     pub fn record_bytes(&self) -> u64 {
         record_bytes(u64::from(self.payload_length))
     }
 }
 
-/// Bytes that a record with this much payload takes.
+/// Size of a record with this payload length, including header and padding.
 #[must_use]
 pub const fn record_bytes(payload_length: u64) -> u64 {
     blocks_up(payload_length.saturating_add(RECORD_HEADER_BYTES as u64))
 }
 
-/// The part of a dead record that gives its space back: everything but the block with the header. Empty when it is all in there.
+/// The offset and length to punch for a deleted record: all but the header's block. The length is 0 for a one-block record.
 #[must_use]
 pub const fn punchable(offset: u64, payload_length: u32) -> (u64, u64) {
     (offset + BLOCK_BYTES, record_bytes(payload_length as u64) - BLOCK_BYTES)
 }
 
-/// Whether damaged bytes are recognisably a record of this very life of this file: one damaged place cannot hide both the
-/// generation and the nonce. Decides, at the end of a segment, between damage and a zone that never got so far.
+/// Whether corrupt bytes are recognisably a record of this generation. A single corrupt spot cannot hide two of the magic, the
+/// generation and the nonce. At the end of a segment, this distinguishes corruption from a record that was never written.
 #[must_use]
 pub fn looks_like_record_of(bytes: &[u8], generation: u64, nonce: u64) -> bool {
     let field = |range: std::ops::Range<usize>| bytes.get(range).unwrap_or_default();

@@ -1,7 +1,7 @@
-//! The head of a segment file: one block, with the header in it twice.
+//! The first block of a segment file, which holds two copies of the segment header.
 //!
 //! ```text
-//! at    bytes  what
+//! at    bytes  field
 //!   0      8   magic "CAIRNSEG"
 //!   8      2   format version
 //!  10      1   zone
@@ -14,11 +14,11 @@
 //!  56      8   base: the zone's durable position when the generation began; its first record has the next sequence
 //!  64      …   zeros
 //! 508      4   CRC32C of bytes 0..508
-//! 2048   512   the same again
+//! 2048   512   the second copy
 //! ```
 //!
-//! The two copies are in sectors of their own. A torn change leaves an old and a new one, and the one that counts is decided by
-//! [`SegmentHeader::parse_block`]; each change is made so that either is right until it is synced.
+//! The copies are in separate sectors. A torn write leaves one old and one new copy, and [`SegmentHeader::parse_block`] chooses
+//! between them. Every update is designed so that either copy is correct until the update is synced.
 
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
 
@@ -28,38 +28,38 @@ const HEADER_BYTES: usize = 512;
 const SECOND_COPY: usize = 2048;
 const MAGIC: [u8; 8] = *b"CAIRNSEG";
 
-/// What a segment file is for.
+/// The state of a segment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SegmentState {
     /// Prepared and not yet used.
     Spare,
-    /// Has records of its generation.
+    /// Holds records of its generation.
     InUse,
-    /// Its generation is over: whatever it holds does not count.
+    /// Its generation has ended, and its contents are ignored.
     Retired,
 }
 
-/// What a segment file says of itself.
+/// The header of a segment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentHeader {
     /// The store that it belongs to.
     pub store: StoreId,
     /// The zone that it belongs to.
     pub zone: ZoneIndex,
-    /// The life of that zone.
+    /// The zone's incarnation.
     pub incarnation: Incarnation,
-    /// What the file is for.
+    /// The file's state.
     pub state: SegmentState,
-    /// Rises with each use of a file, for ever; 0 in a spare.
+    /// Increases with each use of any segment file; 0 in a spare.
     pub generation: u64,
     /// Random for each generation; 0 in a spare.
     pub nonce: u64,
-    /// The zone's durable position when the generation began. Records of earlier generations above it do not count.
+    /// The zone's durable position when the generation began. Records of earlier generations above this position are invalid.
     pub base_position: u64,
 }
 
 impl SegmentHeader {
-    /// The file's first block.
+    /// Encodes the file's first block.
     #[must_use]
     pub fn encode_block(&self) -> Vec<u8> {
         let mut header = [0; HEADER_BYTES];
@@ -86,7 +86,7 @@ impl SegmentHeader {
         block
     }
 
-    /// Reads one copy.
+    /// Parses one copy.
     pub fn parse(bytes: &[u8]) -> Result<Self, ParseError> {
         let bytes: &[u8; HEADER_BYTES] = bytes.first_chunk().ok_or(ParseError::Short)?;
         let mut get = Get::new(bytes);
@@ -118,7 +118,7 @@ impl SegmentHeader {
         })
     }
 
-    /// Reads a file's first block: of two readable copies the later generation counts, and within one generation the later state.
+    /// Parses a file's first block. If both copies are valid, the later generation wins, and then the later state.
     pub fn parse_block(bytes: &[u8]) -> Result<Self, ParseError> {
         let first = Self::parse(bytes);
         let second = Self::parse(bytes.get(SECOND_COPY..).unwrap_or_default());

@@ -82,7 +82,7 @@ fn every_flipped_bit_of_a_header_is_noticed() {
         let mut flipped = whole.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
         assert!(SegmentHeader::parse(&flipped).is_err(), "bit {bit}");
-        assert_eq!(SegmentHeader::parse_block(&flipped), Ok(segment(SegmentState::InUse, 4)), "the other copy stands in");
+        assert_eq!(SegmentHeader::parse_block(&flipped), Ok(segment(SegmentState::InUse, 4)), "the other copy is used");
     }
 }
 

@@ -24,13 +24,13 @@ async fn volumes_take_turns_until_they_are_spent_or_old() {
     state.renew(vec![(7, vec![server("a")]), (8, vec![server("b")])], 100, &settings(), now);
     let turns: Vec<u32> = (0..6).map(|_| picked(&state.pick(1, now)).0).collect();
     assert_eq!(turns, [7, 8, 7, 8, 7, 8]);
-    assert!(!picked(&state.pick(1, now)).1, "spent: still good to write to, and time to ask");
+    assert!(!picked(&state.pick(1, now)).1, "used up: still writable, but due for renewal");
     state.renew(vec![(7, vec![server("a")]), (7, vec![server("a")])], 100, &settings(), now);
     assert_eq!((0..7).filter(|_| picked(&state.pick(1, now)).1).count(), 6, "named twice, good for twice as many");
     state.renew(vec![(9, vec![server("a")])], 100, &settings(), now);
     assert_eq!(picked(&state.pick(1, now + Duration::from_secs(5))), (9, false), "old");
     state.renew(Vec::new(), 100, &settings(), now);
-    assert_eq!(picked(&state.pick(1, now)).0, 9, "an answer without a volume takes none away");
+    assert_eq!(picked(&state.pick(1, now)).0, 9, "an empty response keeps the assignments");
 }
 
 #[tokio::test(start_paused = true)]
@@ -79,7 +79,7 @@ async fn what_failed_is_passed_over_for_a_while() {
     assignments.avoid_volume(8);
     assert_eq!(volumes(), [7, 9]);
     assignments.avoid_server(&server("c"));
-    assert_eq!(volumes(), [] as [u32; 0], "each copy counts");
+    assert_eq!(volumes(), [] as [u32; 0], "every replica's server counts");
     renew();
     assert_eq!(volumes(), [] as [u32; 0], "a master does not know yet");
     assert!(matches!(assignments.take(1).await, Err(AssignError::NoMaster(_))), "no master is configured");

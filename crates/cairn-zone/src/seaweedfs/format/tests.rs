@@ -52,9 +52,9 @@ proptest! {
         prop_assert!(key(later, first) >= first_key(earlier), "whatever the counters are");
         prop_assert!(key(earlier, second) < 1 << 63 && key(earlier, second) > 0);
         if later.0 < (1 << HINT_BITS) - 1 && earlier != later {
-            prop_assert!(key(earlier, second) < first_key(later), "an earlier session is passed over");
+            prop_assert!(key(earlier, second) < first_key(later), "an earlier session is skipped");
         }
-        prop_assert!((1..first_key(SessionId(0))).contains(&seal_key(first)), "seals stand below all chunks");
+        prop_assert!((1..first_key(SessionId(0))).contains(&seal_key(first)), "seal keys are below all chunk keys");
     }
 
     #[test]
@@ -78,7 +78,7 @@ fn names_are_as_seaweedfs_reads_them() {
     assert_eq!(Fid { volume: 12, key: 0x12_0000_3039, cookie: 0xdead_beef }.to_string(), "12,1200003039deadbeef");
 }
 
-/// As a volume server of the build for large disks wrote it, for a needle of 5,000 bytes.
+/// The first entry comes from a volume server of the large-disk build, for a needle of 5,000 bytes.
 #[test]
 fn index_entries_of_both_builds_are_read() {
     let long = [0, 0, 0, 0x12, 0, 0, 0x30, 0x39, 0, 0, 0, 1, 0, 0, 0, 0x13, 0xa8];

@@ -26,7 +26,7 @@ fn entries_are_cut_wherever_pieces_end() {
     }
     let mut parser = Parser::new(4);
     parser.take(&bytes[..20], |_| {});
-    assert_eq!(parser.rest.len(), 4, "an entry of the other length would be seen");
+    assert_eq!(parser.rest.len(), 4, "a wrong entry size leaves a remainder");
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn what_was_deleted_is_left_out() {
     assert_eq!(keys(replay), (vec![3, 4], None));
 }
 
-/// Whatever the bound, windows one after the other give each live key once.
+/// Consecutive windows of any size return each live key once.
 #[test]
 fn windows_meet() {
     let entries: Vec<IndexEntry> = (1..200)
@@ -66,7 +66,7 @@ fn windows_meet() {
     }
 }
 
-/// What only one copy of a volume holds is listed too, and what one deleted and the other did not.
+/// A needle is listed if any replica holds it, even if another has deleted it.
 #[test]
 fn copies_are_taken_together() {
     let mut replay = Replay::new(1, 100);

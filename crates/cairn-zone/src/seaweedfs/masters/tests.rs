@@ -20,7 +20,7 @@ fn refusals_are_told_apart() {
     let follower = CallError::Status { code: 2, message: "raft.Server: Not current leader".to_owned() };
     assert!(passed_over(&follower) && passed_over(&CallError::NoAnswer(String::new())));
     assert!(passed_over(&CallError::Status { code: UNAVAILABLE, message: "master is warming up".to_owned() }));
-    assert!(!passed_over(&CallError::Status { code: 8, message: growing.to_owned() }), "another master would say the same");
+    assert!(!passed_over(&CallError::Status { code: 8, message: growing.to_owned() }), "another master would not help");
 }
 
 #[test]

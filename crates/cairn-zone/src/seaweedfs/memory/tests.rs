@@ -21,7 +21,7 @@ fn memory(volumes: &[u32]) -> Memory {
 #[derive(Default)]
 struct Kept {
     record: Mutex<Option<(u64, Bytes)>>,
-    /// What others save between the next loads and saves.
+    /// Records that other gateways save between the next loads and saves.
     others: Mutex<Vec<Memory>>,
     failing: Mutex<bool>,
 }
@@ -40,7 +40,7 @@ impl ClusterMemory for Kept {
                 return Ok(false);
             }
             if *self.failing.lock() {
-                return Err("the answer was lost".to_owned());
+                return Err("the response was lost".to_owned());
             }
             if present == revision {
                 *known = Some((present + 1, record));
@@ -69,16 +69,16 @@ async fn a_change_is_made_on_what_others_have_saved() {
         })
         .await
         .unwrap();
-    assert_eq!(seen, [0, 1, 2], "it was made again each time");
+    assert_eq!(seen, [0, 1, 2], "the change ran again after each conflict");
     let remembered = ledger.seen();
     assert_eq!((remembered.revision, remembered.memory.volumes.keys().copied().collect::<Vec<_>>()), (3, vec![1, 2, 3]));
     assert_eq!(ledger.load().await.unwrap(), remembered);
     ledger.update(|_| ()).await.unwrap();
-    assert_eq!(ledger.seen().revision, 3, "no change is not saved");
+    assert_eq!(ledger.seen().revision, 3, "an unchanged record is not saved");
     *kept.failing.lock() = true;
     let answer = ledger.update(|memory| memory.given_up.insert(3)).await;
-    assert!(matches!(answer, Err(ZoneError::Away(why)) if why.contains("the answer was lost")));
-    assert!(ledger.seen().memory.given_up.is_empty(), "what may not be saved is not taken for saved");
+    assert!(matches!(answer, Err(ZoneError::Away(why)) if why.contains("the response was lost")));
+    assert!(ledger.seen().memory.given_up.is_empty(), "a save with an unknown outcome is not cached");
 }
 
 #[tokio::test]
@@ -106,7 +106,7 @@ fn a_memory_is_read_back_whole_or_not_at_all() {
     }
 }
 
-/// The first seal stays; of the later ones one is kept beside the latest, until the next is made.
+/// The first seal stays. Besides the latest, one earlier seal is kept until the next is written.
 #[test]
 fn seals_follow_each_other() {
     let mut known = memory(&[1]).volumes[&1].clone();

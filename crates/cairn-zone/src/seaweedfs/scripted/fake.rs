@@ -1,4 +1,4 @@
-//! One master and one volume server, in this process. They keep what is written as SeaweedFS does, needle by needle, and do what a test tells them to.
+//! An in-process master and volume server. They store needles as SeaweedFS does, and inject the faults that a test requests.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -28,47 +28,46 @@ use super::super::wire::{
     ReadVolumeFileStatusResponse, TopologyInfo, VolumeIdLocation, VolumeInformation, VolumeListRequest, VolumeListResponse,
 };
 
-/// The volume that a master names unless it is told otherwise.
+/// The volume that the master assigns by default.
 pub const VOLUME: u32 = 3;
-/// Keys below are seals'.
+/// Lower keys belong to seals.
 const FIRST_CHUNK: u64 = 1 << 33;
 
-/// What becomes of a write.
+/// A fault for one write.
 #[derive(Debug, Clone, Copy)]
 pub enum Put {
-    /// Other bytes are stored.
+    /// Responds with a wrong checksum.
     WrongSum,
-    /// It is refused, in these words.
+    /// Refuses with this message.
     Refused(&'static str),
-    /// It is called the same as what is there.
+    /// Reports the needle as unchanged.
     Unchanged,
-    /// The connection ends without an answer.
+    /// Closes the connection without a response.
     Cut,
-    /// There is no answer.
+    /// Never responds.
     Hang,
 }
 
-/// A needle that the volume holds.
+/// A needle that a test places in the volume.
 #[derive(Debug, Clone)]
 pub struct Needle {
-    /// Its key.
     pub key: u64,
-    /// Where it begins in the data file, bytes; a multiple of 8.
+    /// Byte offset in the data file; a multiple of 8.
     pub offset: u64,
-    /// Where the index says that it begins, where that is elsewhere.
+    /// A wrong offset for the index to report.
     pub listed_offset: Option<u64>,
-    /// What stands before its chunk.
+    /// The chunk header.
     pub head: Bytes,
 }
 
 impl Needle {
-    /// As the index has it: offset in units of 8 bytes, and some size.
+    /// The index entry: key, offset in units of 8 bytes, and an arbitrary size.
     fn entry(&self) -> Vec<u8> {
         let units = (self.listed_offset.unwrap_or(self.offset) / 8) as u32;
         [&self.key.to_be_bytes()[..], &units.to_be_bytes(), &200_u32.to_be_bytes()].concat()
     }
 
-    /// As the data file has it: cookie, key, size, the data's length, and the data.
+    /// The bytes in the data file: cookie, key, size, data length and data.
     fn bytes(&self) -> Bytes {
         [
             &77_u32.to_be_bytes()[..],
@@ -94,48 +93,48 @@ struct Stored {
 
 /// A volume.
 #[derive(Debug, Clone, Default)]
-#[allow(clippy::struct_excessive_bools, reason = "each is something that a test does to it")]
+#[allow(clippy::struct_excessive_bools, reason = "each is an independent fault")]
 pub struct FakeVolume {
     collection: String,
     stored: BTreeMap<u64, Stored>,
-    /// Bytes that were written to it, without its own head.
+    /// Bytes written, without the superblock.
     written: u64,
-    /// How often it was vacuumed.
+    /// The number of vacuums.
     pub revision: u32,
-    /// Masters do not list it.
+    /// The master does not list it.
     pub unlisted: bool,
-    /// The volume server has not got it any more; its master does not know yet.
+    /// The volume server has lost it, and the master does not know yet.
     pub lost: bool,
     /// Its files are closed.
     pub closed: bool,
-    /// It was cut into shards.
+    /// It is erasure-coded.
     pub cut: bool,
-    /// It takes no writes.
+    /// It refuses writes.
     pub read_only: bool,
-    /// These are in the way of what was written: chunks in the index are these alone.
+    /// If set, the index lists these instead of the written chunks.
     needles: Option<Vec<Needle>>,
 }
 
 impl FakeVolume {
-    /// As a vacuum leaves it: shorter, and one revision on.
+    /// Drops deleted needles and increments the revision.
     pub fn vacuum(&mut self) {
         self.stored.retain(|_, stored| !stored.deleted);
         self.written = self.stored.values().map(|stored| stored.data.len() as u64 + 40).sum();
         self.revision += 1;
     }
 
-    /// Of the same length, and without what was written last.
+    /// Loses the last needle without changing the length.
     pub fn lose_last(&mut self) {
         let last = self.stored.iter().max_by_key(|(_, stored)| stored.offset).map(|(key, _)| *key);
         self.stored.retain(|key, _| Some(*key) != last);
     }
 
-    /// Another volume of the same number and collection.
+    /// An empty volume with the same number and collection.
     pub fn again(&self) -> Self {
         Self { collection: self.collection.clone(), ..Self::default() }
     }
 
-    /// Without its chunks, as if they had never been written; its seals stay.
+    /// Loses all chunks and keeps the seals.
     pub fn lose_chunks(&mut self) {
         self.stored.retain(|key, _| *key < FIRST_CHUNK);
     }
@@ -168,13 +167,13 @@ impl FakeVolume {
     }
 }
 
-/// Key and cookie of `key and cookie`, as a path has them behind the volume's number.
+/// Parses the key and cookie of a file ID without its volume number.
 fn parsed(text: &str) -> Option<(u64, u32)> {
     let (key, cookie) = text.split_at_checked(text.len().checked_sub(8)?)?;
     Some((u64::from_str_radix(key, 16).ok()?, u32::from_str_radix(cookie, 16).ok()?))
 }
 
-/// What the services share.
+/// State shared by the HTTP and gRPC services.
 #[derive(Default)]
 struct State {
     log: Mutex<Vec<String>>,
@@ -187,7 +186,7 @@ struct State {
     damaged: Mutex<BTreeSet<u64>>,
     volumes: Mutex<BTreeMap<u32, FakeVolume>>,
     assigned: AtomicUsize,
-    /// Names of collections that are there beside.
+    /// Names of other collections in the cluster.
     others: Mutex<Vec<String>>,
     without_servers: AtomicBool,
     http: Mutex<String>,
@@ -198,15 +197,15 @@ struct State {
     listing_asked: Notify,
 }
 
-/// A SeaweedFS that does as it is told.
+/// A scripted SeaweedFS cluster.
 pub struct Fake {
-    /// Where masters are.
+    /// The master's gRPC address.
     pub grpc: String,
     state: Arc<State>,
 }
 
 impl Fake {
-    /// One that does well.
+    /// Starts a cluster without faults.
     pub async fn start() -> Self {
         let state = Arc::new(State::default());
         state.assigned.store(VOLUME as usize, Ordering::SeqCst);
@@ -248,91 +247,91 @@ impl Fake {
         Self { grpc: grpc_address.to_string(), state }
     }
 
-    /// What was logged with this before it.
+    /// The log lines with this prefix, without the prefix.
     pub fn logged(&self, kind: &str) -> Vec<String> {
         self.state.log.lock().iter().filter_map(|line| line.strip_prefix(kind)).map(ToOwned::to_owned).collect()
     }
 
-    /// What was logged, all of it.
+    /// The whole log.
     pub fn log(&self) -> Vec<String> {
         self.state.log.lock().clone()
     }
 
-    /// Adds to the log what happens elsewhere.
+    /// Logs an external event.
     pub fn note(&self, line: &str) {
         self.state.note(line.to_owned());
     }
 
-    /// Begins the log anew.
+    /// Clears the log.
     pub fn forget_log(&self) {
         self.state.log.lock().clear();
         let _ = self.state.sync_asked.notified().now_or_never();
     }
 
-    /// What becomes of the next writes of chunks; those after them are stored.
+    /// Queues faults for the next chunk writes. Later writes succeed.
     pub fn puts(&self, puts: &[Put]) {
         self.state.puts.lock().extend(puts);
     }
 
-    /// What is said of each deletion of a chunk from now on.
+    /// Sets the response to all later chunk deletions.
     pub fn deletions(&self, status: i32, error: &'static str) {
         *self.state.deletion.lock() = Some((status, error));
     }
 
-    /// Lets as many syncs end as permits are given.
+    /// Blocks syncs. Each added permit lets one finish.
     pub fn hold_syncs(&self) -> Arc<Semaphore> {
         let gate = Arc::new(Semaphore::new(0));
         *self.state.syncs_held.lock() = Some(gate.clone());
         gate
     }
 
-    /// Waits for a sync to be asked for.
+    /// Waits for a sync request.
     pub async fn sync_asked(&self) {
         self.state.sync_asked.notified().await;
     }
 
-    /// Lets the next syncs fail.
+    /// Fails the next syncs.
     pub fn fail_syncs(&self, count: usize) {
         self.state.syncs_failing.store(count, Ordering::SeqCst);
     }
 
-    /// Lets the next reads of chunks fail without a reason.
+    /// Fails the next chunk reads without a cause.
     pub fn fail_reads(&self, count: usize) {
         self.state.reads_failing.store(count, Ordering::SeqCst);
     }
 
-    /// The data of what is written under these keys cannot be read any more.
+    /// Makes the needle with this key unreadable.
     pub fn damage(&self, key: u64) {
         self.state.damaged.lock().insert(key);
     }
 
-    /// Which volume masters name from now on. It is made where it is not there.
+    /// Sets the volume that the master assigns. An assignment creates it if needed.
     pub fn assign(&self, volume: u32) {
         self.state.assigned.store(volume as usize, Ordering::SeqCst);
     }
 
-    /// Changes the volume that masters name at first.
+    /// Changes the default volume.
     pub fn change(&self, change: impl FnOnce(&mut FakeVolume)) {
         change(self.state.volumes.lock().entry(VOLUME).or_default());
     }
 
-    /// All volumes as they are now.
+    /// Copies all volumes.
     pub fn snapshot(&self) -> BTreeMap<u32, FakeVolume> {
         self.state.volumes.lock().clone()
     }
 
-    /// Puts volumes back to what they were, with nobody noticing.
+    /// Silently replaces all volumes.
     pub fn restore(&self, volumes: BTreeMap<u32, FakeVolume>) {
         *self.state.volumes.lock() = volumes;
     }
 
-    /// Ends all connections, as a process does that ends, and returns once all of them have ended.
+    /// Closes all connections, like an exiting process, and waits until they are closed.
     pub async fn end_connections(&self) {
         self.end(&self.state.connections).await;
         self.end_http().await;
     }
 
-    /// Ends those that chunks go over.
+    /// Closes the HTTP connections.
     pub async fn end_http(&self) {
         self.end(&self.state.http_connections).await;
     }
@@ -345,48 +344,48 @@ impl Fake {
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
-        // The other end is told by the kernel, and reads that when it is next its turn.
+        // Give the client's tasks time to see the closed connections.
         for _ in 0..50 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 
-    /// Lets the next list of volumes wait for a permit.
+    /// Makes the next volume listing wait for a permit.
     pub fn hold_listing(&self) -> Arc<Semaphore> {
         let gate = Arc::new(Semaphore::new(0));
         *self.state.listing_held.lock() = Some(gate.clone());
         gate
     }
 
-    /// Waits for the list that has to wait.
+    /// Waits until that listing is requested.
     pub async fn listing_asked(&self) {
         self.state.listing_asked.notified().await;
     }
 
-    /// Lets syncs end as they come again.
+    /// Stops blocking syncs.
     pub fn release_syncs(&self) {
         if let Some(gate) = self.state.syncs_held.lock().take() {
             gate.add_permits(1_000);
         }
     }
 
-    /// The volume server is known by another address from now on.
+    /// Changes the volume server's address.
     pub fn rename_server(&self) {
         let mut http = self.state.http.lock();
         *http = http.replace("127.0.0.1", "localhost");
     }
 
-    /// The master knows no volume server, or knows it again.
+    /// Hides or shows the volume server in the master's topology.
     pub fn hide_servers(&self, hidden: bool) {
         self.state.without_servers.store(hidden, Ordering::SeqCst);
     }
 
-    /// There is a collection of this name, too.
+    /// Adds another collection.
     pub fn add_collection(&self, name: &str) {
         self.state.others.lock().push(name.to_owned());
     }
 
-    /// What the volume holds from now on.
+    /// Replaces the chunks in the default volume's index.
     pub fn hold(&self, needles: Vec<Needle>) {
         self.change(|volume| volume.needles = Some(needles));
     }
@@ -477,7 +476,7 @@ async fn put(state: &State, volume: u32, fid: &str, bytes: &Bytes, query: Option
     if found.stored.get(&key).is_some_and(|stored| stored.cookie != cookie) {
         return Ok(refusal("mismatching cookie"));
     }
-    // Past the offsets that tests give to needles of theirs, and a multiple of 8.
+    // A multiple of 8, above the offsets that tests use for their own needles.
     let offset = (1 << 20) + found.written * 8;
     found.written += bytes.len() as u64 + 40;
     found.stored.insert(key, Stored { cookie, data: bytes.clone(), offset, deleted: false });
@@ -506,7 +505,7 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
             let request = LookupVolumeRequest::decode(message).expect("a message");
             let volume: u32 = request.volume_or_file_ids[0].parse().expect("a volume");
             let volumes = state.volumes.lock();
-            // Where the collection has volumes, a master does not look among shards.
+            // A master ignores shards if the given collection has normal volumes.
             let found = volumes
                 .get(&volume)
                 .filter(|found| !found.unlisted)

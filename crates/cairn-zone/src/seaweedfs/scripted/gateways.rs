@@ -1,14 +1,14 @@
-//! Several gateways on one cluster, with one record.
+//! Several gateways that share one cluster and one cluster record.
 
 use super::fake::VOLUME;
 use super::*;
 
-/// Gateways that look and write at one time agree on one seal for each volume, lose no volume that one of them took up, and suspect nothing.
+/// Gateways that probe and write concurrently agree on one seal per volume, keep every adopted volume, and quarantine none.
 #[tokio::test]
 async fn gateways_that_look_at_one_time_agree() {
     let (fake, kept) = (Fake::start().await, Kept::default());
     let settings = || Settings { trust_age_max: Duration::ZERO, ..Settings::default() };
-    // They begin the zone together, too.
+    // They also start the incarnation concurrently.
     let opening = join_all((0..3).map(|_| async { opened(&fake, settings(), &kept).await.expect("opening") })).await;
     join_all(opening.iter().map(async |zone| {
         for _ in 0..20 {
@@ -16,7 +16,7 @@ async fn gateways_that_look_at_one_time_agree() {
                 return;
             }
         }
-        panic!("it does not begin");
+        panic!("the incarnation does not start");
     }))
     .await;
     let mut placed = Vec::new();
@@ -42,7 +42,7 @@ async fn gateways_that_look_at_one_time_agree() {
     assert!(kept.revision() > 12, "they did change it");
 }
 
-/// Of two that seal a volume at one time one is refused, and its seal is not remembered: the volume was put back between the two, and whoever looks next finds out.
+/// Of two concurrent seals, the second is not recorded. The volume was rolled back between them, and the next probe detects that.
 #[tokio::test]
 async fn a_seal_is_not_put_over_what_was_forgotten() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -55,7 +55,7 @@ async fn a_seal_is_not_put_over_what_was_forgotten() {
         looked = &mut late => panic!("it did not wait: {looked:?}"),
         () = fake.listing_asked() => {}
     }
-    // It has loaded what is remembered, and nothing else yet.
+    // The late probe has loaded the record and done nothing else yet.
     write(&first, 2).await.expect("writing");
     first.look(true).await.expect("looking");
     let seal = kept.memory().volumes[&VOLUME].seal;
@@ -70,7 +70,7 @@ async fn a_seal_is_not_put_over_what_was_forgotten() {
     assert_eq!(second.suspects(), BTreeSet::from([VOLUME]));
 }
 
-/// A volume that is put back while it is being looked at: between the look at the old seal and the new seal.
+/// A volume is rolled back during a probe, between the check of the old seal and the write of the new one.
 #[tokio::test]
 async fn the_old_seal_is_asked_for_behind_the_new_one() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -96,7 +96,7 @@ async fn the_old_seal_is_asked_for_behind_the_new_one() {
     assert_eq!(zone.suspects(), BTreeSet::from([VOLUME]));
 }
 
-/// Whoever acquits a volume speaks of what it was suspected of when it began. If it is suspected of more meanwhile, that stays.
+/// A release applies to the quarantine reason that it started with. A newer reason stays.
 #[tokio::test]
 async fn what_is_acquitted_is_what_was_looked_through() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -125,12 +125,12 @@ async fn what_is_acquitted_is_what_was_looked_through() {
     assert_eq!(kept.memory().volumes[&VOLUME].suspect, None);
 }
 
-/// A look that began before a volume was acquitted speaks of what it was suspected of, and not of what it is now.
+/// A probe that started before a release does not quarantine the volume again.
 #[tokio::test]
 async fn a_look_that_began_earlier_takes_no_acquittal_back() {
     let (fake, kept) = (Fake::start().await, Kept::default());
     let zone = open_with(&fake, impatient(), &kept).await;
-    // Another volume shows meanwhile that the cluster is the zone's own.
+    // A second volume keeps the cluster verified.
     assign(&fake, &[&zone], 8);
     write(&zone, 0).await.expect("writing");
     assign(&fake, &[&zone], VOLUME);
@@ -158,7 +158,7 @@ async fn a_look_that_began_earlier_takes_no_acquittal_back() {
     assert_eq!(zone.look(true).await.expect("looking").suspects, BTreeSet::new());
 }
 
-/// Two gateways of one zone that begin it together, and whose masters lead them to two clusters, begin it on one of them.
+/// Two gateways that start an incarnation together, but reach different clusters, start it on only one of them.
 #[tokio::test]
 async fn a_life_begins_on_one_cluster() {
     let (fakes, kept) = ([Fake::start().await, Fake::start().await], Kept::default());
@@ -173,7 +173,7 @@ async fn a_life_begins_on_one_cluster() {
     assert_eq!(written.iter().filter(|answer| answer.is_ok()).count(), 1, "{written:?}");
 }
 
-/// A gateway that only looks on seals nothing and remembers nothing but what has forgotten something.
+/// A probe without sealing writes no seal and records only data loss.
 #[tokio::test]
 async fn whoever_looks_without_sealing_changes_nothing() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -195,5 +195,5 @@ async fn whoever_looks_without_sealing_changes_nothing() {
     for _ in 0..2 {
         looking_on.look(false).await.expect("looking");
     }
-    assert_eq!(kept.memory().volumes[&VOLUME].suspect.as_deref(), Some("it is without its latest seal"));
+    assert_eq!(kept.memory().volumes[&VOLUME].suspect.as_deref(), Some("its latest seal is missing"));
 }

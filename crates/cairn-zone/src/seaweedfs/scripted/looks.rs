@@ -1,10 +1,9 @@
-//! What is written to, read and deleted when a cluster is not what it was (L7).
+//! Writes, reads and deletions after a cluster was rolled back or replaced (L7).
 
 use super::super::core::{collection, life_of};
 use super::fake::VOLUME;
 use super::*;
 
-/// Some volumes, as a test names them.
 fn numbers(volumes: &[u32]) -> BTreeSet<u32> {
     volumes.iter().copied().collect()
 }
@@ -12,11 +11,11 @@ fn numbers(volumes: &[u32]) -> BTreeSet<u32> {
 fn is_away<T: std::fmt::Debug>(answer: Result<T, ZoneError>) -> String {
     match answer {
         Err(ZoneError::Away(why) | ZoneError::PlaceAway(why)) => why,
-        other => panic!("it should be away, not: {other:?}"),
+        other => panic!("expected an unavailable zone, got {other:?}"),
     }
 }
 
-/// A volume is remembered, as one that holds something, before the first chunk in it is confirmed; where it cannot be remembered, nothing is.
+/// A volume is recorded before the first write to it is acknowledged. If it cannot be recorded, the write fails.
 #[tokio::test]
 async fn a_volume_is_remembered_before_a_chunk_in_it_is_confirmed() {
     let (fake, kept) = (Arc::new(Fake::start().await), Kept::default());
@@ -32,7 +31,7 @@ async fn a_volume_is_remembered_before_a_chunk_in_it_is_confirmed() {
     let log = fake.log();
     let at = |what: &str| log.iter().position(|line| line.starts_with(what)).unwrap_or_else(|| panic!("{what}: {log:?}"));
     assert!(at("seal 8,") < at("saved [3, 8]") && at("saved [3, 8]") < at("put 8,"), "{log:?}");
-    // With what it had at that moment it is missed at once, by whoever opens the zone next.
+    // The next gateway to open the zone notices at once if the volume is missing.
     let mut volumes = fake.snapshot();
     volumes.get_mut(&8).expect("it").unlisted = true;
     fake.restore(volumes);
@@ -40,14 +39,14 @@ async fn a_volume_is_remembered_before_a_chunk_in_it_is_confirmed() {
     assert_eq!(another.look(true).await.expect("looking").missing, numbers(&[8]));
 }
 
-/// A server that came back with less than it had takes nothing, whether or not anybody has looked since: neither one that failed here, nor one whose volume was missing
-/// at the last look, nor one that nobody has asked since the process began.
+/// A server that returns with less data takes no write, even before the next probe. The cases: it failed a request here, its
+/// volume was missing at the last probe, or this process has just started.
 #[tokio::test]
 async fn a_volume_that_comes_back_with_less_is_not_written_to() {
     for way in 0..3 {
         let (fake, kept) = (Fake::start().await, Kept::default());
         let mut zone = open_with(&fake, impatient(), &kept).await;
-        // Another volume shows meanwhile that the cluster is the zone's own.
+        // A second volume keeps the cluster verified.
         assign(&fake, &[&zone], 8);
         write(&zone, 0).await.expect("writing");
         assign(&fake, &[&zone], VOLUME);
@@ -66,13 +65,13 @@ async fn a_volume_that_comes_back_with_less_is_not_written_to() {
         fake.end_connections().await;
         fake.change(|volume| *volume = earlier);
         if way == 2 {
-            // Its own first look finds all there but this.
+            // The new process's first probe verifies everything but this volume.
             assert_eq!(zone.look(true).await.expect("looking").suspects, numbers(&[]));
         }
         fake.forget_log();
         is_away(write(&zone, 3).await);
         assert!(fake.logged("put ").is_empty(), "way {way}: {:?}", fake.log());
-        // One look may have come at a bad moment; two have not.
+        // One miss can be transient. Two are not.
         if way < 2 {
             assert_eq!(zone.look(true).await.expect("looking").suspects, numbers(&[]));
         }
@@ -81,7 +80,8 @@ async fn a_volume_that_comes_back_with_less_is_not_written_to() {
     }
 }
 
-/// What this process confirmed since the latest seal is asked for after a server has failed: a server that was put back to a moment since is found out, too.
+/// After a server failure, this process checks its own writes since the latest seal. That detects a rollback to a point after the
+/// seal.
 #[tokio::test]
 async fn what_was_confirmed_since_the_seal_is_missed_too() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -90,17 +90,17 @@ async fn what_was_confirmed_since_the_seal_is_missed_too() {
     let earlier = fake.snapshot();
     zone.delete(&[(deleted.locator, id(1))]).await.remove(0).expect("deleting");
     fake.end_connections().await;
-    write(&zone, 2).await.expect("all is as it was, but for what was deleted");
+    write(&zone, 2).await.expect("only a deleted chunk is missing");
     fake.end_connections().await;
     fake.restore(earlier);
     is_away(write(&zone, 3).await);
     assert!(kept.memory().volumes[&VOLUME].suspect.is_some());
-    // It has its latest seal. That it is suspect is enough for whoever has confirmed nothing there.
+    // The volume has its latest seal. For a gateway that wrote nothing there, the quarantine alone stops the write.
     let another = open_with(&fake, impatient(), &kept).await;
     is_away(write(&another, 3).await);
 }
 
-/// A server that fails after it took a chunk, and before it has synced it, may come back without it and sync what it has.
+/// A server that fails between a write and its sync may restart without the chunk and then complete the sync.
 #[tokio::test]
 async fn a_chunk_is_asked_for_again_where_its_server_failed_meanwhile() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -122,7 +122,7 @@ async fn a_chunk_is_asked_for_again_where_its_server_failed_meanwhile() {
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
 }
 
-/// A volume of the same length that is without its latest seal has forgotten something, too.
+/// A volume with an unchanged length but without its latest seal has also lost data.
 #[tokio::test]
 async fn a_volume_that_has_not_grown_is_asked_for_its_seal() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -137,8 +137,8 @@ async fn a_volume_that_has_not_grown_is_asked_for_its_seal() {
     assert_eq!((zone.suspects(), fake.logged("seal ").len()), (numbers(&[VOLUME]), 0));
 }
 
-/// A volume that has forgotten something is remembered as such; the others of its zone, and its zone's life, are not concerned. It is read and deleted from, listed, and
-/// not written to, until somebody has said that what it should hold was looked through.
+/// Data loss quarantines one volume and affects neither the other volumes nor the incarnation. The volume serves reads, deletions
+/// and listings, and takes no writes until it is released.
 #[tokio::test]
 async fn forgetting_is_of_a_volume_and_not_of_its_zone() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -158,18 +158,18 @@ async fn forgetting_is_of_a_volume_and_not_of_its_zone() {
     assign(&fake, &[&zone], 8);
     let third = write(&zone, 3).await.expect("writing to another volume");
     assert_eq!(zone.suspect_of(&third.locator), None);
-    assert_eq!(third.incarnation, Incarnation(1), "the life goes on");
+    assert_eq!(third.incarnation, Incarnation(1), "the incarnation continues");
     assert_eq!(zone.read(&first.locator, id(1), 0, 4).await.expect("what it has"), Bytes::from_static(b"some"));
-    assert!(matches!(zone.read(&second.locator, id(2), 0, 4).await, Err(ZoneError::NotFound)), "what it has not is repaired");
+    assert!(matches!(zone.read(&second.locator, id(2), 0, 4).await, Err(ZoneError::NotFound)), "a lost chunk needs repair");
     let listed = zone.enumerate(SessionId(0), None, 10).await.expect("listing").found;
     assert_eq!(listed.iter().map(|found| found.id).collect::<Vec<_>>(), [id(1), id(3)]);
     zone.delete(&[(first.locator.clone(), id(1))]).await.remove(0).expect("deleting");
-    // Another process knows as well.
+    // Another process sees the quarantine too.
     let another = open_with(&fake, impatient(), &kept).await;
     assert_eq!(another.suspects(), numbers(&[VOLUME]));
     assign(&fake, &[&another], VOLUME);
     is_away(write(&another, 4).await);
-    // As whoever knows it as a zone only.
+    // Release it through the `Zone` trait.
     let above: &dyn Zone = &zone;
     assert!(matches!(above.acquit(8).await, Err(ZoneError::Refused(_))));
     above.acquit(VOLUME).await.expect("what should be in it was looked through");
@@ -178,7 +178,7 @@ async fn forgetting_is_of_a_volume_and_not_of_its_zone() {
     write(&another, 4).await.expect("writing to it again");
 }
 
-/// A volume that was put back and vacuumed after that is further than it was, by its revision; it is without its seal all the same.
+/// A volume that was rolled back and then vacuumed has a higher revision, but still lacks its seal.
 #[tokio::test]
 async fn a_vacuum_does_not_hide_what_was_forgotten() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -194,7 +194,7 @@ async fn a_vacuum_does_not_hide_what_was_forgotten() {
     assert_eq!(zone.look(true).await.expect("looking").suspects, numbers(&[VOLUME]));
 }
 
-/// Vacuums that lose nothing are nothing, however many: their count begins again after 65,535.
+/// Vacuums that lose nothing cause no quarantine, even when the revision wraps after 65,535.
 #[tokio::test]
 async fn vacuums_are_no_reason_to_suspect() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -213,7 +213,7 @@ async fn vacuums_are_no_reason_to_suspect() {
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
 }
 
-/// Where a volume takes no seal any more, its length at the same revision tells.
+/// A read-only volume takes no seal, so its length at the same revision is the evidence.
 #[tokio::test]
 async fn a_full_volume_that_is_shorter_has_forgotten() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -228,14 +228,15 @@ async fn a_full_volume_that_is_shorter_has_forgotten() {
     assert_eq!(zone.look(true).await.expect("looking").suspects, numbers(&[VOLUME]));
 }
 
-/// Another cluster at the same address takes nothing and is believed nothing, whatever numbers its volumes have; and the zone is what it was once its own is back.
+/// Another cluster at the same address takes no writes and is not trusted, whatever its volume numbers. The zone recovers when
+/// its own cluster returns.
 #[tokio::test]
 async fn another_cluster_at_the_same_address_takes_nothing() {
     let (fake, kept) = (Fake::start().await, Kept::default());
     let zone = open_with(&fake, impatient(), &kept).await;
     let placed = write(&zone, 1).await.expect("writing");
     let mut own = fake.snapshot();
-    // It makes volumes of our collection's name when it is asked for one: of the number that is known, of another, and of both.
+    // The other cluster creates volumes in our collection on request: with a known number, a new one, or both.
     for volumes in [&[VOLUME][..], &[9], &[VOLUME, 9]] {
         fake.end_connections().await;
         fake.restore(std::collections::BTreeMap::new());
@@ -244,17 +245,17 @@ async fn another_cluster_at_the_same_address_takes_nothing() {
             assign(&fake, &[&zone], *volume);
             is_away(write(&zone, 2).await);
         }
-        assert!(fake.logged("put ").is_empty(), "before anybody has looked: {:?}", fake.log());
+        assert!(fake.logged("put ").is_empty(), "before any probe: {:?}", fake.log());
         is_away(zone.read(&placed.locator, id(1), 0, 4).await);
         is_away(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
         for _ in 0..2 {
             let looked = zone.look(true).await.expect("looking");
-            assert!(looked.stranger.is_some_and(|why| why.contains("none of the 1 volumes")), "{volumes:?}");
+            assert!(looked.stranger.is_some_and(|why| why.contains("none of its 1 recorded volumes")), "{volumes:?}");
             assert_eq!((looked.missing, looked.suspects), (numbers(&[VOLUME]), numbers(&[])));
         }
         fake.forget_log();
         is_away(write(&zone, 2).await);
-        assert!(fake.logged("assign ").is_empty(), "it is not even asked for a volume any more");
+        assert!(fake.logged("assign ").is_empty(), "no volume is requested any more");
         assert_eq!(kept.memory().volumes.keys().collect::<Vec<_>>(), [&VOLUME]);
         fake.end_connections().await;
         fake.restore(own);
@@ -266,8 +267,8 @@ async fn another_cluster_at_the_same_address_takes_nothing() {
     }
 }
 
-/// A volume number that was given again, in our own collection, while the server of the first one is off: that one is missing, not behind, and nothing is believed
-/// of the second.
+/// A volume number is reused in our collection while the original's server is offline. The original counts as missing, not as
+/// rolled back, and the new volume is not trusted.
 #[tokio::test]
 async fn a_number_that_was_given_again_is_another_volume() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -295,7 +296,7 @@ async fn a_number_that_was_given_again_is_another_volume() {
     write(&zone, 3).await.expect("writing to it again");
 }
 
-/// A volume whose files SeaweedFS has closed, as after a vacuum that failed at its end, answers politely that it has nothing and is of no length.
+/// After a vacuum fails in its last step, SeaweedFS closes the volume's files and reports it as empty without an error.
 #[tokio::test]
 async fn a_volume_that_is_not_loaded_says_nothing() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -305,7 +306,7 @@ async fn a_volume_that_is_not_loaded_says_nothing() {
     fake.change(|volume| volume.closed = true);
     for _ in 0..3 {
         let looked = zone.look(true).await.expect("looking");
-        assert!(looked.stranger.is_some(), "none of its volumes can be asked");
+        assert!(looked.stranger.is_some(), "no volume can be checked");
         assert_eq!((looked.missing, looked.suspects), (numbers(&[]), numbers(&[])));
     }
     is_away(zone.read(&placed.locator, id(1), 0, 4).await);
@@ -315,7 +316,8 @@ async fn a_volume_that_is_not_loaded_says_nothing() {
     write(&zone, 2).await.expect("writing on");
 }
 
-/// A volume that was cut into shards is read, and nothing is believed gone or deleted: where a collection has volumes, a master does not even name the shards.
+/// An erasure-coded volume serves reads, but "not found" and deletions are not trusted. A lookup in a collection with normal
+/// volumes does not even return the shards.
 #[tokio::test]
 async fn a_volume_in_shards_is_read_only() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -331,24 +333,24 @@ async fn a_volume_in_shards_is_read_only() {
         let zone = if fresh { open_with(&fake, impatient(), &kept).await } else { zone.clone() };
         assert_eq!(zone.read(&placed.locator, id(1), 0, 4).await.expect("of shards"), Bytes::from_static(b"some"));
         let why = is_away(zone.read(&gone.locator, id(2), 0, 4).await);
-        assert!(!fresh || why.contains("shards"), "{why}");
+        assert!(!fresh || why.contains("erasure-coded"), "{why}");
         let why = is_away(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
-        assert!(!fresh || why.contains("shards"), "{why}");
+        assert!(!fresh || why.contains("erasure-coded"), "{why}");
         let why = is_away(zone.enumerate(SessionId(0), None, 10).await);
-        assert!(why.contains("shards"), "{why}");
+        assert!(why.contains("erasure-coded"), "{why}");
         let looked = zone.look(true).await.expect("looking");
-        assert!(looked.unknown[&VOLUME].contains("shards"));
+        assert!(looked.unknown[&VOLUME].contains("erasure-coded"));
         assert_eq!((looked.missing, looked.suspects), (numbers(&[]), numbers(&[])));
         write(&zone, 4).await.expect("writing on");
     }
-    assert!(fake.logged("delete ").is_empty(), "none of the shards' servers was even asked to delete anything");
-    // Shards whose servers are off.
+    assert!(fake.logged("delete ").is_empty(), "no deletion was sent to the shards");
+    // The shards' servers go offline.
     fake.change(|volume| volume.unlisted = true);
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     is_away(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
 }
 
-/// Whoever gives up a volume means its number, whether or not it is remembered.
+/// Any volume number can be declared lost, whether it is recorded or not.
 #[tokio::test]
 async fn any_number_can_be_given_up() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -373,7 +375,7 @@ async fn any_number_can_be_given_up() {
     is_away(write(&zone, 3).await);
 }
 
-/// A leader that has just begun knows of no server yet. That is no other cluster, and nothing is forgotten for it.
+/// A new leader knows no server yet. That is neither another cluster nor data loss.
 #[tokio::test]
 async fn a_master_without_servers_says_nothing() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -387,7 +389,7 @@ async fn a_master_without_servers_says_nothing() {
     write(&zone, 2).await.expect("writing on");
 }
 
-/// A server that copied a volume has not synced it: what it has counts once it did.
+/// A server does not sync a volume that it has copied, so the replica counts only after a sync.
 #[tokio::test]
 async fn a_volume_that_moved_is_synced_before_it_counts() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -409,20 +411,20 @@ async fn a_volume_that_moved_is_synced_before_it_counts() {
     assert!(kept.memory().volumes[&VOLUME].servers.iter().all(|server| server.starts_with("localhost")));
 }
 
-/// Without looks that end nobody notices what a cluster forgets: nothing is written then. Reads go on.
+/// Without successful probes, data loss would go unnoticed, so writes stop. Reads continue.
 #[tokio::test]
 async fn nothing_is_written_while_nobody_can_look() {
     let (fake, kept) = (Fake::start().await, Kept::default());
     let zone = opened(&fake, Settings { look_age_max: Duration::from_millis(400), ..impatient() }, &kept).await.expect("opening");
     let why = is_away(write(&zone, 1).await);
-    assert!(why.contains("nobody has looked"), "{why}");
+    assert!(why.contains("not been probed"), "{why}");
     zone.look(true).await.expect("looking");
     let placed = write(&zone, 1).await.expect("writing");
     kept.away(Some("cut off"));
     is_away(zone.look(true).await);
     tokio::time::sleep(Duration::from_millis(500)).await;
     let why = is_away(write(&zone, 2).await);
-    assert!(why.contains("nobody has looked"), "{why}");
+    assert!(why.contains("no probe of the cluster has succeeded"), "{why}");
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
     kept.away(None);
     zone.look(true).await.expect("looking");
@@ -431,7 +433,7 @@ async fn nothing_is_written_while_nobody_can_look() {
     assert!(is_away(write(&zone, 3).await).contains("was closed"));
 }
 
-/// A memory that is older than the cluster came with an older catalog (P5): the volumes have forgotten nothing, and are not written to all the same.
+/// A record that is older than the cluster came from a restored catalog (P5). The volumes have lost nothing, but take no writes.
 #[tokio::test]
 async fn a_memory_that_was_put_back_is_told_from_a_volume_that_was() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -451,7 +453,7 @@ async fn a_memory_that_was_put_back_is_told_from_a_volume_that_was() {
     is_away(write(&zone, 9).await);
 }
 
-/// What is remembered in a way that this version does not know, or is damaged, is no reason to take a cluster for one that has forgotten: the zone is refused.
+/// A corrupt record or one of an unknown format is no evidence of data loss in the cluster. The zone refuses to open.
 #[tokio::test]
 async fn a_memory_that_cannot_be_read_is_refused_in_words() {
     let (fake, kept) = (Fake::start().await, Kept::default());
@@ -460,7 +462,7 @@ async fn a_memory_that_cannot_be_read_is_refused_in_words() {
     let memory = Memory { format: 2, ..kept.memory() }.encode().expect("a record");
     let mut turned = record.to_vec();
     turned[20] ^= 1;
-    for (bad, words) in [(memory, "another version of Cairn"), (turned.into(), "damaged")] {
+    for (bad, words) in [(memory, "another version of Cairn"), (turned.into(), "corrupt")] {
         *kept.0.record.lock() = Some((revision, bad));
         let answer = opened(&fake, impatient(), &kept).await.map(drop);
         assert!(matches!(&answer, Err(ZoneError::Refused(why)) if why.contains(words)), "{answer:?}");
@@ -469,7 +471,7 @@ async fn a_memory_that_cannot_be_read_is_refused_in_words() {
     open_with(&fake, impatient(), &kept).await;
 }
 
-/// Of two zones that begin on one cluster neither opens, whatever their collections' names begin with.
+/// A zone does not start on a cluster that holds another zone of its store, whatever their collection prefixes.
 #[tokio::test]
 async fn a_zone_does_not_begin_beside_another() {
     assert_eq!(
@@ -483,7 +485,7 @@ async fn a_zone_does_not_begin_beside_another() {
     let looked = zone.look(true).await.expect("looking");
     assert!(looked.stranger.is_some_and(|why| why.contains("zone number 3")));
     is_away(write(&zone, 1).await);
-    assert_eq!(kept.revision(), 0, "nothing is remembered");
+    assert_eq!(kept.revision(), 0, "nothing is recorded");
     let fake = Fake::start().await;
     let zone = open_with(&fake, impatient(), &kept).await;
     fake.add_collection(&collection("cairn", StoreId(1), ZoneIndex(0), Incarnation(2)));
