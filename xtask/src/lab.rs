@@ -15,7 +15,7 @@ pub mod namespaces;
 pub mod plan;
 pub mod stack;
 mod status;
-mod trial;
+mod suite;
 mod wire;
 
 use std::io::Write as _;
@@ -32,7 +32,7 @@ use life::Lab;
 pub use namespaces::are_possible;
 use plan::{Name, Place, Zone, ports};
 use stack::{Programs, Shape};
-pub use trial::{NEEDS as TRIAL_NEEDS, run as trial};
+pub use suite::{NEEDS as TRIAL_NEEDS, run as trial};
 
 /// The tools that a lab needs.
 const NEEDS: &[&crate::provision::Tool] = Programs::TOOLS;
@@ -144,7 +144,7 @@ pub fn run(workspace: anyhow::Result<Workspace>, arguments: Arguments) -> anyhow
         Task::Up(shape) => up(&workspace?, &name, shape)?,
         Task::Status { json } => {
             let lab = Lab::find(&name)?;
-            let status = status::look(&lab)?;
+            let status = status::query(&lab)?;
             if json {
                 println!("{:#}", status.json(&lab));
             } else {
@@ -157,11 +157,7 @@ pub fn run(workspace: anyhow::Result<Workspace>, arguments: Arguments) -> anyhow
         }
         Task::Kill { zone, only } => {
             let processes = Lab::find(&name)?.kill(zone, only.as_deref())?;
-            println!(
-                "killed {processes} processes in {}; `cargo xtask lab heal {}` restarts them",
-                zone.name(),
-                zone.name()
-            );
+            println!("killed {processes} processes in {}; `cargo xtask lab heal {}` restarts them", zone.name(), zone.name());
         }
         Task::Hang { zone, only } => {
             let processes = Lab::find(&name)?.hang(zone, only.as_deref())?;
@@ -256,7 +252,7 @@ fn heal(lab: &Lab, zone: Option<Zone>) -> anyhow::Result<()> {
     }
     let mut others = Zone::ALL.into_iter().filter(|zone| !zones.contains(zone));
     // With another datacentre offline, two standbys and three gateways can never be reached.
-    if others.any(|zone| lab.is_away(zone)) {
+    if others.any(|zone| lab.is_offline(zone)) {
         println!("another datacentre is still offline: see `cargo xtask lab status`");
         return Ok(());
     }

@@ -17,8 +17,8 @@ use crate::ports::port;
 /// The environment variable that names the program.
 pub const PROGRAM_VARIABLE: &str = "CAIRN_WEED";
 /// Polls before a wait times out.
-const LOOKS_MAX: u32 = 1_200;
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLLS_MAX: u32 = 1_200;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Lines of each log that are shown when a cluster does not start.
 const LOG_LINES: usize = 15;
 /// Newer volume servers need this flag to copy a volume from a loopback address. Older ones reject it.
@@ -84,7 +84,8 @@ impl Weed {
     /// If the program is missing or the cluster does not start.
     #[must_use]
     pub fn start(directory: &Path, plan: &Plan) -> Self {
-        let program = std::env::var_os(PROGRAM_VARIABLE).unwrap_or_else(|| panic!("{PROGRAM_VARIABLE} must name the weed program"));
+        let program =
+            std::env::var_os(PROGRAM_VARIABLE).unwrap_or_else(|| panic!("{PROGRAM_VARIABLE} must name the weed program"));
         let program = std::path::absolute(program).expect("a path");
         std::fs::write(directory.join("security.toml"), &plan.security).expect("security.toml");
         let mut weed = Self { program, directory: directory.to_owned(), masters: Vec::new(), volume_servers: Vec::new() };
@@ -213,11 +214,11 @@ impl Weed {
         let node = &self.volume_servers[number];
         signal(node, "STOP");
         // The signal reaches one thread when that thread is next scheduled, and that thread then stops the others.
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..POLLS_MAX {
             if node.child.as_ref().is_some_and(|child| has_stopped(child.id())) {
                 return;
             }
-            sleep(LOOK_EVERY);
+            sleep(POLL_INTERVAL);
         }
         panic!("{} does not stop", node.log);
     }
@@ -288,18 +289,18 @@ impl Weed {
         self.wait("the master is warming up", |weed| !weed.ask_master("/dir/lookup?volumeId=4000000000").contains("warming up"));
     }
 
-    fn wait(&mut self, otherwise: &str, is_so: impl Fn(&Self) -> bool) {
-        for _ in 0..LOOKS_MAX {
-            if is_so(self) {
+    fn wait(&mut self, timeout_message: &str, condition: impl Fn(&Self) -> bool) {
+        for _ in 0..POLLS_MAX {
+            if condition(self) {
                 return;
             }
             let mut nodes = self.masters.iter_mut().chain(&mut self.volume_servers);
-            if let Some(ended) = nodes.find_map(has_ended) {
+            if let Some(ended) = nodes.find_map(exit_message) {
                 panic!("{ended}{}", self.logs());
             }
-            sleep(LOOK_EVERY);
+            sleep(POLL_INTERVAL);
         }
-        panic!("the cluster did not start: {otherwise}{}", self.logs());
+        panic!("the cluster did not start: {timeout_message}{}", self.logs());
     }
 
     /// The last lines of all logs.
@@ -356,7 +357,7 @@ fn spawn(program: &Path, directory: &Path, node: &mut Node) {
 }
 
 /// Describes a process that exited without being killed.
-fn has_ended(node: &mut Node) -> Option<String> {
+fn exit_message(node: &mut Node) -> Option<String> {
     let status = node.child.as_mut()?.try_wait().ok()??;
     Some(format!("{} of {} exited unexpectedly ({status})", node.kind, node.log))
 }
@@ -388,7 +389,7 @@ fn get(port: u16, path: &str) -> Option<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").as_bytes()).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    Some(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    Some(response)
 }

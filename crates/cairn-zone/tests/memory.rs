@@ -20,7 +20,7 @@ async fn fills_up_and_resumes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_life_knows_nothing_of_the_old() {
+async fn a_new_incarnation_starts_empty() {
     let zone = MemoryZone::new(Incarnation(1));
     let locator = put(&zone, chunk_id(1), &payload(1, 10)).await;
     zone.lose_memory(Incarnation(2));

@@ -38,9 +38,9 @@ impl Member {
 }
 
 /// Whether a datacentre's etcd member has a quorum.
-pub fn etcd_decides(lab: &Name, zone: Zone) -> bool {
+pub fn etcd_has_quorum(lab: &Name, zone: Zone) -> bool {
     http::get(lab, Place::Zone(zone), zone.at(ports::ETCD), "/health")
-        .is_ok_and(|answer| answer.json()["health"].as_str() == Some("true"))
+        .is_ok_and(|response| response.json()["health"].as_str() == Some("true"))
 }
 
 /// Lists the members from a datacentre whose etcd has a quorum. A partitioned one would return stale data.
@@ -49,10 +49,10 @@ pub fn etcd_decides(lab: &Name, zone: Zone) -> bool {
 /// If there is no such datacentre.
 pub fn members(lab: &Name) -> anyhow::Result<Vec<Member>> {
     for zone in Zone::ALL {
-        if etcd_decides(lab, zone)
-            && let Ok(answer) = http::get(lab, Place::Zone(zone), zone.at(ports::PATRONI), "/cluster")
+        if etcd_has_quorum(lab, zone)
+            && let Ok(response) = http::get(lab, Place::Zone(zone), zone.at(ports::PATRONI), "/cluster")
         {
-            return Ok(parse(&answer.json()));
+            return Ok(parse(&response.json()));
         }
     }
     bail!("no datacentre has both an etcd quorum and a responding Patroni")
@@ -81,8 +81,8 @@ fn parse(cluster: &Value) -> Vec<Member> {
 pub fn primary(lab: &Name) -> anyhow::Result<Zone> {
     let members = members(lab)?;
     let leader = members.iter().find(|member| member.leads()).context("PostgreSQL has no leader now")?;
-    let answer = http::get(lab, Place::Zone(leader.zone), leader.zone.at(ports::PATRONI), "/primary")?;
-    if answer.status != 200 {
+    let response = http::get(lab, Place::Zone(leader.zone), leader.zone.at(ports::PATRONI), "/primary")?;
+    if response.status != 200 {
         bail!("{} is the leader but not yet the primary", leader.zone.name());
     }
     Ok(leader.zone)
@@ -108,7 +108,7 @@ pub fn run(
     target: Target,
     (user, database): (&str, &str),
     statement: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> anyhow::Result<String> {
     let (hosts, kind) = match target {
         Target::Primary => (Zone::ALL.map(|zone| zone.address().to_string()).join(","), "read-write"),
@@ -117,7 +117,7 @@ pub fn run(
     let mut command = Command::new("nsenter");
     command
         .arg(format!("--net={}", namespaces::path(&lab.namespace(from)).display()))
-        .args(["--", "timeout", "--signal=KILL", &format!("{:.1}", patience.as_secs_f64())])
+        .args(["--", "timeout", "--signal=KILL", &format!("{:.1}", timeout.as_secs_f64())])
         .arg(format!("{}/psql", patroni::PROGRAMS))
         .args(["--no-psqlrc", "--quiet", "--tuples-only", "--no-align", "--set", "ON_ERROR_STOP=1", "--command", statement])
         .env_clear()
@@ -131,7 +131,7 @@ pub fn run(
             ("PGCONNECT_TIMEOUT", "3"),
             ("PATH", "/usr/bin:/bin"),
         ]);
-    crate::process::capture(&mut command).map(|answer| answer.trim().to_owned())
+    crate::process::capture(&mut command).map(|response| response.trim().to_owned())
 }
 
 /// Timeout for a standby to replicate the new database.
@@ -171,16 +171,16 @@ mod tests {
     use crate::lab::plan::Zone;
 
     #[test]
-    fn who_leads_and_who_may_take_over_is_read_from_what_patroni_says() {
+    fn members_are_parsed_from_patronis_response() {
         let members = parse(&json!({"members": [
             {"name": "geneva", "role": "quorum_standby", "state": "streaming", "timeline": 3, "lag": 16},
             {"name": "gland", "role": "leader", "state": "running", "timeline": 3},
             {"name": "lucerne", "role": "replica", "state": "stopped", "lag": "unknown"},
             {"name": "elsewhere", "role": "replica", "state": "running"},
         ], "scope": "cairn"}));
-        let told: Vec<_> = members.iter().map(|member| (member.zone, member.leads(), member.follows(), member.lag)).collect();
+        let report: Vec<_> = members.iter().map(|member| (member.zone, member.leads(), member.follows(), member.lag)).collect();
         assert_eq!(
-            told,
+            report,
             [(Zone::Geneva, false, true, Some(16)), (Zone::Gland, true, false, None), (Zone::Lucerne, false, false, None)]
         );
         assert!(parse(&json!("no JSON of Patroni's")).is_empty());

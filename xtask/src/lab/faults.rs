@@ -47,7 +47,7 @@ impl Lab {
     /// If the lab does not exist or a component cannot be started.
     pub fn heal(&self, zone: Zone) -> anyhow::Result<()> {
         if namespaces::is_cut(self.name(), Place::Zone(zone))? {
-            namespaces::mend(self.name(), Place::Zone(zone))?;
+            namespaces::reconnect(self.name(), Place::Zone(zone))?;
         }
         for process in namespaces::processes(&self.name().namespace(Place::Zone(zone)))? {
             signal(process, Signal::CONT);
@@ -104,7 +104,7 @@ impl Lab {
     }
 
     /// Whether a datacentre is partitioned or has a component that is not running.
-    pub fn is_away(&self, zone: Zone) -> bool {
+    pub fn is_offline(&self, zone: Zone) -> bool {
         !self.at_fault(zone).is_empty() || namespaces::is_cut(self.name(), Place::Zone(zone)).unwrap_or(true)
     }
 

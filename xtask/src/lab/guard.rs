@@ -67,10 +67,10 @@ impl Drop for Guard {
 /// # Errors
 /// If something cannot be removed.
 pub fn run(labs: &[Name]) -> anyhow::Result<()> {
-    let mut told = Vec::new();
+    let mut report = Vec::new();
     // An error also means that the command has ended.
-    let _ = std::io::stdin().read_to_end(&mut told);
-    if told == STAY {
+    let _ = std::io::stdin().read_to_end(&mut report);
+    if report == STAY {
         return Ok(());
     }
     sleep(STRAGGLING);

@@ -11,15 +11,15 @@ use super::namespaces::within;
 use super::plan::{Name, Place};
 
 /// Timeout for connecting and for each read and write.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A response.
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl Response {
     /// The body as JSON, or null if it is not JSON.
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_default()
@@ -30,7 +30,7 @@ impl Answer {
 ///
 /// # Errors
 /// On a connection error or timeout.
-pub fn get(lab: &Name, from: Place, to: SocketAddrV4, path: &str) -> anyhow::Result<Answer> {
+pub fn get(lab: &Name, from: Place, to: SocketAddrV4, path: &str) -> anyhow::Result<Response> {
     request(lab, from, to, "GET", path, b"")
 }
 
@@ -38,28 +38,28 @@ pub fn get(lab: &Name, from: Place, to: SocketAddrV4, path: &str) -> anyhow::Res
 ///
 /// # Errors
 /// On a connection error or timeout.
-pub fn request(lab: &Name, from: Place, to: SocketAddrV4, method: &str, path: &str, body: &[u8]) -> anyhow::Result<Answer> {
+pub fn request(lab: &Name, from: Place, to: SocketAddrV4, method: &str, path: &str, body: &[u8]) -> anyhow::Result<Response> {
     let exchange = || -> std::io::Result<Vec<u8>> {
-        let mut stream = TcpStream::connect_timeout(&SocketAddr::V4(to), PATIENCE)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        let mut stream = TcpStream::connect_timeout(&SocketAddr::V4(to), TIMEOUT)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
         let head = format!(
             "{method} {path} HTTP/1.0\r\nHost: {to}\r\nContent-Type: application/octet-stream\r\nContent-Length: {}\r\n\r\n",
             body.len()
         );
         stream.write_all(head.as_bytes())?;
         stream.write_all(body)?;
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer)?;
-        Ok(answer)
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response)?;
+        Ok(response)
     };
-    let answer =
+    let response =
         within(&lab.namespace(from), exchange)?.with_context(|| format!("{method} http://{to}{path} got no response"))?;
-    parse(answer).with_context(|| format!("the response to {method} http://{to}{path} is not HTTP"))
+    parse(response).with_context(|| format!("the response to {method} http://{to}{path} is not HTTP"))
 }
 
 /// Whether a request timed out, as opposed to being refused or reset.
-pub fn is_silence(error: &anyhow::Error) -> bool {
+pub fn is_timeout(error: &anyhow::Error) -> bool {
     let kind = error.root_cause().downcast_ref::<std::io::Error>().map(std::io::Error::kind);
     matches!(kind, Some(ErrorKind::TimedOut | ErrorKind::WouldBlock))
 }
@@ -76,7 +76,7 @@ impl Connection {
     /// # Errors
     /// On a connection error or timeout.
     pub fn open(lab: &Name, from: Place, to: SocketAddrV4) -> anyhow::Result<Self> {
-        let stream = within(&lab.namespace(from), || TcpStream::connect_timeout(&SocketAddr::V4(to), PATIENCE))?;
+        let stream = within(&lab.namespace(from), || TcpStream::connect_timeout(&SocketAddr::V4(to), TIMEOUT))?;
         Ok(Self { stream: stream.with_context(|| format!("cannot connect to {to}"))?, to })
     }
 
@@ -103,13 +103,13 @@ impl Connection {
     }
 }
 
-fn parse(answer: Vec<u8>) -> Option<Answer> {
-    let end = answer.windows(4).position(|window| window == b"\r\n\r\n")?;
-    let head = std::str::from_utf8(&answer[..end]).ok()?;
+fn parse(response: Vec<u8>) -> Option<Response> {
+    let end = response.windows(4).position(|window| window == b"\r\n\r\n")?;
+    let head = std::str::from_utf8(&response[..end]).ok()?;
     let status = head.strip_prefix("HTTP/1.")?.split(' ').nth(1)?.parse().ok()?;
-    let mut body = answer;
+    let mut body = response;
     body.drain(..end + 4);
-    Some(Answer { status, body })
+    Some(Response { status, body })
 }
 
 #[cfg(test)]
@@ -117,9 +117,9 @@ mod tests {
     use super::parse;
 
     #[test]
-    fn an_answer_is_taken_apart() {
-        let answer = parse(b"HTTP/1.1 503 Service Unavailable\r\nA: b\r\n\r\n{\"a\": 1}".to_vec()).expect("an answer");
-        assert_eq!((answer.status, answer.json()["a"].as_u64()), (503, Some(1)));
+    fn a_response_is_parsed() {
+        let response = parse(b"HTTP/1.1 503 Service Unavailable\r\nA: b\r\n\r\n{\"a\": 1}".to_vec()).expect("an answer");
+        assert_eq!((response.status, response.json()["a"].as_u64()), (503, Some(1)));
         assert!(parse(b"HTTP/1.1 200 OK\r\n".to_vec()).is_none());
         assert!(parse(b"SSH-2.0\r\n\r\n".to_vec()).is_none());
     }

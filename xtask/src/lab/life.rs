@@ -29,7 +29,7 @@ const RECORD_VERSION: u32 = 1;
 /// Timeout of each start phase.
 const START_SECONDS_MAX: u64 = 300;
 /// Polling interval.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for killed processes to exit.
 const KILL_SECONDS_MAX: u64 = 60;
 
@@ -169,7 +169,7 @@ impl Lab {
     fn wait_for_phase(&self, phase: u8) -> anyhow::Result<()> {
         let started = clock::now();
         for component in self.components().iter().filter(|component| component.phase == phase) {
-            while let Err(error) = self.does_its_work(component) {
+            while let Err(error) = self.is_ready(component) {
                 let log = || component.end_of_log(&self.name);
                 if component.state(&self.name) == State::Down {
                     bail!("{} {} exited:\n{}", component.home.name(), component.name, log());
@@ -178,14 +178,14 @@ impl Lab {
                     let what = format!("{} {} was not up after {START_SECONDS_MAX} s", component.home.name(), component.name);
                     return Err(error).with_context(|| format!("{what}; the end of its log:\n{}\n", log()));
                 }
-                sleep(LOOK_EVERY);
+                sleep(POLL_INTERVAL);
             }
         }
         Ok(())
     }
 
     /// Checks that a component is ready.
-    fn does_its_work(&self, component: &Component) -> anyhow::Result<()> {
+    fn is_ready(&self, component: &Component) -> anyhow::Result<()> {
         let Home::Zone(zone) = component.home else {
             return match component.name.as_str() {
                 balancer::NAME => self.balancer_is_up(),
@@ -193,27 +193,27 @@ impl Lab {
             };
         };
         match component.name.as_str() {
-            seaweedfs::MASTER => self.answers(zone, ports::MASTER, "/cluster/status"),
-            etcd::NAME if database::etcd_decides(&self.name, zone) => Ok(()),
+            seaweedfs::MASTER => self.returns_ok(zone, ports::MASTER, "/cluster/status"),
+            etcd::NAME if database::etcd_has_quorum(&self.name, zone) => Ok(()),
             etcd::NAME => bail!("etcd has no leader"),
             patroni::NAME => self.has_quorum(),
-            gateway::NAME => self.answers(zone, ports::ADMIN, "/readyz"),
-            seaweedfs::FILER => self.answers(zone, ports::FILER, "/"),
-            seaweedfs::S3 => self.answers(zone, ports::SEAWEEDFS_S3, "/status"),
+            gateway::NAME => self.returns_ok(zone, ports::ADMIN, "/readyz"),
+            seaweedfs::FILER => self.returns_ok(zone, ports::FILER, "/"),
+            seaweedfs::S3 => self.returns_ok(zone, ports::SEAWEEDFS_S3, "/status"),
             _ => self.has_volume_servers(zone),
         }
     }
 
-    fn answers(&self, zone: Zone, port: u16, path: &str) -> anyhow::Result<()> {
-        let answer = http::get(&self.name, Place::Zone(zone), zone.at(port), path)?;
-        ensure!(answer.status == 200, "{} returns {} at {path}", zone.at(port), answer.status);
+    fn returns_ok(&self, zone: Zone, port: u16, path: &str) -> anyhow::Result<()> {
+        let response = http::get(&self.name, Place::Zone(zone), zone.at(port), path)?;
+        ensure!(response.status == 200, "{} returns {} at {path}", zone.at(port), response.status);
         Ok(())
     }
 
     /// Checks that a datacentre's master knows all its volume servers.
     pub fn has_volume_servers(&self, zone: Zone) -> anyhow::Result<()> {
-        let answer = http::get(&self.name, Place::Zone(zone), zone.at(ports::MASTER), "/dir/status")?;
-        let text = String::from_utf8_lossy(&answer.body).into_owned();
+        let response = http::get(&self.name, Place::Zone(zone), zone.at(ports::MASTER), "/dir/status")?;
+        let text = String::from_utf8_lossy(&response.body).into_owned();
         let zones: &[Zone] = if self.shape().stack == Stack::Cairn { &[zone] } else { &Zone::ALL };
         for known in zones {
             for (name, port) in seaweedfs::volume_servers(self.shape()) {
@@ -255,7 +255,7 @@ pub fn wait_until(what: &str, seconds_max: u64, mut check: impl FnMut() -> anyho
         if is_past(started, seconds_max) {
             return Err(error).with_context(|| format!("timed out after {seconds_max} s waiting until {what}"));
         }
-        sleep(LOOK_EVERY);
+        sleep(POLL_INTERVAL);
     }
 }
 

@@ -38,9 +38,8 @@ pub fn are_possible() -> anyhow::Result<()> {
         "the lab creates network namespaces and must run as root, for example `sudo -E env PATH=\"$PATH\" cargo xtask lab …`"
     );
     let probe = format!("cairn-probe-{}", std::process::id());
-    ip(&["netns", "add", &probe]).context(
-        "cannot create a network namespace; a container needs --privileged (or CAP_SYS_ADMIN and CAP_NET_ADMIN)",
-    )?;
+    ip(&["netns", "add", &probe])
+        .context("cannot create a network namespace; a container needs --privileged (or CAP_SYS_ADMIN and CAP_NET_ADMIN)")?;
     let cable = ip(&["link", "add", INSIDE, "netns", &probe, "type", "veth", "peer", "name", BORDER, "netns", &probe]);
     ip(&["netns", "delete", &probe])?;
     cable.context("this kernel has no veth")?;
@@ -129,7 +128,7 @@ pub fn cut(lab: &Name, place: Place) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// If the lab does not exist.
-pub fn mend(lab: &Name, place: Place) -> anyhow::Result<()> {
+pub fn reconnect(lab: &Name, place: Place) -> anyhow::Result<()> {
     let border = lab.border_namespace(place);
     ip(&["-n", &border, "link", "set", BORDER, "up"])?;
     // Taking the interface down dropped its neighbour entry.
@@ -210,7 +209,7 @@ fn addresses(namespace: &str) -> anyhow::Result<String> {
 fn ip(arguments: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new("ip");
     match capture(command.args(arguments)) {
-        Ok(answer) => Ok(answer),
+        Ok(response) => Ok(response),
         Err(error) if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::NotFound) => {
             bail!("the lab needs the program ip (Debian: iproute2)")
         }

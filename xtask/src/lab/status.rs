@@ -27,7 +27,7 @@ pub struct Status {
 ///
 /// # Errors
 /// If the lab does not exist.
-pub fn look(lab: &Lab) -> anyhow::Result<Status> {
+pub fn query(lab: &Lab) -> anyhow::Result<Status> {
     let mut rows: Vec<(String, [String; 3])> = Vec::new();
     let mut networks = Vec::new();
     for zone in Zone::ALL {
@@ -49,13 +49,13 @@ pub fn look(lab: &Lab) -> anyhow::Result<Status> {
                 let members = members.as_deref();
                 scope.spawn(move || cell(lab, zone, name, members))
             });
-            asking.into_iter().map(|asked| asked.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
+            asking.into_iter().map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
         });
         rows.push((name.to_owned(), three(cells)));
     }
     let mut others = Vec::new();
     for component in lab.components().iter().filter(|component| !matches!(component.home, Home::Zone(_))) {
-        let told = match component.state(lab.name()) {
+        let report = match component.state(lab.name()) {
             State::Running if component.name == balancer::NAME => of_balancer(lab),
             State::Running => match wire::ask(lab.name(), "lost").as_deref() {
                 Ok("0") => "up".to_owned(),
@@ -64,7 +64,7 @@ pub fn look(lab: &Lab) -> anyhow::Result<Status> {
             },
             state => word(state).to_owned(),
         };
-        others.push((component.name.clone(), told));
+        others.push((component.name.clone(), report));
     }
     Ok(Status { rows, others })
 }
@@ -80,19 +80,19 @@ fn cell(lab: &Lab, zone: Zone, name: &str, members: Option<&[Member]>) -> String
 }
 
 fn of_running(lab: &Lab, zone: Zone, component: &Component, members: Option<&[Member]>) -> String {
-    let asked = |port: u16, path: &str| http::get(lab.name(), Place::Zone(zone), zone.at(port), path);
+    let get = |port: u16, path: &str| http::get(lab.name(), Place::Zone(zone), zone.at(port), path);
     match component.name.as_str() {
-        etcd::NAME if database::etcd_decides(lab.name(), zone) => "up".to_owned(),
+        etcd::NAME if database::etcd_has_quorum(lab.name(), zone) => "up".to_owned(),
         etcd::NAME => "up, no quorum".to_owned(),
-        patroni::NAME => of_member(asked(ports::PATRONI, "/patroni").ok().map(|answer| answer.json()), members, zone),
-        seaweedfs::MASTER => match asked(ports::MASTER, "/cluster/status") {
-            Ok(answer) if answer.json()["IsLeader"] == json!(true) => "up, leader".to_owned(),
-            Ok(answer) if answer.status == 200 => "up".to_owned(),
-            Ok(answer) => format!("returns {}", answer.status),
+        patroni::NAME => of_member(get(ports::PATRONI, "/patroni").ok().map(|response| response.json()), members, zone),
+        seaweedfs::MASTER => match get(ports::MASTER, "/cluster/status") {
+            Ok(response) if response.json()["IsLeader"] == json!(true) => "up, leader".to_owned(),
+            Ok(response) if response.status == 200 => "up".to_owned(),
+            Ok(response) => format!("returns {}", response.status),
             Err(_) => "no response".to_owned(),
         },
-        gateway::NAME => match asked(ports::ADMIN, "/readyz") {
-            Ok(answer) if answer.status == 200 => "ready".to_owned(),
+        gateway::NAME => match get(ports::ADMIN, "/readyz") {
+            Ok(response) if response.status == 200 => "ready".to_owned(),
             Ok(_) => "not ready".to_owned(),
             Err(_) => "no response".to_owned(),
         },
@@ -116,9 +116,9 @@ fn of_member(own: Option<Value>, members: Option<&[Member]>, zone: Zone) -> Stri
 fn of_balancer(lab: &Lab) -> String {
     match balancer::servers(lab.name()) {
         Ok(servers) => {
-            let told: Vec<String> =
+            let report: Vec<String> =
                 servers.iter().map(|(zone, status)| format!("{} {}", zone.name(), status.to_lowercase())).collect();
-            format!("up; gateways: {}", told.join(", "))
+            format!("up; gateways: {}", report.join(", "))
         }
         Err(_) => "no response".to_owned(),
     }
@@ -161,8 +161,8 @@ impl Status {
             line(name, [&cells[0], &cells[1], &cells[2]]);
         }
         table.push('\n');
-        for (name, told) in &self.others {
-            let _ = writeln!(table, "{name:<20}  {told}");
+        for (name, report) in &self.others {
+            let _ = writeln!(table, "{name:<20}  {report}");
         }
         if lab.shape().stack == Stack::Cairn && !lab.shape().speaks_s3() {
             let _ = writeln!(table, "{:<20}  none: this lab does not serve S3", gateway::NAME);
@@ -180,7 +180,8 @@ impl Status {
                 (zone.name().to_owned(), Value::Object(of_zone))
             })
             .collect();
-        let others: serde_json::Map<String, Value> = self.others.iter().map(|(name, told)| (name.clone(), json!(told))).collect();
+        let others: serde_json::Map<String, Value> =
+            self.others.iter().map(|(name, report)| (name.clone(), json!(report))).collect();
         json!({"name": lab.name().to_string(), "zones": zones, "others": others})
     }
 }

@@ -34,14 +34,14 @@ use super::plan::{Name, Place, ports};
 /// Size of one read.
 const READ_BYTES_MAX: usize = 64 * 1024;
 /// Maximum reads in flight per direction. With [`READ_BYTES_MAX`] this bounds a connection's buffer.
-const READS_UNDER_WAY_MAX: usize = 64;
+const READS_IN_FLIGHT_MAX: usize = 64;
 /// The maximum round-trip time.
 const ROUND_TRIP_MS_MAX: u64 = 10_000;
 /// How long the server may continue after its response was dropped.
 const FINISHING: Duration = Duration::from_secs(10);
 /// The TCP keepalive interval and probe count.
-const ASK_EVERY: Duration = Duration::from_secs(20);
-const ASKED_IN_VAIN_MAX: u32 = 60;
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
+const KEEPALIVE_PROBES: u32 = 60;
 /// Backoff after `accept` fails because the process is out of file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
@@ -71,11 +71,11 @@ pub fn ask(lab: &Name, what: &str) -> anyhow::Result<String> {
     let path = socket(lab);
     let mut stream = UnixStream::connect(&path).with_context(|| format!("cannot reach the proxy at {}", path.display()))?;
     writeln!(stream, "{what}")?;
-    let mut answer = String::new();
-    BufReader::new(stream).read_line(&mut answer)?;
-    match answer.trim_end().strip_prefix("ok") {
+    let mut response = String::new();
+    BufReader::new(stream).read_line(&mut response)?;
+    match response.trim_end().strip_prefix("ok") {
         Some(rest) => Ok(rest.trim_start().to_owned()),
-        None => bail!("the proxy rejects {what:?}: {}", answer.trim_end()),
+        None => bail!("the proxy rejects {what:?}: {}", response.trim_end()),
     }
 }
 
@@ -128,7 +128,7 @@ impl Settings {
         true
     }
 
-    fn obey(&self, line: &str) -> anyhow::Result<String> {
+    fn execute(&self, line: &str) -> anyhow::Result<String> {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words.as_slice() {
             ["round-trip", milliseconds] => {
@@ -167,7 +167,8 @@ pub fn run(lab: &Name, round_trip_ms: u64) -> anyhow::Result<()> {
     settings.set_round_trip(round_trip_ms)?;
     // Each connection takes two sockets, so raise the limit to its maximum.
     let files = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, maximum: files.maximum }).context("cannot raise the limit on open files")?;
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, maximum: files.maximum })
+        .context("cannot raise the limit on open files")?;
     let control = control(&socket(lab))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let mut makers = BTreeMap::new();
@@ -190,7 +191,7 @@ pub fn run(lab: &Name, round_trip_ms: u64) -> anyhow::Result<()> {
     for stream in control.incoming() {
         let Ok(stream) = stream else { continue };
         // A client that leaves without reading the response is not an error.
-        let _ = answer(&stream, &settings);
+        let _ = response(&stream, &settings);
     }
     Ok(())
 }
@@ -201,13 +202,13 @@ fn control(path: &Path) -> anyhow::Result<UnixListener> {
     UnixListener::bind(path).with_context(|| format!("{} cannot be listened on", path.display()))
 }
 
-fn answer(stream: &UnixStream, settings: &Settings) -> std::io::Result<()> {
+fn response(stream: &UnixStream, settings: &Settings) -> std::io::Result<()> {
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     let mut line = String::new();
     BufReader::new(stream).read_line(&mut line)?;
     let mut stream = stream;
-    match settings.obey(line.trim_end()) {
-        Ok(answer) => writeln!(stream, "ok {answer}"),
+    match settings.execute(line.trim_end()) {
+        Ok(response) => writeln!(stream, "ok {response}"),
         Err(error) => writeln!(stream, "error {error:#}"),
     }
 }
@@ -234,8 +235,8 @@ fn maker(border: String) -> anyhow::Result<Maker> {
         let ended = namespaces::within(&border, || {
             // The receiver is gone only if the process is exiting.
             let _ = ready.send(());
-            for answer in wanted {
-                let _ = answer.send(TcpSocket::new_v4());
+            for response in wanted {
+                let _ = response.send(TcpSocket::new_v4());
             }
         });
         if let Err(error) = ended {
@@ -276,27 +277,27 @@ async fn reach(
     settings: &Settings,
 ) -> anyhow::Result<TcpStream> {
     near.set_nodelay(true)?;
-    notice_the_end(near)?;
+    enable_keepalive(near)?;
     let place = Place::of_address(*to.ip()).context("unknown destination")?;
     let maker = makers.get(&place).context("unknown destination")?;
     // Charge the round trip of the TCP handshake.
     sleep(2 * settings.one_way()).await;
-    let (answer, made) = oneshot::channel();
-    maker.send(answer).ok().context("the border is gone")?;
+    let (response, made) = oneshot::channel();
+    maker.send(response).ok().context("the border is gone")?;
     let far = made.await??.connect(SocketAddr::new(IpAddr::V4(*to.ip()), to.port())).await?;
     far.set_nodelay(true)?;
-    notice_the_end(&far)?;
+    enable_keepalive(&far)?;
     Ok(far)
 }
 
 /// Enables TCP keepalive. A peer that exits during a partition cannot notify the other end. Keepalive makes that end learn of it
 /// after the heal, as it would without the proxy. The timeout is longer than any partition in the lab.
-fn notice_the_end(stream: &TcpStream) -> std::io::Result<()> {
+fn enable_keepalive(stream: &TcpStream) -> std::io::Result<()> {
     use rustix::net::sockopt;
     sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, ASK_EVERY)?;
-    sockopt::set_tcp_keepintvl(stream, ASK_EVERY)?;
-    Ok(sockopt::set_tcp_keepcnt(stream, ASKED_IN_VAIN_MAX)?)
+    sockopt::set_tcp_keepidle(stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
+    Ok(sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)?)
 }
 
 /// Makes closing the socket send a reset.
@@ -306,7 +307,7 @@ fn reset(stream: &TcpStream) {
 }
 
 /// An event in flight in one direction of a connection.
-enum UnderWay {
+enum InFlight {
     Bytes(Vec<u8>),
     /// The sender closed its side.
     Close,
@@ -358,25 +359,25 @@ async fn join(mut near: TcpStream, mut far: TcpStream, port: u16, settings: &Set
 
 /// Forwards one direction with the one-way latency.
 async fn travel(from: ReadHalf<'_>, to: WriteHalf<'_>, answers_of: Option<u16>, settings: &Settings) -> End {
-    let (departing, arriving) = mpsc::channel(READS_UNDER_WAY_MAX);
+    let (departing, arriving) = mpsc::channel(READS_IN_FLIGHT_MAX);
     tokio::select! {
         end = arrive(to, arriving) => end,
         () = depart(from, departing, answers_of, settings) => End::Broken,
     }
 }
 
-async fn arrive(mut to: WriteHalf<'_>, mut arriving: mpsc::Receiver<(Instant, UnderWay)>) -> End {
+async fn arrive(mut to: WriteHalf<'_>, mut arriving: mpsc::Receiver<(Instant, InFlight)>) -> End {
     while let Some((due, what)) = arriving.recv().await {
         sleep_until(due).await;
         match what {
-            UnderWay::Bytes(bytes) => {
+            InFlight::Bytes(bytes) => {
                 if to.write_all(&bytes).await.is_err() {
                     return End::Broken;
                 }
             }
-            UnderWay::Close => return if to.shutdown().await.is_ok() { End::Closed } else { End::Broken },
-            UnderWay::Reset => return End::Broken,
-            UnderWay::Loss => return End::Lost,
+            InFlight::Close => return if to.shutdown().await.is_ok() { End::Closed } else { End::Broken },
+            InFlight::Reset => return End::Broken,
+            InFlight::Loss => return End::Lost,
         }
     }
     End::Broken
@@ -385,7 +386,7 @@ async fn arrive(mut to: WriteHalf<'_>, mut arriving: mpsc::Receiver<(Instant, Un
 /// Reads and queues events. Never returns, because only their delivery ends a direction.
 async fn depart(
     mut from: ReadHalf<'_>,
-    departing: mpsc::Sender<(Instant, UnderWay)>,
+    departing: mpsc::Sender<(Instant, InFlight)>,
     answers_of: Option<u16>,
     settings: &Settings,
 ) {
@@ -394,20 +395,20 @@ async fn depart(
     let mut before: Vec<u8> = Vec::new();
     loop {
         let mut what = match from.read(&mut buffer).await {
-            Ok(0) => UnderWay::Close,
-            Ok(count) => UnderWay::Bytes(buffer.get(..count).unwrap_or_default().to_vec()),
-            Err(_) => UnderWay::Reset,
+            Ok(0) => InFlight::Close,
+            Ok(count) => InFlight::Bytes(buffer.get(..count).unwrap_or_default().to_vec()),
+            Err(_) => InFlight::Reset,
         };
-        if let UnderWay::Bytes(bytes) = &what
+        if let InFlight::Bytes(bytes) = &what
             && let Some((port, holding)) = answers_of.and_then(|port| Some((port, settings.to_lose(port)?)))
         {
             before.extend_from_slice(bytes);
             if before.windows(holding.len()).any(|window| window == holding) && settings.lose(port) {
-                what = UnderWay::Loss;
+                what = InFlight::Loss;
             }
             before.drain(..before.len().saturating_sub(holding.len() - 1));
         }
-        let is_last = !matches!(what, UnderWay::Bytes(_));
+        let is_last = !matches!(what, InFlight::Bytes(_));
         let sent = departing.send((Instant::now() + settings.one_way(), what)).await;
         if is_last || sent.is_err() {
             return std::future::pending().await;

@@ -43,12 +43,12 @@ pub async fn takes_empty_chunks_and_odd_pieces(subject: &dyn Subject) {
 }
 
 /// A chunk over the limit is refused and leaves nothing.
-pub async fn refuses_what_is_too_long(subject: &dyn Subject) {
+pub async fn refuses_an_oversized_chunk(subject: &dyn Subject) {
     let zone = subject.zone();
     let longest = zone.capabilities().chunk_bytes_max;
     let bytes = payload(0, longest);
-    let answer = zone.write(WRITER, chunk_id(0), vec![bytes, Bytes::from_static(b"x")]).await;
-    assert!(matches!(answer, Err(ZoneError::Refused(_))), "one byte over the limit: {answer:?}");
+    let result = zone.write(WRITER, chunk_id(0), vec![bytes, Bytes::from_static(b"x")]).await;
+    assert!(matches!(result, Err(ZoneError::Refused(_))), "one byte over the limit: {result:?}");
     assert!(walk(&*zone, 10).await.is_empty(), "nothing is kept of a refused write");
 }
 
@@ -78,8 +78,8 @@ pub async fn reads_ranges_and_refuses_those_past_the_end(subject: &dyn Subject) 
             assert!(read == bytes.slice(start..start + count), "{count} bytes at {offset} in round {round}");
         }
         for (offset, count) in [(0, length + 1), (end, 1), (end + 1, 0), (end - 1, 2), (u64::MAX, 1), (1, usize::MAX)] {
-            let answer = zone.read(&locator, id, offset, count).await;
-            assert!(matches!(answer, Err(ZoneError::Refused(_))), "{count} bytes at {offset} pass the end: {answer:?}");
+            let result = zone.read(&locator, id, offset, count).await;
+            assert!(matches!(result, Err(ZoneError::Refused(_))), "{count} bytes at {offset} pass the end: {result:?}");
         }
     }
 }
@@ -91,17 +91,17 @@ pub async fn refuses_another_chunks_locator(subject: &dyn Subject) {
     let first = put(&*zone, chunk_id(1), &one).await;
     let second = put(&*zone, chunk_id(2), &two).await;
     for round in 0..2 {
-        let answer = zone.read(&first, chunk_id(2), 0, 10).await;
-        assert!(matches!(answer, Err(ZoneError::Mismatch(_))), "reading in round {round}: {answer:?}");
-        let answer = delete(&*zone, &first, chunk_id(2)).await;
-        assert!(matches!(answer, Err(ZoneError::Mismatch(_))), "deleting in round {round}: {answer:?}");
+        let result = zone.read(&first, chunk_id(2), 0, 10).await;
+        assert!(matches!(result, Err(ZoneError::Mismatch(_))), "reading in round {round}: {result:?}");
+        let result = delete(&*zone, &first, chunk_id(2)).await;
+        assert!(matches!(result, Err(ZoneError::Mismatch(_))), "deleting in round {round}: {result:?}");
         expect(&*zone, &first, chunk_id(1), &one).await;
         expect(&*zone, &second, chunk_id(2), &two).await;
     }
 }
 
 /// Deletion is final and idempotent, and returns one result per chunk in order.
-pub async fn deletes_once_and_again(subject: &dyn Subject) {
+pub async fn deletes_idempotently(subject: &dyn Subject) {
     let zone = subject.zone();
     let bytes = payload(1, 10_000);
     let mut locators = Vec::new();
@@ -109,7 +109,7 @@ pub async fn deletes_once_and_again(subject: &dyn Subject) {
         locators.push(put(&*zone, chunk_id(number), &bytes).await);
     }
     assert!(zone.delete(&[]).await.is_empty());
-    let answers = zone
+    let results = zone
         .delete(&[
             (locators[0].clone(), chunk_id(0)),
             (locators[1].clone(), chunk_id(5)),
@@ -117,10 +117,10 @@ pub async fn deletes_once_and_again(subject: &dyn Subject) {
             (locators[2].clone(), chunk_id(2)),
         ])
         .await;
-    assert!(matches!(answers.as_slice(), [Ok(()), Err(ZoneError::Mismatch(_)), Ok(()), Ok(())]), "{answers:?}");
+    assert!(matches!(results.as_slice(), [Ok(()), Err(ZoneError::Mismatch(_)), Ok(()), Ok(())]), "{results:?}");
     for number in [0, 2] {
-        let answer = zone.read(&locators[number], chunk_id(number as u64), 0, 10).await;
-        assert!(matches!(answer, Err(ZoneError::NotFound)), "a deleted chunk is not found: {answer:?}");
+        let result = zone.read(&locators[number], chunk_id(number as u64), 0, 10).await;
+        assert!(matches!(result, Err(ZoneError::NotFound)), "a deleted chunk is not found: {result:?}");
         delete(&*zone, &locators[number], chunk_id(number as u64)).await.expect("deleting again");
     }
     for number in [1, 3, 4, 5] {
@@ -175,7 +175,7 @@ pub async fn lists_each_chunk_once_in_pages_of_any_size(subject: &dyn Subject) {
 }
 
 /// Usage counts live chunks and their bytes.
-pub async fn counts_what_is_live(subject: &dyn Subject) {
+pub async fn counts_live_chunks(subject: &dyn Subject) {
     let zone = subject.zone();
     let usage = zone.usage().await.expect("usage");
     assert_eq!((usage.chunks, usage.bytes), (0, 0));
@@ -206,14 +206,14 @@ pub async fn survives_foreign_locators_and_cursors(subject: &dyn Subject) {
     foreign.extend((0..own.as_bytes().len()).map(|length| own.as_bytes().slice(..length)));
     for locator in foreign {
         let locator = Locator::new(locator).expect("short enough");
-        let answer = zone.read(&locator, chunk_id(1), 0, 10).await;
-        assert!(answer.is_err(), "{locator:?} opened something: {answer:?}");
+        let result = zone.read(&locator, chunk_id(1), 0, 10).await;
+        assert!(result.is_err(), "{locator:?} opened something: {result:?}");
         // The deletion may succeed or be refused. Either way the chunk stays.
         let _ = delete(&*zone, &locator, chunk_id(1)).await;
     }
     expect(&*zone, &own, chunk_id(1), &bytes).await;
     for cursor in [&b""[..], b"x", b"not a cursor of any zone", &[0xff; 200]] {
-        let answer = zone.enumerate(SessionId(0), Some(Bytes::copy_from_slice(cursor)), 10).await;
-        assert!(matches!(answer, Err(ZoneError::Refused(_))), "cursor {cursor:?}: {answer:?}");
+        let result = zone.enumerate(SessionId(0), Some(Bytes::copy_from_slice(cursor)), 10).await;
+        assert!(matches!(result, Err(ZoneError::Refused(_))), "cursor {cursor:?}: {result:?}");
     }
 }

@@ -12,7 +12,7 @@ use futures::future::join_all;
 use super::{Subject, WRITER, chunk_id, delete, expect, payload, put, walk};
 
 /// Chunks that exist for a whole scan are listed exactly once, while others are written and deleted between its pages (S3).
-pub async fn lists_what_stays_while_others_come_and_go(subject: &dyn Subject) {
+pub async fn lists_stable_chunks_during_concurrent_changes(subject: &dyn Subject) {
     let zone = subject.zone();
     let mut staying = BTreeSet::new();
     let mut going = Vec::new();
@@ -69,13 +69,13 @@ pub async fn takes_many_writers_at_once(subject: &dyn Subject) {
 }
 
 /// A cancelled write leaves a complete chunk or none, and the zone keeps working.
-pub async fn stays_whole_when_callers_give_up(subject: &dyn Subject) {
+pub async fn survives_cancelled_writes(subject: &dyn Subject) {
     let zone = subject.zone();
     for number in 0..40 {
         let mut writing = pin!(zone.write(WRITER, chunk_id(number), vec![payload(number, 30_000)]));
         for _ in 0..number % 5 {
-            let answered = futures::future::poll_fn(|context| Poll::Ready(writing.as_mut().poll(context).is_ready())).await;
-            if answered {
+            let completed = futures::future::poll_fn(|context| Poll::Ready(writing.as_mut().poll(context).is_ready())).await;
+            if completed {
                 break;
             }
             tokio::task::yield_now().await;
@@ -95,7 +95,7 @@ pub async fn stays_whole_when_callers_give_up(subject: &dyn Subject) {
 }
 
 /// A read that races with a deletion returns the right bytes or `NotFound`, never zeros or another chunk's bytes.
-pub async fn never_shows_a_chunk_that_is_being_deleted_in_part(subject: &dyn Subject) {
+pub async fn never_returns_a_partly_deleted_chunk(subject: &dyn Subject) {
     let zone = subject.zone();
     for round in 0..12 {
         let (id, bytes) = (chunk_id(round), payload(round, 150_000.min(zone.capabilities().chunk_bytes_max)));
@@ -122,7 +122,7 @@ pub async fn never_shows_a_chunk_that_is_being_deleted_in_part(subject: &dyn Sub
 }
 
 /// Two callers delete the same chunks while their IDs are written again. The old copies are gone and the new ones stay.
-pub async fn deletes_the_same_chunk_from_two_sides(subject: &dyn Subject) {
+pub async fn deletes_the_same_chunk_concurrently(subject: &dyn Subject) {
     let zone = subject.zone();
     let mut old = Vec::new();
     for number in 0..20 {

@@ -7,9 +7,9 @@
 //! Each test is public, so that a wrapper or a fault-injection test can run it alone.
 
 mod basics;
+mod durability;
+mod incarnations;
 mod interleaved;
-mod kept;
-mod lives;
 
 use std::sync::Arc;
 
@@ -22,9 +22,9 @@ use rand::{RngCore, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 pub use basics::*;
+pub use durability::*;
+pub use incarnations::*;
 pub use interleaved::*;
-pub use kept::*;
-pub use lives::*;
 
 /// A zone under test.
 pub trait Subject: Send + Sync {
@@ -75,27 +75,27 @@ pub type Make = dyn Fn() -> BoxFuture<'static, Box<dyn Subject>> + Send + Sync;
 pub async fn run_all(make: &Make) {
     basics::writes_and_reads_whole_chunks(&*make().await).await;
     basics::takes_empty_chunks_and_odd_pieces(&*make().await).await;
-    basics::refuses_what_is_too_long(&*make().await).await;
+    basics::refuses_an_oversized_chunk(&*make().await).await;
     basics::reads_ranges_and_refuses_those_past_the_end(&*make().await).await;
     basics::refuses_another_chunks_locator(&*make().await).await;
-    basics::deletes_once_and_again(&*make().await).await;
+    basics::deletes_idempotently(&*make().await).await;
     basics::keeps_each_write_of_one_id(&*make().await).await;
     basics::lists_each_chunk_once_in_pages_of_any_size(&*make().await).await;
-    basics::counts_what_is_live(&*make().await).await;
+    basics::counts_live_chunks(&*make().await).await;
     basics::survives_foreign_locators_and_cursors(&*make().await).await;
-    interleaved::lists_what_stays_while_others_come_and_go(&*make().await).await;
+    interleaved::lists_stable_chunks_during_concurrent_changes(&*make().await).await;
     interleaved::takes_many_writers_at_once(&*make().await).await;
-    interleaved::stays_whole_when_callers_give_up(&*make().await).await;
-    interleaved::never_shows_a_chunk_that_is_being_deleted_in_part(&*make().await).await;
-    interleaved::deletes_the_same_chunk_from_two_sides(&*make().await).await;
-    lives::keeps_the_session_of_each_writer(&mut *make().await).await;
-    lives::names_nothing_of_an_earlier_life(&mut *make().await).await;
+    interleaved::survives_cancelled_writes(&*make().await).await;
+    interleaved::never_returns_a_partly_deleted_chunk(&*make().await).await;
+    interleaved::deletes_the_same_chunk_concurrently(&*make().await).await;
+    incarnations::keeps_the_session_of_each_writer(&mut *make().await).await;
+    incarnations::ignores_locators_of_earlier_incarnations(&mut *make().await).await;
     for seed in 0..8 {
-        kept::agrees_with_a_model(&mut *make().await, seed).await;
+        durability::agrees_with_a_model(&mut *make().await, seed).await;
     }
     if make().await.zone().capabilities().durable {
-        kept::keeps_everything_over_a_restart(&mut *make().await).await;
-        kept::walks_on_over_a_restart(&mut *make().await).await;
+        durability::keeps_everything_over_a_restart(&mut *make().await).await;
+        durability::resumes_a_scan_after_a_restart(&mut *make().await).await;
     }
 }
 
@@ -131,9 +131,9 @@ pub async fn expect(zone: &dyn Zone, locator: &Locator, id: ChunkId, bytes: &Byt
 
 /// Deletes one chunk.
 pub async fn delete(zone: &dyn Zone, locator: &Locator, id: ChunkId) -> Result<(), ZoneError> {
-    let mut answers = zone.delete(&[(locator.clone(), id)]).await;
-    assert_eq!(answers.len(), 1, "one result per chunk");
-    answers.remove(0)
+    let mut results = zone.delete(&[(locator.clone(), id)]).await;
+    assert_eq!(results.len(), 1, "one result per chunk");
+    results.remove(0)
 }
 
 /// Lists the whole zone in pages of this size.

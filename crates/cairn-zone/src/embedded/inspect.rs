@@ -61,7 +61,7 @@ pub(super) async fn inspect_all(
         Err(error) => return Err(error.into()),
     };
     let slots: Vec<u32> = names.iter().filter_map(|name| slot_of(name)).collect();
-    let looks = futures::stream::iter(slots.into_iter().map(|slot| {
+    let inspections = futures::stream::iter(slots.into_iter().map(|slot| {
         let (environment, path) = (environment.clone(), directory.join(file_name(slot)));
         async move {
             let disk = environment.disk.clone();
@@ -74,7 +74,7 @@ pub(super) async fn inspect_all(
         }
     }));
     // Keep name order, so that the same directory always gives the same result.
-    let found: Vec<_> = looks.buffered(parallelism).collect().await;
+    let found: Vec<_> = inspections.buffered(parallelism).collect().await;
     found.into_iter().collect()
 }
 
@@ -157,7 +157,7 @@ async fn is_leftover(file: &dyn File, length: u64) -> io::Result<bool> {
 
 fn check_owner(slot: u32, header: &SegmentHeader, owner: Owner) -> Result<(), OpenError> {
     let name = file_name(slot);
-    let words = if header.store != owner.store {
+    let message = if header.store != owner.store {
         format!("{name} belongs to store {}, this is store {}", header.store, owner.store)
     } else if header.zone != owner.zone {
         format!("{name} belongs to zone {}, this is zone {}", header.zone, owner.zone)
@@ -166,7 +166,7 @@ fn check_owner(slot: u32, header: &SegmentHeader, owner: Owner) -> Result<(), Op
     } else {
         return Ok(());
     };
-    Err(OpenError::Refused(words))
+    Err(OpenError::Refused(message))
 }
 
 impl Candidate {

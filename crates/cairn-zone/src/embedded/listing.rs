@@ -51,7 +51,7 @@ pub(super) async fn enumerate(
     from: Option<Bytes>,
     count_max: usize,
 ) -> Result<Page, ZoneError> {
-    page(&shared, since, from, count_max, |_| true, OnDamage::Fail).await
+    page(&shared, since, from, count_max, |_| true, OnCorruption::Fail).await
 }
 
 /// Lists one page of the live chunks in sparse segments. The newest segment is excluded because it cannot be retired.
@@ -63,26 +63,26 @@ pub(super) async fn sparse(shared: Arc<Shared>, from: Option<Bytes>, count_max: 
     // Without space for a whole segment, new segments are only as large as their first record, and so are sparse themselves. In
     // that case, offer only segments that free more than they need, and only as many as fit.
     let is_short = available < settings.segment_bytes;
-    let mut room = free.saturating_sub(settings.keep_free_for_all()).saturating_add(begun_bytes(&shared));
-    let (newest, gives_back) = (shared.table.read().newest(), shared.gives_back.load(Ordering::Relaxed));
+    let mut room = free.saturating_sub(settings.keep_free_always()).saturating_add(allocated_free_bytes(&shared));
+    let (newest, can_punch) = (shared.table.read().newest(), shared.can_punch.load(Ordering::Relaxed));
     let is_sparse = |segment: &Segment| {
         let inner = segment.inner.lock();
-        if Some(segment.generation) == newest || !inner.is_sparse(settings.sparse_percent, gives_back) {
+        if Some(segment.generation) == newest || !inner.is_sparse(settings.sparse_percent, can_punch) {
             return false;
         }
-        let needed = inner.moving_bytes();
+        let needed = inner.compaction_bytes();
         if !is_short {
             return true;
         }
-        let fits = needed <= room && inner.gains(gives_back);
+        let fits = needed <= room && inner.is_worth_compacting(can_punch);
         room -= if fits { needed } else { 0 };
         fits
     };
-    page(&shared, SessionId(0), from, count_max, is_sparse, OnDamage::PassOver).await
+    page(&shared, SessionId(0), from, count_max, is_sparse, OnCorruption::Skip).await
 }
 
 /// Unused space in files that are already allocated.
-fn begun_bytes(shared: &Shared) -> u64 {
+fn allocated_free_bytes(shared: &Shared) -> u64 {
     let ready: u64 = shared.pool.lock().ready.iter().map(|(_, length)| length).sum();
     let newest = shared.table.read().segments.last_key_value().map(|(_, segment)| segment.clone());
     let rest = newest.map_or(0, |newest| {
@@ -94,11 +94,11 @@ fn begun_bytes(shared: &Shared) -> u64 {
 
 /// What to do when a segment's entries cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum OnDamage {
+enum OnCorruption {
     /// Fail the page. A caller that lists everything must not mistake a partial result for a complete one.
     Fail,
     /// Skip the segment, so that it does not block compaction of the segments after it.
-    PassOver,
+    Skip,
 }
 
 /// Lists one page of the segments that match `is_wanted`.
@@ -108,7 +108,7 @@ async fn page(
     from: Option<Bytes>,
     count_max: usize,
     mut is_wanted: impl FnMut(&Segment) -> bool + Send,
-    on_damage: OnDamage,
+    on_corruption: OnCorruption,
 ) -> Result<Page, ZoneError> {
     let start = match from {
         None => Cursor { generation: 0, offset: 0 },
@@ -129,7 +129,7 @@ async fn page(
             return Ok(page);
         }
         let entries = match live_entries(shared, segment, since, after).await {
-            Err(error @ ZoneError::Damaged(_)) if on_damage == OnDamage::PassOver => {
+            Err(error @ ZoneError::Damaged(_)) if on_corruption == OnCorruption::Skip => {
                 tracing::debug!(%error, segment = segment.generation, "skipping a corrupt segment");
                 continue;
             }

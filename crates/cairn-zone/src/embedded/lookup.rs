@@ -85,8 +85,8 @@ pub(super) async fn entries(shared: &Shared, segment: &Arc<Segment>, file: &dyn 
         return Ok(entries);
     }
     // Only the maintenance worker may replace the index, because a deletion could race with this scan.
-    shared.indexes_damaged.lock().insert(segment.generation);
-    Ok(walk(shared, segment, file, stored.offset).await?.0)
+    shared.corrupt_indexes.lock().insert(segment.generation);
+    Ok(scan_entries(shared, segment, file, stored.offset).await?.0)
 }
 
 /// Rebuilds a corrupt index in memory from the records. Only the maintenance worker calls this, and it then seals the segment.
@@ -96,7 +96,7 @@ pub(super) async fn rebuild(shared: &Shared, segment: &Segment, file: &dyn File)
         return Ok(());
     }
     tracing::warn!(segment = segment.generation, "rebuilding a corrupt segment index from its records");
-    let (entries, whole) = walk(shared, segment, file, stored.offset).await?;
+    let (entries, whole) = scan_entries(shared, segment, file, stored.offset).await?;
     let mut inner = segment.inner.lock();
     inner.damaged |= !whole;
     inner.index = Index::Memory(entries);
@@ -104,7 +104,7 @@ pub(super) async fn rebuild(shared: &Shared, segment: &Segment, file: &dyn File)
 }
 
 /// Scans a segment up to `end`. Returns its records and whether they are complete.
-async fn walk(shared: &Shared, segment: &Segment, file: &dyn File, end: u64) -> io::Result<(Vec<Entry>, bool)> {
+async fn scan_entries(shared: &Shared, segment: &Segment, file: &dyn File, end: u64) -> io::Result<(Vec<Entry>, bool)> {
     if segment.inner.lock().retired {
         return Ok((Vec::new(), true));
     }
@@ -112,7 +112,7 @@ async fn walk(shared: &Shared, segment: &Segment, file: &dyn File, end: u64) -> 
     match scan(file, &header, end).await {
         Ok(found) => Ok((found.entries, found.gaps.is_empty())),
         Err(OpenError::Io(error)) => Err(error),
-        Err(OpenError::Refused(words)) => Err(io::Error::other(words)),
+        Err(OpenError::Refused(message)) => Err(io::Error::other(message)),
     }
 }
 

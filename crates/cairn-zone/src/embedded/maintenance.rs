@@ -29,17 +29,17 @@ const TASKS_MAX: usize = 256;
 
 /// Batch size and pause for rechecking deleted records after opening. Each record costs two or three random reads. No caller
 /// waits for this work, and on a spinning disk it would otherwise slow down clients.
-const LOOKS_MAX: usize = 32;
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+const RECHECKS_MAX: usize = 32;
+const RECHECK_PAUSE: Duration = Duration::from_millis(100);
 /// Hole punching is postponed after this many consecutive failures.
 const FAILURES_MAX: usize = 3;
 
 /// Chunks to delete. The response has one result per chunk, in order.
 pub(super) struct Deletion {
     pub(super) targets: Vec<(Place, ChunkId)>,
-    pub(super) answer: oneshot::Sender<Vec<Result<(), ZoneError>>>,
+    pub(super) response: oneshot::Sender<Vec<Result<(), ZoneError>>>,
     /// The queue slot.
-    pub(super) _room: OwnedSemaphorePermit,
+    pub(super) _permit: OwnedSemaphorePermit,
 }
 
 /// A task for the worker.
@@ -61,13 +61,13 @@ pub(super) struct Maintenance {
     /// Segments that had deleted records at open, whose space may not have been reclaimed.
     unpunched: VecDeque<Arc<Segment>>,
     /// The segment from `unpunched` that is being rechecked.
-    looking: Option<Looking>,
+    recheck: Option<Recheck>,
     /// Segments requeued because hole punching failed. Each is requeued once per open.
     punch_failed: BTreeSet<u64>,
 }
 
 /// The deleted records of a segment that remain to be rechecked.
-struct Looking {
+struct Recheck {
     segment: Arc<Segment>,
     dead: VecDeque<Entry>,
 }
@@ -89,12 +89,12 @@ impl Maintenance {
         all_dead: Vec<Arc<Segment>>,
         unpunched: VecDeque<Arc<Segment>>,
     ) -> Self {
-        Self { shared, tasks, unsealed, all_dead, unpunched, looking: None, punch_failed: BTreeSet::new() }
+        Self { shared, tasks, unsealed, all_dead, unpunched, recheck: None, punch_failed: BTreeSet::new() }
     }
 
     /// Runs until all senders are dropped and the queue is empty.
     pub(super) async fn run(mut self) {
-        self.tidy().await;
+        self.seal_and_retire().await;
         while let Some(first) = self.next_task().await {
             let mut deletions = Vec::new();
             let mut next = Some(first);
@@ -111,24 +111,24 @@ impl Maintenance {
             if !deletions.is_empty() {
                 self.delete(deletions).await;
             }
-            self.tidy().await;
+            self.seal_and_retire().await;
         }
     }
 
     /// Waits for the next task. While idle, rechecks deleted records in small batches.
     async fn next_task(&mut self) -> Option<Task> {
-        while self.looking.is_some() || !self.unpunched.is_empty() {
-            if let Ok(task) = tokio::time::timeout(LOOK_PAUSE, self.tasks.recv()).await {
+        while self.recheck.is_some() || !self.unpunched.is_empty() {
+            if let Ok(task) = tokio::time::timeout(RECHECK_PAUSE, self.tasks.recv()).await {
                 return task;
             }
-            if self.shared.check_away().is_err() || !self.shared.gives_back.load(Ordering::Relaxed) {
+            if self.shared.check_online().is_err() || !self.shared.can_punch.load(Ordering::Relaxed) {
                 self.unpunched.clear();
-                self.looking = None;
+                self.recheck = None;
                 break;
             }
-            if let Err(error) = self.punch_again().await {
+            if let Err(error) = self.recheck_deleted().await {
                 tracing::debug!(%error, "cannot reclaim the deleted records of a segment");
-                self.looking = None;
+                self.recheck = None;
             }
         }
         self.tasks.recv().await
@@ -136,34 +136,34 @@ impl Maintenance {
 
     /// Reclaims records that were marked deleted but not punched before a crash. It first writes and syncs the marks again,
     /// because the marks that it read may exist only in the page cache.
-    async fn punch_again(&mut self) -> io::Result<()> {
-        let mut looking = match (self.looking.take(), self.unpunched.pop_front()) {
-            (Some(looking), next) => {
+    async fn recheck_deleted(&mut self) -> io::Result<()> {
+        let mut recheck = match (self.recheck.take(), self.unpunched.pop_front()) {
+            (Some(recheck), next) => {
                 self.unpunched.extend(next);
-                looking
+                recheck
             }
             (None, Some(segment)) => {
                 let file = self.shared.file(&segment).await?;
                 let entries = lookup::entries(&self.shared, &segment, &*file).await?;
                 let dead = entries.into_iter().filter(|entry| entry.state == RecordState::Dead).collect();
-                Looking { segment, dead }
+                Recheck { segment, dead }
             }
             (None, None) => return Ok(()),
         };
-        if looking.segment.inner.lock().retired {
+        if recheck.segment.inner.lock().retired {
             return Ok(());
         }
-        let count = looking.dead.len().min(LOOKS_MAX);
-        let some: Vec<Entry> = looking.dead.drain(..count).collect();
-        let segment = Arc::clone(&looking.segment);
-        if !looking.dead.is_empty() {
-            self.looking = Some(looking);
+        let count = recheck.dead.len().min(RECHECKS_MAX);
+        let some: Vec<Entry> = recheck.dead.drain(..count).collect();
+        let segment = Arc::clone(&recheck.segment);
+        if !recheck.dead.is_empty() {
+            self.recheck = Some(recheck);
         }
         let targets = self.unpunched_of(&segment, &some).await?;
         if !targets.is_empty()
             && let Ok(Some((segment, file, marks))) = self.delete_in(segment.generation, &targets, &mut |_, _, _| {}).await
         {
-            self.give_back(&segment, &*file, &marks).await;
+            self.punch_payloads(&segment, &*file, &marks).await;
         }
         Ok(())
     }
@@ -194,18 +194,18 @@ impl Maintenance {
     }
 
     /// Punches holes for the payloads. A failure is retried once. After that, the space returns when the segment is retired.
-    async fn give_back(&mut self, segment: &Arc<Segment>, file: &dyn File, marks: &Marks) {
-        if !give_back(&self.shared, file, marks).await && self.punch_failed.insert(segment.generation) {
+    async fn punch_payloads(&mut self, segment: &Arc<Segment>, file: &dyn File, marks: &Marks) {
+        if !punch_payloads(&self.shared, file, marks).await && self.punch_failed.insert(segment.generation) {
             self.unpunched.push_back(Arc::clone(segment));
         }
     }
 
     /// Rebuilds corrupt indexes, seals finished segments and retires empty ones.
-    async fn tidy(&mut self) {
-        if self.shared.check_away().is_err() {
+    async fn seal_and_retire(&mut self) {
+        if self.shared.check_online().is_err() {
             return;
         }
-        let damaged = std::mem::take(&mut *self.shared.indexes_damaged.lock());
+        let damaged = std::mem::take(&mut *self.shared.corrupt_indexes.lock());
         for segment in damaged.into_iter().filter_map(|generation| self.shared.segment(generation)) {
             let rebuilt = async {
                 let file = self.shared.file(&segment).await?;
@@ -219,7 +219,7 @@ impl Maintenance {
         for segment in std::mem::take(&mut self.unsealed) {
             if let Err(error) = self.seal(&segment).await {
                 if !is_full(&error) {
-                    self.shared.go_away(format!("sealing a segment failed: {error}"));
+                    self.shared.go_offline(format!("sealing a segment failed: {error}"));
                     return;
                 }
                 self.unsealed.push(segment.clone());
@@ -234,7 +234,7 @@ impl Maintenance {
                 Ok(false) => self.all_dead.push(segment),
                 Err(error) if is_full(&error) => self.all_dead.push(segment),
                 Err(error) => {
-                    self.shared.go_away(format!("retiring a segment failed: {error}"));
+                    self.shared.go_offline(format!("retiring a segment failed: {error}"));
                     return;
                 }
             }
@@ -286,7 +286,7 @@ impl Maintenance {
 
     /// Removes a file that never held a valid record.
     async fn discard(&self, slot: u32) {
-        if self.shared.check_away().is_ok()
+        if self.shared.check_online().is_ok()
             && let Err(error) = self.shared.remove_file(slot).await
         {
             tracing::warn!(%error, slot, "cannot remove an unused segment file");
@@ -295,7 +295,7 @@ impl Maintenance {
 
     /// Runs a batch of deletions.
     async fn delete(&mut self, deletions: Vec<Deletion>) {
-        let mut answers: Vec<Vec<Result<(), ZoneError>>> =
+        let mut responses: Vec<Vec<Result<(), ZoneError>>> =
             deletions.iter().map(|deletion| vec![Ok(()); deletion.targets.len()]).collect();
         let mut by_generation: BTreeMap<u64, Vec<(usize, usize, Place, ChunkId)>> = BTreeMap::new();
         for (call, deletion) in deletions.iter().enumerate() {
@@ -308,27 +308,27 @@ impl Maintenance {
         }
         let mut touched = Vec::new();
         for (generation, targets) in by_generation {
-            let mut answer = |call: usize, at: usize, result: Result<(), ZoneError>| {
-                if let Some(slot) = answers.get_mut(call).and_then(|answers| answers.get_mut(at)) {
+            let mut response = |call: usize, at: usize, result: Result<(), ZoneError>| {
+                if let Some(slot) = responses.get_mut(call).and_then(|responses| responses.get_mut(at)) {
                     *slot = result;
                 }
             };
-            let outcome = self.delete_in(generation, &targets, &mut answer).await;
+            let outcome = self.delete_in(generation, &targets, &mut response).await;
             match outcome {
                 Ok(Some(one)) => touched.push(one),
                 Ok(None) => {}
                 Err(error) => {
                     for (call, at, ..) in &targets {
-                        answer(*call, *at, Err(error.clone()));
+                        response(*call, *at, Err(error.clone()));
                     }
                 }
             }
         }
-        for (deletion, answers) in deletions.into_iter().zip(answers) {
-            let _ = deletion.answer.send(answers);
+        for (deletion, responses) in deletions.into_iter().zip(responses) {
+            let _ = deletion.response.send(responses);
         }
         for (segment, file, marks) in touched {
-            self.give_back(&segment, &*file, &marks).await;
+            self.punch_payloads(&segment, &*file, &marks).await;
             if segment.inner.lock().live.count == 0 {
                 self.all_dead.push(segment);
             }
@@ -336,15 +336,15 @@ impl Maintenance {
     }
 
     /// Durably marks records of one segment as deleted. A returned error applies to all targets. Errors of single targets go to
-    /// `answer`.
+    /// `response`.
     async fn delete_in(
         &self,
         generation: u64,
         targets: &[(usize, usize, Place, ChunkId)],
-        answer: &mut (dyn FnMut(usize, usize, Result<(), ZoneError>) + Send),
+        response: &mut (dyn FnMut(usize, usize, Result<(), ZoneError>) + Send),
     ) -> Result<Option<(Arc<Segment>, Arc<dyn File>, Marks)>, ZoneError> {
         let shared = &self.shared;
-        shared.check_away()?;
+        shared.check_online()?;
         let Some(segment) = shared.segment(generation) else {
             return match shared.missing(generation) {
                 // The generation was durably retired, so the chunk is gone.
@@ -369,14 +369,14 @@ impl Maintenance {
             match mark(shared, &segment, &*file, &entries, *place, *id, &mut marks).await {
                 Ok(()) => {}
                 Err(error @ ZoneError::Away(_)) => return Err(error),
-                Err(error) => answer(*call, *at, Err(error)),
+                Err(error) => response(*call, *at, Err(error)),
             }
         }
         if marks.marked.is_empty() {
             return Ok(None);
         }
         if let Err(error) = shared.sync_segment(&segment, &*file).await {
-            return Err(shared.go_away(format!("syncing a deletion failed: {error}")));
+            return Err(shared.go_offline(format!("syncing a deletion failed: {error}")));
         }
         let mut bytes = 0;
         {
@@ -437,7 +437,7 @@ async fn mark(
     match written.await {
         Ok(()) => {}
         Err(error) if is_full(&error) => return Err(ZoneError::Full(format!("marking a chunk deleted: {error}"))),
-        Err(error) => return Err(shared.go_away(format!("marking a chunk deleted failed: {error}"))),
+        Err(error) => return Err(shared.go_offline(format!("marking a chunk deleted failed: {error}"))),
     }
     marks.marked.insert(place.offset, record.payload_length);
     if indexed.is_some_and(|(_, entry)| entry.state != RecordState::Dead) {
@@ -447,18 +447,18 @@ async fn mark(
 }
 
 /// Punches holes for the marked payloads. Returns false if a retry could reclaim more.
-async fn give_back(shared: &Shared, file: &dyn File, marks: &Marks) -> bool {
+async fn punch_payloads(shared: &Shared, file: &dyn File, marks: &Marks) -> bool {
     let (mut all, mut failures) = (true, 0);
     for (offset, payload_length) in &marks.marked {
         let (start, length) = punchable(*offset, *payload_length);
-        if length == 0 || !shared.gives_back.load(Ordering::Relaxed) {
+        if length == 0 || !shared.can_punch.load(Ordering::Relaxed) {
             continue;
         }
         match file.punch_hole(start, length).await {
             Ok(()) => failures = 0,
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                 tracing::debug!(%error, "the file system does not support hole punching");
-                shared.gives_back.store(false, Ordering::Relaxed);
+                shared.can_punch.store(false, Ordering::Relaxed);
                 return true;
             }
             Err(error) => {

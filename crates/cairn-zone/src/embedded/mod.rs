@@ -39,11 +39,11 @@ mod lookup;
 mod maintenance;
 mod open;
 mod read;
+mod recovery;
 mod reserve;
 mod scan;
 mod segment;
 mod settings;
-mod settle;
 mod shared;
 mod writer;
 
@@ -156,8 +156,8 @@ pub struct EmbeddedZone {
     shared: Arc<Shared>,
     /// `None` once closed.
     senders: Mutex<Option<Senders>>,
-    queue_room: Arc<Semaphore>,
-    deletion_room: Arc<Semaphore>,
+    queue_permits: Arc<Semaphore>,
+    deletion_permits: Arc<Semaphore>,
     workers: Mutex<Vec<oneshot::Receiver<()>>>,
 }
 
@@ -191,8 +191,8 @@ impl EmbeddedZone {
         let writer = Writer::new(shared.clone(), requests_received, tasks.clone(), generation_next);
         let maintenance = Maintenance::new(shared.clone(), tasks_received, unsealed, all_dead, unpunched);
         let zone = Self {
-            queue_room: Arc::new(Semaphore::new(shared.settings.queue_bytes_max)),
-            deletion_room: Arc::new(Semaphore::new(shared.settings.delete_queue_max)),
+            queue_permits: Arc::new(Semaphore::new(shared.settings.queue_bytes_max)),
+            deletion_permits: Arc::new(Semaphore::new(shared.settings.delete_queue_max)),
             senders: Mutex::new(Some(Senders { requests, tasks })),
             workers: Mutex::default(),
             shared,
@@ -243,7 +243,7 @@ impl EmbeddedZone {
     }
 
     fn senders(&self) -> Result<Senders, ZoneError> {
-        self.shared.check_away()?;
+        self.shared.check_online()?;
         self.senders.lock().clone().ok_or_else(closed)
     }
 
@@ -260,13 +260,13 @@ impl EmbeddedZone {
         let (true, Ok(payload_length)) = (length <= longest, u32::try_from(length)) else {
             return Err(ZoneError::Refused(format!("a chunk of {length} bytes exceeds the limit of {longest}")));
         };
-        let room = self.queue_room.clone().acquire_many_owned(payload_length).await.map_err(|_| closed())?;
+        let permit = self.queue_permits.clone().acquire_many_owned(payload_length).await.map_err(|_| closed())?;
         let payload_crc = pieces.iter().fold(0, |crc, piece| crc32c::crc32c_append(crc, piece));
-        let (answer, answered) = oneshot::channel();
-        let request = Request { session, id, pieces, payload_length, payload_crc, purpose, answer, _room: room };
+        let (response, receiver) = oneshot::channel();
+        let request = Request { session, id, pieces, payload_length, payload_crc, purpose, response, _permit: permit };
         senders.requests.send(request).await.map_err(|_| closed())?;
         drop(senders);
-        answered.await.unwrap_or_else(|_| Err(closed()))
+        receiver.await.unwrap_or_else(|_| Err(closed()))
     }
 
     async fn delete_chunks(&self, chunks: &[(Locator, ChunkId)]) -> Vec<Result<(), ZoneError>> {
@@ -275,7 +275,7 @@ impl EmbeddedZone {
             places.iter().zip(chunks).filter_map(|(place, (_, id))| place.map(|place| (place, *id))).collect();
         let deleted = if targets.is_empty() { Ok(Vec::new()) } else { self.delete_places(targets).await };
         let mut deleted = match deleted {
-            Ok(answers) => answers.into_iter(),
+            Ok(responses) => responses.into_iter(),
             Err(error) => return chunks.iter().map(|_| Err(error.clone())).collect(),
         };
         places
@@ -289,12 +289,12 @@ impl EmbeddedZone {
 
     async fn delete_places(&self, targets: Vec<(Place, ChunkId)>) -> Result<Vec<Result<(), ZoneError>>, ZoneError> {
         let senders = self.senders()?;
-        let room = self.deletion_room.clone().acquire_owned().await.map_err(|_| closed())?;
-        let (answer, answered) = oneshot::channel();
-        let deletion = Deletion { targets, answer, _room: room };
+        let permit = self.deletion_permits.clone().acquire_owned().await.map_err(|_| closed())?;
+        let (response, receiver) = oneshot::channel();
+        let deletion = Deletion { targets, response, _permit: permit };
         senders.tasks.send(Task::Delete(deletion)).map_err(|_| closed())?;
         drop(senders);
-        answered.await.map_err(|_| closed())
+        receiver.await.map_err(|_| closed())
     }
 
     async fn read_range(&self, locator: &Locator, id: ChunkId, offset: u64, length: usize) -> Result<Bytes, ZoneError> {
@@ -331,7 +331,7 @@ impl Zone for EmbeddedZone {
     }
 
     fn incarnation(&self) -> Option<Incarnation> {
-        let present = !self.shared.is_closing() && self.shared.check_away().is_ok();
+        let present = !self.shared.is_closing() && self.shared.check_online().is_ok();
         present.then_some(self.shared.owner.incarnation)
     }
 
@@ -340,7 +340,7 @@ impl Zone for EmbeddedZone {
     }
 
     fn rewrite(&self, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> BoxFuture<'_, Result<Placed, ZoneError>> {
-        self.write_chunk(session, id, pieces, Purpose::MakeRoom).boxed()
+        self.write_chunk(session, id, pieces, Purpose::Compaction).boxed()
     }
 
     fn read<'a>(

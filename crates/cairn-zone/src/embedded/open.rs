@@ -15,9 +15,9 @@ use cairn_disk::Environment;
 
 use super::format::{BLOCK_BYTES, SegmentState};
 use super::inspect::{Candidate, Content, Inspected, inspect_all};
+use super::recovery::{Behind, Kept, Recovered, recover};
 use super::scan::read_whole;
 use super::segment::{Index, Inner, Segment, Table};
-use super::settle::{Behind, Kept, Settled, settle};
 use super::shared::{Owner, Shared, directory_id, file_name, is_full};
 use super::{Damage, OpenError, Opening, index_file};
 
@@ -86,28 +86,28 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
         slot_max = slot_max.max(Some(slot));
     }
     candidates.sort_by_key(|candidate| candidate.header.generation);
-    let twins =
+    let duplicates =
         candidates.iter().zip(candidates.iter().skip(1)).find(|(one, two)| one.header.generation == two.header.generation);
-    if let Some((one, two)) = twins {
-        let words = format!("{} and {} claim the same generation", file_name(one.slot), file_name(two.slot));
-        return Err(OpenError::Refused(words));
+    if let Some((one, two)) = duplicates {
+        let message = format!("{} and {} claim the same generation", file_name(one.slot), file_name(two.slot));
+        return Err(OpenError::Refused(message));
     }
 
     if slot_max.is_some_and(|slot| slot > SLOT_MAX) || generation_max > COUNT_MAX {
         let last = slot_max.map(file_name).unwrap_or_default();
         return Err(OpenError::Refused(format!("implausible file number or generation: {last}, generation {generation_max}")));
     }
-    let settled = settle(&candidates, recorded_position, !unreadable.is_empty(), settings.chunk_bytes_max).await?;
+    let recovered = recover(&candidates, recorded_position, !unreadable.is_empty(), settings.chunk_bytes_max).await?;
     // L6, L7: a directory that was moved away also shows no files, but has lost nothing.
     presence.check().await?;
     if directory_found(&environment, &directory).await? != found {
         return Err(replaced(&directory));
     }
-    let settled = match settled {
-        Ok(settled) => settled,
+    let recovered = match recovered {
+        Ok(recovered) => recovered,
         Err(behind) => return Ok(Err(behind)),
     };
-    let Settled { position, mut damage, kept } = settled;
+    let Recovered { position, mut damage, kept } = recovered;
     if position > COUNT_MAX {
         return Err(OpenError::Refused(format!("implausible position {position}")));
     }
@@ -224,7 +224,7 @@ async fn adopt(shared: &Shared, candidate: &Candidate, kept: Option<Kept>) -> Re
     // The header and the last batch may exist only in the page cache, and after a failed sync the kernel marks those pages clean.
     // Rewriting them makes them dirty again, so that the sync takes effect.
     file.write_at(0, &[block]).await?;
-    for entry in &kept.unsure {
+    for entry in &kept.unsynced {
         if let Some(record) = read_whole(&**file, entry).await? {
             file.write_at(entry.offset, &[record]).await?;
         }

@@ -68,9 +68,9 @@ async fn read_verified(
     length: usize,
 ) -> std::io::Result<Result<Bytes, ZoneError>> {
     let key = (place.generation, place.offset);
-    let remembered = shared.headers.lock().get(&key).copied().filter(|verified| verified.epoch == epoch);
+    let cached = shared.headers.lock().get(&key).copied().filter(|verified| verified.epoch == epoch);
     let mut both = None;
-    let record = if let Some(verified) = remembered {
+    let record = if let Some(verified) = cached {
         Record { id: verified.id, sequence: verified.sequence, payload_length: verified.payload_length, state: RecordState::Live }
     } else {
         let span = usize::try_from(offset).ok().and_then(|start| start.checked_add(length)?.checked_add(RECORD_HEADER_BYTES));

@@ -20,7 +20,7 @@ use super::writer::allocate_or_extend;
 /// Size of one write.
 const PIECE_BYTES: u64 = 1024 * 1024;
 /// Backoff after an error, and the polling interval while there is nothing to do.
-const REST: Duration = Duration::from_secs(10);
+const BACKOFF: Duration = Duration::from_secs(10);
 
 /// Prewriting pays off up to this many bytes per sync. A journal commit takes at least 0.25 ms (see [`super::Settings`]), and a
 /// disk writes about this much in that time.
@@ -29,25 +29,25 @@ const BYTES_PER_SYNC_MAX: u64 = 256 * 1024;
 /// Runs until the zone closes.
 pub(super) async fn run(shared: Arc<Shared>) {
     let zeros = Bytes::from(vec![0; PIECE_BYTES as usize]);
-    while !shared.is_closing() && shared.check_away().is_ok() {
+    while !shared.is_closing() && shared.check_online().is_ok() {
         match step(&shared, &zeros).await {
             Ok(true) => {}
             Ok(false) => {
-                let _ = tokio::time::timeout(REST, shared.pool_changed.notified()).await;
+                let _ = tokio::time::timeout(BACKOFF, shared.pool_changed.notified()).await;
             }
             Err(error) => {
                 tracing::warn!(%error, directory = %shared.directory.display(), "cannot prepare a spare segment file");
-                rest(&shared).await;
+                back_off(&shared).await;
             }
         }
     }
 }
 
 /// Sleeps for the backoff, or until the zone closes.
-async fn rest(shared: &Shared) {
+async fn back_off(shared: &Shared) {
     let start = tokio::time::Instant::now();
-    while start.elapsed() < REST && !shared.is_closing() {
-        let _ = tokio::time::timeout(REST, shared.pool_changed.notified()).await;
+    while start.elapsed() < BACKOFF && !shared.is_closing() {
+        let _ = tokio::time::timeout(BACKOFF, shared.pool_changed.notified()).await;
     }
 }
 
@@ -66,7 +66,7 @@ async fn step(shared: &Shared, zeros: &Bytes) -> io::Result<bool> {
     let slot = match (retired, wanted) {
         (None, false) => return Ok(false),
         (Some(slot), false) => {
-            shared.file_if(slot, is_over).await?;
+            shared.file_if(slot, is_unused).await?;
             shared.remove_file(slot).await?;
             return Ok(true);
         }
@@ -91,7 +91,7 @@ async fn step(shared: &Shared, zeros: &Bytes) -> io::Result<bool> {
 }
 
 /// Whether the file is a spare or retired.
-fn is_over(header: &SegmentHeader) -> bool {
+fn is_unused(header: &SegmentHeader) -> bool {
     header.state != SegmentState::InUse
 }
 
@@ -99,7 +99,7 @@ fn is_over(header: &SegmentHeader) -> bool {
 async fn prepare(shared: &Shared, slot: u32, exists: bool, zeros: &Bytes, begun: &mut bool) -> io::Result<bool> {
     let segment_bytes = shared.settings.segment_bytes;
     let file: Arc<dyn File> = if exists {
-        shared.file_if(slot, is_over).await?
+        shared.file_if(slot, is_unused).await?
     } else {
         shared.check_present().await?;
         let file = shared.environment.disk.open(&shared.path(slot), OpenMode::CreateNew).await?;
@@ -111,7 +111,7 @@ async fn prepare(shared: &Shared, slot: u32, exists: bool, zeros: &Bytes, begun:
     allocate_or_extend(&*file, segment_bytes).await?;
     let mut offset = BLOCK_BYTES;
     while offset < segment_bytes {
-        if shared.is_closing() || shared.check_away().is_err() {
+        if shared.is_closing() || shared.check_online().is_err() {
             return Ok(false);
         }
         let length = PIECE_BYTES.min(segment_bytes - offset);

@@ -1,6 +1,6 @@
 //! Scans a segment's records from the start. Used for segments without an index, including the tail after a crash.
 //!
-//! A scan only reports what it finds. [`super::settle`] decides which records are valid, based on what the other segments and the
+//! A scan only reports what it finds. [`super::recovery`] decides which records are valid, based on what the other segments and the
 //! catalog say was durable.
 
 use std::io;
@@ -42,7 +42,7 @@ pub(super) struct Gap {
     pub(super) missing: RangeInclusive<u64>,
 }
 
-enum Step {
+enum Block {
     Record(Entry, u64),
     Head(IndexHeader),
     Neither,
@@ -55,34 +55,34 @@ pub(super) async fn scan(file: &dyn File, header: &SegmentHeader, length: u64) -
     let mut offset = BLOCK_BYTES;
     loop {
         let block = file.read_at(offset, RECORD_HEADER_BYTES.max(512)).await?;
-        let step = match look(&block, header, offset, expected)? {
-            Step::Record(entry, _) if entry.sequence != expected => Step::Neither,
+        let step = match classify_block(&block, header, offset, expected)? {
+            Block::Record(entry, _) if entry.sequence != expected => Block::Neither,
             step => step,
         };
         let (entry, durable_position) = match step {
-            Step::Record(entry, durable_position) => (entry, durable_position),
-            Step::Head(_) => {
+            Block::Record(entry, durable_position) => (entry, durable_position),
+            Block::Head(_) => {
                 found.sealed = true;
                 return Ok(found);
             }
-            Step::Neither => {
+            Block::Neither => {
                 let recognisable = looks_like_record_of(&block, header.generation, header.nonce);
                 match resynchronise(file, header, offset, expected, length).await? {
-                    Some(Step::Record(entry, durable_position)) => {
+                    Some(Block::Record(entry, durable_position)) => {
                         // Nothing is missing if this record has the expected sequence.
                         if entry.sequence > expected {
                             found.gaps.push(Gap { offset, missing: expected..=entry.sequence - 1 });
                         }
                         (entry, durable_position)
                     }
-                    Some(Step::Head(head)) => {
+                    Some(Block::Head(head)) => {
                         found.sealed = true;
                         if head.last_sequence >= expected {
                             found.gaps.push(Gap { offset, missing: expected..=head.last_sequence });
                         }
                         return Ok(found);
                     }
-                    Some(Step::Neither) | None => {
+                    Some(Block::Neither) | None => {
                         found.recognisable = recognisable;
                         return Ok(found);
                     }
@@ -101,12 +101,12 @@ pub(super) async fn scan(file: &dyn File, header: &SegmentHeader, length: u64) -
 }
 
 /// Classifies the block at this offset.
-fn look(block: &Bytes, header: &SegmentHeader, offset: u64, expected: u64) -> Result<Step, OpenError> {
+fn classify_block(block: &Bytes, header: &SegmentHeader, offset: u64, expected: u64) -> Result<Block, OpenError> {
     match RecordHeader::parse(block) {
         Ok((record, state)) => {
             let belongs = record.generation == header.generation && record.nonce == header.nonce && record.offset == offset;
             if belongs && record.sequence >= expected {
-                return Ok(Step::Record(entry_of(&record, state), record.durable_position));
+                return Ok(Block::Record(entry_of(&record, state), record.durable_position));
             }
         }
         Err(error @ ParseError::Version(_)) => return Err(OpenError::Refused(format!("a record has {error}"))),
@@ -114,9 +114,9 @@ fn look(block: &Bytes, header: &SegmentHeader, offset: u64, expected: u64) -> Re
     }
     match IndexHeader::parse(block) {
         Ok(head) if head.generation == header.generation && head.nonce == header.nonce && head.offset == offset => {
-            Ok(Step::Head(head))
+            Ok(Block::Head(head))
         }
-        _ => Ok(Step::Neither),
+        _ => Ok(Block::Neither),
     }
 }
 
@@ -127,7 +127,7 @@ async fn resynchronise(
     bad: u64,
     expected: u64,
     length: u64,
-) -> Result<Option<Step>, OpenError> {
+) -> Result<Option<Block>, OpenError> {
     let mut start = bad.saturating_add(BLOCK_BYTES);
     while start < length {
         let window = file.read_at(start, WINDOW_BYTES).await?;
@@ -137,8 +137,8 @@ async fn resynchronise(
         for (at, block) in window.chunks(BLOCK_BYTES as usize).enumerate() {
             let offset = start + at as u64 * BLOCK_BYTES;
             let block = window.slice_ref(block);
-            match look(&block, header, offset, expected)? {
-                Step::Neither => {}
+            match classify_block(&block, header, offset, expected)? {
+                Block::Neither => {}
                 step => return Ok(Some(step)),
             }
         }

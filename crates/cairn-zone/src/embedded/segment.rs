@@ -140,36 +140,36 @@ impl Inner {
 
     /// Disk usage other than live records: the header, the index and the remains of deleted records. With hole punching, each
     /// deleted record leaves one block.
-    fn overhead_bytes(&self, index: &IndexHeader, gives_back: bool) -> u64 {
+    fn overhead_bytes(&self, index: &IndexHeader, can_punch: bool) -> u64 {
         let dead_count = u64::from(index.count).saturating_sub(self.live.count);
         let records_bytes = index.offset.saturating_sub(BLOCK_BYTES);
         let dead_bytes = records_bytes.saturating_sub(self.live.record_bytes);
-        let remains_bytes = if gives_back { dead_bytes.min(dead_count * BLOCK_BYTES) } else { dead_bytes };
+        let remains_bytes = if can_punch { dead_bytes.min(dead_count * BLOCK_BYTES) } else { dead_bytes };
         BLOCK_BYTES + remains_bytes + index.file_end().saturating_sub(index.offset)
     }
 
     /// Whether at least `percent` of the segment's disk usage is overhead. Only sealed segments that can be retired once empty
     /// qualify.
-    pub(super) fn is_sparse(&self, percent: u64, gives_back: bool) -> bool {
+    pub(super) fn is_sparse(&self, percent: u64, can_punch: bool) -> bool {
         let Index::Stored(index) = &self.index else { return false };
         if self.active || self.damaged || self.retired || self.live.count == 0 {
             return false;
         }
-        let overhead = self.overhead_bytes(index, gives_back);
+        let overhead = self.overhead_bytes(index, can_punch);
         overhead.saturating_mul(100) >= overhead.saturating_add(self.live.record_bytes).saturating_mul(percent)
     }
 
     /// Worst-case space needed to rewrite the live chunks. On a nearly full disk each chunk may get a separate file.
-    pub(super) fn moving_bytes(&self) -> u64 {
+    pub(super) fn compaction_bytes(&self) -> u64 {
         self.live.record_bytes.saturating_add(self.live.count.saturating_mul(2 * BLOCK_BYTES))
     }
 
     /// Whether compaction frees at least twice what it may need. This guarantees that compaction terminates, however small the
     /// new files are.
-    pub(super) fn gains(&self, gives_back: bool) -> bool {
+    pub(super) fn is_worth_compacting(&self, can_punch: bool) -> bool {
         let Index::Stored(index) = &self.index else { return false };
-        let held = self.overhead_bytes(index, gives_back).saturating_add(self.live.record_bytes);
-        held >= self.moving_bytes().saturating_mul(2)
+        let held = self.overhead_bytes(index, can_punch).saturating_add(self.live.record_bytes);
+        held >= self.compaction_bytes().saturating_mul(2)
     }
 }
 

@@ -80,7 +80,7 @@ impl Default for Settings {
 
 impl Settings {
     /// Free space that even compaction must leave.
-    pub(super) fn keep_free_for_all(&self) -> u64 {
+    pub(super) fn keep_free_always(&self) -> u64 {
         self.keep_free_bytes / 2
     }
 

@@ -82,19 +82,19 @@ pub(super) struct Shared {
     pub(super) pool_changed: Notify,
     pub(super) closing: AtomicBool,
     /// Generations with a corrupt index, for the maintenance worker to rebuild.
-    pub(super) indexes_damaged: Mutex<BTreeSet<u64>>,
+    pub(super) corrupt_indexes: Mutex<BTreeSet<u64>>,
     pub(super) slot_next: AtomicU32,
     pub(super) chunks: AtomicU64,
     pub(super) bytes: AtomicU64,
     /// Whether the file system supports hole punching. Assumed until it refuses.
-    pub(super) gives_back: AtomicBool,
+    pub(super) can_punch: AtomicBool,
     pub(super) headers: Mutex<LruCache<(u64, u64), Verified>>,
     files: Mutex<LruCache<u32, Arc<dyn File>>>,
     position: watch::Sender<u64>,
-    away: RwLock<Option<String>>,
+    offline_reason: RwLock<Option<String>>,
     /// Permits for blocking threads, and for the listings among them.
-    blocking_room: Arc<Semaphore>,
-    listing_room: Arc<Semaphore>,
+    blocking_permits: Arc<Semaphore>,
+    listing_permits: Arc<Semaphore>,
 }
 
 fn capacity(entries: usize) -> NonZeroUsize {
@@ -121,17 +121,17 @@ impl Shared {
             pool: Mutex::default(),
             pool_changed: Notify::new(),
             closing: AtomicBool::new(false),
-            indexes_damaged: Mutex::default(),
+            corrupt_indexes: Mutex::default(),
             slot_next: AtomicU32::new(0),
             chunks: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
-            gives_back: AtomicBool::new(true),
+            can_punch: AtomicBool::new(true),
             headers: Mutex::new(LruCache::sparse(capacity(settings.header_cache_max))),
             files: Mutex::new(LruCache::sparse(capacity(settings.open_files_max))),
             position: watch::Sender::new(position),
-            away: RwLock::new(None),
-            blocking_room: Arc::new(Semaphore::new(settings.blocking_max)),
-            listing_room: Arc::new(Semaphore::new(settings.listings_max)),
+            offline_reason: RwLock::new(None),
+            blocking_permits: Arc::new(Semaphore::new(settings.blocking_max)),
+            listing_permits: Arc::new(Semaphore::new(settings.listings_max)),
             settings,
         }
     }
@@ -150,16 +150,16 @@ impl Shared {
     }
 
     /// Takes the zone offline until it is reopened. Called after a failure that leaves its state unknown.
-    pub(super) fn go_away(&self, reason: String) -> ZoneError {
-        let mut away = self.away.write();
-        if away.is_none() {
+    pub(super) fn go_offline(&self, reason: String) -> ZoneError {
+        let mut offline_reason = self.offline_reason.write();
+        if offline_reason.is_none() {
             tracing::error!(directory = %self.directory.display(), %reason, "the zone's segments are offline until they are reopened");
         }
-        ZoneError::Away(away.get_or_insert(reason).clone())
+        ZoneError::Away(offline_reason.get_or_insert(reason).clone())
     }
 
-    pub(super) fn check_away(&self) -> Result<(), ZoneError> {
-        match &*self.away.read() {
+    pub(super) fn check_online(&self) -> Result<(), ZoneError> {
+        match &*self.offline_reason.read() {
             Some(reason) => Err(ZoneError::Away(reason.clone())),
             None => Ok(()),
         }
@@ -170,7 +170,10 @@ impl Shared {
     pub(super) async fn check_present(&self) -> io::Result<()> {
         self.presence.check().await?;
         let found = directory_id(&*self.environment.disk, &self.directory).await.map_err(|error| {
-            io::Error::new(error.kind(), format!("the directory {} was removed or is unavailable: {error}", self.directory.display()))
+            io::Error::new(
+                error.kind(),
+                format!("the directory {} was removed or is unavailable: {error}", self.directory.display()),
+            )
         })?;
         if found != self.opened {
             return Err(io::Error::other(format!("the directory {} was replaced by another", self.directory.display())));
@@ -304,10 +307,10 @@ impl Shared {
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, ZoneError> {
         let stopping = || ZoneError::Away("the runtime is shutting down".into());
-        let room = self.blocking_room.clone().acquire_owned().await.map_err(|_| stopping())?;
+        let permit = self.blocking_permits.clone().acquire_owned().await.map_err(|_| stopping())?;
         let work = async move {
             let done = work.await;
-            drop(room);
+            drop(permit);
             done
         };
         run_blocking(&self.environment, Box::pin(work)).await.ok_or_else(stopping)
@@ -319,10 +322,10 @@ impl Shared {
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, ZoneError> {
         let stopping = || ZoneError::Away("the runtime is shutting down".into());
-        let room = self.listing_room.clone().acquire_owned().await.map_err(|_| stopping())?;
+        let permit = self.listing_permits.clone().acquire_owned().await.map_err(|_| stopping())?;
         let work = async move {
             let done = work.await;
-            drop(room);
+            drop(permit);
             done
         };
         self.blocking(work).await
@@ -340,11 +343,11 @@ pub(super) async fn directory_id(disk: &dyn Disk, path: &Path) -> io::Result<(u6
 
 /// Runs disk work on a blocking thread. Returns `None` if the runtime dropped it.
 pub(super) async fn run_blocking<T: Send + 'static>(environment: &Environment, work: BoxFuture<'static, T>) -> Option<T> {
-    let (answer, answered) = oneshot::channel();
+    let (response, receiver) = oneshot::channel();
     environment.executor.spawn_blocking(Box::pin(async move {
-        let _ = answer.send(work.await);
+        let _ = response.send(work.await);
     }));
-    answered.await.ok()
+    receiver.await.ok()
 }
 
 /// The name of a slot's file.

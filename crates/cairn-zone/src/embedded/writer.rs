@@ -31,7 +31,7 @@ pub(super) enum Purpose {
     /// A normal write.
     Store,
     /// A rewrite that empties a sparse segment.
-    MakeRoom,
+    Compaction,
 }
 
 /// One chunk to store.
@@ -42,9 +42,9 @@ pub(super) struct Request {
     pub(super) payload_length: u32,
     pub(super) payload_crc: u32,
     pub(super) purpose: Purpose,
-    pub(super) answer: oneshot::Sender<Result<Placed, ZoneError>>,
+    pub(super) response: oneshot::Sender<Result<Placed, ZoneError>>,
     /// The queue permit, released with the response.
-    pub(super) _room: OwnedSemaphorePermit,
+    pub(super) _permit: OwnedSemaphorePermit,
 }
 
 impl Request {
@@ -95,9 +95,9 @@ impl Writer {
                 }
             }
             self.gather(&mut waiting);
-            if let Err(error) = self.shared.check_away() {
+            if let Err(error) = self.shared.check_online() {
                 for request in waiting.drain(..) {
-                    let _ = request.answer.send(Err(error.clone()));
+                    let _ = request.response.send(Err(error.clone()));
                 }
                 continue;
             }
@@ -130,7 +130,7 @@ impl Writer {
                 Ok(active) => self.active = Some(active),
                 Err(error) => {
                     if let Some(request) = waiting.pop_front() {
-                        let _ = request.answer.send(Err(error));
+                        let _ = request.response.send(Err(error));
                     }
                     return;
                 }
@@ -148,13 +148,13 @@ impl Writer {
             end = next;
             batch.extend(waiting.pop_front());
         }
-        let answer = append(&self.shared, active, &batch).await;
-        match answer {
+        let response = append(&self.shared, active, &batch).await;
+        match response {
             Ok(places) => {
                 for (request, place) in batch.into_iter().zip(places) {
                     let placed = Placed { locator: place.encode(), incarnation: self.shared.owner.incarnation };
                     // If the caller has left, garbage collection finds the chunk (S2).
-                    let _ = request.answer.send(Ok(placed));
+                    let _ = request.response.send(Ok(placed));
                 }
             }
             Err(error) => {
@@ -162,7 +162,7 @@ impl Writer {
                     self.retire_active();
                 }
                 for request in batch {
-                    let _ = request.answer.send(Err(error.clone()));
+                    let _ = request.response.send(Err(error.clone()));
                 }
             }
         }
@@ -200,7 +200,7 @@ impl Writer {
         };
         let file = match self.shared.file_if(slot, |header| header.state == SegmentState::Spare).await {
             Ok(file) => file,
-            Err(error) => return Err(self.shared.go_away(format!("opening a new segment failed: {error}"))),
+            Err(error) => return Err(self.shared.go_offline(format!("opening a new segment failed: {error}"))),
         };
         let generation = self.generation_next;
         self.generation_next += 1;
@@ -237,8 +237,8 @@ impl Writer {
         }
         let capacity = blocks_up(capacity);
         // Compaction may use the reserved space. Its file fits exactly one record, so normal writes get none of that space.
-        let makes_room = purpose == Purpose::MakeRoom && capacity <= free.saturating_sub(shared.settings.keep_free_for_all());
-        if capacity > available && !makes_room {
+        let is_compaction = purpose == Purpose::Compaction && capacity <= free.saturating_sub(shared.settings.keep_free_always());
+        if capacity > available && !is_compaction {
             return Err(ZoneError::Full(format!(
                 "{free} bytes are free, {} of them are reserved, and {needed} are needed",
                 shared.settings.keep_free_bytes
@@ -257,7 +257,7 @@ impl Writer {
                 if is_full(&error) {
                     Err(ZoneError::Full(format!("no space for a new segment of {capacity} bytes: {error}")))
                 } else {
-                    Err(shared.go_away(format!("creating a segment failed: {error}")))
+                    Err(shared.go_offline(format!("creating a segment failed: {error}")))
                 }
             }
         }
@@ -284,7 +284,7 @@ async fn create(shared: &Shared, slot: u32, capacity: u64) -> io::Result<Arc<dyn
 pub(super) async fn allocate_or_extend(file: &dyn File, capacity: u64) -> io::Result<()> {
     match file.allocate(0, capacity).await {
         Err(error) if error.kind() == io::ErrorKind::Unsupported => file.set_length(capacity).await,
-        answer => answer,
+        response => response,
     }
 }
 
@@ -329,11 +329,11 @@ async fn append(shared: &Shared, active: &mut Active, batch: &[Request]) -> Resu
             // A partial write lies after the last record, and sealing truncates it.
             ZoneError::Full(format!("writing to a segment: {error}"))
         } else {
-            shared.go_away(format!("writing to a segment failed: {error}"))
+            shared.go_offline(format!("writing to a segment failed: {error}"))
         });
     }
     if let Err(error) = shared.sync_segment(segment, &*active.file).await {
-        return Err(shared.go_away(format!("syncing a write failed: {error}")));
+        return Err(shared.go_offline(format!("syncing a write failed: {error}")));
     }
     let first = active.header.take().is_some();
     let length = offset - active.offset;

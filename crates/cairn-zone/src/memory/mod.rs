@@ -124,7 +124,10 @@ impl State {
         let range = usize::try_from(offset).ok().and_then(|start| Some(start..start.checked_add(length)?));
         match range {
             Some(range) if range.end <= payload.len() => Ok(payload.slice(range)),
-            _ => Err(ZoneError::Refused(format!("{length} bytes at offset {offset} exceed the chunk's length of {}", payload.len()))),
+            _ => Err(ZoneError::Refused(format!(
+                "{length} bytes at offset {offset} exceed the chunk's length of {}",
+                payload.len()
+            ))),
         }
     }
 

@@ -21,9 +21,9 @@ use super::masters::{AssignError, Masters, Server};
 use super::settings::Settings;
 
 /// Backoff after a master assigned only avoided volumes.
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Attempts before the caller gets an error. The caller retries until its own deadline.
-const ASKED_MAX: usize = 5;
+const ATTEMPTS_MAX: usize = 5;
 /// The most that one assignment books. A fast writer renews its assignments more often instead of booking more.
 const BOOKED_BYTES_MAX: u64 = 16 << 20;
 
@@ -91,11 +91,11 @@ impl State {
     }
 
     /// Replaces the assignments with the master's responses, merging duplicates and dropping avoided volumes.
-    fn renew(&mut self, answers: Vec<(u32, Vec<Server>)>, booked_bytes: u64, settings: &Settings, now: Instant) {
+    fn renew(&mut self, responses: Vec<(u32, Vec<Server>)>, booked_bytes: u64, settings: &Settings, now: Instant) {
         self.avoided_volumes.retain(|_, until| now < *until);
         self.avoided_servers.retain(|_, until| now < *until);
         let mut ready: VecDeque<Ready> = VecDeque::new();
-        for (volume, servers) in answers {
+        for (volume, servers) in responses {
             let avoided = self.avoided_volumes.contains_key(&volume)
                 || servers.iter().any(|server| self.avoided_servers.contains_key(&server.http));
             if avoided {
@@ -125,13 +125,13 @@ pub struct Assignments {
     masters: Arc<Masters>,
     settings: Settings,
     state: Mutex<State>,
-    asking: Arc<tokio::sync::Mutex<()>>,
+    request: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Assignments {
     /// Starts without assignments.
     pub fn new(masters: Arc<Masters>, settings: Settings) -> Self {
-        Self { masters, settings, state: Mutex::default(), asking: Arc::default() }
+        Self { masters, settings, state: Mutex::default(), request: Arc::default() }
     }
 
     /// Returns a volume for one write of about `bytes`.
@@ -142,15 +142,15 @@ impl Assignments {
     }
 
     async fn choose(self: &Arc<Self>, bytes: u64) -> Result<Assigned, AssignError> {
-        for turn in 0..ASKED_MAX {
+        for turn in 0..ATTEMPTS_MAX {
             if turn > 0 {
-                tokio::time::sleep(ASK_AGAIN_AFTER).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
             match self.pick(bytes) {
                 Picked::Fresh(assigned) => return Ok(assigned),
                 Picked::Old(assigned) => {
                     // One task renews in the background, so no write waits for a master while a volume works.
-                    if let Ok(asking) = self.asking.clone().try_lock_owned() {
+                    if let Ok(request) = self.request.clone().try_lock_owned() {
                         let assignments = self.clone();
                         tokio::spawn(async move {
                             match assignments.renew(bytes).await {
@@ -165,13 +165,13 @@ impl Assignments {
                                     assignments.state.lock().ready.clear();
                                 }
                             }
-                            drop(asking);
+                            drop(request);
                         });
                     }
                     return Ok(assigned);
                 }
                 Picked::Nothing => {
-                    let _asking = self.asking.lock().await;
+                    let _asking = self.request.lock().await;
                     if let Picked::Fresh(assigned) = self.pick(bytes) {
                         return Ok(assigned);
                     }
@@ -195,19 +195,19 @@ impl Assignments {
         let booked_bytes = self.state.lock().next_booking(bytes, count);
         let asked = join_all((0..count).map(|_| self.masters.assign(booked_bytes))).await;
         let mut failed = None;
-        let mut answers = Vec::new();
-        for answer in asked {
-            match answer {
-                Ok(answer) => answers.push(answer),
+        let mut responses = Vec::new();
+        for response in asked {
+            match response {
+                Ok(response) => responses.push(response),
                 // Among concurrent calls, only one reports that the master has no free slot.
                 Err(_) if matches!(failed, Some(AssignError::Full(_))) => {}
                 Err(error) => failed = Some(error),
             }
         }
         match failed {
-            Some(error) if answers.is_empty() => Err(error),
+            Some(error) if responses.is_empty() => Err(error),
             _ => {
-                self.state.lock().renew(answers, booked_bytes, &self.settings, Instant::now());
+                self.state.lock().renew(responses, booked_bytes, &self.settings, Instant::now());
                 Ok(())
             }
         }

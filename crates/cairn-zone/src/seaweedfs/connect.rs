@@ -25,9 +25,9 @@ use super::settings::Tls;
 /// killed and may return as another instance or with less data (L7), so it must be verified again. An idle timeout also counts,
 /// which only costs one extra check.
 #[derive(Debug, Default)]
-pub struct Losses(Mutex<HashMap<String, u64>>);
+pub struct Failures(Mutex<HashMap<String, u64>>);
 
-impl Losses {
+impl Failures {
     /// Records a failure.
     pub fn add(&self, address: &str) {
         *self.0.lock().entry(address.to_owned()).or_default() += 1;
@@ -44,18 +44,18 @@ impl Losses {
 pub struct Connector {
     tls: Option<(TlsConnector, Option<ServerName<'static>>)>,
     timeout: Duration,
-    losses: Arc<Losses>,
+    failures: Arc<Failures>,
 }
 
 impl Connector {
     /// Creates a connector. With TLS it offers `protocol` by ALPN.
-    pub fn new(tls: Option<&Tls>, protocol: &[u8], timeout: Duration, losses: Arc<Losses>) -> Self {
+    pub fn new(tls: Option<&Tls>, protocol: &[u8], timeout: Duration, failures: Arc<Failures>) -> Self {
         let tls = tls.map(|tls| {
             let mut config = (*tls.config).clone();
             config.alpn_protocols = vec![protocol.to_vec()];
             (TlsConnector::from(Arc::new(config)), tls.server_name.clone())
         });
-        Self { tls, timeout, losses }
+        Self { tls, timeout, failures }
     }
 
     async fn connect(self, uri: Uri) -> io::Result<TokioIo<Stream>> {
@@ -72,16 +72,15 @@ impl Connector {
                 Some((connector, name)) => {
                     let name = match name {
                         Some(name) => name,
-                        None => {
-                            ServerName::try_from(bare.to_owned()).map_err(|_| invalid("the host is not a valid TLS server name"))?
-                        }
+                        None => ServerName::try_from(bare.to_owned())
+                            .map_err(|_| invalid("the host is not a valid TLS server name"))?,
                     };
                     Ok(Kind::Tls(Box::new(connector.connect(name, tcp).await?)))
                 }
             }
         };
         match tokio::time::timeout(self.timeout, connecting).await {
-            Ok(kind) => kind.map(|kind| TokioIo::new(Stream { kind, lost: Some((address, self.losses)) })),
+            Ok(kind) => kind.map(|kind| TokioIo::new(Stream { kind, lost: Some((address, self.failures)) })),
             Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {:?}", self.timeout))),
         }
     }
@@ -109,7 +108,7 @@ impl Service<Uri> for Connector {
 pub struct Stream {
     kind: Kind,
     /// The peer's address and the counter to report to. `None` once reported.
-    lost: Option<(String, Arc<Losses>)>,
+    lost: Option<(String, Arc<Failures>)>,
 }
 
 enum Kind {
@@ -136,8 +135,8 @@ impl AsyncRead for Stream {
             Poll::Ready(Err(_)) => true,
             Poll::Pending => false,
         };
-        if ended && let Some((address, losses)) = stream.lost.take() {
-            losses.add(&address);
+        if ended && let Some((address, failures)) = stream.lost.take() {
+            failures.add(&address);
         }
         polled
     }

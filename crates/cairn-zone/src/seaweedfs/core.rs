@@ -13,13 +13,13 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use super::assignments::Assignments;
-use super::connect::Losses;
+use super::connect::Failures;
 use super::format::{self, Fid};
 use super::grpc::{CallError, GrpcClient};
 use super::http_client::HttpClient;
-use super::listing::Walks;
+use super::listing::Scans;
 use super::masters::{Masters, Server};
-use super::memory::{ClusterMemory, Ledger, Memory};
+use super::memory::{ClusterMemory, Memory, RecordCache};
 use super::settings::{Cluster, Settings, SigningKeys};
 use super::token;
 use super::trust::Trust;
@@ -28,7 +28,7 @@ use super::wire::{Call, CopyFileRequest};
 use crate::ZoneError;
 
 /// For this long after a volume server's response, its zone is considered online.
-const HEARD_FOR: Duration = Duration::from_secs(5);
+const RECENT_RESPONSE: Duration = Duration::from_secs(5);
 
 /// The access that a token grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,11 +48,11 @@ pub struct Core {
     /// The prefix of collection names.
     pub prefix: String,
     /// When each volume server last responded.
-    heard: Mutex<HashMap<String, Instant>>,
+    last_response: Mutex<HashMap<String, Instant>>,
     /// Failure counts per server.
-    pub losses: Arc<Losses>,
+    pub failures: Arc<Failures>,
     /// The cluster record.
-    pub ledger: Arc<Ledger>,
+    pub ledger: Arc<RecordCache>,
     /// Which volumes are verified for writing.
     pub trust: Trust,
     /// Set once probing has stopped.
@@ -65,10 +65,10 @@ pub struct Core {
     pub grpc: Arc<GrpcClient>,
     pub volumes: Volumes,
     pub assignments: Arc<Assignments>,
-    pub walks: Walks,
+    pub scans: Scans,
     keys: SigningKeys,
     counter: AtomicU64,
-    room: Semaphore,
+    permits: Semaphore,
     syncs: Mutex<HashMap<(u32, String), Arc<Sync>>>,
 }
 
@@ -90,26 +90,26 @@ impl Core {
         (store, zone, incarnation): (StoreId, ZoneIndex, Incarnation),
     ) -> Self {
         let collection = collection(&cluster.collection_prefix, store, zone, incarnation);
-        let losses = Arc::new(Losses::default());
-        let grpc = Arc::new(GrpcClient::new(cluster, &settings, losses.clone()));
+        let failures = Arc::new(Failures::default());
+        let grpc = Arc::new(GrpcClient::new(cluster, &settings, failures.clone()));
         let masters = Arc::new(Masters::new(cluster, &settings, &collection, grpc.clone()));
-        let ledger = Arc::new(Ledger::new(memory, Memory::new(store, zone, incarnation), settings.master_timeout));
+        let ledger = Arc::new(RecordCache::new(memory, Memory::new(store, zone, incarnation), settings.master_timeout));
         Self {
-            http: HttpClient::new(cluster, &settings, losses.clone()),
+            http: HttpClient::new(cluster, &settings, failures.clone()),
             volumes: Volumes::new(masters.clone(), ledger.clone(), settings.clone()),
             assignments: Arc::new(Assignments::new(masters, settings.clone())),
-            walks: Walks::default(),
+            scans: Scans::default(),
             keys: cluster.keys.clone(),
             // A random start keeps keys apart even if two processes wrongly share a session.
             counter: AtomicU64::new(environment.random.next_u64()),
-            room: Semaphore::new(settings.requests_max),
+            permits: Semaphore::new(settings.requests_max),
             syncs: Mutex::default(),
             grpc,
             settings,
             environment,
             prefix: cluster.collection_prefix.clone(),
-            heard: Mutex::default(),
-            losses,
+            last_response: Mutex::default(),
+            failures,
             ledger,
             trust: Trust::default(),
             damaged: AtomicU64::new(0),
@@ -147,39 +147,39 @@ impl Core {
     }
 
     /// Acquires a request permit.
-    pub async fn room(&self) -> Result<SemaphorePermit<'_>, ZoneError> {
-        self.room.acquire().await.map_err(|_| ZoneError::Away("the zone is closed".to_owned()))
+    pub async fn permit(&self) -> Result<SemaphorePermit<'_>, ZoneError> {
+        self.permits.acquire().await.map_err(|_| ZoneError::Away("the zone is closed".to_owned()))
     }
 
     /// Calls a volume server.
-    pub async fn call<C: Call>(&self, server: &Server, call: &C) -> Result<C::Answer, CallError> {
-        let answer = self.grpc.call(&server.grpc, call, self.settings.request_timeout).await;
-        if matches!(answer, Err(CallError::NoAnswer(_))) {
-            self.doubt(server);
+    pub async fn call<C: Call>(&self, server: &Server, call: &C) -> Result<C::Response, CallError> {
+        let response = self.grpc.call(&server.grpc, call, self.settings.request_timeout).await;
+        if matches!(response, Err(CallError::NoResponse(_))) {
+            self.record_failure(server);
         } else {
-            self.heard(server);
+            self.record_response(server);
         }
-        answer
+        response
     }
 
     /// Records that a volume server failed to respond. It may return with less data than it had.
-    pub fn doubt(&self, server: &Server) {
-        self.heard.lock().remove(&server.http);
-        self.losses.add(&server.http);
+    pub fn record_failure(&self, server: &Server) {
+        self.last_response.lock().remove(&server.http);
+        self.failures.add(&server.http);
         self.doubted.notify_one();
     }
 
     /// Records a response from a volume server.
-    pub fn heard(&self, server: &Server) {
-        self.heard.lock().insert(server.http.clone(), Instant::now());
+    pub fn record_response(&self, server: &Server) {
+        self.last_response.lock().insert(server.http.clone(), Instant::now());
     }
 
     /// Narrows a zone-wide error to these servers if another server of the zone has responded recently.
     pub fn place_or_zone(&self, error: ZoneError, servers: &[Server]) -> ZoneError {
         let ZoneError::Away(why) = error else { return error };
-        let mut heard = self.heard.lock();
-        heard.retain(|_, since| since.elapsed() < HEARD_FOR);
-        if heard.keys().any(|other| servers.iter().all(|server| server.http != *other)) {
+        let mut last_response = self.last_response.lock();
+        last_response.retain(|_, since| since.elapsed() < RECENT_RESPONSE);
+        if last_response.keys().any(|other| servers.iter().all(|server| server.http != *other)) {
             ZoneError::PlaceAway(why)
         } else {
             ZoneError::Away(why)
@@ -229,14 +229,14 @@ impl Core {
             collection: self.collection.clone(),
         };
         let timeout = self.settings.request_timeout;
-        let asking = async {
-            let mut answers = self.grpc.stream(&server.grpc, &request, timeout).await?;
-            while self.timed(answers.next(), timeout).await?.is_some() {}
+        let request = async {
+            let mut responses = self.grpc.stream(&server.grpc, &request, timeout).await?;
+            while self.timed(responses.next(), timeout).await?.is_some() {}
             Ok(())
         };
-        if let Err(error) = asking.await {
-            if matches!(error, CallError::NoAnswer(_)) {
-                self.doubt(server);
+        if let Err(error) = request.await {
+            if matches!(error, CallError::NoResponse(_)) {
+                self.record_failure(server);
             }
             return Err(error);
         }
@@ -246,7 +246,7 @@ impl Core {
 
     /// Runs one step of a stream with a timeout.
     pub async fn timed<T>(&self, step: impl Future<Output = Result<T, CallError>>, timeout: Duration) -> Result<T, CallError> {
-        let late = |_| CallError::NoAnswer(format!("no response within {timeout:?}"));
+        let late = |_| CallError::NoResponse(format!("no response within {timeout:?}"));
         tokio::time::timeout(timeout, step).await.map_err(late)?
     }
 }

@@ -17,10 +17,10 @@ use crate::ZoneError;
 impl Core {
     /// Deletes chunks and returns one result for each, in order.
     pub async fn delete(&self, chunks: &[(Locator, ChunkId)]) -> Vec<Result<(), ZoneError>> {
-        let mut answers: Vec<Option<Result<(), ZoneError>>> = Vec::with_capacity(chunks.len());
+        let mut responses: Vec<Option<Result<(), ZoneError>>> = Vec::with_capacity(chunks.len());
         let mut wanted: Vec<Fid> = Vec::new();
         for (locator, id) in chunks {
-            let (answer, fid) = match Place::decode(locator) {
+            let (response, fid) = match Place::decode(locator) {
                 None => (Some(Err(foreign())), None),
                 // Another incarnation's chunks are in another collection.
                 Some(place) if place.incarnation != self.incarnation => (Some(Ok(())), None),
@@ -29,12 +29,12 @@ impl Core {
                 }
                 Some(place) => (None, Some(place.fid)),
             };
-            answers.push(answer);
+            responses.push(response);
             wanted.extend(fid);
         }
         let mut removed = self.remove(&wanted).await.into_iter();
-        let fill = |answer: Option<Result<(), ZoneError>>| answer.unwrap_or_else(|| removed.next().unwrap_or_else(unanswered));
-        answers.into_iter().map(fill).collect()
+        let fill = |response: Option<Result<(), ZoneError>>| response.unwrap_or_else(|| removed.next().unwrap_or_else(no_result));
+        responses.into_iter().map(fill).collect()
     }
 
     /// Deletes needles and returns one result for each, in order.
@@ -48,7 +48,7 @@ impl Core {
                 fids.chunks(self.settings.delete_count_max.max(1)).map(|batch| (volume, batch.to_vec())).collect();
             batches
         });
-        let mut answers: Vec<Option<Result<(), ZoneError>>> = vec![None; fids.len()];
+        let mut responses: Vec<Option<Result<(), ZoneError>>> = vec![None; fids.len()];
         let mut removing = stream::iter(batches)
             .map(|(volume, batch)| async move {
                 let needles: Vec<Fid> = batch.iter().map(|(_, fid)| *fid).collect();
@@ -57,22 +57,22 @@ impl Core {
             .buffer_unordered(self.settings.parallelism.max(1));
         while let Some((batch, results)) = removing.next().await {
             for ((at, _), result) in batch.into_iter().zip(results) {
-                if let Some(answer) = answers.get_mut(at) {
-                    *answer = Some(result);
+                if let Some(response) = responses.get_mut(at) {
+                    *response = Some(result);
                 }
             }
         }
-        answers.into_iter().map(|answer| answer.unwrap_or_else(unanswered)).collect()
+        responses.into_iter().map(|response| response.unwrap_or_else(no_result)).collect()
     }
 
     /// Deletes needles of one volume at its cached location. On failure, retries with a fresh lookup.
     async fn remove_from_volume(&self, volume: u32, fids: &[Fid]) -> Vec<Result<(), ZoneError>> {
         // A volume that was declared lost is never read again.
-        if self.volumes.is_given_up(volume) {
+        if self.volumes.is_declared_lost(volume) {
             return vec![Ok(()); fids.len()];
         }
         let mut asked = Vec::new();
-        let mut results = vec![unanswered(); fids.len()];
+        let mut results = vec![no_result(); fids.len()];
         for turn in 0..2 {
             let servers = if turn == 0 { self.volumes.locate(volume).await } else { self.volumes.look_up(volume).await };
             if let Ok(servers) = &servers {
@@ -81,9 +81,8 @@ impl Core {
             results = match servers {
                 Err(error) => vec![Err(error); fids.len()],
                 // Each shard records deletions separately and never syncs them.
-                Ok(_) if self.volumes.is_cut(volume) => {
-                    let why =
-                        format!("volume {volume} is erasure-coded (ec.encode), so deletions in it cannot be made durable");
+                Ok(_) if self.volumes.is_erasure_coded(volume) => {
+                    let why = format!("volume {volume} is erasure-coded (ec.encode), so deletions in it cannot be made durable");
                     vec![Err(ZoneError::Away(why)); fids.len()]
                 }
                 Ok(servers) => match self.volumes.copies(volume).await {
@@ -105,9 +104,9 @@ impl Core {
     async fn remove_everywhere(&self, volume: u32, servers: &[Server], fids: &[Fid]) -> Vec<Result<(), ZoneError>> {
         let mut results = vec![Ok(()); fids.len()];
         for server in servers {
-            for (result, told) in results.iter_mut().zip(self.remove_from(volume, server, fids).await) {
-                if told.is_err() {
-                    *result = told;
+            for (result, reported) in results.iter_mut().zip(self.remove_from(volume, server, fids).await) {
+                if reported.is_err() {
+                    *result = reported;
                 }
             }
         }
@@ -130,8 +129,8 @@ impl Core {
     /// Deletes needles on one server. "Not found" is accepted only if the server reports it twice and, in between, proves that it
     /// holds the recorded volume and can read it.
     async fn remove_from(&self, volume: u32, server: &Server, fids: &[Fid]) -> Vec<Result<(), ZoneError>> {
-        let mut told = self.ask_to_remove(server, fids, false).await;
-        let claimed: Vec<usize> = (0..told.len()).filter(|at| matches!(told.get(*at), Some(Removed::Gone))).collect();
+        let mut reported = self.ask_to_remove(server, fids, false).await;
+        let claimed: Vec<usize> = (0..reported.len()).filter(|at| matches!(reported.get(*at), Some(Removed::Gone))).collect();
         if !claimed.is_empty() {
             let again: Vec<Fid> = claimed.iter().filter_map(|at| fids.get(*at)).copied().collect();
             let second = match self.holds(server, volume).await {
@@ -139,14 +138,14 @@ impl Core {
                 Err(why) => vec![Removed::Not(why); again.len()],
             };
             for (at, second) in claimed.into_iter().zip(second) {
-                if let Some(first) = told.get_mut(at) {
+                if let Some(first) = reported.get_mut(at) {
                     *first = second;
                 }
             }
         }
-        let mut results = Vec::with_capacity(told.len());
-        for (fid, told) in fids.iter().zip(told) {
-            results.push(match told {
+        let mut results = Vec::with_capacity(reported.len());
+        for (fid, reported) in fids.iter().zip(reported) {
+            results.push(match reported {
                 Removed::Now | Removed::Gone => Ok(()),
                 Removed::Damaged(why) => self.remove_damaged(server, *fid, &why).await,
                 Removed::Not(why) => Err(ZoneError::Away(why)),
@@ -158,8 +157,8 @@ impl Core {
     async fn ask_to_remove(&self, server: &Server, fids: &[Fid], skip_cookie_check: bool) -> Vec<Removed> {
         let request = BatchDeleteRequest { file_ids: fids.iter().map(Fid::to_string).collect(), skip_cookie_check };
         match self.call(server, &request).await {
-            Ok(answer) if answer.results.len() == fids.len() => {
-                answer.results.iter().map(|told| told_of_deletion(server, told)).collect()
+            Ok(response) if response.results.len() == fids.len() => {
+                response.results.iter().map(|reported| classify_deletion(server, reported)).collect()
             }
             Ok(_) => vec![Removed::Not(format!("{} did not return a result for each deletion", server.http)); fids.len()],
             Err(error) => vec![Removed::Not(error.to_string()); fids.len()],
@@ -185,7 +184,7 @@ impl Core {
         match self.ask_to_remove(server, &[fid], true).await.pop() {
             Some(Removed::Now | Removed::Gone) => Ok(()),
             Some(Removed::Damaged(more) | Removed::Not(more)) => not(&more),
-            None => unanswered(),
+            None => no_result(),
         }
     }
 }
@@ -203,18 +202,18 @@ enum Removed {
     Not(String),
 }
 
-fn told_of_deletion(server: &Server, told: &DeleteResult) -> Removed {
-    let error = told.error.as_str();
-    let words = || format!("{}: {} was not deleted: {error} ({})", server.http, told.file_id, told.status);
-    match told.status {
+fn classify_deletion(server: &Server, reported: &DeleteResult) -> Removed {
+    let error = reported.error.as_str();
+    let message = || format!("{}: {} was not deleted: {error} ({})", server.http, reported.file_id, reported.status);
+    match reported.status {
         202 => Removed::Now,
         304 => Removed::Gone,
         404 if error == "not found" || error == "already deleted" => Removed::Gone,
         // The key belongs to another needle, which was left alone, so the chunk is gone (B7).
         400 if error.contains("Cookie") => Removed::Gone,
         // A missing volume is also a 404. Only the message differs.
-        404 if !error.starts_with("volume") => Removed::Damaged(words()),
-        _ => Removed::Not(words()),
+        404 if !error.starts_with("volume") => Removed::Damaged(message()),
+        _ => Removed::Not(message()),
     }
 }
 
@@ -226,7 +225,7 @@ fn not_synced(volume: u32, error: &CallError) -> ZoneError {
     ZoneError::Away(format!("deletions in volume {volume} were not synced: {error}"))
 }
 
-fn unanswered() -> Result<(), ZoneError> {
+fn no_result() -> Result<(), ZoneError> {
     Err(ZoneError::Away("the deletion got no response".to_owned()))
 }
 
@@ -235,22 +234,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_of_deletions_is_told_apart() {
+    fn deletion_results_are_classified() {
         let server = Server::new("volume:8080", 0).unwrap();
-        let told = |status, error: &str| {
-            let told = DeleteResult { file_id: "3,01".to_owned(), status, error: error.to_owned() };
-            told_of_deletion(&server, &told)
+        let reported = |status, error: &str| {
+            let reported = DeleteResult { file_id: "3,01".to_owned(), status, error: error.to_owned() };
+            classify_deletion(&server, &reported)
         };
-        assert_eq!(told(202, ""), Removed::Now);
+        assert_eq!(reported(202, ""), Removed::Now);
         for (status, error) in
             [(304, ""), (404, "not found"), (404, "already deleted"), (400, "File Random Cookie does not match.")]
         {
-            assert_eq!(told(status, error), Removed::Gone);
+            assert_eq!(reported(status, error), Removed::Gone);
         }
-        assert!(matches!(told(404, "volume 3 not found"), Removed::Not(_)), "the volume may have moved");
-        assert!(matches!(told(404, "invalid CRC for needle 7"), Removed::Damaged(_)));
+        assert!(matches!(reported(404, "volume 3 not found"), Removed::Not(_)), "the volume may have moved");
+        assert!(matches!(reported(404, "invalid CRC for needle 7"), Removed::Damaged(_)));
         for (status, error) in [(400, "parse error"), (500, "volume 3 is read only"), (406, "")] {
-            assert!(matches!(told(status, error), Removed::Not(_)));
+            assert!(matches!(reported(status, error), Removed::Not(_)));
         }
     }
 }

@@ -24,8 +24,8 @@ pub fn index(data: &[u8]) {
 pub fn volume_lists(data: &[u8]) {
     let mut body = BytesMut::from(data);
     while let Ok(Some(message)) = grpc::take_message(&mut body) {
-        let Ok(answer) = VolumeListResponse::decode(message) else { continue };
-        let listing = masters::listing(answer, "c");
+        let Ok(response) = VolumeListResponse::decode(message) else { continue };
+        let listing = masters::listing(response, "c");
         assert!(listing.volumes.values().flat_map(|volume| &volume.servers).all(|server| listing.servers.contains(server)));
     }
 }

@@ -16,7 +16,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::RwLock;
 use prost::Message;
 
-use super::connect::{Connector, Losses};
+use super::connect::{Connector, Failures};
 use super::http_client::{Pieces, described, next_frame};
 use super::settings::{Cluster, Settings};
 use super::wire::Call;
@@ -33,7 +33,7 @@ const PING_EVERY: Duration = Duration::from_secs(25);
 pub enum CallError {
     /// No response arrived, so the outcome is unknown.
     #[error("{0}")]
-    NoAnswer(String),
+    NoResponse(String),
     /// The server returned an error status.
     #[error("{message} (gRPC {code})")]
     Status {
@@ -54,27 +54,32 @@ pub struct GrpcClient {
 
 impl GrpcClient {
     /// Creates a client for the cluster's masters and volume servers.
-    pub fn new(cluster: &Cluster, settings: &Settings, losses: Arc<Losses>) -> Self {
-        let connector = Connector::new(cluster.grpc_tls.as_ref(), b"h2", settings.connect_timeout, losses);
+    pub fn new(cluster: &Cluster, settings: &Settings, failures: Arc<Failures>) -> Self {
+        let connector = Connector::new(cluster.grpc_tls.as_ref(), b"h2", settings.connect_timeout, failures);
         let scheme = if cluster.grpc_tls.is_some() { "https" } else { "http" };
         let client = made(&connector, settings.idle_for);
         Self { connector, idle_for: settings.idle_for, scheme, client: RwLock::new((0, client)) }
     }
 
     /// Makes a unary call.
-    pub async fn call<C: Call>(&self, server: &str, call: &C, timeout: Duration) -> Result<C::Answer, CallError> {
+    pub async fn call<C: Call>(&self, server: &str, call: &C, timeout: Duration) -> Result<C::Response, CallError> {
         let calling = async {
             let mut stream = self.open(server, call).await?;
-            let answer = stream.next().await?;
+            let response = stream.next().await?;
             // The status follows the response.
             while stream.next().await?.is_some() {}
-            answer.ok_or_else(|| CallError::NoAnswer(format!("{server} sent an empty response to {}", C::PATH)))
+            response.ok_or_else(|| CallError::NoResponse(format!("{server} sent an empty response to {}", C::PATH)))
         };
         self.timed(server, calling, timeout).await
     }
 
     /// Makes a streaming call. The caller sets a timeout for each message.
-    pub async fn stream<C: Call>(&self, server: &str, call: &C, timeout: Duration) -> Result<Answers<C::Answer>, CallError> {
+    pub async fn stream<C: Call>(
+        &self,
+        server: &str,
+        call: &C,
+        timeout: Duration,
+    ) -> Result<ResponseStream<C::Response>, CallError> {
         self.timed(server, self.open(server, call), timeout).await
     }
 
@@ -85,45 +90,45 @@ impl GrpcClient {
         timeout: Duration,
     ) -> Result<T, CallError> {
         let serial = self.client.read().0;
-        let answer = match tokio::time::timeout(timeout, calling).await {
-            Ok(answer) => answer,
-            Err(_) => Err(CallError::NoAnswer(format!("{server} did not respond within {timeout:?}"))),
+        let response = match tokio::time::timeout(timeout, calling).await {
+            Ok(response) => response,
+            Err(_) => Err(CallError::NoResponse(format!("{server} did not respond within {timeout:?}"))),
         };
-        if let Err(CallError::NoAnswer(_)) = &answer {
+        if let Err(CallError::NoResponse(_)) = &response {
             let mut client = self.client.write();
             if client.0 == serial {
                 *client = (serial + 1, made(&self.connector, self.idle_for));
             }
         }
-        answer
+        response
     }
 
-    async fn open<C: Call>(&self, server: &str, call: &C) -> Result<Answers<C::Answer>, CallError> {
-        let no_answer = |why: String| CallError::NoAnswer(format!("{server}: {why}"));
+    async fn open<C: Call>(&self, server: &str, call: &C) -> Result<ResponseStream<C::Response>, CallError> {
+        let no_response = |why: String| CallError::NoResponse(format!("{server}: {why}"));
         let length = call.encoded_len();
         let mut body = BytesMut::with_capacity(PREFIX_BYTES + length);
         body.put_u8(0);
-        body.put_u32(u32::try_from(length).map_err(|_| no_answer("the request is too large".to_owned()))?);
-        call.encode(&mut body).map_err(|error| no_answer(error.to_string()))?;
+        body.put_u32(u32::try_from(length).map_err(|_| no_response("the request is too large".to_owned()))?);
+        call.encode(&mut body).map_err(|error| no_response(error.to_string()))?;
         let mut request = Request::new(Pieces::new([body.freeze()]));
         *request.method_mut() = Method::POST;
         *request.version_mut() = http::Version::HTTP_2;
         *request.uri_mut() = format!("{}://{server}{}", self.scheme, C::PATH)
             .parse()
-            .map_err(|error| no_answer(format!("invalid address: {error}")))?;
+            .map_err(|error| no_response(format!("invalid address: {error}")))?;
         request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
         let client = self.client.read().1.clone();
-        let answer = client.request(request).await.map_err(|error| no_answer(described(&error)))?;
-        let (parts, body) = answer.into_parts();
+        let response = client.request(request).await.map_err(|error| no_response(described(&error)))?;
+        let (parts, body) = response.into_parts();
         if parts.status != StatusCode::OK {
-            return Err(no_answer(format!("not a gRPC endpoint: {}", parts.status)));
+            return Err(no_response(format!("not a gRPC endpoint: {}", parts.status)));
         }
         // A call that fails immediately has its status in the headers.
         if let Some(status) = status_of(&parts.headers) {
             status?;
         }
-        Ok(Answers { server: server.to_owned(), body, buffer: BytesMut::new(), answer: std::marker::PhantomData })
+        Ok(ResponseStream { server: server.to_owned(), body, buffer: BytesMut::new(), response: std::marker::PhantomData })
     }
 }
 
@@ -139,30 +144,34 @@ fn made(connector: &Connector, idle_for: Duration) -> Client<Connector, Pieces> 
 }
 
 /// A stream of response messages.
-pub struct Answers<A> {
+pub struct ResponseStream<A> {
     server: String,
     body: Incoming,
     buffer: BytesMut,
-    answer: std::marker::PhantomData<A>,
+    response: std::marker::PhantomData<A>,
 }
 
-impl<A: Message + Default> Answers<A> {
+impl<A: Message + Default> ResponseStream<A> {
     /// Returns the next message, or `None` after a successful end of the stream.
     pub async fn next(&mut self) -> Result<Option<A>, CallError> {
-        let no_answer = |why: &str| CallError::NoAnswer(format!("{}: {why}", self.server));
+        let no_response = |why: &str| CallError::NoResponse(format!("{}: {why}", self.server));
         loop {
-            if let Some(message) = take_message(&mut self.buffer).map_err(|why| no_answer(&why))? {
-                return A::decode(message).map(Some).map_err(|error| no_answer(&error.to_string()));
+            if let Some(message) = take_message(&mut self.buffer).map_err(|why| no_response(&why))? {
+                return A::decode(message).map(Some).map_err(|error| no_response(&error.to_string()));
             }
             let Some(frame) = next_frame(&mut self.body).await else {
-                return Err(no_answer("the response ended without a status"));
+                return Err(no_response("the response ended without a status"));
             };
-            match frame.map_err(|error| no_answer(&described(&error)))?.into_data() {
+            match frame.map_err(|error| no_response(&described(&error)))?.into_data() {
                 Ok(data) => self.buffer.extend_from_slice(&data),
                 Err(frame) => {
                     let status = frame.trailers_ref().and_then(status_of);
-                    status.unwrap_or_else(|| Err(no_answer("the response ended without a status")))?;
-                    return if self.buffer.is_empty() { Ok(None) } else { Err(no_answer("the response ended inside a message")) };
+                    status.unwrap_or_else(|| Err(no_response("the response ended without a status")))?;
+                    return if self.buffer.is_empty() {
+                        Ok(None)
+                    } else {
+                        Err(no_response("the response ended inside a message"))
+                    };
                 }
             }
         }
@@ -209,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_come_out_whole_however_they_arrive() {
+    fn messages_are_reassembled_from_any_fragments() {
         let sent = [&[0, 0, 0, 0, 3, b'a', b'b', b'c'][..], &[0, 0, 0, 0, 0], &[0, 0, 0, 0, 1, b'd']].concat();
         for size in 1..=sent.len() {
             let mut buffer = BytesMut::new();
@@ -228,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_is_found_with_its_words() {
+    fn a_status_is_parsed_with_its_message() {
         let mut headers = HeaderMap::new();
         assert_eq!(status_of(&headers), None);
         headers.insert("grpc-status", HeaderValue::from_static("0"));

@@ -16,7 +16,7 @@ use http_body::{Body, Frame, SizeHint};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
-use super::connect::{Connector, Losses};
+use super::connect::{Connector, Failures};
 use super::settings::{Cluster, Settings};
 
 /// Maximum size of a response that is not a chunk: an error message, or the status of a server with thousands of volumes.
@@ -59,14 +59,14 @@ impl Body for Pieces {
 
 /// A fully read response.
 #[derive(Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: StatusCode,
     pub headers: HeaderMap,
     /// The body, in the buffers that it arrived in.
     pub pieces: Vec<Bytes>,
 }
 
-impl Answer {
+impl HttpResponse {
     /// The body in one buffer.
     pub fn body(&self) -> Bytes {
         joined(self.pieces.clone())
@@ -94,7 +94,7 @@ impl Answer {
 }
 
 /// A request to a volume server.
-pub struct Asked {
+pub struct HttpRequest {
     pub method: Method,
     /// Host and port.
     pub server: String,
@@ -103,7 +103,7 @@ pub struct Asked {
     pub headers: HeaderMap,
     pub body: Pieces,
     /// Maximum size of the response body, bytes.
-    pub answer_bytes_max: usize,
+    pub response_bytes_max: usize,
 }
 
 /// An HTTP client for one cluster.
@@ -115,8 +115,8 @@ pub struct HttpClient {
 
 impl HttpClient {
     /// Creates a client for the cluster's volume servers.
-    pub fn new(cluster: &Cluster, settings: &Settings, losses: Arc<Losses>) -> Self {
-        let connector = Connector::new(cluster.http_tls.as_ref(), b"http/1.1", settings.connect_timeout, losses);
+    pub fn new(cluster: &Cluster, settings: &Settings, failures: Arc<Failures>) -> Self {
+        let connector = Connector::new(cluster.http_tls.as_ref(), b"http/1.1", settings.connect_timeout, failures);
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .timer(TokioTimer::new())
@@ -131,21 +131,21 @@ impl HttpClient {
     ///
     /// # Errors
     /// The reason that no response arrived. The outcome of the request is then unknown.
-    pub async fn ask(&self, asked: Asked) -> Result<Answer, String> {
-        let Asked { method, server, path, headers, body, answer_bytes_max } = asked;
+    pub async fn ask(&self, asked: HttpRequest) -> Result<HttpResponse, String> {
+        let HttpRequest { method, server, path, headers, body, response_bytes_max } = asked;
         let mut request = Request::new(body);
         *request.method_mut() = method;
         *request.uri_mut() =
             format!("{}://{server}{path}", self.scheme).parse().map_err(|error| format!("invalid address {server}: {error}"))?;
         *request.headers_mut() = headers;
-        let asking = async {
-            let answer = self.client.request(request).await.map_err(|error| described(&error))?;
-            let (parts, body) = answer.into_parts();
-            let pieces = whole(body, answer_bytes_max).await?;
-            Ok(Answer { status: parts.status, headers: parts.headers, pieces })
+        let request = async {
+            let response = self.client.request(request).await.map_err(|error| described(&error))?;
+            let (parts, body) = response.into_parts();
+            let pieces = whole(body, response_bytes_max).await?;
+            Ok(HttpResponse { status: parts.status, headers: parts.headers, pieces })
         };
-        match tokio::time::timeout(self.timeout, asking).await {
-            Ok(answer) => answer.map_err(|error: String| format!("{server}: {error}")),
+        match tokio::time::timeout(self.timeout, request).await {
+            Ok(response) => response.map_err(|error: String| format!("{server}: {error}")),
             Err(_) => Err(format!("{server} did not respond within {:?}", self.timeout)),
         }
     }

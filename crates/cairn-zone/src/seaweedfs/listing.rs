@@ -67,7 +67,7 @@ pub enum NotListed {
 
 /// A scan in progress.
 #[derive(Clone)]
-struct Walk {
+struct Scan {
     number: u64,
     volumes: Arc<[u32]>,
     window: Option<Arc<Window>>,
@@ -75,20 +75,20 @@ struct Walk {
 
 /// Cached state of the scans in progress.
 #[derive(Default)]
-pub struct Walks(Mutex<VecDeque<Walk>>);
+pub struct Scans(Mutex<VecDeque<Scan>>);
 
-impl Walks {
-    fn take(&self, number: u64) -> Option<Walk> {
-        let mut walks = self.0.lock();
-        let at = walks.iter().position(|walk| walk.number == number)?;
-        walks.remove(at)
+impl Scans {
+    fn take(&self, number: u64) -> Option<Scan> {
+        let mut scans = self.0.lock();
+        let at = scans.iter().position(|walk| walk.number == number)?;
+        scans.remove(at)
     }
 
-    fn put(&self, walk: Walk, most: usize) {
-        let mut walks = self.0.lock();
-        walks.push_back(walk);
-        while walks.len() > most {
-            walks.pop_front();
+    fn put(&self, walk: Scan, most: usize) {
+        let mut scans = self.0.lock();
+        scans.push_back(walk);
+        while scans.len() > most {
+            scans.pop_front();
         }
     }
 }
@@ -101,18 +101,18 @@ impl Core {
             Some(bytes) => Cursor::decode(bytes).ok_or_else(foreign)?,
             None => Cursor { walk: self.environment.random.next_u64(), volume: 0, key: 0 },
         };
-        let remembered = from.and_then(|_| self.walks.take(cursor.walk));
-        let mut walk = if let Some(walk) = remembered {
+        let recorded = from.and_then(|_| self.scans.take(cursor.walk));
+        let mut walk = if let Some(walk) = recorded {
             walk
         } else {
             // Other gateways may have adopted volumes since this one's last probe.
-            let remembered = self.ledger.load().await?;
-            let listing = self.volumes.list(&remembered).await?;
+            let recorded = self.ledger.load().await?;
+            let listing = self.volumes.list(&recorded).await?;
             if let Some((volume, _)) = listing.volumes.iter().find(|(_, found)| found.erasure_coded) {
                 let why = format!("volume {volume} is erasure-coded (ec.encode): its chunks can be read but not listed");
                 return Err(ZoneError::Away(why));
             }
-            Walk { number: cursor.walk, volumes: listing.volumes.into_keys().collect(), window: None }
+            Scan { number: cursor.walk, volumes: listing.volumes.into_keys().collect(), window: None }
         };
         let count_max = count_max.clamp(1, self.settings.enumerate_count_max);
         let since_time = Instant::now();
@@ -127,7 +127,7 @@ impl Core {
             let full = end.is_some() || page.found.len() >= count_max || since_time.elapsed() >= PAGE_TIME;
             if full && (end.is_some() || rest.peek().is_some()) {
                 page.next = Some(cursor.encode());
-                self.walks.put(walk, self.settings.walks_max);
+                self.scans.put(walk, self.settings.walks_max);
                 return Ok(page);
             }
         }
@@ -137,7 +137,7 @@ impl Core {
     /// Appends a volume's chunks after the key `after`. Returns the last key visited, or `None` at the end of the volume.
     async fn list_volume(
         &self,
-        walk: &mut Walk,
+        walk: &mut Scan,
         volume: u32,
         after: u64,
         since: SessionId,
@@ -148,7 +148,7 @@ impl Core {
         let Some(behind) = after.checked_add(1) else { return Ok(None) };
         let from = behind.max(first_key(since));
         // The revisions of the last index whose offsets were wrong.
-        let mut misled: Option<Vec<u32>> = None;
+        let mut stale_revisions: Option<Vec<u32>> = None;
         for _ in 0..ATTEMPTS {
             let window = match &walk.window {
                 Some(window) if window.holds(volume, from) => window.clone(),
@@ -163,8 +163,8 @@ impl Core {
             let last = wanted.last().map(|needle| needle.key);
             let ended = start + wanted.len() == window.needles.len();
             // If a fresh index has the same revisions, no vacuum ran, so an unreadable needle is corrupt.
-            let passes_over = misled.as_ref() == Some(&window.revisions);
-            match self.heads(&window, &wanted, passes_over).await {
+            let skip_unreadable = stale_revisions.as_ref() == Some(&window.revisions);
+            match self.heads(&window, &wanted, skip_unreadable).await {
                 Ok(listed) => {
                     found.extend(listed.into_iter().filter(|listed| listed.session >= since));
                     return Ok(match (ended, window.until) {
@@ -177,7 +177,7 @@ impl Core {
                 Err(error) => {
                     failed = match error {
                         NotListed::Unreadable(why) => {
-                            misled = Some(window.revisions.clone());
+                            stale_revisions = Some(window.revisions.clone());
                             ZoneError::Away(why)
                         }
                         NotListed::Away(error) => error,
@@ -191,19 +191,14 @@ impl Core {
         Err(failed)
     }
 
-    /// Reads the headers of these needles, in order. Skips foreign needles, and unreadable ones if `passes_over` is set.
-    async fn heads(&self, window: &Window, needles: &[Needle], passes_over: bool) -> Result<Vec<Found>, NotListed> {
+    /// Reads the headers of these needles, in order. Skips foreign needles, and unreadable ones if `skip_unreadable` is set.
+    async fn heads(&self, window: &Window, needles: &[Needle], skip_unreadable: bool) -> Result<Vec<Found>, NotListed> {
         let listed = stream::iter(needles.iter().copied())
             .map(|needle| async move {
                 match self.head(window, needle).await {
-                    Err(NotListed::Unreadable(why)) if passes_over => {
+                    Err(NotListed::Unreadable(why)) if skip_unreadable => {
                         self.damaged.fetch_add(1, Ordering::Relaxed);
-                        tracing::warn!(
-                            volume = window.volume,
-                            key = needle.key,
-                            why,
-                            "skipping an unreadable needle"
-                        );
+                        tracing::warn!(volume = window.volume, key = needle.key, why, "skipping an unreadable needle");
                         Ok(None)
                     }
                     other => other,
@@ -235,13 +230,13 @@ impl Core {
         let unreadable = |why: &str| NotListed::Unreadable(format!("{}: volume {}: {why}", server.http, window.volume));
         let offset = i64::try_from(needle.offset).map_err(|_| unreadable("the offset is out of range"))?;
         let request = ReadNeedleBlobRequest { volume_id: window.volume, offset, size: OPENING_SIZE };
-        let answer = match self.call(server, &request).await {
-            Ok(answer) => answer.needle_blob,
+        let response = match self.call(server, &request).await {
+            Ok(response) => response.needle_blob,
             Err(CallError::Status { message, .. }) if !message.contains("not found volume") => return Err(unreadable(&message)),
             Err(error) => return Err(NotListed::Away(away(&error))),
         };
-        match Opening::decode(&answer).filter(|(opening, _)| opening.key == needle.key) {
-            Some((opening, rest)) => Ok(Some((opening, answer.slice_ref(rest)))),
+        match Opening::decode(&response).filter(|(opening, _)| opening.key == needle.key) {
+            Some((opening, rest)) => Ok(Some((opening, response.slice_ref(rest)))),
             None => Err(unreadable("the index points at another needle")),
         }
     }
@@ -283,7 +278,7 @@ impl Core {
         let offset_bytes = match status.volume_info.map_or(0, |info| info.bytes_offset) {
             0 | 4 => 4,
             5 => 5,
-            other => return Err(CallError::NoAnswer(format!("{}: unsupported offset size of {other} bytes", server.http))),
+            other => return Err(CallError::NoResponse(format!("{}: unsupported offset size of {other} bytes", server.http))),
         };
         replay.revisions.push(status.compaction_revision);
         let request = CopyFileRequest {
@@ -294,12 +289,16 @@ impl Core {
             collection: self.collection.clone(),
         };
         let timeout = self.settings.stream_timeout;
-        let mut answers = self.grpc.stream(&server.grpc, &request, timeout).await?;
+        let mut responses = self.grpc.stream(&server.grpc, &request, timeout).await?;
         let mut parser = Parser::new(offset_bytes);
-        while let Some(answer) = self.timed(answers.next(), timeout).await? {
-            parser.take(&answer.file_content, |entry| replay.add(entry));
+        while let Some(response) = self.timed(responses.next(), timeout).await? {
+            parser.take(&response.file_content, |entry| replay.add(entry));
         }
-        if parser.rest.is_empty() { Ok(()) } else { Err(CallError::NoAnswer(format!("{}: truncated index entry", server.http))) }
+        if parser.rest.is_empty() {
+            Ok(())
+        } else {
+            Err(CallError::NoResponse(format!("{}: truncated index entry", server.http)))
+        }
     }
 }
 

@@ -167,17 +167,17 @@ impl Masters {
     }
 
     /// Tries each master in turn, starting with the last one that responded, until the leader responds.
-    async fn call<C: Call>(&self, call: &C, timeout: Duration) -> Result<C::Answer, CallError> {
+    async fn call<C: Call>(&self, call: &C, timeout: Duration) -> Result<C::Response, CallError> {
         let first = self.current.load(Ordering::Relaxed);
-        let mut failed = CallError::NoAnswer("no master is configured".to_owned());
+        let mut failed = CallError::NoResponse("no master is configured".to_owned());
         for turn in 0..self.addresses.len() {
             let at = (first + turn) % self.addresses.len();
             match self.grpc.call(&self.addresses[at], call, timeout).await {
-                Ok(answer) => {
+                Ok(response) => {
                     self.current.store(at, Ordering::Relaxed);
-                    return Ok(answer);
+                    return Ok(response);
                 }
-                Err(error) if passed_over(&error) => failed = error,
+                Err(error) if is_retryable_elsewhere(&error) => failed = error,
                 Err(error) => return Err(error),
             }
         }
@@ -219,18 +219,18 @@ impl Masters {
 
     async fn call_assign(&self, bytes: u64) -> Result<(u32, Vec<Server>), AssignError> {
         let request = self.assign_request(bytes);
-        let answer = match self.call(&request, self.assign_timeout).await {
-            Ok(answer) if answer.error.is_empty() => answer,
-            Ok(answer) => return Err(refused(answer.error)),
-            Err(error) if passed_over(&error) => return Err(AssignError::NoMaster(error.to_string())),
+        let response = match self.call(&request, self.assign_timeout).await {
+            Ok(response) if response.error.is_empty() => response,
+            Ok(response) => return Err(refused(response.error)),
+            Err(error) if is_retryable_elsewhere(&error) => return Err(AssignError::NoMaster(error.to_string())),
             Err(CallError::Status { message, .. }) => return Err(refused(message)),
-            Err(error @ CallError::NoAnswer(_)) => return Err(AssignError::NoMaster(error.to_string())),
+            Err(error @ CallError::NoResponse(_)) => return Err(AssignError::NoMaster(error.to_string())),
         };
-        let volume = answer.fid.split_once(',').and_then(|(volume, _)| volume.parse().ok());
-        let servers: Option<Vec<Server>> = answer.location.iter().chain(&answer.replicas).map(Server::of).collect();
+        let volume = response.fid.split_once(',').and_then(|(volume, _)| volume.parse().ok());
+        let servers: Option<Vec<Server>> = response.location.iter().chain(&response.replicas).map(Server::of).collect();
         match (volume, servers) {
             (Some(volume), Some(servers)) if !servers.is_empty() => Ok((volume, servers)),
-            _ => Err(AssignError::Later(format!("invalid assignment: {answer:?}"))),
+            _ => Err(AssignError::Later(format!("invalid assignment: {response:?}"))),
         }
     }
 
@@ -247,15 +247,15 @@ impl Masters {
 
     async fn look_up_in(&self, volume: u32, collection: String) -> Result<Vec<Server>, CallError> {
         let request = LookupVolumeRequest { volume_or_file_ids: vec![volume.to_string()], collection };
-        let answer = self.call(&request, self.timeout).await?;
-        let locations = answer.volume_id_locations.into_iter().flat_map(|found| found.locations);
+        let response = self.call(&request, self.timeout).await?;
+        let locations = response.volume_id_locations.into_iter().flat_map(|found| found.locations);
         Ok(locations.filter_map(|location| Server::of(&location)).collect())
     }
 
     /// Lists the collection's volumes and the names of all collections.
     pub async fn list_cluster(&self) -> Result<Listing, CallError> {
-        let answer = self.call(&VolumeListRequest::default(), self.timeout).await?;
-        Ok(self.record(answer))
+        let response = self.call(&VolumeListRequest::default(), self.timeout).await?;
+        Ok(self.record(response))
     }
 
     /// Deletes a collection. Volumes on offline servers remain.
@@ -266,8 +266,8 @@ impl Masters {
     /// Lists the collection's volumes.
     pub async fn list(&self) -> Result<Listing, CallError> {
         let collection = &self.assign.collection;
-        let answer = self.call(&VolumeListRequest { collection: collection.clone() }, self.timeout).await?;
-        Ok(self.record(answer))
+        let response = self.call(&VolumeListRequest { collection: collection.clone() }, self.timeout).await?;
+        Ok(self.record(response))
     }
 
     fn record(&self, response: VolumeListResponse) -> Listing {
@@ -277,9 +277,9 @@ impl Masters {
     }
 }
 
-fn passed_over(error: &CallError) -> bool {
+fn is_retryable_elsewhere(error: &CallError) -> bool {
     match error {
-        CallError::NoAnswer(_) => true,
+        CallError::NoResponse(_) => true,
         // Raft's "not leader" error arrives with the status `UNKNOWN`.
         CallError::Status { code, message } => *code == UNAVAILABLE || message.to_ascii_lowercase().contains("leader"),
     }
@@ -293,10 +293,10 @@ fn refused(message: String) -> AssignError {
     }
 }
 
-pub(super) fn listing(answer: VolumeListResponse, collection: &str) -> Listing {
-    let volume_bytes_max = answer.volume_size_limit_mb.saturating_mul(1 << 20);
+pub(super) fn listing(response: VolumeListResponse, collection: &str) -> Listing {
+    let volume_bytes_max = response.volume_size_limit_mb.saturating_mul(1 << 20);
     let mut listing = Listing { volume_bytes_max, ..Listing::default() };
-    let centers = answer.topology_info.map(|topology| topology.data_center_infos).unwrap_or_default();
+    let centers = response.topology_info.map(|topology| topology.data_center_infos).unwrap_or_default();
     let nodes = centers.into_iter().flat_map(|center| center.rack_infos).flat_map(|rack| rack.data_node_infos);
     for node in nodes {
         let Some(server) = server_of(&node) else { continue };

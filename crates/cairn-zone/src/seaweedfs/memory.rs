@@ -5,7 +5,7 @@
 //! once. A volume that contains its latest seal is the recorded volume and holds everything that was durable before that seal,
 //! whatever has been vacuumed, moved or copied since.
 //!
-//! All gateways share one record per zone incarnation, stored in the catalog. It changes only through [`Ledger::update`], a
+//! All gateways share one record per zone incarnation, stored in the catalog. It changes only through [`RecordCache::update`], a
 //! compare-and-swap loop on its revision. A volume is recorded before the first write to it is acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ use crate::ZoneError;
 /// The format version that this build writes.
 pub const FORMAT: u32 = 1;
 /// Maximum compare-and-swap attempts for one update.
-const TURNS_MAX: usize = 16;
+const ATTEMPTS_MAX: usize = 16;
 
 /// Storage for the cluster record of one zone incarnation. It is kept with the chunks' locators, so that neither is restored
 /// without the other.
@@ -199,14 +199,13 @@ impl Memory {
                 "the cluster record has format {format}, but this version reads format {FORMAT}: another version of Cairn wrote it"
             ));
         }
-        serde_json::from_slice(text)
-            .map_err(|error| format!("this version of Cairn cannot read the cluster record: {error}"))
+        serde_json::from_slice(text).map_err(|error| format!("this version of Cairn cannot read the cluster record: {error}"))
     }
 }
 
 /// A cluster record with its revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Remembered {
+pub struct VersionedRecord {
     /// The revision, or 0 if no record was ever saved.
     pub revision: u64,
     /// The record.
@@ -214,24 +213,24 @@ pub struct Remembered {
 }
 
 /// Caches and updates the cluster record of one incarnation.
-pub struct Ledger {
+pub struct RecordCache {
     port: Arc<dyn ClusterMemory>,
     blank: Memory,
     timeout: Duration,
     /// Serializes loads and updates, so that the cached revision never decreases.
     busy: tokio::sync::Mutex<()>,
-    seen: RwLock<Arc<Remembered>>,
+    seen: RwLock<Arc<VersionedRecord>>,
 }
 
-impl Ledger {
+impl RecordCache {
     /// Starts with the blank record, without loading.
     pub fn new(port: Arc<dyn ClusterMemory>, blank: Memory, timeout: Duration) -> Self {
-        let seen = Remembered { revision: 0, memory: blank.clone() };
+        let seen = VersionedRecord { revision: 0, memory: blank.clone() };
         Self { port, blank, timeout, busy: tokio::sync::Mutex::default(), seen: RwLock::new(Arc::new(seen)) }
     }
 
     /// The cached record.
-    pub fn seen(&self) -> Arc<Remembered> {
+    pub fn seen(&self) -> Arc<VersionedRecord> {
         self.seen.read().clone()
     }
 
@@ -239,18 +238,18 @@ impl Ledger {
     ///
     /// # Errors
     /// [`ZoneError::Away`] if the record is unavailable; [`ZoneError::Refused`] if this version cannot read it.
-    pub async fn load(&self) -> Result<Arc<Remembered>, ZoneError> {
+    pub async fn load(&self) -> Result<Arc<VersionedRecord>, ZoneError> {
         let _busy = self.busy.lock().await;
         self.fetch().await
     }
 
-    async fn fetch(&self) -> Result<Arc<Remembered>, ZoneError> {
+    async fn fetch(&self) -> Result<Arc<VersionedRecord>, ZoneError> {
         let loaded = self.timed(self.port.load()).await?;
-        let remembered = match loaded {
-            None => Remembered { revision: 0, memory: self.blank.clone() },
-            Some((revision, record)) => Remembered { revision, memory: self.decoded(&record)? },
+        let recorded = match loaded {
+            None => VersionedRecord { revision: 0, memory: self.blank.clone() },
+            Some((revision, record)) => VersionedRecord { revision, memory: self.decoded(&record)? },
         };
-        Ok(self.keep(remembered))
+        Ok(self.keep(recorded))
     }
 
     fn decoded(&self, record: &[u8]) -> Result<Memory, ZoneError> {
@@ -265,20 +264,20 @@ impl Ledger {
         )))
     }
 
-    fn keep(&self, remembered: Remembered) -> Arc<Remembered> {
-        let remembered = Arc::new(remembered);
-        *self.seen.write() = remembered.clone();
-        remembered
+    fn keep(&self, recorded: VersionedRecord) -> Arc<VersionedRecord> {
+        let recorded = Arc::new(recorded);
+        *self.seen.write() = recorded.clone();
+        recorded
     }
 
     /// Applies `change` to the current record and returns once the result is durable. If another gateway saves first, `change`
     /// runs again on the new record.
     ///
     /// # Errors
-    /// As for [`Ledger::load`]. The change may still have been saved.
+    /// As for [`RecordCache::load`]. The change may still have been saved.
     pub async fn update<T>(&self, mut change: impl FnMut(&mut Memory) -> T) -> Result<T, ZoneError> {
         let _busy = self.busy.lock().await;
-        for _ in 0..TURNS_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             let before = self.fetch().await?;
             let mut memory = before.memory.clone();
             let made = change(&mut memory);
@@ -287,7 +286,7 @@ impl Ledger {
             }
             let record = memory.encode().map_err(|error| ZoneError::Refused(error.to_string()))?;
             if self.timed(self.port.save(before.revision, record)).await? {
-                self.keep(Remembered { revision: before.revision + 1, memory });
+                self.keep(VersionedRecord { revision: before.revision + 1, memory });
                 return Ok(made);
             }
         }
@@ -296,7 +295,7 @@ impl Ledger {
 
     async fn timed<T>(&self, asked: BoxFuture<'_, Result<T, String>>) -> Result<T, ZoneError> {
         let why = match tokio::time::timeout(self.timeout, asked).await {
-            Ok(Ok(answer)) => return Ok(answer),
+            Ok(Ok(response)) => return Ok(response),
             Ok(Err(why)) => why,
             Err(_) => format!("no response within {:?}", self.timeout),
         };

@@ -22,10 +22,10 @@ mod http_client;
 mod listing;
 mod masters;
 pub mod memory;
+mod probe;
 mod read;
 mod seal;
 mod settings;
-mod survey;
 mod token;
 mod trust;
 mod usage;
@@ -46,8 +46,8 @@ use cairn_types::{ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex};
 use futures::future::{BoxFuture, FutureExt};
 
 pub use self::core::collection;
+pub use probe::Looked;
 pub use settings::{Cluster, IndexSync, Settings, SigningKeys, Tls};
-pub use survey::Looked;
 pub use vacuum_reserve::VacuumReserve;
 
 use self::core::Core;
@@ -103,15 +103,16 @@ impl SeaweedZone {
             return Err(ZoneError::Refused("a SeaweedFS zone needs the address of a master".to_owned()));
         }
         if u32::try_from(settings.chunk_bytes_max).is_err() {
-            return Err(ZoneError::Refused(format!("a chunk size of {} bytes exceeds the limit of 4 GiB", settings.chunk_bytes_max)));
+            return Err(ZoneError::Refused(format!(
+                "a chunk size of {} bytes exceeds the limit of 4 GiB",
+                settings.chunk_bytes_max
+            )));
         }
         let core = Core::new(environment, &cluster, settings, memory, (store, zone, incarnation));
         core.ledger.load().await?;
         let listing = core.volumes.list_cluster().await?;
         if let Some((volume, _)) = listing.volumes.iter().find(|(_, volume)| volume.expires) {
-            return Err(ZoneError::Away(format!(
-                "volume {volume} has a TTL, so SeaweedFS would expire the chunks in it"
-            )));
+            return Err(ZoneError::Away(format!("volume {volume} has a TTL, so SeaweedFS would expire the chunks in it")));
         }
         Ok(Self { core: Arc::new(core) })
     }

@@ -6,12 +6,12 @@ use http::{HeaderValue, Method, StatusCode, header};
 
 use super::core::{Core, Purpose};
 use super::format::{HEAD_BYTES, Place};
-use super::http_client::{Answer, Asked, OTHER_BYTES_MAX, Pieces};
+use super::http_client::{HttpRequest, HttpResponse, OTHER_BYTES_MAX, Pieces};
 use super::masters::Server;
 use crate::ZoneError;
 
 /// One server's result for a read.
-enum Told {
+enum ReadOutcome {
     Bytes(Vec<Bytes>),
     /// The needle or the volume does not exist, or the volume is not open.
     Nothing,
@@ -33,10 +33,13 @@ impl Core {
             return Err(ZoneError::Mismatch(format!("found {:?}, expected {id:?}", place.id)));
         }
         if offset.checked_add(length as u64).is_none_or(|end| end > u64::from(place.length)) {
-            return Err(ZoneError::Refused(format!("{length} bytes at offset {offset} exceed the chunk's length of {}", place.length)));
+            return Err(ZoneError::Refused(format!(
+                "{length} bytes at offset {offset} exceed the chunk's length of {}",
+                place.length
+            )));
         }
         let volume = place.fid.volume;
-        if self.volumes.is_given_up(volume) {
+        if self.volumes.is_declared_lost(volume) {
             return Err(ZoneError::NotFound);
         }
         let mut asked = Vec::new();
@@ -58,11 +61,11 @@ impl Core {
             let servers = if turn == 0 { self.volumes.locate(volume).await? } else { self.volumes.look_up(volume).await? };
             asked.extend(servers.iter().cloned());
             for server in servers.iter() {
-                match self.read_surely(server, place, offset, length).await {
-                    Told::Bytes(bytes) => return Ok(bytes),
-                    Told::Damaged(why) => failed = ZoneError::Damaged(why),
-                    Told::Failed(why) | Told::Away(why) => failed = worse(failed, ZoneError::Away(why)),
-                    Told::Nothing => {}
+                match self.read_verified(server, place, offset, length).await {
+                    ReadOutcome::Bytes(bytes) => return Ok(bytes),
+                    ReadOutcome::Damaged(why) => failed = ZoneError::Damaged(why),
+                    ReadOutcome::Failed(why) | ReadOutcome::Away(why) => failed = worse(failed, ZoneError::Away(why)),
+                    ReadOutcome::Nothing => {}
                 }
             }
             if matches!(failed, ZoneError::NotFound) {
@@ -85,85 +88,87 @@ impl Core {
 
     /// Reads from one server. A missing or corrupt chunk is accepted as such only if the server reports it twice and, in between,
     /// proves that it holds the recorded volume and can read it.
-    async fn read_surely(&self, server: &Server, place: Place, offset: u64, length: usize) -> Told {
+    async fn read_verified(&self, server: &Server, place: Place, offset: u64, length: usize) -> ReadOutcome {
         let first = self.read_from(server, place, offset, length).await;
-        if !matches!(first, Told::Nothing | Told::Failed(_)) {
+        if !matches!(first, ReadOutcome::Nothing | ReadOutcome::Failed(_)) {
             return first;
         }
         if let Err(why) = self.holds(server, place.fid.volume).await {
-            return Told::Away(why);
+            return ReadOutcome::Away(why);
         }
         match (first, self.read_from(server, place, offset, length).await) {
-            (Told::Nothing, Told::Nothing) => Told::Nothing,
-            (Told::Failed(why), Told::Failed(_)) => Told::Damaged(why),
-            (_, Told::Nothing | Told::Failed(_)) => {
-                Told::Away(format!("{}: inconsistent responses for {}", server.http, place.fid))
+            (ReadOutcome::Nothing, ReadOutcome::Nothing) => ReadOutcome::Nothing,
+            (ReadOutcome::Failed(why), ReadOutcome::Failed(_)) => ReadOutcome::Damaged(why),
+            (_, ReadOutcome::Nothing | ReadOutcome::Failed(_)) => {
+                ReadOutcome::Away(format!("{}: inconsistent responses for {}", server.http, place.fid))
             }
             (_, second) => second,
         }
     }
 
-    async fn read_from(&self, server: &Server, place: Place, offset: u64, length: usize) -> Told {
+    async fn read_from(&self, server: &Server, place: Place, offset: u64, length: usize) -> ReadOutcome {
         let mut headers = self.authorization(Purpose::Read, place.fid);
         // SeaweedFS does not support empty ranges, so an empty read only checks that the chunk exists.
         let method = if length == 0 { Method::HEAD } else { Method::GET };
         let first = offset + HEAD_BYTES as u64;
         if length > 0 {
             let range = format!("bytes={first}-{}", first + length as u64 - 1);
-            let Ok(range) = HeaderValue::from_str(&range) else { return Told::Away(range) };
+            let Ok(range) = HeaderValue::from_str(&range) else { return ReadOutcome::Away(range) };
             headers.insert(header::RANGE, range);
         }
-        let asked = Asked {
+        let asked = HttpRequest {
             method,
             server: server.http.clone(),
             path: format!("/{}", place.fid),
             headers,
             body: Pieces::default(),
-            answer_bytes_max: length.max(OTHER_BYTES_MAX),
+            response_bytes_max: length.max(OTHER_BYTES_MAX),
         };
-        let Ok(room) = self.room().await else { return Told::Away("the zone is closed".to_owned()) };
-        let answer = self.http.ask(asked).await;
-        drop(room);
-        let answer = match answer {
-            Ok(answer) => answer,
+        let Ok(permit) = self.permit().await else { return ReadOutcome::Away("the zone is closed".to_owned()) };
+        let response = self.http.ask(asked).await;
+        drop(permit);
+        let response = match response {
+            Ok(response) => response,
             Err(error) => {
-                self.doubt(server);
-                return Told::Away(error);
+                self.record_failure(server);
+                return ReadOutcome::Away(error);
             }
         };
-        self.heard(server);
+        self.record_response(server);
         let whole = place.length as usize + HEAD_BYTES;
-        match answer.status {
+        match response.status {
             StatusCode::PARTIAL_CONTENT if length > 0 => {
                 let range = format!("bytes {first}-{}/{whole}", first + length as u64 - 1);
-                let read: usize = answer.pieces.iter().map(Bytes::len).sum();
-                if answer.header(header::CONTENT_RANGE) == Some(range.as_str()) && read == length && plain(&answer) {
-                    return Told::Bytes(answer.pieces);
+                let read: usize = response.pieces.iter().map(Bytes::len).sum();
+                if response.header(header::CONTENT_RANGE) == Some(range.as_str()) && read == length && plain(&response) {
+                    return ReadOutcome::Bytes(response.pieces);
                 }
-                Told::Damaged(format!("{}: {} has the wrong length", server.http, place.fid))
+                ReadOutcome::Damaged(format!("{}: {} has the wrong length", server.http, place.fid))
             }
             StatusCode::OK if length == 0 => {
-                let length = answer.header(header::CONTENT_LENGTH).and_then(|length| length.parse().ok());
-                if length == Some(whole) && plain(&answer) {
-                    return Told::Bytes(Vec::new());
+                let length = response.header(header::CONTENT_LENGTH).and_then(|length| length.parse().ok());
+                if length == Some(whole) && plain(&response) {
+                    return ReadOutcome::Bytes(Vec::new());
                 }
-                Told::Damaged(format!("{}: {} has the wrong length", server.http, place.fid))
+                ReadOutcome::Damaged(format!("{}: {} has the wrong length", server.http, place.fid))
             }
             // A redirect means that this server does not hold the volume.
-            StatusCode::NOT_FOUND | StatusCode::MOVED_PERMANENTLY => Told::Nothing,
-            StatusCode::RANGE_NOT_SATISFIABLE => {
-                Told::Damaged(format!("{}: {} is truncated", server.http, place.fid))
+            StatusCode::NOT_FOUND | StatusCode::MOVED_PERMANENTLY => ReadOutcome::Nothing,
+            StatusCode::RANGE_NOT_SATISFIABLE => ReadOutcome::Damaged(format!("{}: {} is truncated", server.http, place.fid)),
+            StatusCode::INTERNAL_SERVER_ERROR => {
+                ReadOutcome::Failed(format!("{}: {}: {}", server.http, place.fid, response.error()))
             }
-            StatusCode::INTERNAL_SERVER_ERROR => Told::Failed(format!("{}: {}: {}", server.http, place.fid, answer.error())),
-            StatusCode::UNAUTHORIZED => Told::Away(format!("{} rejects the gateway's token: {}", server.http, answer.error())),
-            other => Told::Away(format!("{}: {other}: {}", server.http, answer.error())),
+            StatusCode::UNAUTHORIZED => {
+                ReadOutcome::Away(format!("{} rejects the gateway's token: {}", server.http, response.error()))
+            }
+            other => ReadOutcome::Away(format!("{}: {other}: {}", server.http, response.error())),
         }
     }
 }
 
 /// Whether the body is unencoded.
-fn plain(answer: &Answer) -> bool {
-    !answer.headers.contains_key(header::CONTENT_ENCODING)
+fn plain(response: &HttpResponse) -> bool {
+    !response.headers.contains_key(header::CONTENT_ENCODING)
 }
 
 /// Chooses the failure to report. Corruption outranks an unavailable server, which outranks `NotFound`.

@@ -2,7 +2,7 @@
 
 mod fake;
 mod gateways;
-mod looks;
+mod probes;
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -28,10 +28,10 @@ fn id(counter: u64) -> ChunkId {
 
 /// An in-memory cluster record, shared by all zones opened with it.
 #[derive(Clone, Default)]
-struct Kept(Arc<KeptState>);
+struct SharedRecord(Arc<RecordState>);
 
 #[derive(Default)]
-struct KeptState {
+struct RecordState {
     record: Mutex<Option<(u64, Bytes)>>,
     /// If set, loads and saves fail with this reason.
     away: Mutex<Option<&'static str>>,
@@ -42,7 +42,7 @@ struct KeptState {
 /// Receives the revision and the record.
 type OnSaved = Box<dyn Fn(u64, &Memory) + Send>;
 
-impl Kept {
+impl SharedRecord {
     fn memory(&self) -> Memory {
         let record = self.0.record.lock().clone().expect("something is remembered").1;
         Memory::decode(&record).expect("a memory")
@@ -61,7 +61,7 @@ impl Kept {
     }
 }
 
-impl ClusterMemory for Kept {
+impl ClusterMemory for SharedRecord {
     fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
         async { self.check().map(|()| self.0.record.lock().clone()) }.boxed()
     }
@@ -86,19 +86,19 @@ impl ClusterMemory for Kept {
 }
 
 async fn open(fake: &Fake, settings: Settings) -> SeaweedZone {
-    open_with(fake, settings, &Kept::default()).await
+    open_with(fake, settings, &SharedRecord::default()).await
 }
 
 /// Opens a zone, probes its cluster once and clears the log.
-async fn open_with(fake: &Fake, settings: Settings, kept: &Kept) -> SeaweedZone {
+async fn open_with(fake: &Fake, settings: Settings, kept: &SharedRecord) -> SeaweedZone {
     let zone = opened(fake, settings, kept).await.expect("opening");
     let looked = zone.look(true).await.expect("looking");
     assert_eq!(looked.stranger, None);
-    fake.forget_log();
+    fake.clear_log();
     zone
 }
 
-async fn opened(fake: &Fake, settings: Settings, kept: &Kept) -> Result<SeaweedZone, ZoneError> {
+async fn opened(fake: &Fake, settings: Settings, kept: &SharedRecord) -> Result<SeaweedZone, ZoneError> {
     let opening = Opening {
         environment: Environment::real(),
         cluster: Cluster::new(vec![fake.grpc.clone()]),
@@ -112,7 +112,7 @@ async fn opened(fake: &Fake, settings: Settings, kept: &Kept) -> Result<SeaweedZ
 }
 
 /// Short timeouts, because failures in these tests are permanent.
-fn impatient() -> Settings {
+fn short_timeouts() -> Settings {
     let short = Duration::from_millis(600);
     Settings { write_timeout: short, request_timeout: Duration::from_millis(300), assign_timeout: short, ..Settings::default() }
 }
@@ -143,7 +143,7 @@ async fn until(mut done: impl FnMut() -> bool) {
 /// Trap 2: a failed attempt is never retried under the same file ID, because SeaweedFS might report it as unchanged. Whatever the
 /// attempt left is deleted.
 #[tokio::test]
-async fn each_attempt_has_a_name_of_its_own() {
+async fn each_attempt_uses_a_new_file_id() {
     let fake = Fake::start().await;
     let zone = open(&fake, Settings { request_timeout: Duration::from_millis(300), ..Settings::default() }).await;
     let bad = [
@@ -166,14 +166,14 @@ async fn each_attempt_has_a_name_of_its_own() {
 
 /// Trap 1: a write is acknowledged after the index is synced, and a deletion after both files are.
 #[tokio::test]
-async fn nothing_is_confirmed_before_it_is_synced() {
+async fn nothing_is_acknowledged_before_it_is_synced() {
     let fake = Fake::start().await;
     let zone = open(&fake, Settings::default()).await;
     let gate = fake.hold_syncs();
     let placed = {
         let mut writing = pin!(write(&zone, 1));
         tokio::select! {
-            answer = &mut writing => panic!("confirmed without a sync: {answer:?}"),
+            response = &mut writing => panic!("confirmed without a sync: {response:?}"),
             () = fake.sync_asked() => {}
         }
         assert_eq!(fake.logged("put ").len(), 1);
@@ -183,7 +183,7 @@ async fn nothing_is_confirmed_before_it_is_synced() {
     let chunks = [(placed.locator, id(1))];
     let mut deleting = pin!(zone.delete(&chunks));
     tokio::select! {
-        answer = &mut deleting => panic!("confirmed without a sync: {answer:?}"),
+        response = &mut deleting => panic!("confirmed without a sync: {response:?}"),
         () = fake.sync_asked() => {}
     }
     assert_eq!(fake.logged("delete ").len(), 1, "the sync comes after the deletion");
@@ -193,15 +193,15 @@ async fn nothing_is_confirmed_before_it_is_synced() {
 
 /// Trap 1: a failed sync acknowledges nothing.
 #[tokio::test]
-async fn a_sync_that_failed_confirms_nothing() {
+async fn a_failed_sync_acknowledges_nothing() {
     let fake = Fake::start().await;
     let zone = open(&fake, Settings::default()).await;
     fake.fail_syncs(1);
     let placed = write(&zone, 1).await.expect("the second attempt");
     assert_eq!(fake.logged("put ").len(), 2, "retried under another file ID");
     fake.fail_syncs(2);
-    let answer = zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0);
-    assert!(matches!(answer, Err(ZoneError::Away(_))), "{answer:?}");
+    let response = zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0);
+    assert!(matches!(response, Err(ZoneError::Away(_))), "{response:?}");
     assert!(zone.delete(&[(placed.locator, id(1))]).await.remove(0).is_ok(), "and can be repeated");
 }
 
@@ -230,18 +230,18 @@ async fn a_write_waits_for_a_sync_that_began_after_it() {
     let gate = fake.hold_syncs();
     let mut first = pin!(write(&zone, 1));
     tokio::select! {
-        answer = &mut first => panic!("confirmed without a sync: {answer:?}"),
+        response = &mut first => panic!("confirmed without a sync: {response:?}"),
         () = fake.sync_asked() => {}
     }
     let mut second = pin!(write(&zone, 2));
     tokio::select! {
-        answer = &mut second => panic!("confirmed by a sync that was under way: {answer:?}"),
+        response = &mut second => panic!("confirmed by a sync that was under way: {response:?}"),
         () = until(|| fake.logged("put ").len() == 2) => {}
     }
     gate.add_permits(1);
     let (written, ()) = futures::join!(&mut first, async {
         tokio::select! {
-            answer = &mut second => panic!("confirmed by a sync that was under way: {answer:?}"),
+            response = &mut second => panic!("confirmed by a sync that was under way: {response:?}"),
             () = fake.sync_asked() => {}
         }
     });
@@ -252,7 +252,7 @@ async fn a_write_waits_for_a_sync_that_began_after_it() {
 
 /// With `IndexSync::Within`, the index is synced in the background.
 #[tokio::test]
-async fn an_index_that_may_wait_is_synced_all_the_same() {
+async fn a_deferred_index_sync_still_runs() {
     let fake = Fake::start().await;
     let zone = open(&fake, Settings { index_sync: IndexSync::Within(Duration::from_millis(20)), ..Settings::default() }).await;
     let gate = fake.hold_syncs();
@@ -265,7 +265,7 @@ async fn an_index_that_may_wait_is_synced_all_the_same() {
 
 /// Trap 9: "not found" is trusted only from a server that has the volume.
 #[tokio::test]
-async fn a_server_without_the_volume_knows_nothing_of_the_chunk() {
+async fn not_found_is_trusted_only_from_a_server_with_the_volume() {
     let fake = Fake::start().await;
     let zone = open(&fake, Settings::default()).await;
     let placed = write(&zone, 1).await.expect("writing");
@@ -274,45 +274,45 @@ async fn a_server_without_the_volume_knows_nothing_of_the_chunk() {
     assert!(matches!(zone.read(&placed.locator, id(1), 0, 4).await, Err(ZoneError::NotFound)), "its volume is there");
     assert!(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0).is_ok());
     fake.change(|volume| volume.lost = true);
-    let answer = zone.read(&placed.locator, id(1), 0, 4).await;
-    assert!(matches!(answer, Err(ZoneError::Away(_))), "{answer:?}");
-    let answer = zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0);
-    assert!(matches!(answer, Err(ZoneError::Away(_))), "{answer:?}");
+    let response = zone.read(&placed.locator, id(1), 0, 4).await;
+    assert!(matches!(response, Err(ZoneError::Away(_))), "{response:?}");
+    let response = zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0);
+    assert!(matches!(response, Err(ZoneError::Away(_))), "{response:?}");
     fake.restore(whole);
     fake.deletions(404, "volume 3 not found");
-    let answer = zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0);
-    assert!(matches!(answer, Err(ZoneError::Away(_))), "{answer:?}");
+    let response = zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0);
+    assert!(matches!(response, Err(ZoneError::Away(_))), "{response:?}");
     fake.deletions(404, "already deleted");
     assert!(zone.delete(&[(placed.locator, id(1))]).await.remove(0).is_ok());
 }
 
 /// Trap 4: a listing fails if a recorded volume is missing.
 #[tokio::test]
-async fn a_volume_that_vanished_is_missed() {
+async fn a_missing_volume_fails_the_listing() {
     let fake = Fake::start().await;
     let zone = open(&fake, Settings::default()).await;
     write(&zone, 1).await.expect("writing");
     fake.change(|volume| volume.unlisted = true);
-    let answer = zone.enumerate(SessionId(0), None, 10).await;
-    assert!(matches!(answer, Err(ZoneError::Away(_))), "{answer:?}");
+    let response = zone.enumerate(SessionId(0), None, 10).await;
+    assert!(matches!(response, Err(ZoneError::Away(_))), "{response:?}");
     assert!(zone.usage().await.is_err());
 }
 
 /// A volume server's failure has no cause, so a chunk counts as corrupt only while the server can read other needles.
 #[tokio::test]
-async fn damage_is_believed_only_twice_and_of_a_server_that_reads() {
+async fn corruption_needs_two_failures_on_a_working_server() {
     let fake = Fake::start().await;
     let zone = open(&fake, Settings::default()).await;
     let placed = write(&zone, 1).await.expect("writing");
     fake.fail_reads(1);
     assert_eq!(zone.read(&placed.locator, id(1), 0, 4).await.expect("the second time"), Bytes::from_static(b"some"));
     fake.fail_reads(2);
-    let answer = zone.read(&placed.locator, id(1), 0, 4).await;
-    assert!(matches!(answer, Err(ZoneError::Damaged(_))), "{answer:?}");
+    let response = zone.read(&placed.locator, id(1), 0, 4).await;
+    assert!(matches!(response, Err(ZoneError::Damaged(_))), "{response:?}");
     fake.fail_reads(100);
     fake.change(|volume| volume.closed = true);
-    let answer = zone.read(&placed.locator, id(1), 0, 4).await;
-    assert!(matches!(answer, Err(ZoneError::Away(_))), "no file handles, or a volume that is being closed: {answer:?}");
+    let response = zone.read(&placed.locator, id(1), 0, 4).await;
+    assert!(matches!(response, Err(ZoneError::Away(_))), "no file handles, or a volume that is being closed: {response:?}");
 }
 
 fn needle(counter: u64, offset: u64) -> Needle {
@@ -323,7 +323,7 @@ fn needle(counter: u64, offset: u64) -> Needle {
 
 /// Trap 11: a vacuum between two pages of a scan moves needles to other offsets.
 #[tokio::test]
-async fn a_walk_goes_on_over_a_vacuum() {
+async fn a_scan_continues_across_a_vacuum() {
     let fake = Fake::start().await;
     let zone = open(&fake, Settings::default()).await;
     write(&zone, 100).await.expect("so that the volume is listed");
@@ -344,7 +344,7 @@ async fn a_walk_goes_on_over_a_vacuum() {
 
 /// Foreign needles and corrupt headers are skipped. Needles of earlier sessions are not even read.
 #[tokio::test]
-async fn a_walk_lists_what_is_ours_and_was_asked_for() {
+async fn a_scan_skips_foreign_needles_and_earlier_sessions() {
     let fake = Fake::start().await;
     let zone = open(&fake, Settings::default()).await;
     write(&zone, 100).await.expect("so that the volume is listed");
@@ -359,7 +359,7 @@ async fn a_walk_lists_what_is_ours_and_was_asked_for() {
 
 /// An unreadable needle does not block the listing. If no vacuum explains it, it is skipped and counted.
 #[tokio::test]
-async fn a_walk_passes_over_what_stays_unreadable() {
+async fn a_scan_skips_unreadable_needles() {
     let fake = Fake::start().await;
     let zone = open(&fake, Settings::default()).await;
     write(&zone, 100).await.expect("so that the volume is listed");
@@ -375,7 +375,7 @@ async fn a_walk_passes_over_what_stays_unreadable() {
 /// SeaweedFS reads a needle before it deletes it. An unreadable one is identified by the header at its offset instead, and no
 /// other needle is deleted (B7).
 #[tokio::test]
-async fn what_cannot_be_read_can_be_deleted() {
+async fn an_unreadable_needle_can_be_deleted() {
     let fake = Fake::start().await;
     let zone = open(&fake, Settings::default()).await;
     let placed = write(&zone, 1).await.expect("writing");

@@ -8,7 +8,7 @@ use http::{HeaderValue, Method, StatusCode, header};
 
 use super::core::{Core, Purpose, away};
 use super::format::{CONTENT_TYPE, Fid, HEAD_BYTES, NEEDLE_NAME, SealHead, first_key, seal_key};
-use super::http_client::{Asked, OTHER_BYTES_MAX, Pieces};
+use super::http_client::{HttpRequest, OTHER_BYTES_MAX, Pieces};
 use super::masters::{Server, Volume};
 use super::memory::{Known, Mark, Seal};
 use super::wire::ReadVolumeFileStatusRequest;
@@ -76,22 +76,26 @@ impl Core {
         let mut headers = self.authorization(Purpose::Write, fid);
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(CONTENT_TYPE));
         headers.insert(header::CONTENT_DISPOSITION, HeaderValue::from_static(NEEDLE_NAME));
-        let asked = Asked {
+        let asked = HttpRequest {
             method: Method::PUT,
             server: server.http.clone(),
             path: format!("/{fid}?fsync=true"),
             headers,
             body: Pieces::new([data.clone()]),
-            answer_bytes_max: OTHER_BYTES_MAX,
+            response_bytes_max: OTHER_BYTES_MAX,
         };
-        let answer = self.http.ask(asked).await.map_err(|error| {
-            self.doubt(server);
+        let response = self.http.ask(asked).await.map_err(|error| {
+            self.record_failure(server);
             ZoneError::Away(error)
         })?;
-        self.heard(server);
-        let stored = answer.header(header::ETAG).map(|tag| tag.trim_matches('"').to_owned());
-        if answer.status != StatusCode::CREATED || stored != Some(format!("{:08x}", crc32c::crc32c(&data))) {
-            return Err(ZoneError::Away(format!("{}: cannot write a seal to volume {volume}: {}", server.http, answer.error())));
+        self.record_response(server);
+        let stored = response.header(header::ETAG).map(|tag| tag.trim_matches('"').to_owned());
+        if response.status != StatusCode::CREATED || stored != Some(format!("{:08x}", crc32c::crc32c(&data))) {
+            return Err(ZoneError::Away(format!(
+                "{}: cannot write a seal to volume {volume}: {}",
+                server.http,
+                response.error()
+            )));
         }
         self.sync(volume, servers).await.map_err(|error| away(&error))?;
         Ok(seal)
@@ -111,13 +115,15 @@ impl Core {
         match unknown {
             Some(why) => Sealed::Partly(there, why),
             None if there == 0 && !servers.is_empty() => Sealed::Nowhere,
-            None => Sealed::Partly(there, format!("{there} of {} replicas of volume {volume} have its latest seal", servers.len())),
+            None => {
+                Sealed::Partly(there, format!("{there} of {} replicas of volume {volume} have its latest seal", servers.len()))
+            }
         }
     }
 
     /// Whether a listed volume is the recorded one: some replica holds its first seal. It may still be erasure-coded or have lost
     /// data.
-    pub async fn shows_whose(&self, volume: u32, known: &Known, found: &Volume) -> bool {
+    pub async fn has_first_seal(&self, volume: u32, known: &Known, found: &Volume) -> bool {
         let mut servers = found.servers.clone();
         if servers.is_empty() && found.erasure_coded {
             let located = self.volumes.look_up(volume).await;
@@ -138,15 +144,15 @@ impl Core {
     /// Checks that a needle exists. With `expected`, its bytes must match. Without, any content counts, even a deleted needle.
     pub async fn check(&self, volume: u32, server: &Server, fid: Fid, expected: Option<Bytes>) -> Checked {
         for turn in 0..2 {
-            let answer = match self.ask_for(server, fid, expected.is_some()).await {
-                Ok(answer) => answer,
+            let response = match self.ask_for(server, fid, expected.is_some()).await {
+                Ok(response) => response,
                 Err(why) => return Checked::Unknown(why),
             };
-            match answer.status {
-                StatusCode::OK if expected.as_ref().is_none_or(|expected| answer.body() == *expected) => return Checked::There,
+            match response.status {
+                StatusCode::OK if expected.as_ref().is_none_or(|expected| response.body() == *expected) => return Checked::There,
                 StatusCode::OK => return Checked::Unknown(format!("{}: {fid} has unexpected content", server.http)),
                 StatusCode::NOT_FOUND => {}
-                _ => return Checked::Unknown(format!("{}: {fid}: {}", server.http, answer.error())),
+                _ => return Checked::Unknown(format!("{}: {fid}: {}", server.http, response.error())),
             }
             if turn == 1 {
                 return Checked::Gone;
@@ -159,18 +165,18 @@ impl Core {
         Checked::Gone
     }
 
-    async fn ask_for(&self, server: &Server, fid: Fid, whole: bool) -> Result<super::http_client::Answer, String> {
-        let asked = Asked {
+    async fn ask_for(&self, server: &Server, fid: Fid, whole: bool) -> Result<super::http_client::HttpResponse, String> {
+        let asked = HttpRequest {
             method: if whole { Method::GET } else { Method::HEAD },
             server: server.http.clone(),
             path: if whole { format!("/{fid}") } else { format!("/{fid}?readDeleted=true") },
             headers: self.authorization(Purpose::Read, fid),
             body: Pieces::default(),
-            answer_bytes_max: OTHER_BYTES_MAX,
+            response_bytes_max: OTHER_BYTES_MAX,
         };
-        let answer = self.http.ask(asked).await.inspect_err(|_| self.doubt(server))?;
-        self.heard(server);
-        Ok(answer)
+        let response = self.http.ask(asked).await.inspect_err(|_| self.record_failure(server))?;
+        self.record_response(server);
+        Ok(response)
     }
 
     /// The write position of a server's replica. Fails if the server has not loaded this volume in this collection.
@@ -191,7 +197,7 @@ impl Core {
 
     /// Verifies that a server holds the recorded volume and can read it, so that its "not found" can be trusted.
     pub async fn holds(&self, server: &Server, volume: u32) -> Result<(), String> {
-        if self.volumes.is_cut(volume) {
+        if self.volumes.is_erasure_coded(volume) {
             return Err(format!("volume {volume} is erasure-coded (ec.encode), so a missing chunk cannot be confirmed"));
         }
         self.mark(volume, server).await.map_err(|error| error.to_string())?;
@@ -209,8 +215,8 @@ impl Core {
         if let Some(known) = self.ledger.seen().memory.volumes.get(&volume) {
             return Ok(known.clone());
         }
-        let remembered = self.ledger.load().await?;
-        let known = remembered.memory.volumes.get(&volume).cloned();
+        let recorded = self.ledger.load().await?;
+        let known = recorded.memory.volumes.get(&volume).cloned();
         known.ok_or_else(|| ZoneError::Away(format!("volume {volume} is not in the cluster record")))
     }
 

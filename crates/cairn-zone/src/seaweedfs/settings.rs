@@ -191,7 +191,7 @@ mod tests {
 
     /// Repair and migration copy chunks of any valid size from other zones.
     #[test]
-    fn every_chunk_that_there_can_be_is_taken() {
+    fn the_default_limit_accepts_every_valid_chunk() {
         let settings = Settings::default();
         assert!(settings.chunk_bytes_max >= CHUNK_STORED_LENGTH_MAX);
         assert!(settings.chunk_bytes_wanted <= settings.chunk_bytes_max);

@@ -13,11 +13,11 @@ use super::format::Fid;
 /// `{"alg":"HS256","typ":"JWT"}`.
 const HEADER: &str = "eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9";
 /// Token lifetime. It covers clock skew between two machines and one request. Each token is valid for one needle.
-const LIFE: Duration = Duration::from_secs(120);
+const LIFETIME: Duration = Duration::from_secs(120);
 
 /// The `Authorization` value for one needle. `now` is the time since 1970.
 pub fn bearer(key: &[u8], fid: Fid, now: Duration) -> String {
-    let claims = format!("{{\"fid\":\"{fid}\",\"exp\":{}}}", (now + LIFE).as_secs());
+    let claims = format!("{{\"fid\":\"{fid}\",\"exp\":{}}}", (now + LIFETIME).as_secs());
     let signed = format!("{HEADER}.{}", URL_SAFE_NO_PAD.encode(claims));
     let mut mac = Hmac::<Sha256>::new_from_slice(key).unwrap_or_else(|_| unreachable!("HMAC takes keys of any length"));
     mac.update(signed.as_bytes());
@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_names_its_needle_and_ends() {
+    fn a_token_contains_its_file_id_and_expiry() {
         let fid = Fid { volume: 3, key: 0x01, cookie: 0x6370_37d6 };
         let token = bearer(b"secret", fid, Duration::from_secs(1_000));
         // Computed with `openssl dgst -sha256 -hmac secret` over the header and the claims {"fid":"3,1637037d6","exp":1120}.

@@ -28,15 +28,15 @@ use crate::ZoneError;
 
 /// How many of this process's latest chunks per volume are checked after a server failure. They include the volume's last write
 /// unless more than this many were concurrent.
-const FRESH_MAX: usize = 16;
+const RECENT_WRITES_MAX: usize = 16;
 /// How many recorded volumes are tried when verifying the cluster's identity. One seal is enough.
 const PROOFS_MAX: usize = 3;
 
 /// The last probe's verdict on the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Standing {
+pub enum Verdict {
     /// No probe has run yet.
-    Unseen,
+    NotProbed,
     /// Verified as this zone's, by a probe that started at this time.
     Own(Instant),
     /// Must not be written to, for this reason.
@@ -55,13 +55,13 @@ struct Trusted {
 
 /// This process's verification state of the cluster and its volumes.
 pub struct Trust {
-    standing: Mutex<Standing>,
+    verdict: Mutex<Verdict>,
     volumes: Mutex<HashMap<u32, Trusted>>,
     fresh: Mutex<HashMap<u32, VecDeque<Fid>>>,
     /// Volumes whose latest seal the last look did not find.
     pub missed: Mutex<HashSet<u32>>,
     /// Serializes the verification of each volume.
-    finding_out: Mutex<HashMap<u32, Arc<tokio::sync::Mutex<()>>>>,
+    verifying: Mutex<HashMap<u32, Arc<tokio::sync::Mutex<()>>>>,
     /// Serializes probes.
     pub looking: tokio::sync::Mutex<()>,
 }
@@ -69,11 +69,11 @@ pub struct Trust {
 impl Default for Trust {
     fn default() -> Self {
         Self {
-            standing: Mutex::new(Standing::Unseen),
+            verdict: Mutex::new(Verdict::NotProbed),
             volumes: Mutex::default(),
             fresh: Mutex::default(),
             missed: Mutex::default(),
-            finding_out: Mutex::default(),
+            verifying: Mutex::default(),
             looking: tokio::sync::Mutex::default(),
         }
     }
@@ -81,11 +81,11 @@ impl Default for Trust {
 
 impl Trust {
     /// Records a probe's verdict.
-    pub fn stand(&self, standing: Standing) {
-        if !matches!(standing, Standing::Own(_)) {
+    pub fn set_verdict(&self, verdict: Verdict) {
+        if !matches!(verdict, Verdict::Own(_)) {
             self.volumes.lock().values_mut().for_each(|trusted| trusted.over = true);
         }
-        *self.standing.lock() = standing;
+        *self.verdict.lock() = verdict;
     }
 
     /// Records a chunk that this process has written.
@@ -93,7 +93,7 @@ impl Trust {
         let mut fresh = self.fresh.lock();
         let fids = fresh.entry(fid.volume).or_default();
         fids.push_back(fid);
-        if fids.len() > FRESH_MAX {
+        if fids.len() > RECENT_WRITES_MAX {
             fids.pop_front();
         }
     }
@@ -127,7 +127,7 @@ impl Trust {
     }
 
     /// Whether none of a volume's servers has failed since its last verification.
-    fn is_undoubted(&self, volume: u32, epochs: &Epochs) -> bool {
+    fn has_no_new_failure(&self, volume: u32, epochs: &Epochs) -> bool {
         self.volumes.lock().get(&volume).is_some_and(|trusted| trusted.epochs == *epochs)
     }
 }
@@ -135,7 +135,7 @@ impl Trust {
 impl Core {
     /// The current failure counts of these servers.
     pub fn epochs(&self, servers: &[Server]) -> Epochs {
-        let count = |server: &Server| self.losses.count(&server.http) + self.losses.count(&server.grpc);
+        let count = |server: &Server| self.failures.count(&server.http) + self.failures.count(&server.grpc);
         servers.iter().map(|server| (server.http.clone(), count(server))).collect()
     }
 
@@ -148,27 +148,27 @@ impl Core {
         if let Some(epochs) = self.trusted(assigned) {
             return Ok(epochs);
         }
-        let finding_out = self.trust.finding_out.lock().entry(assigned.volume).or_default().clone();
-        let _finding_out = finding_out.lock().await;
+        let verifying = self.trust.verifying.lock().entry(assigned.volume).or_default().clone();
+        let _finding_out = verifying.lock().await;
         if let Some(epochs) = self.trusted(assigned) {
             return Ok(epochs);
         }
         let volume = assigned.volume;
-        let remembered = self.ledger.seen();
-        if remembered.memory.given_up.contains(&volume) {
+        let recorded = self.ledger.seen();
+        if recorded.memory.given_up.contains(&volume) {
             return Err(ZoneError::Away(format!("volume {volume} was declared lost")));
         }
-        let known = match remembered.memory.volumes.get(&volume) {
+        let known = match recorded.memory.volumes.get(&volume) {
             Some(known) => known.clone(),
-            None => self.take_up(volume, &assigned.servers).await?,
+            None => self.adopt(volume, &assigned.servers).await?,
         };
-        let found = self.find_out(volume, &assigned.servers, &known).await;
+        let found = self.verify_volume(volume, &assigned.servers, &known).await;
         if found.is_ok() {
             return found;
         }
         // Another gateway may have sealed it since.
         match self.ledger.load().await?.memory.volumes.get(&volume) {
-            Some(now) if now.seal != known.seal => self.find_out(volume, &assigned.servers, now).await,
+            Some(now) if now.seal != known.seal => self.verify_volume(volume, &assigned.servers, now).await,
             _ => found,
         }
     }
@@ -179,11 +179,11 @@ impl Core {
             return Err(ZoneError::Refused("the zone was closed".to_owned()));
         }
         let age_max = self.settings.look_age_max;
-        match &*self.trust.standing.lock() {
-            Standing::Own(since) if since.elapsed() <= age_max => Ok(()),
-            Standing::Own(_) => Err(ZoneError::Refused(format!("no probe of the cluster has succeeded for {age_max:?}"))),
-            Standing::Unseen => Err(ZoneError::Refused("the cluster has not been probed yet".to_owned())),
-            Standing::Not(why) => Err(ZoneError::Refused(why.clone())),
+        match &*self.trust.verdict.lock() {
+            Verdict::Own(since) if since.elapsed() <= age_max => Ok(()),
+            Verdict::Own(_) => Err(ZoneError::Refused(format!("no probe of the cluster has succeeded for {age_max:?}"))),
+            Verdict::NotProbed => Err(ZoneError::Refused("the cluster has not been probed yet".to_owned())),
+            Verdict::Not(why) => Err(ZoneError::Refused(why.clone())),
         }
     }
 
@@ -195,7 +195,7 @@ impl Core {
     }
 
     /// Verifies that a volume is the recorded one and holds all recorded data.
-    async fn find_out(&self, volume: u32, servers: &[Server], known: &Known) -> Result<Epochs, ZoneError> {
+    async fn verify_volume(&self, volume: u32, servers: &[Server], known: &Known) -> Result<Epochs, ZoneError> {
         let no = |why: String| {
             self.trust.distrust(volume);
             self.doubted.notify_one();
@@ -214,7 +214,7 @@ impl Core {
             Sealed::Nowhere => return no(format!("the latest seal of volume {volume} is missing")),
             Sealed::Partly(_, why) => return no(why),
         }
-        match self.fresh_is_there(volume, servers, &epochs).await {
+        match self.check_recent_writes(volume, servers, &epochs).await {
             Fresh::There => {}
             Fresh::Lost(why) => {
                 self.suspect(volume, known, &why).await?;
@@ -228,8 +228,8 @@ impl Core {
 
     /// Checks that this process's writes since the volume's latest seal are still there. Skipped unless a server has failed since
     /// the last verification.
-    pub async fn fresh_is_there(&self, volume: u32, servers: &[Server], epochs: &Epochs) -> Fresh {
-        if self.trust.is_undoubted(volume, epochs) {
+    pub async fn check_recent_writes(&self, volume: u32, servers: &[Server], epochs: &Epochs) -> Fresh {
+        if self.trust.has_no_new_failure(volume, epochs) {
             return Fresh::There;
         }
         for fid in self.trust.fresh(volume) {
@@ -257,18 +257,18 @@ impl Core {
     }
 
     /// Adopts an unrecorded volume before its first write: verifies the cluster's identity, seals the volume and records it.
-    async fn take_up(&self, volume: u32, servers: &[Server]) -> Result<Known, ZoneError> {
+    async fn adopt(&self, volume: u32, servers: &[Server]) -> Result<Known, ZoneError> {
         let listing = self.volumes.list_cluster().await?;
         let listed = listing.volumes.get(&volume).filter(|found| names(&found.servers) == names(servers));
         if listed.is_none() {
             return Err(ZoneError::Away(format!("the master assigned volume {volume} but does not list it on the same servers")));
         }
-        let remembered = self.ledger.seen();
+        let recorded = self.ledger.seen();
         let mut proofs = 0;
-        for (other, known) in remembered.memory.expected() {
+        for (other, known) in recorded.memory.expected() {
             let Some(found) = listing.volumes.get(&other) else { continue };
-            if self.shows_whose(other, known, found).await {
-                return self.bear(volume, servers, false).await;
+            if self.has_first_seal(other, known, found).await {
+                return self.write_first_seal(volume, servers, false).await;
             }
             proofs += 1;
             if proofs >= PROOFS_MAX {
@@ -280,7 +280,7 @@ impl Core {
     }
 
     /// Writes a volume's first seal and records it. With `begins`, only if the incarnation has no recorded volume yet.
-    pub async fn bear(&self, volume: u32, servers: &[Server], begins: bool) -> Result<Known, ZoneError> {
+    pub async fn write_first_seal(&self, volume: u32, servers: &[Server], begins: bool) -> Result<Known, ZoneError> {
         for server in servers {
             self.mark(volume, server).await?;
         }

@@ -8,7 +8,7 @@ use http::{HeaderMap, Method, StatusCode};
 
 use super::core::Core;
 use super::format::{HEAD_BYTES, NEEDLE_COUNTED_BYTES};
-use super::http_client::{Asked, OTHER_BYTES_MAX, Pieces};
+use super::http_client::{HttpRequest, OTHER_BYTES_MAX, Pieces};
 use super::masters::Server;
 use super::memory::Known;
 use crate::{Usage, ZoneError};
@@ -47,17 +47,20 @@ pub(super) struct Status {
 impl Core {
     /// Counts live chunks and their bytes, each replica set once, and the free capacity.
     pub async fn usage(&self) -> Result<Usage, ZoneError> {
-        let remembered = self.ledger.seen();
-        let listing = self.volumes.list(&remembered).await?;
+        let recorded = self.ledger.seen();
+        let listing = self.volumes.list(&recorded).await?;
         let servers: BTreeSet<&Server> = listing.volumes.values().flat_map(|volume| &volume.servers).collect();
-        let told = try_join_all(servers.into_iter().map(|server| self.status(server))).await?;
+        let reported = try_join_all(servers.into_iter().map(|server| self.status(server))).await?;
         let mut volumes: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
-        let disks = told.iter().flat_map(|status| status.disk_statuses.iter().flatten());
+        let disks = reported.iter().flat_map(|status| status.disk_statuses.iter().flatten());
         let reported_free_bytes = disks.map(|disk| disk.free).fold(0, u64::saturating_add);
-        for volume in
-            told.into_iter().filter_map(|status| status.volumes).flatten().filter(|volume| volume.collection == self.collection)
+        for volume in reported
+            .into_iter()
+            .filter_map(|status| status.volumes)
+            .flatten()
+            .filter(|volume| volume.collection == self.collection)
         {
-            let seals = remembered.memory.volumes.get(&volume.id).map_or(0, Known::seals);
+            let seals = recorded.memory.volumes.get(&volume.id).map_or(0, Known::seals);
             let (needles, bytes) = live(&volume);
             volumes.insert(volume.id, (needles.saturating_sub(seals), bytes));
         }
@@ -79,19 +82,19 @@ impl Core {
     }
 
     pub async fn status(&self, server: &Server) -> Result<Status, ZoneError> {
-        let asked = Asked {
+        let asked = HttpRequest {
             method: Method::GET,
             server: server.http.clone(),
             path: "/status".to_owned(),
             headers: HeaderMap::new(),
             body: Pieces::default(),
-            answer_bytes_max: OTHER_BYTES_MAX,
+            response_bytes_max: OTHER_BYTES_MAX,
         };
-        let answer = self.http.ask(asked).await.map_err(ZoneError::Away)?;
-        if answer.status != StatusCode::OK {
-            return Err(ZoneError::Away(format!("{}: {}", server.http, answer.error())));
+        let response = self.http.ask(asked).await.map_err(ZoneError::Away)?;
+        if response.status != StatusCode::OK {
+            return Err(ZoneError::Away(format!("{}: {}", server.http, response.error())));
         }
-        decoded(&answer.body()).map_err(|error| ZoneError::Away(format!("{}: invalid status response: {error}", server.http)))
+        decoded(&response.body()).map_err(|error| ZoneError::Away(format!("{}: invalid status response: {error}", server.http)))
     }
 }
 
@@ -111,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_counts_what_is_live() {
+    fn a_status_yields_the_live_chunks() {
         let body = Bytes::from_static(
             br#"{"Version":"8000GB 4.48","Volumes":[{"Collection":"c","DiskType":"","ReplicaPlacement":{},"Ttl":{"Count":0,"Unit":0},
             "Size":5384,"DeletedByteCount":196,"ModifiedAtSecond":1795399276,"Id":1,"FileCount":3,"DeleteCount":1,"Version":3,"ReadOnly":false}]}"#,

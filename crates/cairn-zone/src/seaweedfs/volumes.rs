@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::masters::{Listing, Masters, Server};
-use super::memory::{Ledger, Remembered};
+use super::memory::{RecordCache, VersionedRecord};
 use super::settings::Settings;
 use crate::ZoneError;
 
@@ -19,11 +19,11 @@ use crate::ZoneError;
 const LIST_EVERY: Duration = Duration::from_secs(1);
 
 /// A volume's servers and the time of the lookup.
-type Places = (Arc<[Server]>, Instant);
+type CachedLocation = (Arc<[Server]>, Instant);
 
 /// Cached volume properties other than location.
 #[derive(Default)]
-struct Kinds {
+struct Properties {
     /// The required number of replicas, which never changes.
     copies: HashMap<u32, usize>,
     /// Whether the volume was erasure-coded in the last listing.
@@ -34,31 +34,31 @@ struct Kinds {
 /// The locations of one collection's volumes.
 pub struct Volumes {
     masters: Arc<Masters>,
-    ledger: Arc<Ledger>,
+    ledger: Arc<RecordCache>,
     settings: Settings,
-    places: Mutex<HashMap<u32, Places>>,
-    kinds: Mutex<Kinds>,
+    locations: Mutex<HashMap<u32, CachedLocation>>,
+    properties: Mutex<Properties>,
 }
 
 impl Volumes {
     /// Starts with an empty cache.
-    pub fn new(masters: Arc<Masters>, ledger: Arc<Ledger>, settings: Settings) -> Self {
-        Self { masters, ledger, settings, places: Mutex::default(), kinds: Mutex::default() }
+    pub fn new(masters: Arc<Masters>, ledger: Arc<RecordCache>, settings: Settings) -> Self {
+        Self { masters, ledger, settings, locations: Mutex::default(), properties: Mutex::default() }
     }
 
     /// Whether an administrator has declared this volume lost. It is ignored even if it returns.
-    pub fn is_given_up(&self, volume: u32) -> bool {
+    pub fn is_declared_lost(&self, volume: u32) -> bool {
         self.ledger.seen().memory.given_up.contains(&volume)
     }
 
     /// Whether this volume was erasure-coded in the last listing.
-    pub fn is_cut(&self, volume: u32) -> bool {
-        self.kinds.lock().cut.get(&volume).copied().unwrap_or(false)
+    pub fn is_erasure_coded(&self, volume: u32) -> bool {
+        self.properties.lock().cut.get(&volume).copied().unwrap_or(false)
     }
 
     /// The volume's servers, from the cache or the master. Empty if it has none.
     pub async fn locate(&self, volume: u32) -> Result<Arc<[Server]>, ZoneError> {
-        if let Some((servers, since)) = self.places.lock().get(&volume)
+        if let Some((servers, since)) = self.locations.lock().get(&volume)
             && since.elapsed() < self.settings.location_age_max
         {
             return Ok(servers.clone());
@@ -71,9 +71,9 @@ impl Volumes {
         let failed = |error| ZoneError::Away(format!("cannot look up volume {volume}: {error}"));
         let mut servers = self.masters.look_up(volume).await.map_err(failed)?;
         if servers.is_empty() {
-            self.places.lock().remove(&volume);
+            self.locations.lock().remove(&volume);
             self.list_again().await?;
-            if !self.is_cut(volume) {
+            if !self.is_erasure_coded(volume) {
                 return Ok(servers.into());
             }
             servers = self.masters.look_up_shards(volume).await.map_err(failed)?;
@@ -87,22 +87,22 @@ impl Volumes {
 
     /// Caches a location reported by the master.
     pub fn remember(&self, volume: u32, servers: Arc<[Server]>) {
-        self.places.lock().insert(volume, (servers, Instant::now()));
+        self.locations.lock().insert(volume, (servers, Instant::now()));
     }
 
     /// The required number of replicas, at least 1. A master that has lost a server lists the remaining replicas as if they were
     /// all. A needle deleted only from those would reappear with the server.
     pub async fn copies(&self, volume: u32) -> Result<usize, ZoneError> {
-        if !self.kinds.lock().copies.contains_key(&volume) {
+        if !self.properties.lock().copies.contains_key(&volume) {
             self.list_again().await?;
         }
-        let listed = self.kinds.lock().copies.get(&volume).copied();
-        let remembered = || self.ledger.seen().memory.volumes.get(&volume).map_or(1, |known| known.copies);
-        Ok(listed.unwrap_or_else(remembered).max(1))
+        let listed = self.properties.lock().copies.get(&volume).copied();
+        let recorded = || self.ledger.seen().memory.volumes.get(&volume).map_or(1, |known| known.copies);
+        Ok(listed.unwrap_or_else(recorded).max(1))
     }
 
     async fn list_again(&self) -> Result<(), ZoneError> {
-        if self.kinds.lock().listed.is_some_and(|listed| listed.elapsed() < LIST_EVERY) {
+        if self.properties.lock().listed.is_some_and(|listed| listed.elapsed() < LIST_EVERY) {
             return Ok(());
         }
         self.listed().await.map(drop)
@@ -128,27 +128,27 @@ impl Volumes {
     }
 
     fn learn(&self, listing: &Listing) {
-        let mut kinds = self.kinds.lock();
+        let mut properties = self.properties.lock();
         for (volume, found) in &listing.volumes {
-            kinds.cut.insert(*volume, found.erasure_coded);
+            properties.cut.insert(*volume, found.erasure_coded);
             // An erasure-coded volume has no replicas.
             if !found.servers.is_empty() {
-                kinds.copies.insert(*volume, usize::try_from(found.copies).unwrap_or(usize::MAX));
+                properties.copies.insert(*volume, usize::try_from(found.copies).unwrap_or(usize::MAX));
             }
         }
-        kinds.listed = Some(Instant::now());
+        properties.listed = Some(Instant::now());
     }
 
     /// Lists the collection's volumes. Fails if a recorded volume is missing.
-    pub async fn list(&self, remembered: &Remembered) -> Result<Listing, ZoneError> {
+    pub async fn list(&self, recorded: &VersionedRecord) -> Result<Listing, ZoneError> {
         let mut listing = self.listed().await?;
-        let memory = &remembered.memory;
+        let memory = &recorded.memory;
         listing.volumes.retain(|volume, _| !memory.given_up.contains(volume));
         if let Some((volume, _)) = memory.expected().find(|(volume, _)| !listing.volumes.contains_key(volume)) {
             return Err(ZoneError::Away(format!("volume {volume} holds chunks but is on no online server")));
         }
         for (volume, found) in listing.volumes.iter().filter(|(_, found)| !found.servers.is_empty()) {
-            self.places.lock().insert(*volume, (found.servers.clone().into(), Instant::now()));
+            self.locations.lock().insert(*volume, (found.servers.clone().into(), Instant::now()));
         }
         Ok(listing)
     }

@@ -10,14 +10,14 @@ pub trait Call: Message + Default + 'static {
     /// The path of the method.
     const PATH: &'static str;
     /// The response message, unary or streamed.
-    type Answer: Message + Default + 'static;
+    type Response: Message + Default + 'static;
 }
 
 macro_rules! calls {
-    ($($request:ty => $answer:ty, $path:literal;)*) => {
+    ($($request:ty => $response:ty, $path:literal;)*) => {
         $(impl Call for $request {
             const PATH: &'static str = $path;
-            type Answer = $answer;
+            type Response = $response;
         })*
     };
 }

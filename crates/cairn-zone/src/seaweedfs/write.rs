@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::assignments::Assigned;
 use super::core::{Core, Purpose};
 use super::format::{CONTENT_TYPE, Fid, Head, NEEDLE_NAME, Place};
-use super::http_client::{Asked, OTHER_BYTES_MAX, Pieces};
+use super::http_client::{HttpRequest, OTHER_BYTES_MAX, Pieces};
 use super::masters::AssignError;
 use super::seal::Checked;
 use super::settings::IndexSync;
@@ -104,7 +104,7 @@ impl Core {
         };
         // Never reuse a file ID. After a failed sync, SeaweedFS may compare a retry with the first attempt's unsynced bytes,
         // report it as unchanged, and so acknowledge data that is not on disk.
-        let leftover = Leftover { core: self, fid: self.new_fid(assigned.volume, session) };
+        let leftover = UnacknowledgedNeedle { core: self, fid: self.new_fid(assigned.volume, session) };
         self.put(leftover.fid, &assigned, data, crc).await?;
         self.still_there(leftover.fid, &assigned, &epochs).await?;
         Ok(leftover.keep())
@@ -137,43 +137,47 @@ impl Core {
         let mut headers = self.authorization(Purpose::Write, fid);
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(CONTENT_TYPE));
         headers.insert(header::CONTENT_DISPOSITION, HeaderValue::from_static(NEEDLE_NAME));
-        let asked = Asked {
+        let asked = HttpRequest {
             method: Method::PUT,
             server: server.http.clone(),
             path: format!("/{fid}?fsync=true"),
             headers,
             body: Pieces::new(data.iter().cloned()),
-            answer_bytes_max: OTHER_BYTES_MAX,
+            response_bytes_max: OTHER_BYTES_MAX,
         };
-        let room = self.room().await.map_err(Failed::Finally)?;
-        let answer = self.http.ask(asked).await;
-        drop(room);
-        let answer = answer.map_err(|error| {
-            self.doubt(server);
+        let permit = self.permit().await.map_err(Failed::Finally)?;
+        let response = self.http.ask(asked).await;
+        drop(permit);
+        let response = response.map_err(|error| {
+            self.record_failure(server);
             self.assignments.avoid_server(server);
             again(error, Duration::ZERO)
         })?;
-        self.heard(server);
-        match answer.status {
+        self.record_response(server);
+        match response.status {
             StatusCode::CREATED => {}
             StatusCode::UNAUTHORIZED => {
-                return Err(Failed::Finally(ZoneError::Away(format!("{} rejects the gateway's token: {}", server.http, answer.error()))));
+                return Err(Failed::Finally(ZoneError::Away(format!(
+                    "{} rejects the gateway's token: {}",
+                    server.http,
+                    response.error()
+                ))));
             }
             StatusCode::BAD_REQUEST => {
-                return Err(Failed::Finally(ZoneError::Away(format!("{} rejects the chunk: {}", server.http, answer.error()))));
+                return Err(Failed::Finally(ZoneError::Away(format!("{} rejects the chunk: {}", server.http, response.error()))));
             }
             // The volume is read-only, moved, full or missing a replica, or the key is taken. Retry with another volume or key.
             _ => {
-                let error = answer.error();
+                let error = response.error();
                 if !error.contains("mismatching cookie") {
                     self.assignments.avoid_volume(fid.volume);
                 }
-                let overloaded = matches!(answer.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
+                let overloaded = matches!(response.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
                 return Err(again(format!("{}: {error}", server.http), if overloaded { PAUSE } else { Duration::ZERO }));
             }
         }
         // The ETag is the checksum of the stored bytes. It differs if they were truncated, compressed or corrupted.
-        let stored = answer.header(header::ETAG).map(|tag| tag.trim_matches('"'));
+        let stored = response.header(header::ETAG).map(|tag| tag.trim_matches('"'));
         if stored != Some(format!("{crc:08x}").as_str()) {
             self.assignments.avoid_volume(fid.volume);
             return Err(again(format!("{} stored different bytes than were sent (checksum {stored:?})", server.http), PAUSE));
@@ -191,12 +195,12 @@ impl Core {
 
 /// A needle whose write has not been acknowledged. Dropping the guard, also on cancellation, deletes the needle. If that fails or
 /// the write lands later, garbage collection finds the needle by its session (S2).
-struct Leftover<'a> {
+struct UnacknowledgedNeedle<'a> {
     core: &'a Arc<Core>,
     fid: Fid,
 }
 
-impl Leftover<'_> {
+impl UnacknowledgedNeedle<'_> {
     fn keep(self) -> Fid {
         let fid = self.fid;
         std::mem::forget(self);
@@ -204,7 +208,7 @@ impl Leftover<'_> {
     }
 }
 
-impl Drop for Leftover<'_> {
+impl Drop for UnacknowledgedNeedle<'_> {
     fn drop(&mut self) {
         let (core, fid) = (self.core.clone(), self.fid);
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::common::{DIRECTORY, Here, Machine, ready, small};
+use crate::common::{DIRECTORY, Machine, PresenceFlag, ready, small};
 use cairn_disk::Disk;
 use cairn_testkit::sim_disk::{Operation, SimDisk};
 use cairn_testkit::sim_environment::simulate;
@@ -25,7 +25,7 @@ fn generation(locator: &cairn_types::Locator) -> u64 {
 }
 
 #[test]
-fn one_sync_serves_all_that_wait_and_a_lone_writer_does_not_wait() {
+fn group_commit_shares_syncs_and_does_not_delay_a_lone_writer() {
     simulate(async {
         let mut machine = Machine::new(1);
         let zone = machine.open(Settings { segment_bytes: 4 << 20, ..no_reserve() }).await;
@@ -50,7 +50,7 @@ fn one_sync_serves_all_that_wait_and_a_lone_writer_does_not_wait() {
 }
 
 #[test]
-fn after_a_failed_sync_the_zone_is_away_until_opened_again() {
+fn a_failed_sync_takes_the_zone_offline_until_it_is_reopened() {
     simulate(async {
         for deleting in [false, true] {
             let mut machine = Machine::new(2);
@@ -58,12 +58,12 @@ fn after_a_failed_sync_the_zone_is_away_until_opened_again() {
             let bytes = payload(1, 5000);
             let first = put(&zone, chunk_id(1), &bytes).await;
             let fault = machine.disk.fail(Path::new(DIRECTORY), &[Operation::Sync], io::ErrorKind::Other, 1);
-            let answer = if deleting {
+            let result = if deleting {
                 delete(&zone, &first, chunk_id(1)).await
             } else {
                 zone.write(WRITER, chunk_id(2), vec![bytes.clone()]).await.map(|_| ())
             };
-            assert!(matches!(&answer, Err(ZoneError::Away(words)) if words.starts_with("syncing a ")), "{answer:?}");
+            assert!(matches!(&result, Err(ZoneError::Away(message)) if message.starts_with("syncing a ")), "{result:?}");
             machine.disk.lift(fault);
             let operations = machine.disk.operations();
             assert!(matches!(zone.write(WRITER, chunk_id(3), vec![bytes.clone()]).await, Err(ZoneError::Away(_))));
@@ -88,7 +88,7 @@ fn after_a_failed_sync_the_zone_is_away_until_opened_again() {
 /// Linux marks the pages of a failed sync clean. Data that an open finds in the page cache may never reach the disk unless it is
 /// rewritten.
 #[test]
-fn what_a_failed_sync_left_in_the_page_cache_is_written_again() {
+fn pages_left_by_a_failed_sync_are_rewritten() {
     simulate(async {
         for earlier in 1..4 {
             let mut machine = Machine::new(20 + earlier);
@@ -97,8 +97,8 @@ fn what_a_failed_sync_left_in_the_page_cache_is_written_again() {
                 put(&zone, chunk_id(number), &payload(number, 5000)).await;
             }
             let fault = machine.disk.fail_sync_and_forget(Path::new(DIRECTORY), 1);
-            let answer = zone.write(WRITER, chunk_id(60), vec![payload(60, 5000)]).await;
-            assert!(matches!(answer, Err(ZoneError::Away(_))), "{answer:?}");
+            let result = zone.write(WRITER, chunk_id(60), vec![payload(60, 5000)]).await;
+            assert!(matches!(result, Err(ZoneError::Away(_))), "{result:?}");
             machine.disk.lift(fault);
             zone.close().await;
             machine.disk = machine.disk.kill();
@@ -122,7 +122,7 @@ fn what_a_failed_sync_left_in_the_page_cache_is_written_again() {
 /// A write and a deletion change the same file. The kernel reports a failed sync only to its caller and marks the other's pages
 /// clean too, so the next sync must not report success.
 #[test]
-fn a_failed_sync_fails_everybody_who_changed_that_file() {
+fn a_failed_sync_fails_all_changes_to_that_file() {
     let (mut failed, mut confirmed) = (0, 0);
     for seed in 0..150 {
         simulate(async {
@@ -138,8 +138,8 @@ fn a_failed_sync_fails_everybody_who_changed_that_file() {
             zone.close().await;
             let zone = machine.open(no_reserve()).await;
             if deleted.is_ok() {
-                let answer = zone.read(&old, chunk_id(1), 0, 10).await;
-                assert!(matches!(answer, Err(ZoneError::NotFound)), "seed {seed}: a confirmed deletion came back");
+                let result = zone.read(&old, chunk_id(1), 0, 10).await;
+                assert!(matches!(result, Err(ZoneError::NotFound)), "seed {seed}: a confirmed deletion came back");
             }
             if let Ok(placed) = &written {
                 expect(&zone, &placed.locator, chunk_id(2), &payload(2, 5000)).await;
@@ -162,7 +162,7 @@ async fn closed_with_one_chunk() -> (Machine, cairn_types::Locator) {
 
 /// L6, L7: the segments cannot decide that an absent zone has lost its data. It may return at any moment.
 #[test]
-fn a_directory_that_was_moved_away_is_neither_behind_nor_made_anew() {
+fn a_moved_directory_is_neither_behind_nor_recreated() {
     simulate(async {
         let (mut machine, locator) = closed_with_one_chunk().await;
         let (place, aside) = (Path::new("/data/gland"), Path::new("/data/aside"));
@@ -204,22 +204,22 @@ fn a_directory_that_comes_or_goes_while_it_is_opened_is_refused() {
 }
 
 #[test]
-fn an_answer_counts_only_while_the_directory_is_there() {
+fn writes_are_acknowledged_only_while_the_directory_is_present() {
     simulate(async {
         let mut machine = Machine::new(3);
-        let here = Arc::new(Here::default());
+        let here = Arc::new(PresenceFlag::default());
         let opening = Opening { presence: here.clone(), ..machine.opening(no_reserve()) };
         let (zone, _) = ready(opening).await;
         let locator = put(&zone, chunk_id(1), &payload(1, 10)).await;
         here.0.store(true, Ordering::SeqCst);
-        let answer = zone.write(WRITER, chunk_id(2), vec![payload(2, 10)]).await;
-        assert!(matches!(&answer, Err(ZoneError::Away(words)) if words.contains("gone")), "{answer:?}");
+        let result = zone.write(WRITER, chunk_id(2), vec![payload(2, 10)]).await;
+        assert!(matches!(&result, Err(ZoneError::Away(message)) if message.contains("gone")), "{result:?}");
         assert!(matches!(zone.read(&locator, chunk_id(1), 0, 1).await, Err(ZoneError::Away(_))), "and it stays offline");
         zone.close().await;
 
         // An administrator empties or removes the directory. A sync of the removed file still succeeds (L6).
         for only_files in [true, false] {
-            let here = Arc::new(Here::default());
+            let here = Arc::new(PresenceFlag::default());
             let opening = Opening { presence: here, ..machine.opening(no_reserve()) };
             let (zone, _) = ready(opening).await;
             put(&zone, chunk_id(1), &payload(1, 10)).await;
@@ -231,16 +231,16 @@ fn an_answer_counts_only_while_the_directory_is_there() {
             } else {
                 machine.disk.remove_tree(Path::new(DIRECTORY));
             }
-            let answer = zone.write(WRITER, chunk_id(2), vec![payload(2, 10)]).await;
-            let said = if only_files { "file was removed" } else { "segments was removed" };
-            assert!(matches!(&answer, Err(ZoneError::Away(words)) if words.contains(said)), "{answer:?}");
+            let result = zone.write(WRITER, chunk_id(2), vec![payload(2, 10)]).await;
+            let expected_message = if only_files { "file was removed" } else { "segments was removed" };
+            assert!(matches!(&result, Err(ZoneError::Away(message)) if message.contains(expected_message)), "{result:?}");
             zone.close().await;
         }
     });
 }
 
 #[test]
-fn a_hanging_disk_holds_its_callers_and_nobody_elses_data() {
+fn a_hung_sync_blocks_its_writer_but_not_reads() {
     simulate(async {
         let mut machine = Machine::new(4);
         let zone = Arc::new(machine.open(no_reserve()).await);
@@ -278,7 +278,7 @@ async fn through_segments(zone: &EmbeddedZone, segments: u64) -> Vec<(cairn_type
 }
 
 #[test]
-fn dead_segments_are_used_again_and_prewritten_ones_come_first() {
+fn empty_segments_are_reused_and_spares_come_first() {
     simulate(async {
         let mut machine = Machine::new(5);
         let settings = Settings { reserve_bytes: 1024 * 1024, prewrite_bytes_per_second: 1 << 20, ..small() };
@@ -365,7 +365,7 @@ fn the_position_stays_when_everything_is_deleted() {
 }
 
 #[test]
-fn a_deletion_gives_space_back_at_once() {
+fn a_deletion_frees_space_immediately() {
     simulate(async {
         let mut machine = Machine::new(7);
         machine.disk.set_capacity(Path::new("/data"), Some(10_000_000));
@@ -384,7 +384,7 @@ fn a_deletion_gives_space_back_at_once() {
 }
 
 #[test]
-fn a_closed_zone_says_so() {
+fn a_closed_zone_is_unavailable() {
     simulate(async {
         let mut machine = Machine::new(8);
         let zone = machine.open(small()).await;
@@ -400,7 +400,7 @@ fn a_closed_zone_says_so() {
 }
 
 #[test]
-fn closing_answers_everybody_who_was_queued() {
+fn closing_completes_all_queued_requests() {
     simulate(async {
         let mut machine = Machine::new(9);
         machine.disk.set_delay_max(Duration::from_millis(5));

@@ -33,9 +33,9 @@ pub fn small() -> Settings {
 
 /// Reports the zone as present until the flag is set.
 #[derive(Default)]
-pub struct Here(pub AtomicBool);
+pub struct PresenceFlag(pub AtomicBool);
 
-impl Presence for Here {
+impl Presence for PresenceFlag {
     fn check(&self) -> BoxFuture<'_, io::Result<()>> {
         let gone = self.0.load(Ordering::SeqCst);
         async move { if gone { Err(io::Error::other("the directory is gone")) } else { Ok(()) } }.boxed()
@@ -61,7 +61,7 @@ pub fn opening(environment: Environment, directory: &Path, settings: Settings) -
         zone: ZoneIndex(1),
         incarnation: Incarnation(4),
         recorded_position: 0,
-        presence: Arc::new(Here::default()),
+        presence: Arc::new(PresenceFlag::default()),
         settings,
     }
 }

@@ -62,7 +62,7 @@ fn settings() -> Settings {
 
 /// ADR 5, "Space": however much was deleted, disk usage is at most four thirds of the live records, plus the newest segments.
 #[test]
-fn little_that_is_left_of_much_holds_little() {
+fn compaction_bounds_disk_usage_by_live_data() {
     const CHUNKS: u64 = 3000;
     const KEPT_ONE_IN: u64 = 50;
     simulate(async {
@@ -76,8 +76,8 @@ fn little_that_is_left_of_much_holds_little() {
             }
             let dead: Vec<_> =
                 (0..).zip(&chunks).filter(|(at, _)| at % KEPT_ONE_IN != 7).map(|(_, chunk)| chunk.clone()).collect();
-            for answer in zone.delete(&dead).await {
-                answer.expect("deleted");
+            for result in zone.delete(&dead).await {
+                result.expect("deleted");
             }
             tokio::time::sleep(Duration::from_secs(60)).await;
             let live = CHUNKS / KEPT_ONE_IN * record;
@@ -101,7 +101,7 @@ fn little_that_is_left_of_much_holds_little() {
 
 /// Mostly live segments and the newest segment are not offered for compaction. Offered segments stay offered after a restart.
 #[test]
-fn what_is_mostly_live_stays_where_it_is() {
+fn mostly_live_segments_are_not_compacted() {
     simulate(async {
         let mut machine = Machine::new(3);
         let zone = machine.open(settings()).await;
@@ -156,7 +156,7 @@ fn unpunch(machine: &Machine, before: &std::collections::BTreeMap<std::path::Pat
 
 /// Space that a crash left unpunched is reclaimed after the next open.
 #[test]
-fn space_that_a_crash_kept_comes_back() {
+fn space_left_by_a_crash_is_reclaimed() {
     simulate(async {
         // A payload that starts with zeros looks punched at its start.
         for zeros in [0, 8_192] {
@@ -167,8 +167,8 @@ fn space_that_a_crash_kept_comes_back() {
             let full = machine.disk.backup(Path::new(DIRECTORY));
             let zone = machine.open(settings()).await;
             let dead: Vec<_> = (0..).zip(&chunks).filter(|(at, _)| at % 4 != 0).map(|(_, chunk)| chunk.clone()).collect();
-            for answer in zone.delete(&dead).await {
-                answer.expect("deleted");
+            for result in zone.delete(&dead).await {
+                result.expect("deleted");
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
             zone.close().await;
@@ -193,7 +193,7 @@ fn space_that_a_crash_kept_comes_back() {
 
 /// A record that only the index marks as deleted is not punched. The index may be wrong, and punching cannot be undone.
 #[test]
-fn what_says_itself_that_it_lives_is_not_given_back() {
+fn a_record_with_a_live_header_is_not_punched() {
     simulate(async {
         let mut machine = Machine::new(5);
         let zone = machine.open(settings()).await;
@@ -202,8 +202,8 @@ fn what_says_itself_that_it_lives_is_not_given_back() {
         let full = machine.disk.backup(Path::new(DIRECTORY));
         let zone = machine.open(settings()).await;
         let dead: Vec<_> = (0..).zip(&chunks).filter(|(at, _)| at % 4 != 0).map(|(_, chunk)| chunk.clone()).collect();
-        for answer in zone.delete(&dead).await {
-            answer.expect("deleted");
+        for result in zone.delete(&dead).await {
+            result.expect("deleted");
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
         zone.close().await;
@@ -231,14 +231,14 @@ fn what_says_itself_that_it_lives_is_not_given_back() {
 async fn delete_most(zone: &EmbeddedZone) {
     let chunks = write(zone, 0..1000, 20_000).await;
     let dead: Vec<_> = (0..).zip(&chunks).filter(|(at, _)| at % 4 != 0).map(|(_, chunk)| chunk.clone()).collect();
-    for answer in zone.delete(&dead).await {
-        answer.expect("deleted");
+    for result in zone.delete(&dead).await {
+        result.expect("deleted");
     }
 }
 
 /// Without hole punching, each open tries it once and then stops.
 #[test]
-fn an_opening_costs_little_where_nothing_is_given_back() {
+fn opening_is_cheap_without_hole_punching() {
     simulate(async {
         let mut machine = Machine::new(6);
         machine.disk.fail(Path::new(DIRECTORY), &[Operation::Punch], std::io::ErrorKind::Unsupported, 1);
@@ -258,7 +258,7 @@ fn an_opening_costs_little_where_nothing_is_given_back() {
 
 /// Background reclamation after an open is rate limited.
 #[test]
-fn giving_back_what_a_crash_kept_keeps_its_pace() {
+fn reclaiming_after_a_crash_is_rate_limited() {
     simulate(async {
         let mut machine = Machine::new(7);
         let zone = machine.open(settings()).await;
@@ -281,7 +281,7 @@ fn giving_back_what_a_crash_kept_keeps_its_pace() {
 
 /// A failed hole punch is retried.
 #[test]
-fn space_that_could_not_be_given_back_comes_back() {
+fn a_failed_hole_punch_is_retried() {
     simulate(async {
         let mut machine = Machine::new(6);
         let fault = machine.disk.fail(Path::new(DIRECTORY), &[Operation::Punch], std::io::ErrorKind::Other, 1);
@@ -298,14 +298,14 @@ fn space_that_could_not_be_given_back_comes_back() {
 
 /// An unreadable sparse segment does not block compaction of later segments. A full listing still fails.
 #[test]
-fn one_segment_that_cannot_be_read_keeps_only_its_own_space() {
+fn an_unreadable_segment_does_not_block_compaction() {
     simulate(async {
         let mut machine = Machine::new(9);
         let zone = machine.open(settings()).await;
         let chunks = write(&zone, 0..1000, 20_000).await;
         let dead: Vec<_> = (0..).zip(&chunks).filter(|(at, _)| at % 50 != 7).map(|(_, chunk)| chunk.clone()).collect();
-        for answer in zone.delete(&dead).await {
-            answer.expect("deleted");
+        for result in zone.delete(&dead).await {
+            result.expect("deleted");
         }
         tokio::time::sleep(Duration::from_secs(60)).await;
         let all = listed(&zone, true).await;
@@ -342,8 +342,8 @@ fn a_full_disk_gets_its_space_back() {
             }
             let first = &chunks[..chunks.len() - kept_last];
             let dead: Vec<_> = (0..).zip(first).filter(|(at, _)| at % 20 != 7).map(|(_, chunk)| chunk.clone()).collect();
-            for answer in zone.delete(&dead).await {
-                answer.expect("deleted");
+            for result in zone.delete(&dead).await {
+                result.expect("deleted");
             }
             tokio::time::sleep(Duration::from_secs(60)).await;
             let full = zone.write(WRITER, chunk_id(99_999), vec![payload(2, length)]).await;
@@ -355,8 +355,8 @@ fn a_full_disk_gets_its_space_back() {
             }
             let fit = dead.len() * 3 / 4;
             for number in 0..fit {
-                let answer = zone.write(WRITER, chunk_id(100_000 + number as u64), vec![payload(2, length)]).await;
-                assert!(answer.is_ok(), "{length}: {number} of {} fit: {answer:?}, {moved:?}", chunks.len());
+                let result = zone.write(WRITER, chunk_id(100_000 + number as u64), vec![payload(2, length)]).await;
+                assert!(result.is_ok(), "{length}: {number} of {} fit: {result:?}, {moved:?}", chunks.len());
             }
             zone.close().await;
         }
@@ -365,7 +365,7 @@ fn a_full_disk_gets_its_space_back() {
 
 /// A full segment's header and index are overhead too. If that alone made it sparse, compaction would never end.
 #[test]
-fn the_least_percentage_comes_to_an_end() {
+fn compaction_terminates_at_the_lowest_threshold() {
     simulate(async {
         let mut machine = Machine::new(12);
         let refused = machine.try_open(Settings { sparse_percent: 4, ..settings() }, 0).await;

@@ -19,7 +19,7 @@ use rand_chacha::ChaCha8Rng;
 
 /// What the client knows about one write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Fate {
+enum Outcome {
     /// No response: the chunk is complete or absent.
     Begun,
     /// Acknowledged: the chunk exists.
@@ -35,7 +35,7 @@ enum Fate {
 struct Write {
     chunk: u64,
     bytes: Bytes,
-    fate: Fate,
+    outcome: Outcome,
 }
 
 #[derive(Default)]
@@ -69,7 +69,7 @@ async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: C
                     let number = model.next;
                     model.next += 1;
                     let bytes = payload(number, usize::try_from(length.max(0)).unwrap_or(0));
-                    model.writes.insert(number, Write { chunk: number, bytes: bytes.clone(), fate: Fate::Begun });
+                    model.writes.insert(number, Write { chunk: number, bytes: bytes.clone(), outcome: Outcome::Begun });
                     (number, bytes)
                 };
                 let middle = bytes.len() / 3;
@@ -84,7 +84,7 @@ async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: C
                         model.position = model.position.max(zone.position());
                         model.confirmed += 1;
                         if let Some(write) = model.writes.get_mut(&number) {
-                            write.fate = Fate::Live(placed.locator);
+                            write.outcome = Outcome::Live(placed.locator);
                         }
                     }
                     Err(ZoneError::Away(_)) => return Ok(()),
@@ -93,8 +93,8 @@ async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: C
                 }
             }
             9 => match move_some(&zone, &model).await {
-                Err(words) if words.contains("away") => return Ok(()),
-                answer => answer?,
+                Err(message) if message.contains("away") => return Ok(()),
+                result => result?,
             },
             6..9 => {
                 let chosen: Vec<(u64, Locator)> = {
@@ -105,25 +105,25 @@ async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: C
                     for _ in 0..wanted {
                         let at = random.random_range(0..model.writes.len().max(1));
                         if let Some((number, write)) = model.writes.iter_mut().nth(at) {
-                            match write.fate.clone() {
+                            match write.outcome.clone() {
                                 // Sometimes delete a chunk that is being deleted or already gone.
-                                Fate::Live(locator) | Fate::Going(locator) => {
-                                    write.fate = Fate::Going(locator.clone());
+                                Outcome::Live(locator) | Outcome::Going(locator) => {
+                                    write.outcome = Outcome::Going(locator.clone());
                                     chosen.push((*number, locator));
                                 }
-                                Fate::Gone(locator) => chosen.push((*number, locator)),
-                                Fate::Begun => {}
+                                Outcome::Gone(locator) => chosen.push((*number, locator)),
+                                Outcome::Begun => {}
                             }
                         }
                     }
                     chosen
                 };
                 let chunks: Vec<_> = chosen.iter().map(|(number, locator)| (locator.clone(), model.lock().id(*number))).collect();
-                for ((number, locator), answer) in chosen.into_iter().zip(zone.delete(&chunks).await) {
-                    match answer {
+                for ((number, locator), result) in chosen.into_iter().zip(zone.delete(&chunks).await) {
+                    match result {
                         Ok(()) => {
                             if let Some(write) = model.lock().writes.get_mut(&number) {
-                                write.fate = Fate::Gone(locator);
+                                write.outcome = Outcome::Gone(locator);
                             }
                         }
                         Err(ZoneError::Away(_)) => return Ok(()),
@@ -139,8 +139,8 @@ async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: C
                 };
                 if let Some((number, write)) = write {
                     match check_one(&*zone, &model, number, &write).await {
-                        Err(words) if words.contains("away") => return Ok(()),
-                        answer => answer?,
+                        Err(message) if message.contains("away") => return Ok(()),
+                        result => result?,
                     }
                 }
             }
@@ -157,7 +157,7 @@ async fn move_some(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
     for found in page.found {
         let old = {
             let model = model.lock();
-            let is_it = |write: &&Write| write.fate == Fate::Live(found.locator.clone());
+            let is_it = |write: &&Write| write.outcome == Outcome::Live(found.locator.clone());
             model.writes.iter().find(|(_, write)| is_it(write)).map(|(number, write)| (*number, write.clone()))
         };
         // The compactor skips chunks that are unacknowledged or being deleted.
@@ -167,7 +167,7 @@ async fn move_some(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
             let mut model = model.lock();
             let copy = model.next;
             model.next += 1;
-            model.writes.insert(copy, Write { fate: Fate::Begun, ..write.clone() });
+            model.writes.insert(copy, Write { outcome: Outcome::Begun, ..write.clone() });
             copy
         };
         let placed = match zone.write(WRITER, found.id, vec![write.bytes.clone()]).await {
@@ -178,15 +178,15 @@ async fn move_some(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
         {
             let mut model = model.lock();
             model.moved += 1;
-            model.writes.entry(copy).and_modify(|write| write.fate = Fate::Live(placed.locator));
+            model.writes.entry(copy).and_modify(|write| write.outcome = Outcome::Live(placed.locator));
             model.writes.entry(number).and_modify(|write| {
-                if write.fate == Fate::Live(found.locator.clone()) {
-                    write.fate = Fate::Going(found.locator.clone());
+                if write.outcome == Outcome::Live(found.locator.clone()) {
+                    write.outcome = Outcome::Going(found.locator.clone());
                 }
             });
         }
         match zone.delete(&[(found.locator.clone(), found.id)]).await.remove(0) {
-            Ok(()) => model.lock().writes.entry(number).and_modify(|write| write.fate = Fate::Gone(found.locator)),
+            Ok(()) => model.lock().writes.entry(number).and_modify(|write| write.outcome = Outcome::Gone(found.locator)),
             Err(error) => return Err(format!("deleting {number} where it was: {error}")),
         };
     }
@@ -195,16 +195,16 @@ async fn move_some(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
 
 /// Checks one write against the zone.
 async fn check_one(zone: &dyn Zone, model: &Mutex<Model>, number: u64, write: &Write) -> Result<(), String> {
-    let (Fate::Live(locator) | Fate::Going(locator) | Fate::Gone(locator)) = &write.fate else { return Ok(()) };
+    let (Outcome::Live(locator) | Outcome::Going(locator) | Outcome::Gone(locator)) = &write.outcome else { return Ok(()) };
     let read = zone.read(locator, chunk_id(write.chunk), 0, write.bytes.len()).await;
     // Another client may have deleted it in the meantime.
-    let fate = model.lock().writes.get(&number).map(|write| write.fate.clone());
-    match (read, &write.fate) {
-        (Ok(_), Fate::Gone(_)) => Err(format!("{number} was deleted and is back")),
+    let outcome = model.lock().writes.get(&number).map(|write| write.outcome.clone());
+    match (read, &write.outcome) {
+        (Ok(_), Outcome::Gone(_)) => Err(format!("{number} was deleted and is back")),
         (Ok(bytes), _) if bytes != write.bytes => Err(format!("{number} came back changed")),
-        (Ok(_), _) | (Err(ZoneError::NotFound), Fate::Going(_) | Fate::Gone(_)) => Ok(()),
-        (Err(ZoneError::NotFound), Fate::Live(_)) if !matches!(fate, Some(Fate::Live(_))) => Ok(()),
-        (Err(error), _) => Err(format!("{number} ({:?}): {error}", write.fate)),
+        (Ok(_), _) | (Err(ZoneError::NotFound), Outcome::Going(_) | Outcome::Gone(_)) => Ok(()),
+        (Err(ZoneError::NotFound), Outcome::Live(_)) if !matches!(outcome, Some(Outcome::Live(_))) => Ok(()),
+        (Err(error), _) => Err(format!("{number} ({:?}): {error}", write.outcome)),
     }
 }
 
@@ -237,24 +237,26 @@ async fn check_all(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
         return Err(format!("{usage:?}, but {} chunks of {bytes} bytes are listed", listed.len()));
     }
     for (number, write) in &writes {
-        match &write.fate {
-            Fate::Begun => {}
-            Fate::Live(locator) | Fate::Going(locator) | Fate::Gone(locator) => match (&write.fate, listed.remove(locator)) {
-                (Fate::Live(_) | Fate::Going(_), Some(one)) if one.id == chunk_id(write.chunk) => {}
-                (Fate::Going(_) | Fate::Gone(_), None) => {}
-                (fate, found) => return Err(format!("{number} is {fate:?}, and listed as {found:?}")),
-            },
+        match &write.outcome {
+            Outcome::Begun => {}
+            Outcome::Live(locator) | Outcome::Going(locator) | Outcome::Gone(locator) => {
+                match (&write.outcome, listed.remove(locator)) {
+                    (Outcome::Live(_) | Outcome::Going(_), Some(one)) if one.id == chunk_id(write.chunk) => {}
+                    (Outcome::Going(_) | Outcome::Gone(_), None) => {}
+                    (outcome, found) => return Err(format!("{number} is {outcome:?}, and listed as {found:?}")),
+                }
+            }
         }
     }
-    for (number, write) in writes.iter().filter(|(_, write)| write.fate == Fate::Begun) {
+    for (number, write) in writes.iter().filter(|(_, write)| write.outcome == Outcome::Begun) {
         let Some(one) = listed.values().find(|found| found.id == chunk_id(write.chunk)).cloned() else { continue };
         // An unacknowledged chunk that exists must be complete, and then stays.
         if one.length != write.bytes.len() as u64 {
             return Err(format!("{number} was not confirmed and is there in part"));
         }
         listed.remove(&one.locator);
-        let whole = Write { fate: Fate::Live(one.locator), ..write.clone() };
-        check_one(zone, model, *number, &whole).await.map_err(|words| format!("not confirmed: {words}"))?;
+        let whole = Write { outcome: Outcome::Live(one.locator), ..write.clone() };
+        check_one(zone, model, *number, &whole).await.map_err(|message| format!("not confirmed: {message}"))?;
         model.lock().writes.insert(*number, whole);
     }
     if listed.is_empty() { Ok(()) } else { Err(format!("nobody wrote {listed:?}")) }
@@ -308,8 +310,8 @@ fn run(seed: u64, options: Options) -> Result<(u64, u64), String> {
             };
             match check_all(&zone, &model).await {
                 // Power failed during the check.
-                Err(words) if words.contains("away") || words.contains("dead") => {}
-                answer => answer?,
+                Err(message) if message.contains("away") || message.contains("dead") => {}
+                result => result?,
             }
             let failing = random.random_bool(0.2).then(|| machine.disk.fail_sync_and_forget(Path::new(DIRECTORY), 30));
             if random.random_bool(0.7) {
@@ -363,11 +365,11 @@ fn seeds(usual: u64) -> Vec<u64> {
 }
 
 #[test]
-fn what_was_confirmed_outlives_crashes_and_kills() {
+fn acknowledged_writes_survive_crashes_and_kills() {
     let (mut confirmed, mut moved) = (0, 0);
     for seed in seeds(60) {
         let options = Options { rounds: 6, ..Options::default() };
-        let of_seed = run(seed, options).unwrap_or_else(|words| panic!("CAIRN_SEED={seed}: {words}"));
+        let of_seed = run(seed, options).unwrap_or_else(|message| panic!("CAIRN_SEED={seed}: {message}"));
         confirmed += of_seed.0;
         moved += of_seed.1;
     }
@@ -376,10 +378,10 @@ fn what_was_confirmed_outlives_crashes_and_kills() {
 }
 
 #[test]
-fn what_was_confirmed_outlives_crashes_on_a_full_disk() {
+fn acknowledged_writes_survive_crashes_on_a_full_disk() {
     for seed in seeds(25) {
         let options = Options { rounds: 5, capacity: Some(1_500_000), ..Options::default() };
-        run(seed, options).unwrap_or_else(|words| panic!("CAIRN_SEED={seed}: {words}"));
+        run(seed, options).unwrap_or_else(|message| panic!("CAIRN_SEED={seed}: {message}"));
     }
 }
 

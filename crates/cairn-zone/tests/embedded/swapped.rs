@@ -143,7 +143,7 @@ fn l6_no_new_segment_is_made_in_a_directory_that_was_swapped_in() {
 }
 
 #[test]
-fn l9_swapped_directories_are_neither_believed_nor_changed() {
+fn l9_swapped_directories_are_neither_trusted_nor_changed() {
     for store in [StoreId(0xca11), StoreId(0xca12)] {
         for seed in 0..4 {
             simulate(async move {

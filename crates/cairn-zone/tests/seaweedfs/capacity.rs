@@ -11,7 +11,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::faults::volumes_of;
-use crate::zones::Tried;
+use crate::zones::TestZone;
 
 const VOLUME_MIB: u32 = 16;
 /// Room for three slots and the reserve.
@@ -35,19 +35,19 @@ async fn six_gateways_do_not_use_up_the_slots_of_an_almost_empty_cluster() {
     let mut weed = Weed::start(directory.path(), &Plan { volume_mib: 1_000, volumes_max: 8, ..Plan::default() });
     // Every write renews the assignments, as it does on a gateway that writes once in five seconds.
     let settings = Settings { assignment_age_max: Duration::from_millis(100), ..Settings::default() };
-    let mut tried = Tried::new(Cluster::new(weed.masters()), settings).await;
+    let mut subject = TestZone::new(Cluster::new(weed.masters()), settings).await;
     weed.wait_for_warm_up();
     let mut gateways = Vec::new();
     for _ in 0..6 {
-        tried.open().await.expect("another gateway");
-        gateways.push(tried.zone());
+        subject.open().await.expect("another gateway");
+        gateways.push(subject.zone());
     }
     let bytes = payload(1, 4_000_000);
     for round in 0..4 {
         join_all((0..).zip(&gateways).map(|(number, zone)| put(&**zone, chunk_id(round * 6 + number), &bytes))).await;
         sleep(Duration::from_millis(200)).await;
     }
-    let volumes = volumes_of(&weed, &tried.collection());
+    let volumes = volumes_of(&weed, &subject.collection());
     assert!((1..=3).contains(&volumes.len()), "96 MB were written: {volumes:?}");
 }
 
@@ -57,10 +57,10 @@ async fn a_full_zone_configured_by_the_chart_gets_its_space_back() {
     const CHUNK_BYTES: usize = 32 * 1024;
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = small_cluster(directory.path(), Some(chart().join("files/volume-slots.sh")));
-    let tried = Tried::new(Cluster::new(weed.masters()), Settings::default()).await;
+    let subject = TestZone::new(Cluster::new(weed.masters()), Settings::default()).await;
     weed.wait_for_warm_up();
-    let zone = tried.zone();
-    let reserves = tried.engine().vacuum_reserves().await.expect("the reserves");
+    let zone = subject.zone();
+    let reserves = subject.engine().vacuum_reserves().await.expect("the reserves");
     assert!(matches!(&reserves[..], [reserve] if reserve.is_sufficient() && reserve.slots == 3), "{reserves:?}");
 
     let bytes = payload(1, CHUNK_BYTES);
@@ -125,7 +125,7 @@ pub fn overshoot_throttle(weed: &Weed, volume_mib: u32) -> impl AsyncFnMut() {
 async fn a_server_that_turns_its_whole_disk_into_slots_has_no_vacuum_reserve() {
     let directory = tempfile::tempdir().expect("a directory");
     let weed = small_cluster(directory.path(), None);
-    let tried = Tried::new(Cluster::new(weed.masters()), Settings::default()).await;
-    let reserves = tried.engine().vacuum_reserves().await.expect("the reserves");
+    let subject = TestZone::new(Cluster::new(weed.masters()), Settings::default()).await;
+    let reserves = subject.engine().vacuum_reserves().await.expect("the reserves");
     assert!(matches!(&reserves[..], [reserve] if !reserve.is_sufficient() && reserve.slots_max == 3), "{reserves:?}");
 }

@@ -5,7 +5,7 @@ use cairn_testkit::zone_conformance::{self, Subject};
 use cairn_zone::seaweedfs::Cluster;
 use futures::FutureExt;
 
-use crate::zones::{Tried, settings};
+use crate::zones::{TestZone, settings};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
@@ -15,7 +15,7 @@ async fn conforms() {
     let cluster = Cluster::new(weed.masters());
     zone_conformance::run_all(&move || {
         let cluster = cluster.clone();
-        async move { Box::new(Tried::new(cluster, settings()).await) as Box<dyn Subject> }.boxed()
+        async move { Box::new(TestZone::new(cluster, settings()).await) as Box<dyn Subject> }.boxed()
     })
     .await;
 }

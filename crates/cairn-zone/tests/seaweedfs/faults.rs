@@ -16,17 +16,17 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName}
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::capacity::overshoot_throttle;
-use crate::zones::{Tried, settings};
+use crate::zones::{TestZone, settings};
 
 /// Short timeouts, because an offline server stays offline in these tests.
-fn impatient() -> Settings {
+fn short_timeouts() -> Settings {
     let short = Duration::from_secs(2);
     Settings { write_timeout: short, request_timeout: short, master_timeout: short, assign_timeout: short, ..settings() }
 }
 
-struct Kept(Vec<(ChunkId, Locator, Bytes)>);
+struct Written(Vec<(ChunkId, Locator, Bytes)>);
 
-impl Kept {
+impl Written {
     async fn write(zone: &dyn Zone, count: u64, length: usize) -> Self {
         let mut kept = Vec::new();
         for number in 0..count {
@@ -36,15 +36,15 @@ impl Kept {
         Self(kept)
     }
 
-    async fn are_there(&self, zone: &dyn Zone) {
+    async fn assert_readable(&self, zone: &dyn Zone) {
         for (id, locator, bytes) in &self.0 {
             expect(zone, locator, *id, bytes).await;
         }
     }
 
     /// Asserts that the zone holds exactly these chunks.
-    async fn are_all(&self, zone: &dyn Zone) {
-        self.are_there(zone).await;
+    async fn assert_exactly_listed(&self, zone: &dyn Zone) {
+        self.assert_readable(zone).await;
         let mut listed: Vec<_> = walk(zone, 7).await.into_iter().map(|found| (found.id, found.locator)).collect();
         listed.sort();
         let mut expected: Vec<_> = self.0.iter().map(|(id, locator, _)| (*id, locator.clone())).collect();
@@ -53,15 +53,15 @@ impl Kept {
     }
 }
 
-fn is_away<T: std::fmt::Debug>(answer: Result<T, ZoneError>) -> bool {
-    match answer {
+fn expect_unavailable<T: std::fmt::Debug>(result: Result<T, ZoneError>) -> bool {
+    match result {
         Err(ZoneError::Away(_) | ZoneError::PlaceAway(_)) => true,
         other => panic!("it should be away, not: {other:?}"),
     }
 }
 
 /// Retries until the operation succeeds. The master learns of changes only by heartbeat.
-async fn once_back<T, F: Future<Output = Result<T, ZoneError>>>(mut what: impl FnMut() -> F) -> T {
+async fn retry_until_ok<T, F: Future<Output = Result<T, ZoneError>>>(mut what: impl FnMut() -> F) -> T {
     let mut failed = None;
     for _ in 0..600 {
         match what().await {
@@ -77,12 +77,12 @@ async fn once_back<T, F: Future<Output = Result<T, ZoneError>>>(mut what: impl F
 /// no acknowledged write is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
-async fn a_volume_server_that_is_away_takes_nothing_with_it() {
+async fn an_offline_volume_server_loses_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan::default());
-    let tried = Tried::new(Cluster::new(weed.masters()), impatient()).await;
-    let zone = tried.zone();
-    let mut kept = Kept::write(&*zone, 20, 9_000).await;
+    let subject = TestZone::new(Cluster::new(weed.masters()), short_timeouts()).await;
+    let zone = subject.zone();
+    let mut kept = Written::write(&*zone, 20, 9_000).await;
     let (gone, locator, _) = kept.0.remove(4);
     delete(&*zone, &locator, gone).await.expect("deleting");
     let (id, place, bytes) = kept.0.remove(0);
@@ -90,31 +90,31 @@ async fn a_volume_server_that_is_away_takes_nothing_with_it() {
     let (tried_with, elsewhere, _) = kept.0.remove(0);
 
     weed.hang_volume_server(0);
-    assert!(is_away(zone.read(&place, id, 0, 10).await));
-    assert!(is_away(zone.write(zone_conformance::WRITER, id, vec![bytes.clone()]).await));
-    assert!(is_away(delete(&*zone, &elsewhere, tried_with).await));
+    assert!(expect_unavailable(zone.read(&place, id, 0, 10).await));
+    assert!(expect_unavailable(zone.write(zone_conformance::WRITER, id, vec![bytes.clone()]).await));
+    assert!(expect_unavailable(delete(&*zone, &elsewhere, tried_with).await));
     weed.wake_volume_server(0);
-    once_back(|| zone.read(&place, id, 0, 10)).await;
+    retry_until_ok(|| zone.read(&place, id, 0, 10)).await;
 
     weed.kill_volume_server(0);
-    assert!(is_away(zone.read(&place, id, 0, 10).await));
-    assert!(is_away(zone.write(zone_conformance::WRITER, id, vec![bytes.clone()]).await));
-    assert!(is_away(delete(&*zone, &elsewhere, tried_with).await));
+    assert!(expect_unavailable(zone.read(&place, id, 0, 10).await));
+    assert!(expect_unavailable(zone.write(zone_conformance::WRITER, id, vec![bytes.clone()]).await));
+    assert!(expect_unavailable(delete(&*zone, &elsewhere, tried_with).await));
     // Once the master notices, the server's volumes drop out of its list.
-    assert!(is_away(zone.enumerate(cairn_types::SessionId(0), None, 100).await));
-    assert!(is_away(zone.usage().await));
+    assert!(expect_unavailable(zone.enumerate(cairn_types::SessionId(0), None, 100).await));
+    assert!(expect_unavailable(zone.usage().await));
 
     weed.start_volume_server(0);
-    once_back(|| zone.read(&place, id, 0, 10)).await;
-    once_back(|| zone.enumerate(cairn_types::SessionId(0), None, 100)).await;
-    kept.are_there(&*zone).await;
+    retry_until_ok(|| zone.read(&place, id, 0, 10)).await;
+    retry_until_ok(|| zone.enumerate(cairn_types::SessionId(0), None, 100)).await;
+    kept.assert_readable(&*zone).await;
     assert!(matches!(zone.read(&locator, gone, 0, 1).await, Err(ZoneError::NotFound)), "a deletion outlives a kill");
     // Writes attempted during the outage may exist. Acknowledged ones must.
     let listed = walk(&*zone, 100).await;
     for (id, locator, _) in &kept.0 {
         assert!(listed.iter().any(|found| found.id == *id && found.locator == *locator));
     }
-    let again = once_back(|| zone.write(zone_conformance::WRITER, gone, vec![bytes.clone()])).await;
+    let again = retry_until_ok(|| zone.write(zone_conformance::WRITER, gone, vec![bytes.clone()])).await;
     assert_ne!(again.locator, locator);
 }
 
@@ -124,8 +124,8 @@ async fn a_volume_server_that_is_away_takes_nothing_with_it() {
 async fn bytes_stay_as_they_are() {
     let directory = tempfile::tempdir().expect("a directory");
     let weed = Weed::start(directory.path(), &Plan::default());
-    let tried = Tried::new(Cluster::new(weed.masters()), settings()).await;
-    let zone = tried.zone();
+    let subject = TestZone::new(Cluster::new(weed.masters()), settings()).await;
+    let zone = subject.zone();
     let mut total = 0;
     let mut kept = Vec::new();
     let gzip = [&[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3][..], &[0; 5_000]].concat();
@@ -137,8 +137,8 @@ async fn bytes_stay_as_they_are() {
         let id = chunk_id(kept.len() as u64);
         kept.push((id, put(&*zone, id, &bytes).await, bytes));
     }
-    let kept = Kept(kept);
-    kept.are_all(&*zone).await;
+    let kept = Written(kept);
+    kept.assert_exactly_listed(&*zone).await;
     let usage = zone.usage().await.expect("usage");
     assert_eq!((usage.chunks, usage.bytes), (kept.0.len() as u64, total), "nothing was compressed");
 }
@@ -149,17 +149,17 @@ async fn bytes_stay_as_they_are() {
 async fn volumes_that_refuse_or_move_are_followed() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan { volume_servers: 2, ..Plan::default() });
-    let tried = Tried::new(Cluster::new(weed.masters()), settings()).await;
+    let subject = TestZone::new(Cluster::new(weed.masters()), settings()).await;
     weed.wait_for_warm_up();
     // The master creates the second volume only after its warm-up.
-    once_back(async || match volumes_of(&weed, &tried.collection()).len() {
+    retry_until_ok(async || match volumes_of(&weed, &subject.collection()).len() {
         0 | 1 => Err(ZoneError::Away("fewer than two volumes".to_owned())),
         _ => Ok(()),
     })
     .await;
-    let zone = tried.zone();
-    let mut kept = Kept::write(&*zone, 12, 5_000).await;
-    let volumes = volumes_of(&weed, &tried.collection());
+    let zone = subject.zone();
+    let mut kept = Written::write(&*zone, 12, 5_000).await;
+    let volumes = volumes_of(&weed, &subject.collection());
     assert!(volumes.len() >= 2, "{volumes:?}");
 
     let mark = |how: &str| -> Vec<String> {
@@ -167,28 +167,28 @@ async fn volumes_that_refuse_or_move_are_followed() {
             |(volume, server): &(u32, String)| format!("volume.mark -node {} -volumeId {volume} -{how}", weed.for_shell(server));
         volumes.iter().map(named).collect()
     };
-    let said = weed.shell(&mark("readonly"));
+    let output = weed.shell(&mark("readonly"));
     let full = kept.0.clone();
     for number in 100..120 {
         let bytes = payload(number, 3_000);
         kept.0.push((chunk_id(number), put(&*zone, chunk_id(number), &bytes).await, bytes));
     }
     for (id, locator, _) in &full {
-        assert!(delete(&*zone, locator, *id).await.is_err(), "a volume that is read-only: {said}");
+        assert!(delete(&*zone, locator, *id).await.is_err(), "a volume that is read-only: {output}");
     }
     let (id, locator, _) = kept.0.pop().expect("one of those written since");
     delete(&*zone, &locator, id).await.expect("deleting from a new volume");
-    kept.are_all(&*zone).await;
+    kept.assert_exactly_listed(&*zone).await;
     let _ = weed.shell(&mark("writable"));
     let (id, locator, _) = kept.0.remove(0);
     delete(&*zone, &locator, id).await.expect("deleting from a volume that is writable again");
-    kept.are_all(&*zone).await;
+    kept.assert_exactly_listed(&*zone).await;
 
     for number in 200..212 {
         let bytes = payload(number, 3_000);
         kept.0.push((chunk_id(number), put(&*zone, chunk_id(number), &bytes).await, bytes));
     }
-    let volumes = volumes_of(&weed, &tried.collection());
+    let volumes = volumes_of(&weed, &subject.collection());
     let other = |server: &str| (0..2).map(|number| weed.volume_server(number)).find(|other| other != server).expect("two");
     // A move takes about 10 s, because SeaweedFS waits for late writes.
     let moved = &volumes[..1];
@@ -202,15 +202,15 @@ async fn volumes_that_refuse_or_move_are_followed() {
             )
         })
         .collect();
-    let said = weed.shell(&moves);
-    let after = volumes_of(&weed, &tried.collection());
-    assert!(after.iter().zip(moved).all(|(after, before)| after.0 == before.0 && after.1 != before.1), "{after:?}: {said}");
-    kept.are_all(&*zone).await;
+    let output = weed.shell(&moves);
+    let after = volumes_of(&weed, &subject.collection());
+    assert!(after.iter().zip(moved).all(|(after, before)| after.0 == before.0 && after.1 != before.1), "{after:?}: {output}");
+    kept.assert_exactly_listed(&*zone).await;
     let (id, locator, _) = kept.0.remove(0);
     delete(&*zone, &locator, id).await.expect("deleting where it is now");
     assert!(matches!(zone.read(&locator, id, 0, 1).await, Err(ZoneError::NotFound)));
     kept.0.push((chunk_id(300), put(&*zone, chunk_id(300), &payload(300, 10)).await, payload(300, 10)));
-    kept.are_all(&*zone).await;
+    kept.assert_exactly_listed(&*zone).await;
 }
 
 /// A collection's volumes and their servers, from the master.
@@ -238,9 +238,9 @@ pub fn volumes_of(weed: &Weed, collection: &str) -> Vec<(u32, String)> {
 async fn fills_up_and_resumes_once_it_was_vacuumed() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan { volume_mib: 2, volumes_max: 2, ..Plan::default() });
-    let tried = Tried::new(Cluster::new(weed.masters()), settings()).await;
+    let subject = TestZone::new(Cluster::new(weed.masters()), settings()).await;
     weed.wait_for_warm_up();
-    let zone = tried.zone();
+    let zone = subject.zone();
     let filling = zone_conformance::full_then_resumes_throttled(&*zone, 32_000, 500, overshoot_throttle(&weed, 2));
     while_vacuuming(&weed, "0.01", filling);
 }
@@ -278,10 +278,10 @@ fn vacuumed(weed: &Weed) -> u32 {
 async fn is_vacuumed_without_a_trace() {
     let directory = tempfile::tempdir().expect("a directory");
     let weed = Weed::start(directory.path(), &Plan::default());
-    let tried = Tried::new(Cluster::new(weed.masters()), settings()).await;
-    let zone = tried.zone();
+    let subject = TestZone::new(Cluster::new(weed.masters()), settings()).await;
+    let zone = subject.zone();
     while_vacuuming(&weed, "0.0001", async {
-        let mut kept = Kept(Vec::new());
+        let mut kept = Written(Vec::new());
         for round in 0.. {
             assert!(round < 200, "it is not vacuumed");
             if vacuumed(&weed) >= 1 && round >= 8 {
@@ -296,7 +296,7 @@ async fn is_vacuumed_without_a_trace() {
                 delete(&*zone, &locator, id).await.expect("deleting");
                 assert!(matches!(zone.read(&locator, id, 0, 1).await, Err(ZoneError::NotFound)));
             }
-            kept.are_all(&*zone).await;
+            kept.assert_exactly_listed(&*zone).await;
         }
     });
 }
@@ -308,9 +308,9 @@ async fn masters_fail_over_without_a_failed_write() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan { masters: 3, ..Plan::default() });
     let eager = Settings { assignment_age_max: Duration::from_millis(500), assign_count: 5, ..settings() };
-    let tried = Tried::new(Cluster::new(weed.masters()), eager).await;
-    let zone = tried.zone();
-    let mut kept = Kept::write(&*zone, 10, 1_000).await;
+    let subject = TestZone::new(Cluster::new(weed.masters()), eager).await;
+    let zone = subject.zone();
+    let mut kept = Written::write(&*zone, 10, 1_000).await;
     let leader = weed.leader().expect("a leader");
     weed.kill_master(leader);
     // Keep writing until after a new leader is elected.
@@ -321,10 +321,10 @@ async fn masters_fail_over_without_a_failed_write() {
         number += 1;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    once_back(|| zone.enumerate(cairn_types::SessionId(0), None, 1)).await;
-    kept.are_all(&*zone).await;
+    retry_until_ok(|| zone.enumerate(cairn_types::SessionId(0), None, 1)).await;
+    kept.assert_exactly_listed(&*zone).await;
     // A new zone with empty caches also finds the new leader.
-    let fresh = Tried::new(Cluster::new(weed.masters()), settings()).await;
+    let fresh = TestZone::new(Cluster::new(weed.masters()), settings()).await;
     put(&*fresh.zone(), chunk_id(1), &payload(1, 100)).await;
 }
 
@@ -337,22 +337,22 @@ async fn tokens_are_signed() {
     let weed = Weed::start(directory.path(), &Plan { security, ..Plan::default() });
     let keys = SigningKeys { write: Some(b"for writes".to_vec()), read: Some(b"for reads".to_vec()) };
     let cluster = Cluster { keys: keys.clone(), ..Cluster::new(weed.masters()) };
-    let mut tried = Tried::new(cluster, impatient()).await;
-    let zone = tried.zone();
-    let kept = Kept::write(&*zone, 5, 10_000).await;
-    kept.are_all(&*zone).await;
+    let mut subject = TestZone::new(cluster, short_timeouts()).await;
+    let zone = subject.zone();
+    let kept = Written::write(&*zone, 5, 10_000).await;
+    kept.assert_exactly_listed(&*zone).await;
     let (id, locator, bytes) = kept.0[0].clone();
     for wrong in [
         SigningKeys::default(),
         SigningKeys { write: keys.read.clone(), read: keys.write.clone() },
         SigningKeys { write: Some(Vec::new()), read: Some(Vec::new()) },
     ] {
-        tried.cluster.keys = wrong;
-        tried.open().await.expect("masters ask for no tokens");
-        assert!(is_away(tried.zone().read(&locator, id, 0, 10).await));
-        assert!(is_away(tried.zone().write(zone_conformance::WRITER, id, vec![bytes.clone()]).await));
+        subject.cluster.keys = wrong;
+        subject.open().await.expect("masters ask for no tokens");
+        assert!(expect_unavailable(subject.zone().read(&locator, id, 0, 10).await));
+        assert!(expect_unavailable(subject.zone().write(zone_conformance::WRITER, id, vec![bytes.clone()]).await));
     }
-    kept.are_all(&*zone).await;
+    kept.assert_exactly_listed(&*zone).await;
 }
 
 /// A certificate signed by this CA, and its key, both in PEM.
@@ -368,7 +368,7 @@ fn certificate(issuer: &rcgen::Issuer<'_, rcgen::KeyPair>) -> (String, String) {
 /// Mutual TLS for gRPC and for chunks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
-async fn tls_is_spoken_to_masters_and_volume_servers() {
+async fn masters_and_volume_servers_are_reached_over_tls() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut parameters = rcgen::CertificateParams::new(Vec::new()).expect("parameters");
     parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -399,10 +399,10 @@ async fn tls_is_spoken_to_masters_and_volume_servers() {
     let cluster = |grpc_tls, http_tls| Cluster { grpc_tls, http_tls, ..Cluster::new(weed.masters()) };
 
     let both = cluster(tls(known.clone(), "seaweedfs"), tls(known.clone(), "seaweedfs"));
-    let mut tried = Tried::new(both, impatient()).await;
-    let kept = Kept::write(&*tried.zone(), 5, 400_000).await;
-    kept.are_all(&*tried.zone()).await;
-    let usage = tried.zone().usage().await.expect("usage");
+    let mut subject = TestZone::new(both, short_timeouts()).await;
+    let kept = Written::write(&*subject.zone(), 5, 400_000).await;
+    kept.assert_exactly_listed(&*subject.zone()).await;
+    let usage = subject.zone().usage().await.expect("usage");
     assert_eq!(usage.chunks, 5);
 
     for wrong in [
@@ -410,36 +410,36 @@ async fn tls_is_spoken_to_masters_and_volume_servers() {
         cluster(tls(trusting().with_no_client_auth(), "seaweedfs"), None),
         cluster(tls(known.clone(), "another"), None),
     ] {
-        tried.cluster = wrong;
-        assert!(is_away(tried.open().await));
+        subject.cluster = wrong;
+        assert!(expect_unavailable(subject.open().await));
     }
-    tried.cluster = cluster(tls(known.clone(), "seaweedfs"), tls(known, "another"));
-    tried.open().await.expect("masters are as they were");
+    subject.cluster = cluster(tls(known.clone(), "seaweedfs"), tls(known, "another"));
+    subject.open().await.expect("masters are as they were");
     let (id, locator, _) = &kept.0[0];
-    assert!(is_away(tried.zone().read(locator, *id, 0, 10).await));
+    assert!(expect_unavailable(subject.zone().read(locator, *id, 0, 10).await));
 }
 
 /// Trap 10: with two replicas inside the zone, a write reaches both, and reads survive the loss of either server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
-async fn copies_inside_the_zone_are_written_read_and_deleted() {
+async fn replicas_inside_the_zone_are_written_read_and_deleted() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan { volume_servers: 2, ..Plan::default() });
     let cluster = Cluster { replication: "001".to_owned(), ..Cluster::new(weed.masters()) };
-    let tried = Tried::new(cluster, impatient()).await;
-    let zone = tried.zone();
-    let mut kept = Kept::write(&*zone, 12, 30_000).await;
-    let volumes = volumes_of(&weed, &tried.collection());
+    let subject = TestZone::new(cluster, short_timeouts()).await;
+    let zone = subject.zone();
+    let mut kept = Written::write(&*zone, 12, 30_000).await;
+    let volumes = volumes_of(&weed, &subject.collection());
     assert!(volumes.iter().all(|(volume, _)| volumes.iter().filter(|other| other.0 == *volume).count() == 2), "{volumes:?}");
     let (gone, locator, _) = kept.0.remove(3);
     delete(&*zone, &locator, gone).await.expect("deleting");
-    kept.are_all(&*zone).await;
+    kept.assert_exactly_listed(&*zone).await;
     let usage = zone.usage().await.expect("usage");
     let bytes: u64 = kept.0.iter().map(|(_, _, bytes)| bytes.len() as u64).sum();
     assert_eq!((usage.chunks, usage.bytes), (11, bytes), "each chunk counts once");
     for number in 0..2 {
         weed.kill_volume_server(number);
-        kept.are_there(&*zone).await;
+        kept.assert_readable(&*zone).await;
         assert!(matches!(
             zone.read(&locator, gone, 0, 1).await,
             Err(ZoneError::NotFound | ZoneError::Away(_) | ZoneError::PlaceAway(_))
@@ -447,10 +447,10 @@ async fn copies_inside_the_zone_are_written_read_and_deleted() {
         let (id, place, _) = &kept.0[0];
         assert!(delete(&*zone, place, *id).await.is_err(), "not while a copy is away: it would come back with it");
         let (id, _, bytes) = kept.0.remove(0);
-        assert!(is_away(zone.write(zone_conformance::WRITER, id, vec![bytes]).await));
+        assert!(expect_unavailable(zone.write(zone_conformance::WRITER, id, vec![bytes]).await));
         weed.start_volume_server(number);
         weed.wait_for_volume_servers();
-        once_back(|| zone.write(zone_conformance::WRITER, chunk_id(500), vec![payload(500, 10)])).await;
+        retry_until_ok(|| zone.write(zone_conformance::WRITER, chunk_id(500), vec![payload(500, 10)])).await;
     }
-    kept.are_there(&*zone).await;
+    kept.assert_readable(&*zone).await;
 }

@@ -5,7 +5,7 @@
 
 mod capacity;
 mod conformance;
+mod data_loss;
 mod faults;
-mod forgetting;
 mod throughput;
 mod zones;

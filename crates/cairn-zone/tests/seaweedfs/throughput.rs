@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::zones::Tried;
+use crate::zones::TestZone;
 use cairn_testkit::weed::{Plan, Weed};
 use cairn_testkit::zone_conformance::{Subject as _, WRITER, chunk_id, payload};
 use cairn_zone::seaweedfs::{Cluster, IndexSync, Settings};
@@ -21,8 +21,8 @@ async fn measures_writes_a_second() {
             for volumes_in_use in [1, 3, 7] {
                 for index_sync in [IndexSync::Within(Duration::from_secs(1)), IndexSync::BeforeConfirming] {
                     let settings = Settings { index_sync, volumes_in_use, volume_growth_count: 7, ..Settings::default() };
-                    let tried = Tried::new(Cluster::new(weed.masters()), settings).await;
-                    let zone = tried.zone();
+                    let subject = TestZone::new(Cluster::new(weed.masters()), settings).await;
+                    let zone = subject.zone();
                     let bytes = payload(1, length);
                     // The first write creates the volumes.
                     zone.write(WRITER, chunk_id(0), vec![bytes.clone()]).await.expect("writing");

@@ -26,16 +26,16 @@ pub fn settings() -> Settings {
 
 /// An in-memory cluster record.
 #[derive(Default)]
-pub struct Kept(Mutex<Option<(u64, Bytes)>>);
+pub struct SharedRecord(Mutex<Option<(u64, Bytes)>>);
 
-impl Kept {
+impl SharedRecord {
     pub fn memory(&self) -> Memory {
         let record = self.0.lock().clone().expect("something is remembered").1;
         Memory::decode(&record).expect("a memory")
     }
 }
 
-impl ClusterMemory for Kept {
+impl ClusterMemory for SharedRecord {
     fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
         async { Ok(self.0.lock().clone()) }.boxed()
     }
@@ -54,36 +54,36 @@ impl ClusterMemory for Kept {
 }
 
 /// A zone that can be reopened, with a background task that probes its cluster.
-pub struct Tried {
+pub struct TestZone {
     pub cluster: Cluster,
     pub settings: Settings,
     pub store: StoreId,
     pub incarnation: Incarnation,
-    pub look_every: Duration,
-    pub kept: Arc<Kept>,
+    pub probe_interval: Duration,
+    pub kept: Arc<SharedRecord>,
     zone: Option<Arc<SeaweedZone>>,
     watching: Option<tokio::task::JoinHandle<()>>,
 }
 
-impl Tried {
+impl TestZone {
     pub async fn new(cluster: Cluster, settings: Settings) -> Self {
-        Self::looked_at_every(Duration::from_secs(10), cluster, settings).await
+        Self::probed_every(Duration::from_secs(10), cluster, settings).await
     }
 
-    pub async fn looked_at_every(look_every: Duration, cluster: Cluster, settings: Settings) -> Self {
+    pub async fn probed_every(probe_interval: Duration, cluster: Cluster, settings: Settings) -> Self {
         let store = StoreId(u128::from(STORES.fetch_add(1, Ordering::SeqCst)));
         let incarnation = Incarnation(4);
         let (kept, zone, watching) = (Arc::default(), None, None);
-        let mut tried = Self { cluster, settings, store, incarnation, look_every, kept, zone, watching };
+        let mut subject = Self { cluster, settings, store, incarnation, probe_interval, kept, zone, watching };
         // A new leader needs some time before it responds.
         for turn in 0.. {
-            match tried.open().await {
+            match subject.open().await {
                 Ok(()) => break,
                 Err(error) => assert!(turn < 60, "opening: {error}"),
             }
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
-        tried
+        subject
     }
 
     pub async fn open(&mut self) -> Result<(), ZoneError> {
@@ -101,14 +101,14 @@ impl Tried {
         };
         let zone = Arc::new(SeaweedZone::open(opening).await?);
         zone.look(true).await?;
-        let (watched, every) = (zone.clone(), self.look_every);
+        let (watched, every) = (zone.clone(), self.probe_interval);
         self.watching = Some(tokio::spawn(async move { watched.watch(every, true).await }));
         self.zone = Some(zone);
         Ok(())
     }
 
     /// Stops the background probes.
-    pub fn look_no_more(&mut self) {
+    pub fn stop_probing(&mut self) {
         if let Some(watching) = self.watching.take() {
             watching.abort();
         }
@@ -124,13 +124,13 @@ impl Tried {
     }
 }
 
-impl Drop for Tried {
+impl Drop for TestZone {
     fn drop(&mut self) {
-        self.look_no_more();
+        self.stop_probing();
     }
 }
 
-impl Subject for Tried {
+impl Subject for TestZone {
     fn zone(&self) -> Arc<dyn Zone> {
         self.zone.clone().expect("open")
     }

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_says_how_long_it_is_good() {
+    fn reads_the_validity_period() {
         let key = rcgen::KeyPair::generate().unwrap();
         for (from, to, seconds) in [
             ((2024, 1, 2), (2049, 12, 31), (1_704_153_600, 2_524_521_600)),
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_none() {
+    fn rejects_invalid_certificates() {
         let key = rcgen::KeyPair::generate().unwrap();
         let certificate = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap().self_signed(&key).unwrap();
         for end in 0..100 {

@@ -23,7 +23,7 @@ use crate::tls::{Certificates, Files, Purpose};
 /// Below this much free space a zone refuses writes.
 const FREE_BYTES_MIN: u64 = LEFT_FOR_DELETIONS_BYTES;
 /// Below this much free space a zone will soon be full.
-const FREE_BYTES_LITTLE: u64 = 1 << 30;
+const FREE_BYTES_LOW: u64 = 1 << 30;
 /// A disk that takes longer to sync 4 KiB delays every write.
 const SYNC_SLOW: Duration = Duration::from_millis(20);
 /// File descriptors that a busy gateway may need for its connections and files.
@@ -155,10 +155,10 @@ async fn zones(environment: &Environment, places: &[ZonePlace; ZONE_COUNT]) -> V
                         "No action is needed. Take a backup before you start a new version for the first time.",
                     )
                 } else {
-                    let (store, life, format) = (identity.store, identity.incarnation.0, identity.format);
+                    let (store, incarnation, format) = (identity.store, identity.incarnation.0, identity.format);
                     Finding::good(
                         "zone",
-                        format!("Zone {name} ({path}) belongs to store {store}, incarnation {life}, format {format}."),
+                        format!("Zone {name} ({path}) belongs to store {store}, incarnation {incarnation}, format {format}."),
                     )
                 }
             }
@@ -222,7 +222,7 @@ async fn space(environment: &Environment, place: &ZonePlace) -> Finding {
             if free < FREE_BYTES_MIN {
                 let means = "The zone refuses writes or cannot be created. With two such zones, all writes fail.";
                 Finding::problem("space", found, means, "Free some space, or move the zone to a larger disk.")
-            } else if free < FREE_BYTES_LITTLE {
+            } else if free < FREE_BYTES_LOW {
                 Finding::warning("space", found, "The zone will soon be full and refuse writes.", "Free some space on its disk.")
             } else {
                 Finding::good("space", found)
@@ -239,16 +239,16 @@ async fn space(environment: &Environment, place: &ZonePlace) -> Finding {
 
 fn disk_speed(place: &ZonePlace) -> Finding {
     let (name, directory) = (&place.name, existing(&place.path));
-    match disk::try_out(&directory) {
-        Ok(tried) => {
-            let (median, longest) = (tried.sync_median.as_micros(), tried.sync_longest.as_micros());
+    match disk::measure(&directory) {
+        Ok(latency) => {
+            let (median, longest) = (latency.sync_median.as_micros(), latency.sync_longest.as_micros());
             let found = format!(
                 "Zone {name}: wrote, synced and read 4 KiB. The sync took {}.{:02} ms (median) and at most {} ms.",
                 median / 1000,
                 median % 1000 / 10,
                 longest / 1000
             );
-            if tried.sync_median > SYNC_SLOW {
+            if latency.sync_median > SYNC_SLOW {
                 let means = "Every write waits until two zones have synced it.";
                 Finding::warning("disk", found, means, "Use a faster disk, or find out what else keeps it busy.")
             } else {
@@ -309,11 +309,11 @@ fn open_files() -> Finding {
 fn certificate_file(check: &'static str, chain: &Path, key: &Path, now: u64) -> Finding {
     let file = chain.display();
     let files = Files { certificate: chain.to_owned(), key: key.to_owned(), client_authority: None };
-    if let Err(words) = Certificates::load(Purpose::S3 { http2: true }, files) {
+    if let Err(message) = Certificates::load(Purpose::S3 { http2: true }, files) {
         let means = "`cairn serve` does not start with these files.";
         return Finding::problem(
             check,
-            format!("The TLS file {words}."),
+            format!("The TLS file {message}."),
             means,
             "Provide a certificate chain and its private key, both in PEM format.",
         );
@@ -345,9 +345,7 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
         Err(failure) if failure.code == FailureCode::Unavailable && !data.join("admin.sock").exists() => {
             let listen = options.listen;
             return vec![match std::net::TcpListener::bind(listen) {
-                Ok(_) => {
-                    Finding::good("service", format!("No gateway is running on {}, and {listen} is free.", data.display()))
-                }
+                Ok(_) => Finding::good("service", format!("No gateway is running on {}, and {listen} is free.", data.display())),
                 Err(error) => Finding::problem(
                     "service",
                     format!("No gateway is running on {}, and none can listen on {listen}: {error}.", data.display()),
@@ -359,7 +357,12 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
         Err(failure) => {
             let means = "It is starting, is hung, or runs as another user.";
             let found = format!("The gateway does not report its status: {}", failure.message);
-            return vec![Finding::problem("service", found, means, "Check its log. Run the doctor as the user that runs `cairn serve`.")];
+            return vec![Finding::problem(
+                "service",
+                found,
+                means,
+                "Check its log. Run the doctor as the user that runs `cairn serve`.",
+            )];
         }
     };
     let mut findings = vec![match &status.reason {
@@ -372,11 +375,11 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
         ),
     }];
     for zone in &status.zones {
-        let is_well = matches!(zone.phase, ZonePhase::Voting | ZonePhase::Serving)
+        let is_healthy = matches!(zone.phase, ZonePhase::Voting | ZonePhase::Serving)
             && zone.chunks.is_some()
             && zone.takes_writes
             && zone.takes_reads;
-        findings.push(if is_well {
+        findings.push(if is_healthy {
             Finding::good("zoneState", format!("Zone {} is online and accepts reads and writes.", zone.name))
         } else {
             Finding::warning(

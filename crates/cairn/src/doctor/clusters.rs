@@ -17,15 +17,15 @@ use super::{Finding, headroom};
 use crate::clustered::settings::{ClusteredSettings, ClusteredZone};
 
 /// Size of the test chunk.
-const TRIED_BYTES: usize = 64 * 1024;
+const TEST_CHUNK_BYTES: usize = 64 * 1024;
 /// A slower cluster delays every write.
 const WRITE_SLOW: Duration = Duration::from_millis(50);
 /// A longer round trip is noticeable in every request.
-const DATABASE_FAR: Duration = Duration::from_millis(10);
+const ROUND_TRIP_SLOW: Duration = Duration::from_millis(10);
 /// Deleting 1,000 keys takes 1,000 locks.
 const LOCKS_MIN: i64 = 256;
 /// Timeout of each step on a cluster.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs all checks of a clustered store.
 pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec<Finding> {
@@ -39,16 +39,17 @@ pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec
     let store = StoreId(u128::from_be_bytes(id));
     let mut opened = Vec::new();
     for (index, zone) in ZoneIndex::ALL.into_iter().zip(&settings.zones) {
-        match tokio::time::timeout(PATIENCE, open(environment, store, index, zone)).await {
+        match tokio::time::timeout(TIMEOUT, open(environment, store, index, zone)).await {
             Ok(Ok(open)) => {
-                let looked = tokio::time::timeout(PATIENCE, cluster(&open, zone)).await;
-                findings.push(looked.unwrap_or_else(|_| unusable(zone, &late())));
-                let reserves = tokio::time::timeout(PATIENCE, open.vacuum_reserves()).await;
-                findings.extend(headroom::vacuum(&zone.name, reserves.unwrap_or_else(|_| Err(ZoneError::Away(late())))));
+                let looked = tokio::time::timeout(TIMEOUT, cluster(&open, zone)).await;
+                findings.push(looked.unwrap_or_else(|_| unusable(zone, &timeout_message())));
+                let reserves = tokio::time::timeout(TIMEOUT, open.vacuum_reserves()).await;
+                findings
+                    .extend(headroom::vacuum(&zone.name, reserves.unwrap_or_else(|_| Err(ZoneError::Away(timeout_message())))));
                 opened.push(open);
             }
             Ok(Err(error)) => findings.push(unusable(zone, &error.to_string())),
-            Err(_) => findings.push(unusable(zone, &late())),
+            Err(_) => findings.push(unusable(zone, &timeout_message())),
         }
     }
     for zone in opened {
@@ -64,8 +65,8 @@ pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec
     findings
 }
 
-fn late() -> String {
-    format!("no response within {} s", PATIENCE.as_secs())
+fn timeout_message() -> String {
+    format!("no response within {} s", TIMEOUT.as_secs())
 }
 
 async fn database(settings: &PostgresSettings) -> Vec<Finding> {
@@ -111,7 +112,7 @@ async fn database(settings: &PostgresSettings) -> Vec<Finding> {
             "If one more server fails, all writes fail.",
             "Bring the missing standby back. `patronictl list` shows its state.",
         )
-    } else if inspected.round_trip > DATABASE_FAR {
+    } else if inspected.round_trip > ROUND_TRIP_SLOW {
         Finding::warning(
             "database",
             found,
@@ -182,17 +183,14 @@ async fn cluster(opened: &SeaweedZone, zone: &ClusteredZone) -> Finding {
                 "Two zones on one cluster fail together.",
                 "Configure each zone with the masters of its own datacentre's cluster.",
             ),
-            None => match tried(opened).await {
+            None => match write_and_read(opened).await {
                 Ok(times) => timed(zone, times),
                 Err(error) => unusable(zone, &error.to_string()),
             },
         },
         Err(ZoneError::Full(why)) => Finding::warning(
             "cluster",
-            format!(
-                "Cannot test zone {} (SeaweedFS at {}), because it has no free volume slot: {why}.",
-                zone.name, zone.masters
-            ),
+            format!("Cannot test zone {} (SeaweedFS at {}), because it has no free volume slot: {why}.", zone.name, zone.masters),
             "Existing volumes still accept writes. Once they are full, the zone refuses writes.",
             "Add a volume server, or enlarge a server's disk and raise its -max.",
         ),
@@ -201,16 +199,16 @@ async fn cluster(opened: &SeaweedZone, zone: &ClusteredZone) -> Finding {
 }
 
 /// Returns the durations of a write and a read.
-async fn tried(zone: &SeaweedZone) -> Result<(Duration, Duration), ZoneError> {
+async fn write_and_read(zone: &SeaweedZone) -> Result<(Duration, Duration), ZoneError> {
     let id = ChunkId { blob: BlobId { session: SessionId(1), counter: 1 }, ordinal: 0 };
-    let bytes = Bytes::from(vec![0x5a; TRIED_BYTES]);
+    let bytes = Bytes::from(vec![0x5a; TEST_CHUNK_BYTES]);
     // The first write opens the connections and is not timed.
     let first = zone.write(SessionId(1), id, vec![bytes.clone()]).await?;
     let began = Instant::now();
     let placed = zone.write(SessionId(1), id, vec![bytes.clone()]).await?;
     let written = began.elapsed();
     let began = Instant::now();
-    let read = zone.read(&placed.locator, id, 0, TRIED_BYTES).await?;
+    let read = zone.read(&placed.locator, id, 0, TEST_CHUNK_BYTES).await?;
     let read_after = began.elapsed();
     if read != bytes {
         return Err(ZoneError::Damaged("the data read differs from the data written".to_owned()));
@@ -227,7 +225,7 @@ fn timed(zone: &ClusteredZone, (written, read): (Duration, Duration)) -> Finding
         "Zone {} (SeaweedFS at {}): wrote, read and deleted {} KiB. The write took {} and the read {}.",
         zone.name,
         zone.masters,
-        TRIED_BYTES / 1024,
+        TEST_CHUNK_BYTES / 1024,
         ms(written),
         ms(read)
     );

@@ -16,7 +16,7 @@ const BLOCK_BYTES: usize = 4096;
 
 /// The measured sync latency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Tried {
+pub struct SyncLatency {
     /// The median duration of `fdatasync`.
     pub sync_median: Duration,
     /// The maximum duration.
@@ -24,7 +24,7 @@ pub struct Tried {
 }
 
 /// Tests the disk under this directory. Fails with `Unsupported` if its file system has no unnamed files.
-pub fn try_out(directory: &Path) -> io::Result<Tried> {
+pub fn measure(directory: &Path) -> io::Result<SyncLatency> {
     let file: File =
         rustix::fs::open(directory, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?.into();
     let mut times = Vec::with_capacity(ROUNDS);
@@ -42,7 +42,7 @@ pub fn try_out(directory: &Path) -> io::Result<Tried> {
         }
     }
     times.sort_unstable();
-    Ok(Tried { sync_median: times[ROUNDS / 2], sync_longest: times[ROUNDS - 1] })
+    Ok(SyncLatency { sync_median: times[ROUNDS / 2], sync_longest: times[ROUNDS - 1] })
 }
 
 #[cfg(test)]
@@ -50,11 +50,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_that_was_tried_is_as_it_was() {
+    fn the_disk_test_leaves_no_file() {
         let directory = tempfile::tempdir().unwrap();
-        let tried = try_out(directory.path()).unwrap();
-        assert!(tried.sync_median <= tried.sync_longest);
+        let latency = measure(directory.path()).unwrap();
+        assert!(latency.sync_median <= latency.sync_longest);
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
-        assert_eq!(try_out(&directory.path().join("missing")).unwrap_err().kind(), io::ErrorKind::NotFound);
+        assert_eq!(measure(&directory.path().join("missing")).unwrap_err().kind(), io::ErrorKind::NotFound);
     }
 }

@@ -116,9 +116,9 @@ fn text(findings: &[Finding]) -> String {
             Level::Problem => "PROBLEM",
         };
         let _ = writeln!(text, "{level}  {}", finding.found);
-        for (words, begin) in [(finding.means, "It means: "), (finding.remedy, "Do: ")] {
-            if !words.is_empty() {
-                let _ = writeln!(text, "         {begin}{words}");
+        for (message, begin) in [(finding.means, "It means: "), (finding.remedy, "Do: ")] {
+            if !message.is_empty() {
+                let _ = writeln!(text, "         {begin}{message}");
             }
         }
     }
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn findings_say_what_they_mean_and_what_to_do() {
+    fn findings_show_their_consequence_and_remedy() {
         let findings = [
             Finding::good("clock", "The clock says 2026."),
             Finding::warning("disks", "geneva and gland are on one disk.", "Both go with it.", "Give each a disk of its own."),

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use super::{Name, Place, ports};
 
 #[test]
-fn every_place_has_addresses_of_its_own() {
+fn every_network_has_distinct_addresses() {
     let addresses: BTreeSet<_> = Place::ALL.into_iter().flat_map(|place| [place.address(), place.border()]).collect();
     assert_eq!(addresses.len(), 2 * Place::ALL.len());
     for place in Place::ALL {
@@ -13,13 +13,13 @@ fn every_place_has_addresses_of_its_own() {
 }
 
 #[test]
-fn no_two_services_have_one_port() {
+fn no_two_services_share_a_port() {
     let ports = ports::carried();
     assert_eq!(ports.iter().collect::<BTreeSet<_>>().len(), ports.len());
 }
 
 #[test]
-fn a_name_cannot_lead_anywhere_else() {
+fn a_name_cannot_escape_its_directory() {
     let directory = "lab".parse::<Name>().expect("a name").directory();
     assert_eq!(directory, std::path::Path::new("/var/tmp/cairn-lab"));
     for wrong in ["", "..", "a/b", "Lab", "a-b", "abcdefghijklmnopq"] {

@@ -17,10 +17,10 @@ use crate::lab::plan::{Name, Place, Zone, ports};
 /// The component's name.
 pub const NAME: &str = "haproxy";
 /// The health check interval, and the consecutive failures that mark a gateway down.
-const ASK_EVERY_MS: u32 = 200;
+const CHECK_INTERVAL_MS: u32 = 200;
 const FAILURES: u32 = 2;
 /// The health check timeout.
-const ANSWER_MS_MAX: u32 = 500;
+const CHECK_TIMEOUT_MS: u32 = 500;
 /// The connect timeout, after which another gateway is tried.
 const CONNECT_MS_MAX: u32 = 400;
 /// The idle timeout. It exceeds the 45 s that a request may wait during a failover.
@@ -57,7 +57,7 @@ defaults
     timeout connect {CONNECT_MS_MAX}ms
     timeout client {IDLE_SECONDS_MAX}s
     timeout server {IDLE_SECONDS_MAX}s
-    timeout check {ANSWER_MS_MAX}ms
+    timeout check {CHECK_TIMEOUT_MS}ms
     retries 3
     option redispatch 1
 
@@ -71,7 +71,7 @@ backend gateways
     option httpchk
     http-check send meth GET uri {path} ver HTTP/1.1 hdr Host lab
     http-check expect status 200
-    default-server check port {checked} inter {ASK_EVERY_MS}ms fall {FAILURES} rise 2 on-marked-down shutdown-sessions
+    default-server check port {checked} inter {CHECK_INTERVAL_MS}ms fall {FAILURES} rise 2 on-marked-down shutdown-sessions
 ",
         Place::Client.address(),
         ports::S3,
@@ -89,7 +89,8 @@ backend gateways
 /// If the load balancer does not respond.
 pub fn servers(lab: &Name) -> anyhow::Result<Vec<(Zone, String)>> {
     let path = component::directory(lab, Home::Client, NAME).join("stats");
-    let mut stream = UnixStream::connect(&path).with_context(|| format!("cannot reach the load balancer at {}", path.display()))?;
+    let mut stream =
+        UnixStream::connect(&path).with_context(|| format!("cannot reach the load balancer at {}", path.display()))?;
     stream.set_read_timeout(Some(Duration::from_secs(3)))?;
     stream.write_all(b"show stat\n")?;
     let mut table = String::new();
@@ -118,7 +119,7 @@ mod tests {
     use super::{Zone, parse};
 
     #[test]
-    fn what_the_balancer_thinks_is_read_by_the_names_of_the_columns() {
+    fn statistics_are_parsed_by_column_name() {
         let table = "# pxname,svname,qcur,status,weight,\ns3,FRONTEND,,OPEN,,\ngateways,geneva,0,UP,1,\ngateways,gland,0,DOWN 1/2,1,\ngateways,BACKEND,0,UP,1,\n\n";
         assert_eq!(parse(table), [(Zone::Geneva, "UP".to_owned()), (Zone::Gland, "DOWN 1/2".to_owned())]);
         assert!(parse("").is_empty());

@@ -41,7 +41,7 @@ pub fn component(lab: &Name, shape: &Shape, zone: Zone, program: &Path) -> anyho
             let text = std::fs::read_to_string(path).with_context(|| format!("{} cannot be read", path.display()))?;
             (text, path.display().to_string())
         }
-        None => (CONFIGURATION.to_owned() + &further_databases(shape.databases), "the lab's own configuration".to_owned()),
+        None => (CONFIGURATION.to_owned() + &additional_databases(shape.databases), "the lab's own configuration".to_owned()),
     };
     let filled = fill(&text, &known).context(whose)?;
     known.push(("config".to_owned(), configure(lab, Home::Zone(zone), NAME, "cairn.toml", &filled)?));
@@ -61,7 +61,7 @@ pub fn component(lab: &Name, shape: &Shape, zone: Zone, program: &Path) -> anyho
 }
 
 /// The configuration of the additional catalog databases.
-fn further_databases(databases: u8) -> String {
+fn additional_databases(databases: u8) -> String {
     let further = (1..databases)
         .map(|number| format!("\n[[further_databases]]\nconnection = \"{{postgresql}}\"\nschema = \"cairn_{number}\"\n"));
     further.collect()

@@ -17,8 +17,8 @@ pub const PROGRAMS: &str = "/usr/lib/postgresql/15/bin";
 pub const LEADER_SECONDS: u64 = 20;
 /// Patroni's `loop_wait` and `retry_timeout`. A partitioned leader must stop before its lock expires, so one loop plus two retry
 /// timeouts must fit in [`LEADER_SECONDS`]. Patroni checks this too.
-const LOOK_EVERY_SECONDS: u64 = 5;
-const TRY_SECONDS: u64 = 5;
+const LOOP_WAIT_SECONDS: u64 = 5;
+const RETRY_TIMEOUT_SECONDS: u64 = 5;
 
 /// The gateways' role and database name.
 pub const USER: &str = "cairn";
@@ -50,8 +50,8 @@ pub fn component(lab: &Name, zone: Zone, program: &Path) -> anyhow::Result<Compo
         "bootstrap": {
             "dcs": {
                 "ttl": LEADER_SECONDS,
-                "loop_wait": LOOK_EVERY_SECONDS,
-                "retry_timeout": TRY_SECONDS,
+                "loop_wait": LOOP_WAIT_SECONDS,
+                "retry_timeout": RETRY_TIMEOUT_SECONDS,
                 "synchronous_mode": "quorum",
                 "synchronous_mode_strict": true,
                 "postgresql": {

@@ -27,7 +27,7 @@ fn settings(round_trip_ms: u64) -> Arc<Settings> {
 }
 
 #[tokio::test]
-async fn an_answer_takes_a_round_trip_at_least() {
+async fn a_response_takes_at_least_a_round_trip() {
     let (mut client, mut server) = connected(&settings(200), 1).await;
     let before = Instant::now();
     client.write_all(b"ping").await.expect("sent");
@@ -42,16 +42,16 @@ async fn an_answer_takes_a_round_trip_at_least() {
 }
 
 #[tokio::test]
-async fn many_bytes_arrive_in_order_and_the_end_of_one_direction_leaves_the_other() {
+async fn bytes_arrive_in_order_and_a_half_close_is_forwarded() {
     let (mut client, mut server) = connected(&settings(2), 1).await;
     let sent: Vec<u8> = (0..5_000_000_u32).map(|number| (number % 251) as u8).collect();
     let expected = sent.clone();
     let sending = tokio::spawn(async move {
         client.write_all(&sent).await.expect("sent");
         client.shutdown().await.expect("closed");
-        let mut answer = Vec::new();
-        client.read_to_end(&mut answer).await.expect("an answer");
-        answer
+        let mut response = Vec::new();
+        client.read_to_end(&mut response).await.expect("an answer");
+        response
     });
     let mut received = Vec::new();
     server.read_to_end(&mut received).await.expect("received");
@@ -62,7 +62,7 @@ async fn many_bytes_arrive_in_order_and_the_end_of_one_direction_leaves_the_othe
 }
 
 #[tokio::test]
-async fn a_reset_is_one_at_the_other_end() {
+async fn a_reset_is_forwarded() {
     let (client, mut server) = connected(&settings(2), 1).await;
     super::reset(&client);
     drop(client);
@@ -71,18 +71,18 @@ async fn a_reset_is_one_at_the_other_end() {
 }
 
 #[tokio::test]
-async fn an_answer_is_lost_as_often_as_it_was_asked_and_its_request_arrives() {
+async fn only_the_requested_responses_are_dropped() {
     let settings = settings(0);
     // PostgreSQL's command tag for a COMMIT.
-    settings.obey("lose 7 434f4d4d495400 1").expect("obeyed");
+    settings.execute("lose 7 434f4d4d495400 1").expect("obeyed");
     assert_eq!(from_hex("434f4d4d495400").expect("bytes"), b"COMMIT\0");
     let (mut client, mut server) = connected(&settings, 7).await;
     client.write_all(b"BEGIN; COMMIT").await.expect("sent");
     let mut request = [0; 13];
     server.read_exact(&mut request).await.expect("received");
     server.write_all(b"BEGIN\0").await.expect("sent");
-    let mut answer = [0; 6];
-    client.read_exact(&mut answer).await.expect("an answer");
+    let mut response = [0; 6];
+    client.read_exact(&mut response).await.expect("an answer");
     // The tag arrives in two reads.
     server.write_all(b"COM").await.expect("sent");
     server.flush().await.expect("sent");
@@ -91,19 +91,19 @@ async fn an_answer_is_lost_as_often_as_it_was_asked_and_its_request_arrives() {
     server.write_all(b"MIT\0").await.expect("sent");
     let ended = client.read(&mut [0; 1]).await;
     assert_eq!(ended.map_err(|error| error.kind()), Err(std::io::ErrorKind::ConnectionReset));
-    assert_eq!(settings.obey("lost").expect("obeyed"), "1");
+    assert_eq!(settings.execute("lost").expect("obeyed"), "1");
     // The server has not noticed.
     server.write_all(b"ready").await.expect("sent");
     let (mut client, mut server) = connected(&settings, 7).await;
     server.write_all(b"COMMIT\0").await.expect("sent");
-    let mut answer = [0; 7];
-    client.read_exact(&mut answer).await.expect("no loss is left");
+    let mut response = [0; 7];
+    client.read_exact(&mut response).await.expect("no loss is left");
 }
 
 #[test]
-fn what_is_not_understood_is_refused() {
+fn invalid_commands_are_refused() {
     let settings = Settings::default();
     for wrong in ["", "lose", "lose 1 4 1", "lose 1 zz 1", "lose 70000 41 1", "round-trip", "round-trip 99999", "cut"] {
-        assert!(settings.obey(wrong).is_err(), "{wrong:?}");
+        assert!(settings.execute(wrong).is_err(), "{wrong:?}");
     }
 }

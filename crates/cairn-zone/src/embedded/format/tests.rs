@@ -33,7 +33,7 @@ fn segment(state: SegmentState, generation: u64) -> SegmentHeader {
 }
 
 #[test]
-fn structures_come_back_as_they_were() {
+fn structures_round_trip() {
     assert_eq!(RecordHeader::parse(&record().encode()), Ok((record(), RecordState::Live)));
     for state in [SegmentState::Spare, SegmentState::InUse, SegmentState::Retired] {
         assert_eq!(SegmentHeader::parse_block(&segment(state, 4).encode_block()), Ok(segment(state, 4)));
@@ -64,7 +64,7 @@ fn structures_come_back_as_they_were() {
 }
 
 #[test]
-fn every_flipped_bit_of_a_header_is_noticed() {
+fn every_flipped_header_bit_is_detected() {
     let whole = record().encode();
     for bit in 0..RECORD_HEADER_BYTES * 8 {
         let mut flipped = whole;
@@ -87,7 +87,7 @@ fn every_flipped_bit_of_a_header_is_noticed() {
 }
 
 #[test]
-fn a_newer_version_is_told_from_damage() {
+fn a_newer_version_is_not_reported_as_corruption() {
     let mut block = segment(SegmentState::InUse, 4).encode_block();
     for start in [0, 2048] {
         block[start + 8] = 2;
@@ -97,7 +97,7 @@ fn a_newer_version_is_told_from_damage() {
 }
 
 #[test]
-fn of_two_copies_the_later_counts() {
+fn the_later_header_copy_wins() {
     let mix = |one: SegmentHeader, two: SegmentHeader| {
         let mut block = one.encode_block();
         block[2048..].copy_from_slice(&two.encode_block()[2048..]);
@@ -111,7 +111,7 @@ fn of_two_copies_the_later_counts() {
 }
 
 #[test]
-fn states_survive_a_few_wrong_bits_and_admit_not_knowing() {
+fn states_tolerate_a_few_flipped_bits_and_report_more_as_unknown() {
     for state in [RecordState::Live, RecordState::Dead] {
         for bit in 0..64 {
             let word = u64::from_le_bytes(state.word()) ^ (1 << bit) ^ (1 << ((bit + 31) % 64));
@@ -136,13 +136,13 @@ fn a_hole_leaves_the_header_and_the_neighbours() {
 
 proptest! {
     #[test]
-    fn locators_come_back(incarnation: u64, tag: u32, generation: u64, blocks in 0..u64::from(u32::MAX), sequence: u64) {
+    fn locators_round_trip(incarnation: u64, tag: u32, generation: u64, blocks in 0..u64::from(u32::MAX), sequence: u64) {
         let place = Place { incarnation: Incarnation(incarnation), tag, generation, offset: blocks * BLOCK_BYTES, sequence };
         prop_assert_eq!(Place::decode(&place.encode()), Some(place));
     }
 
     #[test]
-    fn a_locator_has_one_form(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
+    fn a_locator_has_one_encoding(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
         let locator = Locator::new(Bytes::from(bytes)).expect("short");
         if let Some(place) = Place::decode(&locator) {
             prop_assert_eq!(place.encode(), locator);
@@ -150,7 +150,7 @@ proptest! {
     }
 
     #[test]
-    fn parsers_take_anything(bytes in proptest::collection::vec(any::<u8>(), 0..5000)) {
+    fn parsers_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..5000)) {
         let _ = RecordHeader::parse(&bytes);
         let _ = SegmentHeader::parse_block(&bytes);
         let _ = IndexHeader::parse(&bytes);

@@ -17,7 +17,7 @@ fn picked(picked: &Picked) -> (u32, bool) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn volumes_take_turns_until_they_are_spent_or_old() {
+async fn volumes_rotate_until_their_assignment_is_used_up_or_expired() {
     let mut state = State::default();
     let now = Instant::now();
     assert_eq!(picked(&state.pick(1, now)), (0, false));
@@ -56,7 +56,7 @@ fn bookings_follow_the_bytes_written() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_failed_is_passed_over_for_a_while() {
+async fn failed_volumes_and_servers_are_avoided_for_a_while() {
     let masters = Masters::new(
         &super::super::settings::Cluster::new(Vec::new()),
         &settings(),

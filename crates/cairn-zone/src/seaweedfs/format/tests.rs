@@ -10,7 +10,7 @@ fn ids() -> impl Strategy<Value = ChunkId> {
 
 proptest! {
     #[test]
-    fn heads_come_back_and_nothing_else_does(
+    fn headers_round_trip_and_reject_corruption(
         (store, zone, incarnation, session) in any::<(u128, u8, u64, u64)>(), id in ids(), bit in 0..HEAD_BYTES * 8,
     ) {
         let head = Head {
@@ -19,35 +19,35 @@ proptest! {
         let bytes = head.encode();
         prop_assert_eq!(bytes.len(), HEAD_BYTES);
         prop_assert_eq!(Head::decode(&bytes), Some(head));
-        let mut turned = bytes.to_vec();
-        turned[bit / 8] ^= 1 << (bit % 8);
-        prop_assert_eq!(Head::decode(&turned), None);
+        let mut flipped = bytes.to_vec();
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        prop_assert_eq!(Head::decode(&flipped), None);
         prop_assert_eq!(Head::decode(&bytes[1..]), None);
     }
 
     #[test]
-    fn locators_come_back_and_fit(
+    fn locators_round_trip_and_reject_corruption(
         (incarnation, volume, key, cookie, length) in any::<(u64, u32, u64, u32, u32)>(), id in ids(), bit in 0..8_usize,
     ) {
         let place = Place { incarnation: Incarnation(incarnation), fid: Fid { volume, key, cookie }, length, id };
         let locator = place.encode();
         prop_assert_eq!(Place::decode(&locator), Some(place));
         for at in 0..locator.as_bytes().len() {
-            let mut turned = locator.as_bytes().to_vec();
-            turned[at] ^= 1 << bit;
-            prop_assert_eq!(Place::decode(&Locator::new(Bytes::from(turned)).unwrap()), None);
+            let mut flipped = locator.as_bytes().to_vec();
+            flipped[at] ^= 1 << bit;
+            prop_assert_eq!(Place::decode(&Locator::new(Bytes::from(flipped)).unwrap()), None);
         }
     }
 
     #[test]
-    fn cursors_come_back((walk, volume, key) in any::<(u64, u32, u64)>(), other in proptest::collection::vec(any::<u8>(), 0..40)) {
+    fn cursors_round_trip((walk, volume, key) in any::<(u64, u32, u64)>(), other in proptest::collection::vec(any::<u8>(), 0..40)) {
         let cursor = Cursor { walk, volume, key };
         prop_assert_eq!(Cursor::decode(&cursor.encode()), Some(cursor));
         prop_assert!(Cursor::decode(&other).is_none_or(|cursor| cursor.encode() == other));
     }
 
     #[test]
-    fn keys_stand_in_the_order_of_their_sessions((one, two) in any::<(u64, u64)>(), (first, second) in any::<(u64, u64)>()) {
+    fn keys_are_ordered_by_session((one, two) in any::<(u64, u64)>(), (first, second) in any::<(u64, u64)>()) {
         let (earlier, later) = (SessionId(one.min(two).max(1)), SessionId(one.max(two).max(1)));
         prop_assert!(key(later, first) >= first_key(earlier), "whatever the counters are");
         prop_assert!(key(earlier, second) < 1 << 63 && key(earlier, second) > 0);
@@ -58,7 +58,7 @@ proptest! {
     }
 
     #[test]
-    fn seals_come_back_and_are_no_heads(
+    fn seals_round_trip_and_do_not_parse_as_chunk_headers(
         (store, zone, incarnation, volume, number) in any::<(u128, u8, u64, u32, u64)>(), nonce in any::<[u8; 16]>(), bit in 0..HEAD_BYTES * 8,
     ) {
         let seal = SealHead { store: StoreId(store), zone: ZoneIndex(zone), incarnation: Incarnation(incarnation), volume, number, nonce };
@@ -66,14 +66,14 @@ proptest! {
         prop_assert_eq!(bytes.len(), HEAD_BYTES);
         prop_assert_eq!(SealHead::decode(&bytes), Some(seal));
         prop_assert_eq!(Head::decode(&bytes), None);
-        let mut turned = bytes.to_vec();
-        turned[bit / 8] ^= 1 << (bit % 8);
-        prop_assert_eq!(SealHead::decode(&turned), None);
+        let mut flipped = bytes.to_vec();
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        prop_assert_eq!(SealHead::decode(&flipped), None);
     }
 }
 
 #[test]
-fn names_are_as_seaweedfs_reads_them() {
+fn file_ids_use_seaweedfs_notation() {
     assert_eq!(Fid { volume: 3, key: 1, cookie: 0x37d6 }.to_string(), "3,1000037d6", "the cookie has 8 digits");
     assert_eq!(Fid { volume: 12, key: 0x12_0000_3039, cookie: 0xdead_beef }.to_string(), "12,1200003039deadbeef");
 }

@@ -14,7 +14,7 @@ fn keys(replay: Replay) -> (Vec<u64>, Option<u64>) {
 }
 
 #[test]
-fn entries_are_cut_wherever_pieces_end() {
+fn entries_are_reassembled_from_any_fragments() {
     let entry = |key: u8| [&[0, 0, 0, 0, 0, 0, 0, key, 0, 0, 0, key, 0][..], &[0, 0, 0, 99]].concat();
     let bytes: Vec<u8> = (1..=9).flat_map(entry).collect();
     for size in 1..=bytes.len() {
@@ -30,7 +30,7 @@ fn entries_are_cut_wherever_pieces_end() {
 }
 
 #[test]
-fn what_was_deleted_is_left_out() {
+fn deleted_needles_are_omitted() {
     let mut replay = Replay::new(2, 100);
     for entry in [put(5, 10), put(1, 20), put(3, 30), deleted(5), put(4, 40), deleted(77)] {
         replay.add(entry);
@@ -40,7 +40,7 @@ fn what_was_deleted_is_left_out() {
 
 /// Consecutive windows of any size return each live key once.
 #[test]
-fn windows_meet() {
+fn consecutive_windows_cover_all_keys() {
     let entries: Vec<IndexEntry> = (1..200)
         .map(|number| put(number * 37 % 211, number))
         .chain((1..200).filter(|number| number % 3 == 0).map(|number| deleted(number * 37 % 211)))
@@ -68,7 +68,7 @@ fn windows_meet() {
 
 /// A needle is listed if any replica holds it, even if another has deleted it.
 #[test]
-fn copies_are_taken_together() {
+fn replicas_are_merged() {
     let mut replay = Replay::new(1, 100);
     replay.begin(0);
     for entry in [put(1, 10), put(2, 20), put(3, 30), deleted(3)] {
@@ -84,7 +84,7 @@ fn copies_are_taken_together() {
 }
 
 #[test]
-fn a_window_serves_what_it_covers() {
+fn a_window_covers_only_its_range() {
     let window =
         Window { volume: 3, servers: Arc::new([]), revisions: Vec::new(), from: 10, until: Some(20), needles: Vec::new() };
     assert!(window.holds(3, 10) && window.holds(3, 19));

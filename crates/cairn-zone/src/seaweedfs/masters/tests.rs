@@ -2,7 +2,7 @@ use super::*;
 use crate::seaweedfs::wire::{DataCenterInfo, DiskInfo, EcShardInformation, RackInfo, TopologyInfo};
 
 #[test]
-fn ports_of_grpc_are_given_or_follow_from_the_others() {
+fn the_grpc_port_is_explicit_or_derived() {
     let server = Server::new("volume-1.storage:8080", 0).unwrap();
     assert_eq!(server.grpc, "volume-1.storage:18080");
     assert_eq!(Server::new("[::1]:8080", 9).unwrap().grpc, "[::1]:9");
@@ -12,15 +12,18 @@ fn ports_of_grpc_are_given_or_follow_from_the_others() {
 }
 
 #[test]
-fn refusals_are_told_apart() {
+fn refusals_are_classified() {
     let no_room = "failed to find writable volumes for collection:c replication:000 ttl: error: No writable volumes and no free volumes left for {}";
     assert!(matches!(refused(no_room.to_owned()), AssignError::Full(_)));
     let growing = "no writable volumes for {}, volume growth in progress";
     assert!(matches!(refused(growing.to_owned()), AssignError::Later(_)));
     let follower = CallError::Status { code: 2, message: "raft.Server: Not current leader".to_owned() };
-    assert!(passed_over(&follower) && passed_over(&CallError::NoAnswer(String::new())));
-    assert!(passed_over(&CallError::Status { code: UNAVAILABLE, message: "master is warming up".to_owned() }));
-    assert!(!passed_over(&CallError::Status { code: 8, message: growing.to_owned() }), "another master would not help");
+    assert!(is_retryable_elsewhere(&follower) && is_retryable_elsewhere(&CallError::NoResponse(String::new())));
+    assert!(is_retryable_elsewhere(&CallError::Status { code: UNAVAILABLE, message: "master is warming up".to_owned() }));
+    assert!(
+        !is_retryable_elsewhere(&CallError::Status { code: 8, message: growing.to_owned() }),
+        "another master would not help"
+    );
 }
 
 #[test]

@@ -5,28 +5,28 @@ use super::*;
 
 const STORE: StoreId = StoreId(7);
 const OWN: ZoneIndex = ZoneIndex(1);
-const LIFE: Incarnation = Incarnation(4);
+const INCARNATION: Incarnation = Incarnation(4);
 
 fn seal(number: u64) -> Seal {
     Seal { key: number * 100, cookie: 9, number, nonce: [number as u8; 16] }
 }
 
 fn memory(volumes: &[u32]) -> Memory {
-    let mut memory = Memory::new(STORE, OWN, LIFE);
+    let mut memory = Memory::new(STORE, OWN, INCARNATION);
     let known = Known::born(seal(1), Mark { revision: 0, bytes: 8 }, BTreeSet::from(["volume:8080".to_owned()]));
     memory.volumes = volumes.iter().map(|volume| (*volume, known.clone())).collect();
     memory
 }
 
 #[derive(Default)]
-struct Kept {
+struct SharedRecord {
     record: Mutex<Option<(u64, Bytes)>>,
     /// Records that other gateways save between the next loads and saves.
     others: Mutex<Vec<Memory>>,
     failing: Mutex<bool>,
 }
 
-impl ClusterMemory for Kept {
+impl ClusterMemory for SharedRecord {
     fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
         async { Ok(self.record.lock().clone()) }.boxed()
     }
@@ -51,13 +51,13 @@ impl ClusterMemory for Kept {
     }
 }
 
-fn ledger(kept: &Arc<Kept>) -> Ledger {
-    Ledger::new(kept.clone(), Memory::new(STORE, OWN, LIFE), Duration::from_secs(1))
+fn ledger(kept: &Arc<SharedRecord>) -> RecordCache {
+    RecordCache::new(kept.clone(), Memory::new(STORE, OWN, INCARNATION), Duration::from_secs(1))
 }
 
 #[tokio::test]
-async fn a_change_is_made_on_what_others_have_saved() {
-    let kept = Arc::new(Kept::default());
+async fn an_update_is_retried_after_a_concurrent_save() {
+    let kept = Arc::new(SharedRecord::default());
     let ledger = ledger(&kept);
     *kept.others.lock() = vec![memory(&[1, 2]), memory(&[1])];
     let known = memory(&[3]).volumes[&3].clone();
@@ -70,27 +70,27 @@ async fn a_change_is_made_on_what_others_have_saved() {
         .await
         .unwrap();
     assert_eq!(seen, [0, 1, 2], "the change ran again after each conflict");
-    let remembered = ledger.seen();
-    assert_eq!((remembered.revision, remembered.memory.volumes.keys().copied().collect::<Vec<_>>()), (3, vec![1, 2, 3]));
-    assert_eq!(ledger.load().await.unwrap(), remembered);
+    let recorded = ledger.seen();
+    assert_eq!((recorded.revision, recorded.memory.volumes.keys().copied().collect::<Vec<_>>()), (3, vec![1, 2, 3]));
+    assert_eq!(ledger.load().await.unwrap(), recorded);
     ledger.update(|_| ()).await.unwrap();
     assert_eq!(ledger.seen().revision, 3, "an unchanged record is not saved");
     *kept.failing.lock() = true;
-    let answer = ledger.update(|memory| memory.given_up.insert(3)).await;
-    assert!(matches!(answer, Err(ZoneError::Away(why)) if why.contains("the response was lost")));
+    let result = ledger.update(|memory| memory.given_up.insert(3)).await;
+    assert!(matches!(result, Err(ZoneError::Away(why)) if why.contains("the response was lost")));
     assert!(ledger.seen().memory.given_up.is_empty(), "a save with an unknown outcome is not cached");
 }
 
 #[tokio::test]
-async fn another_life_s_record_is_refused() {
-    let kept = Arc::new(Kept::default());
+async fn the_record_of_another_incarnation_is_refused() {
+    let kept = Arc::new(SharedRecord::default());
     let other = Memory::new(STORE, OWN, Incarnation(5));
     *kept.record.lock() = Some((1, other.encode().unwrap()));
     assert!(matches!(ledger(&kept).load().await, Err(ZoneError::Refused(why)) if why.contains("incarnation 5")));
 }
 
 #[test]
-fn a_memory_is_read_back_whole_or_not_at_all() {
+fn a_record_round_trips_and_rejects_corruption() {
     let mut memory = memory(&[1, 2]);
     memory.given_up.insert(9);
     let known = memory.volumes.get_mut(&1).unwrap();

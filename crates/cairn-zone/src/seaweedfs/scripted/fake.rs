@@ -263,7 +263,7 @@ impl Fake {
     }
 
     /// Clears the log.
-    pub fn forget_log(&self) {
+    pub fn clear_log(&self) {
         self.state.log.lock().clear();
         let _ = self.state.sync_asked.notified().now_or_never();
     }
@@ -422,18 +422,18 @@ async fn serve_http(state: Arc<State>, mut request: Request<Incoming>) -> Result
     let is_chunk = parsed(fid).is_some_and(|(key, _)| key >= FIRST_CHUNK);
     let failing = &state.reads_failing;
     if is_chunk && failing.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
-        return Ok(answer(StatusCode::INTERNAL_SERVER_ERROR, "", Bytes::new()));
+        return Ok(response(StatusCode::INTERNAL_SERVER_ERROR, "", Bytes::new()));
     }
     let deleted_too = request.uri().query() == Some("readDeleted=true");
     let volumes = state.volumes.lock();
     let found = volumes.get(&volume).filter(|volume| !volume.lost && !volume.closed);
     let Some(stored) = found.and_then(|volume| volume.find(fid)).filter(|stored| deleted_too || !stored.deleted) else {
-        return Ok(answer(StatusCode::NOT_FOUND, "", Bytes::new()));
+        return Ok(response(StatusCode::NOT_FOUND, "", Bytes::new()));
     };
     let range =
         request.headers().get(header::RANGE).and_then(|range| range.to_str().ok()?.strip_prefix("bytes=")?.split_once('-'));
     let Some((first, last)) = range else {
-        let mut response = answer(StatusCode::OK, "", stored.data.clone());
+        let mut response = response(StatusCode::OK, "", stored.data.clone());
         if request.method() == Method::HEAD {
             response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(stored.data.len()));
             *response.body_mut() = Frames(VecDeque::new());
@@ -441,13 +441,13 @@ async fn serve_http(state: Arc<State>, mut request: Request<Incoming>) -> Result
         return Ok(response);
     };
     let (first, last): (usize, usize) = (first.parse().expect("a number"), last.parse().expect("a number"));
-    let mut response = answer(StatusCode::PARTIAL_CONTENT, "", stored.data.slice(first..=last));
+    let mut response = response(StatusCode::PARTIAL_CONTENT, "", stored.data.slice(first..=last));
     let range = format!("bytes {first}-{last}/{}", stored.data.len());
     response.headers_mut().insert(header::CONTENT_RANGE, HeaderValue::from_str(&range).expect("a range"));
     Ok(response)
 }
 
-fn answer(status: StatusCode, etag: &str, body: Bytes) -> Response<Frames> {
+fn response(status: StatusCode, etag: &str, body: Bytes) -> Response<Frames> {
     let mut response = Response::new(Frames(VecDeque::from([Frame::data(body)])));
     *response.status_mut() = status;
     response.headers_mut().insert("etag", HeaderValue::from_str(etag).expect("a tag"));
@@ -463,8 +463,8 @@ async fn put(state: &State, volume: u32, fid: &str, bytes: &Bytes, query: Option
     let next = if key < FIRST_CHUNK { None } else { state.puts.lock().pop_front() };
     match next {
         None => {}
-        Some(Put::WrongSum) => return Ok(answer(StatusCode::CREATED, "\"00000000\"", Bytes::from_static(b"{}"))),
-        Some(Put::Unchanged) => return Ok(answer(StatusCode::NO_CONTENT, &sum, Bytes::new())),
+        Some(Put::WrongSum) => return Ok(response(StatusCode::CREATED, "\"00000000\"", Bytes::from_static(b"{}"))),
+        Some(Put::Unchanged) => return Ok(response(StatusCode::NO_CONTENT, &sum, Bytes::new())),
         Some(Put::Refused(why)) => return Ok(refusal(why)),
         Some(Put::Cut) => return Err("cut".to_owned()),
         Some(Put::Hang) => std::future::pending().await,
@@ -480,17 +480,17 @@ async fn put(state: &State, volume: u32, fid: &str, bytes: &Bytes, query: Option
     let offset = (1 << 20) + found.written * 8;
     found.written += bytes.len() as u64 + 40;
     found.stored.insert(key, Stored { cookie, data: bytes.clone(), offset, deleted: false });
-    Ok(answer(StatusCode::CREATED, &sum, Bytes::from_static(b"{}")))
+    Ok(response(StatusCode::CREATED, &sum, Bytes::from_static(b"{}")))
 }
 
 fn refusal(why: &str) -> Response<Frames> {
-    answer(StatusCode::INTERNAL_SERVER_ERROR, "", serde_json::json!({"error": why}).to_string().into())
+    response(StatusCode::INTERNAL_SERVER_ERROR, "", serde_json::json!({"error": why}).to_string().into())
 }
 
 async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result<Response<Frames>, Infallible> {
     let body = body_of(request.body_mut()).await;
     let message = body.get(5..).unwrap_or_default();
-    let answer = match request.uri().path() {
+    let response = match request.uri().path() {
         AssignRequest::PATH => {
             let request = AssignRequest::decode(message).expect("a message");
             let volume = state.assigned.load(Ordering::SeqCst) as u32;
@@ -531,12 +531,14 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
         CopyFileRequest::PATH => {
             let request = CopyFileRequest::decode(message).expect("a message");
             if state.volumes.lock().get(&request.volume_id).is_none_or(|volume| volume.lost || volume.cut) {
-                return Ok(answered(Err("not found volume id")));
+                return Ok(grpc_response(Err("not found volume id")));
             }
             if request.stop_offset > 0 {
                 state.note("index".to_owned());
                 let index = state.volumes.lock().get(&request.volume_id).map(FakeVolume::index);
-                return Ok(answered(Ok(CopyFileResponse { file_content: index.unwrap_or_default().into() }.encode_to_vec())));
+                return Ok(grpc_response(
+                    Ok(CopyFileResponse { file_content: index.unwrap_or_default().into() }.encode_to_vec()),
+                ));
             }
             state.sync_asked.notify_one();
             let gate = state.syncs_held.lock().clone();
@@ -573,7 +575,7 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
         }
         other => panic!("{other} is not called"),
     };
-    Ok(answered(answer))
+    Ok(grpc_response(response))
 }
 
 fn listing(state: &State, collection: &str) -> VolumeListResponse {
@@ -634,10 +636,10 @@ fn delete(state: &State, file_id: &str, skip_cookie_check: bool) -> DeleteResult
     }
 }
 
-fn answered(answer: Result<Vec<u8>, &'static str>) -> Response<Frames> {
+fn grpc_response(response: Result<Vec<u8>, &'static str>) -> Response<Frames> {
     let mut trailers = HeaderMap::new();
     let mut frames = VecDeque::new();
-    match answer {
+    match response {
         Ok(message) => {
             let mut framed = BytesMut::new();
             framed.put_u8(0);

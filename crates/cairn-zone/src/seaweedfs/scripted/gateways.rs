@@ -5,8 +5,8 @@ use super::*;
 
 /// Gateways that probe and write concurrently agree on one seal per volume, keep every adopted volume, and quarantine none.
 #[tokio::test]
-async fn gateways_that_look_at_one_time_agree() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
+async fn concurrent_probes_agree() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
     let settings = || Settings { trust_age_max: Duration::ZERO, ..Settings::default() };
     // They also start the incarnation concurrently.
     let opening = join_all((0..3).map(|_| async { opened(&fake, settings(), &kept).await.expect("opening") })).await;
@@ -30,8 +30,8 @@ async fn gateways_that_look_at_one_time_agree() {
             let looked = looked.expect("looking");
             assert_eq!((looked.stranger, looked.suspects.len(), looked.ahead.len()), (None, 0, 0));
         }
-        for (answer, number) in written.into_iter().zip(0_u64..) {
-            placed.push((id(round * 10 + number), answer.expect("writing").locator));
+        for (response, number) in written.into_iter().zip(0_u64..) {
+            placed.push((id(round * 10 + number), response.expect("writing").locator));
         }
     }
     let volumes: Vec<u32> = kept.memory().volumes.keys().copied().collect();
@@ -44,9 +44,9 @@ async fn gateways_that_look_at_one_time_agree() {
 
 /// Of two concurrent seals, the second is not recorded. The volume was rolled back between them, and the next probe detects that.
 #[tokio::test]
-async fn a_seal_is_not_put_over_what_was_forgotten() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let (first, second) = (open_with(&fake, impatient(), &kept).await, open_with(&fake, impatient(), &kept).await);
+async fn a_concurrent_seal_does_not_hide_data_loss() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let (first, second) = (open_with(&fake, short_timeouts(), &kept).await, open_with(&fake, short_timeouts(), &kept).await);
     write(&first, 1).await.expect("writing");
     let earlier = fake.snapshot();
     let gate = fake.hold_listing();
@@ -72,14 +72,14 @@ async fn a_seal_is_not_put_over_what_was_forgotten() {
 
 /// A volume is rolled back during a probe, between the check of the old seal and the write of the new one.
 #[tokio::test]
-async fn the_old_seal_is_asked_for_behind_the_new_one() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn the_old_seal_is_checked_after_writing_the_new_one() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     let earlier = fake.snapshot();
     write(&zone, 1).await.expect("writing");
     zone.look(true).await.expect("looking");
     write(&zone, 2).await.expect("writing");
-    fake.forget_log();
+    fake.clear_log();
     let _ = fake.hold_syncs();
     {
         let mut looking = pin!(zone.look(true));
@@ -98,9 +98,9 @@ async fn the_old_seal_is_asked_for_behind_the_new_one() {
 
 /// A release applies to the quarantine reason that it started with. A newer reason stays.
 #[tokio::test]
-async fn what_is_acquitted_is_what_was_looked_through() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn a_release_does_not_clear_a_newer_quarantine() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     write(&zone, 1).await.expect("writing");
     let change = |why: &str| {
         let mut memory = kept.memory();
@@ -108,12 +108,12 @@ async fn what_is_acquitted_is_what_was_looked_through() {
         *kept.0.record.lock() = Some((kept.revision() + 1, memory.encode().expect("a record")));
     };
     change("first");
-    fake.forget_log();
+    fake.clear_log();
     let _ = fake.hold_syncs();
     {
         let mut acquitting = pin!(zone.acquit(VOLUME));
         tokio::select! {
-            answer = &mut acquitting => panic!("it did not wait: {answer:?}"),
+            response = &mut acquitting => panic!("it did not wait: {response:?}"),
             () = fake.sync_asked() => {}
         }
         change("second");
@@ -127,9 +127,9 @@ async fn what_is_acquitted_is_what_was_looked_through() {
 
 /// A probe that started before a release does not quarantine the volume again.
 #[tokio::test]
-async fn a_look_that_began_earlier_takes_no_acquittal_back() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn an_earlier_probe_does_not_undo_a_release() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     // A second volume keeps the cluster verified.
     assign(&fake, &[&zone], 8);
     write(&zone, 0).await.expect("writing");
@@ -160,28 +160,28 @@ async fn a_look_that_began_earlier_takes_no_acquittal_back() {
 
 /// Two gateways that start an incarnation together, but reach different clusters, start it on only one of them.
 #[tokio::test]
-async fn a_life_begins_on_one_cluster() {
-    let (fakes, kept) = ([Fake::start().await, Fake::start().await], Kept::default());
+async fn an_incarnation_starts_on_one_cluster() {
+    let (fakes, kept) = ([Fake::start().await, Fake::start().await], SharedRecord::default());
     fakes[1].assign(VOLUME + 1);
-    let zones = join_all(fakes.iter().map(|fake| opened(fake, impatient(), &kept))).await;
+    let zones = join_all(fakes.iter().map(|fake| opened(fake, short_timeouts(), &kept))).await;
     let zones: Vec<SeaweedZone> = zones.into_iter().map(|zone| zone.expect("opening")).collect();
     for _ in 0..3 {
         join_all(zones.iter().map(|zone| zone.look(true))).await;
     }
     assert_eq!(kept.memory().volumes.len(), 1);
     let written = join_all(zones.iter().map(|zone| write(zone, 1))).await;
-    assert_eq!(written.iter().filter(|answer| answer.is_ok()).count(), 1, "{written:?}");
+    assert_eq!(written.iter().filter(|response| response.is_ok()).count(), 1, "{written:?}");
 }
 
 /// A probe without sealing writes no seal and records only data loss.
 #[tokio::test]
-async fn whoever_looks_without_sealing_changes_nothing() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let sealing = open_with(&fake, impatient(), &kept).await;
-    let looking_on = open_with(&fake, impatient(), &kept).await;
+async fn a_probe_without_sealing_records_only_data_loss() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let sealing = open_with(&fake, short_timeouts(), &kept).await;
+    let looking_on = open_with(&fake, short_timeouts(), &kept).await;
     write(&looking_on, 1).await.expect("writing");
     let (revision, earlier) = (kept.revision(), fake.snapshot());
-    fake.forget_log();
+    fake.clear_log();
     looking_on.look(false).await.expect("looking");
     assert_eq!((kept.revision(), fake.logged("seal ").len()), (revision, 0));
     write(&looking_on, 2).await.expect("writing");

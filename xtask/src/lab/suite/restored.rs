@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::{STANDSTILL_SECONDS, Trial};
+use super::{RECOVERY_SECONDS_MAX, Suite};
 use crate::e2e::tree;
 use crate::lab::database::{self, Target};
 use crate::lab::life;
@@ -17,7 +17,7 @@ const LARGE_BYTES: usize = 1 << 20;
 /// Timeout for copying the database.
 const COPY_SECONDS_MAX: u64 = 60;
 
-impl Trial<'_, '_> {
+impl Suite<'_, '_> {
     /// Stops all gateways, runs these statements as the superuser, and restarts the gateways.
     fn with_gateways_stopped(&self, statements: &[&str]) -> anyhow::Result<()> {
         let lab = self.lab()?;
@@ -27,13 +27,13 @@ impl Trial<'_, '_> {
         let administrator = (patroni::ADMINISTRATOR, "postgres");
         for statement in statements {
             // Retry until the killed gateways' connections are gone.
-            life::wait_until("the database has no connections", STANDSTILL_SECONDS, || {
-                let patience = Duration::from_secs(COPY_SECONDS_MAX);
-                database::run(lab.name(), Place::Client, Target::Primary, administrator, statement, patience).map(drop)
+            life::wait_until("the database has no connections", RECOVERY_SECONDS_MAX, || {
+                let timeout = Duration::from_secs(COPY_SECONDS_MAX);
+                database::run(lab.name(), Place::Client, Target::Primary, administrator, statement, timeout).map(drop)
             })?;
         }
         Zone::ALL.into_iter().try_for_each(|zone| lab.heal(zone))?;
-        life::wait_until("the gateways are back", STANDSTILL_SECONDS, || lab.balancer_is_up())?;
+        life::wait_until("the gateways are back", RECOVERY_SECONDS_MAX, || lab.balancer_is_up())?;
         Ok(())
     }
 
@@ -54,7 +54,7 @@ impl Trial<'_, '_> {
     /// Objects in the backup exist, later ones do not, and new writes do not collide with the later objects' chunks.
     pub fn restored(&mut self) -> anyhow::Result<()> {
         let user = patroni::USER;
-        self.whole()?;
+        self.wait_until_healthy()?;
         self.aws(&["s3", "mb", "s3://restored"])?;
         self.put_large("before", 1)?;
         self.with_gateways_stopped(&[&format!("CREATE DATABASE backup OWNER {user} TEMPLATE {user}")])?;
@@ -65,8 +65,8 @@ impl Trial<'_, '_> {
             &format!("DROP DATABASE {user} WITH (FORCE)"),
             &format!("CREATE DATABASE {user} OWNER {user} TEMPLATE backup"),
         ])?;
-        let told = self.administer(Zone::Geneva, &["catalog", "restored"])?;
-        ensure!(told["mayLack"] == true, "{told}");
+        let report = self.administer(Zone::Geneva, &["catalog", "restored"])?;
+        ensure!(report["mayLack"] == true, "{report}");
         self.is_as_put("before")?;
         let later = self.aws(&["s3api", "head-object", "--bucket", "restored", "--key", "later"]);
         ensure!(later.is_err(), "an object written after the backup exists");

@@ -8,8 +8,8 @@ fn numbers(volumes: &[u32]) -> BTreeSet<u32> {
     volumes.iter().copied().collect()
 }
 
-fn is_away<T: std::fmt::Debug>(answer: Result<T, ZoneError>) -> String {
-    match answer {
+fn expect_unavailable<T: std::fmt::Debug>(response: Result<T, ZoneError>) -> String {
+    match response {
         Err(ZoneError::Away(why) | ZoneError::PlaceAway(why)) => why,
         other => panic!("expected an unavailable zone, got {other:?}"),
     }
@@ -17,14 +17,14 @@ fn is_away<T: std::fmt::Debug>(answer: Result<T, ZoneError>) -> String {
 
 /// A volume is recorded before the first write to it is acknowledged. If it cannot be recorded, the write fails.
 #[tokio::test]
-async fn a_volume_is_remembered_before_a_chunk_in_it_is_confirmed() {
-    let (fake, kept) = (Arc::new(Fake::start().await), Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn a_volume_is_recorded_before_its_first_write_is_acknowledged() {
+    let (fake, kept) = (Arc::new(Fake::start().await), SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     let log = fake.clone();
     *kept.0.saved.lock() = Some(Box::new(move |_, memory| log.note(&format!("saved {:?}", memory.volumes.keys()))));
     assign(&fake, &[&zone], 8);
     kept.away(Some("cut off"));
-    is_away(write(&zone, 1).await);
+    expect_unavailable(write(&zone, 1).await);
     assert!(fake.logged("put ").is_empty(), "nothing that could be confirmed");
     kept.away(None);
     write(&zone, 1).await.expect("writing");
@@ -35,17 +35,17 @@ async fn a_volume_is_remembered_before_a_chunk_in_it_is_confirmed() {
     let mut volumes = fake.snapshot();
     volumes.get_mut(&8).expect("it").unlisted = true;
     fake.restore(volumes);
-    let another = opened(&fake, impatient(), &kept).await.expect("opening");
+    let another = opened(&fake, short_timeouts(), &kept).await.expect("opening");
     assert_eq!(another.look(true).await.expect("looking").missing, numbers(&[8]));
 }
 
 /// A server that returns with less data takes no write, even before the next probe. The cases: it failed a request here, its
 /// volume was missing at the last probe, or this process has just started.
 #[tokio::test]
-async fn a_volume_that_comes_back_with_less_is_not_written_to() {
+async fn a_rolled_back_volume_takes_no_writes() {
     for way in 0..3 {
-        let (fake, kept) = (Fake::start().await, Kept::default());
-        let mut zone = open_with(&fake, impatient(), &kept).await;
+        let (fake, kept) = (Fake::start().await, SharedRecord::default());
+        let mut zone = open_with(&fake, short_timeouts(), &kept).await;
         // A second volume keeps the cluster verified.
         assign(&fake, &[&zone], 8);
         write(&zone, 0).await.expect("writing");
@@ -60,7 +60,7 @@ async fn a_volume_that_comes_back_with_less_is_not_written_to() {
                 fake.change(|volume| volume.unlisted = true);
                 zone.look(true).await.expect("looking");
             }
-            _ => zone = opened(&fake, impatient(), &kept).await.expect("opening"),
+            _ => zone = opened(&fake, short_timeouts(), &kept).await.expect("opening"),
         }
         fake.end_connections().await;
         fake.change(|volume| *volume = earlier);
@@ -68,24 +68,24 @@ async fn a_volume_that_comes_back_with_less_is_not_written_to() {
             // The new process's first probe verifies everything but this volume.
             assert_eq!(zone.look(true).await.expect("looking").suspects, numbers(&[]));
         }
-        fake.forget_log();
-        is_away(write(&zone, 3).await);
+        fake.clear_log();
+        expect_unavailable(write(&zone, 3).await);
         assert!(fake.logged("put ").is_empty(), "way {way}: {:?}", fake.log());
         // One miss can be transient. Two are not.
         if way < 2 {
             assert_eq!(zone.look(true).await.expect("looking").suspects, numbers(&[]));
         }
         assert_eq!(zone.look(true).await.expect("looking").suspects, numbers(&[VOLUME]), "way {way}");
-        is_away(write(&zone, 3).await);
+        expect_unavailable(write(&zone, 3).await);
     }
 }
 
 /// After a server failure, this process checks its own writes since the latest seal. That detects a rollback to a point after the
 /// seal.
 #[tokio::test]
-async fn what_was_confirmed_since_the_seal_is_missed_too() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn loss_of_writes_since_the_seal_is_detected() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     let deleted = write(&zone, 1).await.expect("writing");
     let earlier = fake.snapshot();
     zone.delete(&[(deleted.locator, id(1))]).await.remove(0).expect("deleting");
@@ -93,24 +93,24 @@ async fn what_was_confirmed_since_the_seal_is_missed_too() {
     write(&zone, 2).await.expect("only a deleted chunk is missing");
     fake.end_connections().await;
     fake.restore(earlier);
-    is_away(write(&zone, 3).await);
+    expect_unavailable(write(&zone, 3).await);
     assert!(kept.memory().volumes[&VOLUME].suspect.is_some());
     // The volume has its latest seal. For a gateway that wrote nothing there, the quarantine alone stops the write.
-    let another = open_with(&fake, impatient(), &kept).await;
-    is_away(write(&another, 3).await);
+    let another = open_with(&fake, short_timeouts(), &kept).await;
+    expect_unavailable(write(&another, 3).await);
 }
 
 /// A server that fails between a write and its sync may restart without the chunk and then complete the sync.
 #[tokio::test]
-async fn a_chunk_is_asked_for_again_where_its_server_failed_meanwhile() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
+async fn a_chunk_is_rechecked_if_its_server_failed_during_the_write() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
     let zone = open_with(&fake, Settings::default(), &kept).await;
     let earlier = fake.snapshot();
     let _ = fake.hold_syncs();
     let placed = {
         let mut writing = pin!(write(&zone, 1));
         tokio::select! {
-            answer = &mut writing => panic!("confirmed without a sync: {answer:?}"),
+            response = &mut writing => panic!("confirmed without a sync: {response:?}"),
             () = fake.sync_asked() => {}
         }
         fake.end_http().await;
@@ -124,13 +124,13 @@ async fn a_chunk_is_asked_for_again_where_its_server_failed_meanwhile() {
 
 /// A volume with an unchanged length but without its latest seal has also lost data.
 #[tokio::test]
-async fn a_volume_that_has_not_grown_is_asked_for_its_seal() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn the_seal_of_an_unchanged_volume_is_checked() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     write(&zone, 1).await.expect("writing");
     zone.look(true).await.expect("looking");
     fake.change(FakeVolume::lose_last);
-    fake.forget_log();
+    fake.clear_log();
     for _ in 0..2 {
         zone.look(true).await.expect("looking");
     }
@@ -140,9 +140,9 @@ async fn a_volume_that_has_not_grown_is_asked_for_its_seal() {
 /// Data loss quarantines one volume and affects neither the other volumes nor the incarnation. The volume serves reads, deletions
 /// and listings, and takes no writes until it is released.
 #[tokio::test]
-async fn forgetting_is_of_a_volume_and_not_of_its_zone() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn data_loss_quarantines_the_volume_and_not_the_zone() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     let first = write(&zone, 1).await.expect("writing");
     let earlier = fake.snapshot();
     let second = write(&zone, 2).await.expect("writing");
@@ -165,10 +165,10 @@ async fn forgetting_is_of_a_volume_and_not_of_its_zone() {
     assert_eq!(listed.iter().map(|found| found.id).collect::<Vec<_>>(), [id(1), id(3)]);
     zone.delete(&[(first.locator.clone(), id(1))]).await.remove(0).expect("deleting");
     // Another process sees the quarantine too.
-    let another = open_with(&fake, impatient(), &kept).await;
+    let another = open_with(&fake, short_timeouts(), &kept).await;
     assert_eq!(another.suspects(), numbers(&[VOLUME]));
     assign(&fake, &[&another], VOLUME);
-    is_away(write(&another, 4).await);
+    expect_unavailable(write(&another, 4).await);
     // Release it through the `Zone` trait.
     let above: &dyn Zone = &zone;
     assert!(matches!(above.acquit(8).await, Err(ZoneError::Refused(_))));
@@ -180,9 +180,9 @@ async fn forgetting_is_of_a_volume_and_not_of_its_zone() {
 
 /// A volume that was rolled back and then vacuumed has a higher revision, but still lacks its seal.
 #[tokio::test]
-async fn a_vacuum_does_not_hide_what_was_forgotten() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn a_vacuum_does_not_hide_data_loss() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     write(&zone, 1).await.expect("writing");
     let mut earlier = fake.snapshot();
     write(&zone, 2).await.expect("writing");
@@ -196,9 +196,9 @@ async fn a_vacuum_does_not_hide_what_was_forgotten() {
 
 /// Vacuums that lose nothing cause no quarantine, even when the revision wraps after 65,535.
 #[tokio::test]
-async fn vacuums_are_no_reason_to_suspect() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn vacuums_cause_no_quarantine() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     let placed = write(&zone, 1).await.expect("writing");
     for revision in [1, 65_535, 0] {
         zone.look(true).await.expect("looking");
@@ -215,15 +215,15 @@ async fn vacuums_are_no_reason_to_suspect() {
 
 /// A read-only volume takes no seal, so its length at the same revision is the evidence.
 #[tokio::test]
-async fn a_full_volume_that_is_shorter_has_forgotten() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn a_shortened_read_only_volume_is_quarantined() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     let earlier = fake.snapshot();
     let placed = write(&zone, 1).await.expect("writing");
     fake.change(|volume| volume.read_only = true);
     zone.look(true).await.expect("looking");
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
-    let zone = opened(&fake, impatient(), &kept).await.expect("opening");
+    let zone = opened(&fake, short_timeouts(), &kept).await.expect("opening");
     fake.restore(earlier);
     assert_eq!(zone.look(true).await.expect("looking").suspects, numbers(&[VOLUME]));
 }
@@ -232,29 +232,29 @@ async fn a_full_volume_that_is_shorter_has_forgotten() {
 /// its own cluster returns.
 #[tokio::test]
 async fn another_cluster_at_the_same_address_takes_nothing() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     let placed = write(&zone, 1).await.expect("writing");
     let mut own = fake.snapshot();
     // The other cluster creates volumes in our collection on request: with a known number, a new one, or both.
     for volumes in [&[VOLUME][..], &[9], &[VOLUME, 9]] {
         fake.end_connections().await;
         fake.restore(std::collections::BTreeMap::new());
-        fake.forget_log();
+        fake.clear_log();
         for volume in volumes {
             assign(&fake, &[&zone], *volume);
-            is_away(write(&zone, 2).await);
+            expect_unavailable(write(&zone, 2).await);
         }
         assert!(fake.logged("put ").is_empty(), "before any probe: {:?}", fake.log());
-        is_away(zone.read(&placed.locator, id(1), 0, 4).await);
-        is_away(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
+        expect_unavailable(zone.read(&placed.locator, id(1), 0, 4).await);
+        expect_unavailable(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
         for _ in 0..2 {
             let looked = zone.look(true).await.expect("looking");
             assert!(looked.stranger.is_some_and(|why| why.contains("none of its 1 recorded volumes")), "{volumes:?}");
             assert_eq!((looked.missing, looked.suspects), (numbers(&[VOLUME]), numbers(&[])));
         }
-        fake.forget_log();
-        is_away(write(&zone, 2).await);
+        fake.clear_log();
+        expect_unavailable(write(&zone, 2).await);
         assert!(fake.logged("assign ").is_empty(), "no volume is requested any more");
         assert_eq!(kept.memory().volumes.keys().collect::<Vec<_>>(), [&VOLUME]);
         fake.end_connections().await;
@@ -270,9 +270,9 @@ async fn another_cluster_at_the_same_address_takes_nothing() {
 /// A volume number is reused in our collection while the original's server is offline. The original counts as missing, not as
 /// rolled back, and the new volume is not trusted.
 #[tokio::test]
-async fn a_number_that_was_given_again_is_another_volume() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn a_reused_number_is_another_volume() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     let placed = write(&zone, 1).await.expect("writing");
     assign(&fake, &[&zone], 8);
     write(&zone, 2).await.expect("writing");
@@ -285,11 +285,11 @@ async fn a_number_that_was_given_again_is_another_volume() {
         let looked = zone.look(true).await.expect("looking");
         assert_eq!((looked.stranger, looked.missing, looked.suspects), (None, numbers(&[VOLUME]), numbers(&[])));
     }
-    is_away(zone.read(&placed.locator, id(1), 0, 4).await);
-    is_away(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
-    is_away(zone.enumerate(SessionId(0), None, 10).await);
+    expect_unavailable(zone.read(&placed.locator, id(1), 0, 4).await);
+    expect_unavailable(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
+    expect_unavailable(zone.enumerate(SessionId(0), None, 10).await);
     assign(&fake, &[&zone], VOLUME);
-    is_away(write(&zone, 3).await);
+    expect_unavailable(write(&zone, 3).await);
     fake.restore(whole);
     assert_eq!(zone.look(true).await.expect("looking").missing, numbers(&[]));
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
@@ -298,9 +298,9 @@ async fn a_number_that_was_given_again_is_another_volume() {
 
 /// After a vacuum fails in its last step, SeaweedFS closes the volume's files and reports it as empty without an error.
 #[tokio::test]
-async fn a_volume_that_is_not_loaded_says_nothing() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn an_unloaded_volume_is_not_data_loss() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     let placed = write(&zone, 1).await.expect("writing");
     zone.look(true).await.expect("looking");
     fake.change(|volume| volume.closed = true);
@@ -309,8 +309,8 @@ async fn a_volume_that_is_not_loaded_says_nothing() {
         assert!(looked.stranger.is_some(), "no volume can be checked");
         assert_eq!((looked.missing, looked.suspects), (numbers(&[]), numbers(&[])));
     }
-    is_away(zone.read(&placed.locator, id(1), 0, 4).await);
-    is_away(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
+    expect_unavailable(zone.read(&placed.locator, id(1), 0, 4).await);
+    expect_unavailable(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
     fake.change(|volume| volume.closed = false);
     zone.look(true).await.expect("looking");
     write(&zone, 2).await.expect("writing on");
@@ -319,24 +319,24 @@ async fn a_volume_that_is_not_loaded_says_nothing() {
 /// An erasure-coded volume serves reads, but "not found" and deletions are not trusted. A lookup in a collection with normal
 /// volumes does not even return the shards.
 #[tokio::test]
-async fn a_volume_in_shards_is_read_only() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn an_erasure_coded_volume_is_read_only() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     let placed = write(&zone, 1).await.expect("writing");
     let gone = write(&zone, 2).await.expect("writing");
     zone.delete(&[(gone.locator.clone(), id(2))]).await.remove(0).expect("deleting");
     assign(&fake, &[&zone], 8);
     write(&zone, 3).await.expect("writing");
     fake.change(|volume| volume.cut = true);
-    fake.forget_log();
+    fake.clear_log();
     for fresh in [false, true] {
-        let zone = if fresh { open_with(&fake, impatient(), &kept).await } else { zone.clone() };
+        let zone = if fresh { open_with(&fake, short_timeouts(), &kept).await } else { zone.clone() };
         assert_eq!(zone.read(&placed.locator, id(1), 0, 4).await.expect("of shards"), Bytes::from_static(b"some"));
-        let why = is_away(zone.read(&gone.locator, id(2), 0, 4).await);
+        let why = expect_unavailable(zone.read(&gone.locator, id(2), 0, 4).await);
         assert!(!fresh || why.contains("erasure-coded"), "{why}");
-        let why = is_away(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
+        let why = expect_unavailable(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
         assert!(!fresh || why.contains("erasure-coded"), "{why}");
-        let why = is_away(zone.enumerate(SessionId(0), None, 10).await);
+        let why = expect_unavailable(zone.enumerate(SessionId(0), None, 10).await);
         assert!(why.contains("erasure-coded"), "{why}");
         let looked = zone.look(true).await.expect("looking");
         assert!(looked.unknown[&VOLUME].contains("erasure-coded"));
@@ -347,39 +347,39 @@ async fn a_volume_in_shards_is_read_only() {
     // The shards' servers go offline.
     fake.change(|volume| volume.unlisted = true);
     tokio::time::sleep(Duration::from_millis(1_100)).await;
-    is_away(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
+    expect_unavailable(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
 }
 
 /// Any volume number can be declared lost, whether it is recorded or not.
 #[tokio::test]
-async fn any_number_can_be_given_up() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn any_volume_number_can_be_declared_lost() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     let placed = write(&zone, 1).await.expect("writing");
     let place = Place::decode(&placed.locator).expect("a place");
     let elsewhere = Place { fid: Fid { volume: 77, ..place.fid }, ..place }.encode();
-    let why = is_away(zone.read(&elsewhere, id(1), 0, 4).await);
+    let why = expect_unavailable(zone.read(&elsewhere, id(1), 0, 4).await);
     assert!(why.contains("77"), "{why}");
-    is_away(zone.delete(&[(elsewhere.clone(), id(1))]).await.remove(0));
+    expect_unavailable(zone.delete(&[(elsewhere.clone(), id(1))]).await.remove(0));
     zone.give_up(77).await.expect("giving up");
     assert!(matches!(zone.read(&elsewhere, id(1), 0, 4).await, Err(ZoneError::NotFound)));
     zone.delete(&[(elsewhere, id(1))]).await.remove(0).expect("let go");
     assign(&fake, &[&zone], 77);
-    is_away(write(&zone, 2).await);
+    expect_unavailable(write(&zone, 2).await);
     assert!(!kept.memory().volumes.contains_key(&77));
     assign(&fake, &[&zone], 8);
     write(&zone, 2).await.expect("writing");
     zone.give_up(8).await.expect("giving up");
     zone.look(true).await.expect("looking");
     assign(&fake, &[&zone], 8);
-    is_away(write(&zone, 3).await);
+    expect_unavailable(write(&zone, 3).await);
 }
 
 /// A new leader knows no server yet. That is neither another cluster nor data loss.
 #[tokio::test]
-async fn a_master_without_servers_says_nothing() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn a_master_without_servers_is_not_data_loss() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     write(&zone, 1).await.expect("writing");
     fake.hide_servers(true);
     let looked = zone.look(true).await.expect("looking");
@@ -392,12 +392,12 @@ async fn a_master_without_servers_says_nothing() {
 /// A server does not sync a volume that it has copied, so the replica counts only after a sync.
 #[tokio::test]
 async fn a_volume_that_moved_is_synced_before_it_counts() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     write(&zone, 1).await.expect("writing");
     zone.look(true).await.expect("looking");
     fake.change(|volume| volume.read_only = true);
-    fake.forget_log();
+    fake.clear_log();
     zone.look(true).await.expect("looking");
     assert!(fake.logged("sync ").is_empty(), "it has not changed");
     fake.rename_server();
@@ -413,31 +413,32 @@ async fn a_volume_that_moved_is_synced_before_it_counts() {
 
 /// Without successful probes, data loss would go unnoticed, so writes stop. Reads continue.
 #[tokio::test]
-async fn nothing_is_written_while_nobody_can_look() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = opened(&fake, Settings { look_age_max: Duration::from_millis(400), ..impatient() }, &kept).await.expect("opening");
-    let why = is_away(write(&zone, 1).await);
+async fn writes_stop_while_probes_fail() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone =
+        opened(&fake, Settings { look_age_max: Duration::from_millis(400), ..short_timeouts() }, &kept).await.expect("opening");
+    let why = expect_unavailable(write(&zone, 1).await);
     assert!(why.contains("not been probed"), "{why}");
     zone.look(true).await.expect("looking");
     let placed = write(&zone, 1).await.expect("writing");
     kept.away(Some("cut off"));
-    is_away(zone.look(true).await);
+    expect_unavailable(zone.look(true).await);
     tokio::time::sleep(Duration::from_millis(500)).await;
-    let why = is_away(write(&zone, 2).await);
+    let why = expect_unavailable(write(&zone, 2).await);
     assert!(why.contains("no probe of the cluster has succeeded"), "{why}");
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
     kept.away(None);
     zone.look(true).await.expect("looking");
     write(&zone, 2).await.expect("writing on");
     zone.close();
-    assert!(is_away(write(&zone, 3).await).contains("was closed"));
+    assert!(expect_unavailable(write(&zone, 3).await).contains("was closed"));
 }
 
 /// A record that is older than the cluster came from a restored catalog (P5). The volumes have lost nothing, but take no writes.
 #[tokio::test]
-async fn a_memory_that_was_put_back_is_told_from_a_volume_that_was() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    let zone = open_with(&fake, impatient(), &kept).await;
+async fn a_restored_record_is_not_a_rolled_back_volume() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     write(&zone, 8).await.expect("writing");
     zone.look(true).await.expect("looking");
     let earlier = kept.0.record.lock().clone();
@@ -450,44 +451,44 @@ async fn a_memory_that_was_put_back_is_told_from_a_volume_that_was() {
         let looked = zone.look(true).await.expect("looking");
         assert_eq!((looked.ahead, looked.suspects), (numbers(&[VOLUME]), numbers(&[])));
     }
-    is_away(write(&zone, 9).await);
+    expect_unavailable(write(&zone, 9).await);
 }
 
 /// A corrupt record or one of an unknown format is no evidence of data loss in the cluster. The zone refuses to open.
 #[tokio::test]
-async fn a_memory_that_cannot_be_read_is_refused_in_words() {
-    let (fake, kept) = (Fake::start().await, Kept::default());
-    drop(open_with(&fake, impatient(), &kept).await);
+async fn an_unreadable_record_is_refused_with_a_reason() {
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
+    drop(open_with(&fake, short_timeouts(), &kept).await);
     let (revision, record) = kept.0.record.lock().clone().expect("a record");
     let memory = Memory { format: 2, ..kept.memory() }.encode().expect("a record");
-    let mut turned = record.to_vec();
-    turned[20] ^= 1;
-    for (bad, words) in [(memory, "another version of Cairn"), (turned.into(), "corrupt")] {
+    let mut flipped = record.to_vec();
+    flipped[20] ^= 1;
+    for (bad, message) in [(memory, "another version of Cairn"), (flipped.into(), "corrupt")] {
         *kept.0.record.lock() = Some((revision, bad));
-        let answer = opened(&fake, impatient(), &kept).await.map(drop);
-        assert!(matches!(&answer, Err(ZoneError::Refused(why)) if why.contains(words)), "{answer:?}");
+        let response = opened(&fake, short_timeouts(), &kept).await.map(drop);
+        assert!(matches!(&response, Err(ZoneError::Refused(why)) if why.contains(message)), "{response:?}");
     }
     *kept.0.record.lock() = Some((revision, record));
-    open_with(&fake, impatient(), &kept).await;
+    open_with(&fake, short_timeouts(), &kept).await;
 }
 
 /// A zone does not start on a cluster that holds another zone of its store, whatever their collection prefixes.
 #[tokio::test]
-async fn a_zone_does_not_begin_beside_another() {
+async fn a_zone_does_not_start_on_another_zones_cluster() {
     assert_eq!(
         life_of(StoreId(1), &collection("else-where", StoreId(1), ZoneIndex(2), Incarnation(7))),
         Some((ZoneIndex(2), Incarnation(7)))
     );
     assert_eq!(life_of(StoreId(2), &collection("cairn", StoreId(1), ZoneIndex(2), Incarnation(7))), None);
-    let (fake, kept) = (Fake::start().await, Kept::default());
+    let (fake, kept) = (Fake::start().await, SharedRecord::default());
     fake.add_collection(&collection("another", StoreId(1), ZoneIndex(2), Incarnation(1)));
-    let zone = opened(&fake, impatient(), &kept).await.expect("opening");
+    let zone = opened(&fake, short_timeouts(), &kept).await.expect("opening");
     let looked = zone.look(true).await.expect("looking");
     assert!(looked.stranger.is_some_and(|why| why.contains("zone number 3")));
-    is_away(write(&zone, 1).await);
+    expect_unavailable(write(&zone, 1).await);
     assert_eq!(kept.revision(), 0, "nothing is recorded");
     let fake = Fake::start().await;
-    let zone = open_with(&fake, impatient(), &kept).await;
+    let zone = open_with(&fake, short_timeouts(), &kept).await;
     fake.add_collection(&collection("cairn", StoreId(1), ZoneIndex(0), Incarnation(2)));
     let looked = zone.look(true).await.expect("looking");
     assert!(looked.stranger.is_some_and(|why| why.contains("older than the cluster")));

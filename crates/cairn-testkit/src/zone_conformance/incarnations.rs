@@ -43,7 +43,7 @@ pub async fn keeps_the_session_of_each_writer(subject: &mut dyn Subject) {
 
 /// No locator is reused across deletions, restarts and incarnations. A locator of an earlier incarnation reads and deletes
 /// nothing, even if a rebuild writes the same chunks in the same order (B2, B7).
-pub async fn names_nothing_of_an_earlier_life(subject: &mut dyn Subject) {
+pub async fn ignores_locators_of_earlier_incarnations(subject: &mut dyn Subject) {
     const CHUNKS: u64 = 12;
     let mut given: BTreeSet<Locator> = BTreeSet::new();
     let mut earlier: Vec<(Locator, ChunkId)> = Vec::new();
@@ -51,7 +51,7 @@ pub async fn names_nothing_of_an_earlier_life(subject: &mut dyn Subject) {
     let mut incarnation = subject.zone().incarnation();
     for life in 0..3 {
         let mut live: Vec<(Locator, ChunkId, usize)> = Vec::new();
-        for sitting in 0..2 {
+        for run in 0..2 {
             let zone = subject.zone();
             assert_eq!(zone.incarnation(), incarnation, "a restart keeps the incarnation");
             for number in 0..CHUNKS {
@@ -61,7 +61,7 @@ pub async fn names_nothing_of_an_earlier_life(subject: &mut dyn Subject) {
                 live.push((placed.locator, id, number as usize));
             }
             // Delete consecutive chunks, so that their files can be reused.
-            if sitting == 0 {
+            if run == 0 {
                 for (locator, id, _) in live.drain(..CHUNKS as usize / 2) {
                     delete(&*zone, &locator, id).await.expect("deleting");
                     earlier.push((locator, id));
@@ -91,10 +91,10 @@ pub async fn names_nothing_of_an_earlier_life(subject: &mut dyn Subject) {
 /// Checks that stale locators read nothing, and that deleting them succeeds or is refused.
 async fn refuse_all(zone: &dyn Zone, gone: &[(Locator, ChunkId)]) {
     for (locator, id) in gone {
-        let answer = zone.read(locator, *id, 0, 10).await;
-        assert!(matches!(answer, Err(ZoneError::NotFound | ZoneError::Refused(_))), "{locator:?} opened something: {answer:?}");
+        let result = zone.read(locator, *id, 0, 10).await;
+        assert!(matches!(result, Err(ZoneError::NotFound | ZoneError::Refused(_))), "{locator:?} opened something: {result:?}");
     }
-    for ((locator, _), answer) in gone.iter().zip(zone.delete(gone).await) {
-        assert!(matches!(answer, Ok(()) | Err(ZoneError::NotFound | ZoneError::Refused(_))), "{locator:?}: {answer:?}");
+    for ((locator, _), result) in gone.iter().zip(zone.delete(gone).await) {
+        assert!(matches!(result, Ok(()) | Err(ZoneError::NotFound | ZoneError::Refused(_))), "{locator:?}: {result:?}");
     }
 }

@@ -20,7 +20,7 @@ use super::shared::file_name;
 use super::{Damage, OpenError};
 
 /// The outcome of recovery.
-pub(super) struct Settled {
+pub(super) struct Recovered {
     /// The zone's position. The next record gets the next sequence.
     pub(super) position: u64,
     /// The corruption found.
@@ -38,7 +38,7 @@ pub(super) struct Kept {
     pub(super) damaged: bool,
     /// Records above the known durable position. They may exist only in the page cache, so they are rewritten and synced before
     /// use.
-    pub(super) unsure: Vec<Entry>,
+    pub(super) unsynced: Vec<Entry>,
 }
 
 /// The zone is behind the position recorded in the catalog (L7).
@@ -47,12 +47,12 @@ pub(super) struct Behind {
 }
 
 /// Runs recovery. `candidates` are sorted by generation. `unreadable` says whether any file could not be read.
-pub(super) async fn settle(
+pub(super) async fn recover(
     candidates: &[Box<Candidate>],
     recorded: u64,
     unreadable: bool,
     chunk_bytes_max: usize,
-) -> Result<Result<Settled, Behind>, OpenError> {
+) -> Result<Result<Recovered, Behind>, OpenError> {
     let known = candidates.iter().map(|candidate| candidate.known_durable()).max().unwrap_or(0).max(recorded);
     let mut damage = Vec::new();
     let mut kept = Vec::new();
@@ -81,7 +81,7 @@ pub(super) async fn settle(
                 damage.push(candidate.damage(gap.offset, "records are unreadable", Some(missing)));
             }
         }
-        let (mut entries, mut unsure) = (Vec::new(), Vec::new());
+        let (mut entries, mut unsynced) = (Vec::new(), Vec::new());
         for entry in scan.entries.iter().take_while(|entry| entry.sequence <= limit) {
             let is_cut = entry.payload_end() > candidate.length;
             if entry.sequence <= known {
@@ -97,7 +97,7 @@ pub(super) async fn settle(
                 }
             } else if entry.sequence == tail_next && !is_cut && read_whole(&**file, entry).await?.is_some() {
                 tail_next = tail_next.saturating_add(1);
-                unsure.push(*entry);
+                unsynced.push(*entry);
             } else {
                 break;
             }
@@ -123,7 +123,7 @@ pub(super) async fn settle(
             damage.push(candidate.damage(scan.end, "records at the end are unreadable", Some(missing)));
         }
         let damaged = damage.len() > damage_before;
-        kept.push(Some(Kept { entries, data_end, damaged, unsure }));
+        kept.push(Some(Kept { entries, data_end, damaged, unsynced }));
     }
     if found < recorded {
         if !unreadable {
@@ -131,7 +131,7 @@ pub(super) async fn settle(
         }
         found = recorded;
     }
-    Ok(Ok(Settled { position: found, damage, kept }))
+    Ok(Ok(Recovered { position: found, damage, kept }))
 }
 
 fn up_to(range: &RangeInclusive<u64>, most: u64) -> Option<RangeInclusive<u64>> {

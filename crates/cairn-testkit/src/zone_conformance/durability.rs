@@ -54,8 +54,8 @@ pub async fn agrees_with_a_model(subject: &mut dyn Subject, seed: u64) {
                 if let Some(old) = gone.last() {
                     chunks.push(old.clone());
                 }
-                for answer in zone.delete(&chunks).await {
-                    answer.unwrap_or_else(|error| panic!("seed {seed}, step {step}: deleting: {error}"));
+                for result in zone.delete(&chunks).await {
+                    result.unwrap_or_else(|error| panic!("seed {seed}, step {step}: deleting: {error}"));
                 }
                 for (locator, id) in chunks {
                     model.remove(&locator);
@@ -64,8 +64,8 @@ pub async fn agrees_with_a_model(subject: &mut dyn Subject, seed: u64) {
             }
             85..92 => {
                 if let Some((locator, id)) = gone.get(random.random_range(0..gone.len().max(1))) {
-                    let answer = zone.read(locator, *id, 0, 0).await;
-                    assert!(matches!(answer, Err(ZoneError::NotFound)), "seed {seed}, step {step}: {answer:?}");
+                    let result = zone.read(locator, *id, 0, 0).await;
+                    assert!(matches!(result, Err(ZoneError::NotFound)), "seed {seed}, step {step}: {result:?}");
                 }
             }
             92..97 => {
@@ -133,7 +133,7 @@ pub async fn keeps_everything_over_a_restart(subject: &mut dyn Subject) {
 }
 
 /// A scan resumes from its cursor after a restart.
-pub async fn walks_on_over_a_restart(subject: &mut dyn Subject) {
+pub async fn resumes_a_scan_after_a_restart(subject: &mut dyn Subject) {
     let zone = subject.zone();
     for number in 0..20 {
         put(&*zone, chunk_id(number), &payload(number, 10_000)).await;

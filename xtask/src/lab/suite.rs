@@ -8,7 +8,7 @@ mod capacity;
 mod databases;
 mod gateways;
 mod lost;
-mod moving;
+mod migration;
 mod remains;
 mod restored;
 
@@ -45,13 +45,13 @@ pub const NEEDS: &[&provision::Tool] = &[
 /// The round trip between datacentres, long enough to measure.
 const ROUND_TRIP_MS: u64 = 20;
 /// Timeout for a failover or a recovery. Exceeding it means a hang.
-const STANDSTILL_SECONDS: u64 = 300;
+const RECOVERY_SECONDS_MAX: u64 = 300;
 /// A connection counts as silent after this long without data.
 const SILENCE_SECONDS: u64 = 2;
 /// The variable that selects scenarios by words in their titles.
 const ONLY: &str = "CAIRN_LAB_ONLY";
 /// Timeout of one SQL statement.
-const ANSWER_SECONDS_MAX: u64 = 10;
+const STATEMENT_SECONDS_MAX: u64 = 10;
 
 /// Runs the scenarios in sequence.
 ///
@@ -69,62 +69,60 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let lab = bring_up(context, &name, shape, &programs, &logs)?;
     // Scenarios selected by name run even if they belong to `--long`.
     let long = context.long || std::env::var_os(ONLY).is_some();
-    let mut trial = Trial { context, run, lab: Some(lab), counts: Counts::default(), logs };
-    trial.check("PostgreSQL has a primary, and commits wait for one of two standbys", Trial::quorum)?;
-    trial.check("an embedded store migrates into the lab under load and loses nothing", Trial::moves_in)?;
-    trial.check("latency is added between datacentres and not within one", Trial::delay)?;
-    trial.check("each datacentre has a separate SeaweedFS cluster", Trial::separate_clusters)?;
-    trial.check("a COMMIT whose response is dropped still commits", Trial::lost_answer)?;
-    trial.check("a partitioned datacentre is silent, keeps running and keeps its connections", Trial::cut)?;
-    trial.check("a hung datacentre does not stop the others and returns with its data", |trial| trial.away(Fault::Hang))?;
+    let mut suite = Suite { context, run, lab: Some(lab), counts: Counts::default(), logs };
+    suite.check("PostgreSQL has a primary, and commits wait for one of two standbys", Suite::quorum)?;
+    suite.check("an embedded store migrates into the lab under load and loses nothing", Suite::migrate_in)?;
+    suite.check("latency is added between datacentres and not within one", Suite::delay)?;
+    suite.check("each datacentre has a separate SeaweedFS cluster", Suite::separate_clusters)?;
+    suite.check("a COMMIT whose response is dropped still commits", Suite::dropped_commit_response)?;
+    suite.check("a partitioned datacentre is silent, keeps running and keeps its connections", Suite::cut)?;
+    suite.check("a hung datacentre does not stop the others and returns with its data", |suite| suite.outage(Fault::Hang))?;
     if long {
-        trial.check("a killed datacentre does not stop the others and returns with its data", |trial| trial.away(Fault::Kill))?;
+        suite
+            .check("a killed datacentre does not stop the others and returns with its data", |suite| suite.outage(Fault::Kill))?;
     }
-    trial.check("exactly one of the conditional writers in three datacentres wins", Trial::race)?;
-    trial.check("every gateway refuses a revoked key within a second", Trial::revoked)?;
-    trial.check("dropped database responses lose no write and misreport none", Trial::lost_answers)?;
-    trial.check("aws s3 sync survives a killed datacentre, and doctor reports its replication slot", Trial::sync)?;
-    trial.check("under load: the primary's datacentre is killed", |trial| {
-        trial.under_load(gateways::Fault::Kill, Which::Primary)
+    suite.check("exactly one of the conditional writers in three datacentres wins", Suite::race)?;
+    suite.check("every gateway refuses a revoked key within a second", Suite::revoked)?;
+    suite.check("dropped database responses lose no write and misreport none", Suite::dropped_responses)?;
+    suite.check("aws s3 sync survives a killed datacentre, and doctor reports its replication slot", Suite::sync)?;
+    suite.check("under load: the primary's datacentre is killed", |suite| {
+        suite.under_load(gateways::Fault::Kill, Which::Primary)
     })?;
     if long {
-        trial.check("under load: a standby's datacentre hangs", |trial| trial.under_load(gateways::Fault::Hang, Which::Other))?;
-        trial.check("under load: a standby's datacentre is killed", |trial| trial.under_load(gateways::Fault::Kill, Which::Other))?;
-        trial.check("under load: a standby's datacentre is partitioned", |trial| trial.under_load(gateways::Fault::Cut, Which::Other))?;
-        trial.check("under load: the primary's datacentre is partitioned", |trial| trial.under_load(gateways::Fault::Cut, Which::Primary))?;
-        trial.check("a gateway that is partitioned with the old primary is not ready", Trial::isolated)?;
-        trial.check("the client tool suites pass through the load balancer", Trial::tools)?;
-        trial
-            .check("after a database restore, backed-up objects are readable and new writes work", Trial::restored)?;
-        trial.check("a lost volume is rebuilt from the other zones", Trial::volume_is_lost)?;
-        trial.check("a lost SeaweedFS cluster is replaced and rebuilt", Trial::cluster_is_lost)?;
-    }
-    trial.check("the audit finds every object intact in every datacentre", Trial::audit)?;
-    if long {
-        trial.check(
-            "a partitioned primary is replaced and acknowledges nothing",
-            Trial::cut_primary,
-        )?;
-        trial.check("stock SeaweedFS serves reads but no writes with one datacentre killed", Trial::stock)?;
-    }
-    trial.check("the store migrates back to embedded mode", Trial::moves_out)?;
-    trial.check("`down` leaves no process, network or file", Trial::down)?;
-    trial.check("a killed `up` leaves nothing", |trial| trial.killed_up(Killed::Up))?;
-    if long {
-        trial.check("`down` cleans up after `up` and its guard are killed", |trial| {
-            trial.killed_up(Killed::UpAndGuard)
+        suite.check("under load: a standby's datacentre hangs", |suite| suite.under_load(gateways::Fault::Hang, Which::Other))?;
+        suite.check("under load: a standby's datacentre is killed", |suite| {
+            suite.under_load(gateways::Fault::Kill, Which::Other)
         })?;
+        suite.check("under load: a standby's datacentre is partitioned", |suite| {
+            suite.under_load(gateways::Fault::Cut, Which::Other)
+        })?;
+        suite.check("under load: the primary's datacentre is partitioned", |suite| {
+            suite.under_load(gateways::Fault::Cut, Which::Primary)
+        })?;
+        suite.check("a gateway that is partitioned with the old primary is not ready", Suite::isolated)?;
+        suite.check("the client tool suites pass through the load balancer", Suite::tools)?;
+        suite.check("after a database restore, backed-up objects are readable and new writes work", Suite::restored)?;
+        suite.check("a lost volume is rebuilt from the other zones", Suite::volume_is_lost)?;
+        suite.check("a lost SeaweedFS cluster is replaced and rebuilt", Suite::cluster_is_lost)?;
+    }
+    suite.check("the audit finds every object intact in every datacentre", Suite::audit)?;
+    if long {
+        suite.check("a partitioned primary is replaced and acknowledges nothing", Suite::cut_primary)?;
+        suite.check("stock SeaweedFS serves reads but no writes with one datacentre killed", Suite::stock)?;
+    }
+    suite.check("the store migrates back to embedded mode", Suite::migrate_out)?;
+    suite.check("`down` leaves no process, network or file", Suite::down)?;
+    suite.check("a killed `up` leaves nothing", |suite| suite.killed_up(Killed::Up))?;
+    if long {
+        suite.check("`down` cleans up after `up` and its guard are killed", |suite| suite.killed_up(Killed::UpAndGuard))?;
         for (build, weed) in [("standard", &provision::SEAWEEDFS), ("large-disk", &provision::SEAWEEDFS_LARGE_DISK)] {
             let title = format!("six gateways write to 8 volume slots of the {build} build without filling them");
-            trial.check(&title, |trial| trial.six_gateways(weed))?;
+            suite.check(&title, |suite| suite.six_gateways(weed))?;
         }
     }
-    trial.check(
-        "a sharded catalog spreads its buckets, copies between shards and passes the audit",
-        Trial::several_databases,
-    )?;
-    let counts = trial.counts;
-    drop(trial);
+    suite.check("a sharded catalog spreads its buckets, copies between shards and passes the audit", Suite::sharded_catalog)?;
+    let counts = suite.counts;
+    drop(suite);
     drop(guard);
     Ok(counts)
 }
@@ -159,8 +157,8 @@ enum Killed {
 }
 
 /// The state of a run of the suite.
-struct Trial<'trial, 'run> {
-    context: &'trial mut Context<'run>,
+struct Suite<'suite, 'run> {
+    context: &'suite mut Context<'run>,
     run: Run,
     lab: Option<Lab>,
     counts: Counts,
@@ -168,7 +166,7 @@ struct Trial<'trial, 'run> {
     logs: PathBuf,
 }
 
-impl Drop for Trial<'_, '_> {
+impl Drop for Suite<'_, '_> {
     fn drop(&mut self) {
         if let Some(lab) = self.lab.take()
             && let Err(error) = life::remove(lab.name())
@@ -178,7 +176,7 @@ impl Drop for Trial<'_, '_> {
     }
 }
 
-impl Trial<'_, '_> {
+impl Suite<'_, '_> {
     fn check(&mut self, what: &str, scenario: impl FnOnce(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
         // See docs/development/lab.md.
         if std::env::var(ONLY).is_ok_and(|only| !only.split(',').any(|word| what.contains(word))) {
@@ -199,7 +197,7 @@ impl Trial<'_, '_> {
             for zone in Zone::ALL {
                 lab.heal(zone)?;
             }
-            life::wait_until("the lab is healthy", STANDSTILL_SECONDS, || lab.has_quorum())?;
+            life::wait_until("the lab is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
         }
         Ok(())
     }
@@ -234,22 +232,22 @@ impl Trial<'_, '_> {
     }
 
     /// Runs a statement as the gateways' user in their database.
-    fn sql(&self, from: Place, target: Target, statement: &str, patience_seconds: u64) -> anyhow::Result<String> {
+    fn sql(&self, from: Place, target: Target, statement: &str, timeout_seconds: u64) -> anyhow::Result<String> {
         let whose = (patroni::USER, patroni::USER);
-        database::run(self.name()?, from, target, whose, statement, Duration::from_secs(patience_seconds))
+        database::run(self.name()?, from, target, whose, statement, Duration::from_secs(timeout_seconds))
     }
 
     /// Runs a statement directly on the primary. With several hosts, `psql` would fail at one that resets the connection.
     fn commit(&self, statement: &str) -> anyhow::Result<String> {
         let primary = database::primary(self.name()?)?;
-        self.sql(Place::Client, Target::Member(primary), statement, ANSWER_SECONDS_MAX)
+        self.sql(Place::Client, Target::Member(primary), statement, STATEMENT_SECONDS_MAX)
     }
 
     /// Waits for a primary and returns its datacentre. On a busy machine a leader may lose its lock and regain it.
     fn primary(&self) -> anyhow::Result<Zone> {
         let name = self.name()?;
         let mut primary = None;
-        life::wait_until("PostgreSQL has a primary", STANDSTILL_SECONDS, || {
+        life::wait_until("PostgreSQL has a primary", RECOVERY_SECONDS_MAX, || {
             primary = Some(database::primary(name)?);
             Ok(())
         })?;
@@ -258,8 +256,8 @@ impl Trial<'_, '_> {
 
     fn quorum(&mut self) -> anyhow::Result<()> {
         let lab = self.lab()?;
-        life::wait_until("PostgreSQL is healthy", STANDSTILL_SECONDS, || lab.has_quorum())?;
-        let ask = |statement| self.sql(Place::Client, Target::Primary, statement, ANSWER_SECONDS_MAX);
+        life::wait_until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
+        let ask = |statement| self.sql(Place::Client, Target::Primary, statement, STATEMENT_SECONDS_MAX);
         // Create the table before any assertion, because later scenarios need it.
         ask("CREATE TABLE public.remarks (note text PRIMARY KEY)")?;
         let names = ask("SHOW synchronous_standby_names")?;
@@ -279,7 +277,7 @@ impl Trial<'_, '_> {
         let least = Duration::from_millis(2 * ROUND_TRIP_MS);
         let mut own = Duration::MAX;
         // A busy machine can be this slow on its own, but not every time.
-        life::wait_until("an exchange within a datacentre is the shorter one", STANDSTILL_SECONDS, || {
+        life::wait_until("an exchange within a datacentre is the shorter one", RECOVERY_SECONDS_MAX, || {
             own = exchange(Zone::Geneva)?;
             ensure!(own < least, "it took {own:?}");
             Ok(())
@@ -292,8 +290,8 @@ impl Trial<'_, '_> {
 
     fn separate_clusters(&mut self) -> anyhow::Result<()> {
         for zone in Zone::ALL {
-            let answer = http::get(self.name()?, Place::Zone(zone), zone.at(ports::MASTER), "/dir/status")?;
-            let text = String::from_utf8_lossy(&answer.body).into_owned();
+            let response = http::get(self.name()?, Place::Zone(zone), zone.at(ports::MASTER), "/dir/status")?;
+            let text = String::from_utf8_lossy(&response.body).into_owned();
             let known: Vec<&str> =
                 Zone::ALL.iter().filter(|other| text.contains(&other.address().to_string())).map(|zone| zone.name()).collect();
             ensure!(known == [zone.name()], "the SeaweedFS of {} knows the servers of {known:?}", zone.name());
@@ -301,7 +299,7 @@ impl Trial<'_, '_> {
         Ok(())
     }
 
-    fn lost_answer(&mut self) -> anyhow::Result<()> {
+    fn dropped_commit_response(&mut self) -> anyhow::Result<()> {
         /// Gateways commit constantly. In upper case, this text distinguishes the response to drop from theirs and from the WAL
         /// stream. The server sends nothing until the last statement has finished.
         const NOTE: &str = "drop this response";
@@ -311,20 +309,20 @@ impl Trial<'_, '_> {
         let from = primary.others().next().map(Place::Zone).context("no other datacentre")?;
         let lost_before: u64 = wire::ask(name, "lost")?.parse()?;
         lose(self.lab()?, ports::POSTGRESQL, &NOTE.to_uppercase(), 1)?;
-        let asked = self.sql(
+        let outcome = self.sql(
             from,
             Target::Member(primary),
             &format!("BEGIN; INSERT INTO public.remarks VALUES ('{NOTE}') RETURNING upper(note); COMMIT"),
-            ANSWER_SECONDS_MAX,
+            STATEMENT_SECONDS_MAX,
         );
-        ensure!(asked.is_err(), "the COMMIT got a response");
+        ensure!(outcome.is_err(), "the COMMIT got a response");
         let lost: u64 = wire::ask(name, "lost")?.parse()?;
         ensure!(lost == lost_before + 1, "{lost} responses were dropped");
         let there = self.sql(
             from,
             Target::Member(primary),
             &format!("SELECT count(*) FROM public.remarks WHERE note = '{NOTE}'"),
-            ANSWER_SECONDS_MAX,
+            STATEMENT_SECONDS_MAX,
         )?;
         ensure!(there == "1", "the row is there {there} times");
         Ok(())
@@ -332,8 +330,8 @@ impl Trial<'_, '_> {
 
     /// Stores bytes directly in a datacentre's SeaweedFS and returns their port and path.
     fn store(&self, zone: Zone, bytes: &[u8]) -> anyhow::Result<(u16, String)> {
-        let answer = http::get(self.name()?, Place::Zone(zone), zone.at(ports::MASTER), "/dir/assign")?;
-        let assigned = answer.json();
+        let response = http::get(self.name()?, Place::Zone(zone), zone.at(ports::MASTER), "/dir/assign")?;
+        let assigned = response.json();
         let id = assigned["fid"].as_str().with_context(|| format!("the master assigns nothing: {assigned}"))?;
         let port = assigned["url"].as_str().and_then(|url| url.rsplit_once(':')?.1.parse().ok()).context("no volume server")?;
         let path = format!("/{id}?fsync=true");
@@ -349,39 +347,39 @@ impl Trial<'_, '_> {
         let zone = primary.others().next().context("no other datacentre")?;
         let service = zone.at(ports::ETCD);
         let mut connection = http::Connection::open(name, Place::Client, service)?;
-        let before = connection.exchange("/version", STANDSTILL_SECONDS)?;
+        let before = connection.exchange("/version", RECOVERY_SECONDS_MAX)?;
         lab.cut(zone)?;
         let began = clock::now();
         let committed_after =
             Self::retry(began, || self.commit("INSERT INTO public.remarks VALUES ('cut') ON CONFLICT DO NOTHING"))?;
         let ways = [(Place::Client, service), (Place::Zone(primary), service), (Place::Zone(zone), primary.at(ports::ETCD))];
-        let answers = std::thread::scope(|scope| {
+        let responses = std::thread::scope(|scope| {
             ways.map(|(from, to)| scope.spawn(move || http::get(name, from, to, "/version")))
-                .map(|asked| asked.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+                .map(|outcome| outcome.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
         });
-        for ((from, to), answer) in ways.into_iter().zip(answers) {
-            let Err(asked) = answer else { bail!("from {} {to} still responds", from.name()) };
-            ensure!(http::is_silence(&asked), "from {} {to} is not silent: {asked:#}", from.name());
+        for ((from, to), response) in ways.into_iter().zip(responses) {
+            let Err(outcome) = response else { bail!("from {} {to} still responds", from.name()) };
+            ensure!(http::is_timeout(&outcome), "from {} {to} is not silent: {outcome:#}", from.name());
         }
-        let Err(asked) = connection.exchange("/version", SILENCE_SECONDS) else { bail!("a connection still carries") };
-        ensure!(http::is_silence(&asked), "the cut has ended a connection: {asked:#}");
+        let Err(outcome) = connection.exchange("/version", SILENCE_SECONDS) else { bail!("a connection still carries") };
+        ensure!(http::is_timeout(&outcome), "the cut has ended a connection: {outcome:#}");
         let own = http::get(name, Place::Zone(zone), service, "/version")?;
         ensure!(own.status == 200, "{} returns {} to a local request", zone.name(), own.status);
         ensure!(lab.at_fault(zone).is_empty(), "something in {} does not run", zone.name());
-        life::wait_until("the partitioned etcd loses its quorum", STANDSTILL_SECONDS, || {
-            ensure!(!database::etcd_decides(name, zone), "it does");
+        life::wait_until("the partitioned etcd loses its quorum", RECOVERY_SECONDS_MAX, || {
+            ensure!(!database::etcd_has_quorum(name, zone), "it does");
             Ok(())
         })?;
-        let told = status::look(lab)?;
-        ensure!(told.of(zone, "network") == Some("cut") && told.of(primary, "network") == Some("up"), "wrong status");
+        let report = status::query(lab)?;
+        ensure!(report.of(zone, "network") == Some("cut") && report.of(primary, "network") == Some("up"), "wrong status");
         let lasted = began.elapsed();
         lab.heal(zone)?;
         let healed = clock::now();
         // The request sent during the partition gets its response now.
-        let after = connection.read(STANDSTILL_SECONDS)?;
+        let after = connection.read(RECOVERY_SECONDS_MAX)?;
         ensure!(after == before, "{} returns {:?} and not {:?}", zone.name(), after, before);
         let answered_after = healed.elapsed();
-        life::wait_until("PostgreSQL is healthy", STANDSTILL_SECONDS, || lab.has_quorum())?;
+        life::wait_until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
         let line = format!(
             "       {} partitioned for {}: PostgreSQL committed after {}; healed: the pending request completed after {}, PostgreSQL healthy after {}",
             zone.name(),
@@ -394,7 +392,7 @@ impl Trial<'_, '_> {
     }
 
     /// Kills or hangs a standby's datacentre and heals it.
-    fn away(&mut self, fault: Fault) -> anyhow::Result<()> {
+    fn outage(&mut self, fault: Fault) -> anyhow::Result<()> {
         let (lab, name) = (self.lab()?, self.name()?);
         let primary = self.primary()?;
         let zone = primary.others().last().context("no other datacentre")?;
@@ -422,39 +420,36 @@ impl Trial<'_, '_> {
         // An attempt without a response may have committed.
         let statement = format!("INSERT INTO public.remarks VALUES ('while {} is {word}') ON CONFLICT DO NOTHING", zone.name());
         let committed_after = Self::retry(began, || self.commit(&statement))?;
-        let Err(asked) = http::get(name, Place::Client, zone.at(port), &path) else { bail!("{} still responds", zone.name()) };
+        let Err(outcome) = http::get(name, Place::Client, zone.at(port), &path) else { bail!("{} still responds", zone.name()) };
         ensure!(
-            http::is_silence(&asked) == (fault == Fault::Hang),
-            "{} is {word}, but a request fails with: {asked:#}",
+            http::is_timeout(&outcome) == (fault == Fault::Hang),
+            "{} is {word}, but a request fails with: {outcome:#}",
             zone.name()
         );
-        let told = status::look(lab)?;
+        let report = status::query(lab)?;
+        ensure!(report.of(zone, patroni::NAME) == Some(word) && report.of(zone, seaweedfs::MASTER) == Some(word), "wrong status");
         ensure!(
-            told.of(zone, patroni::NAME) == Some(word) && told.of(zone, seaweedfs::MASTER) == Some(word),
-            "wrong status"
-        );
-        ensure!(
-            told.of(primary, seaweedfs::MASTER).is_some_and(|told| told.starts_with("up")),
+            report.of(primary, seaweedfs::MASTER).is_some_and(|report| report.starts_with("up")),
             "wrong status of {}",
             primary.name()
         );
         lab.heal(zone)?;
         let healed = clock::now();
-        life::wait_until("SeaweedFS is healthy", STANDSTILL_SECONDS, || lab.has_volume_servers(zone))?;
-        life::wait_until("the chunk is back", STANDSTILL_SECONDS, || {
-            let answer = http::get(name, Place::Client, zone.at(port), &path)?;
-            ensure!(answer.status == 200 && answer.body == bytes, "{} returns {}", zone.name(), answer.status);
+        life::wait_until("SeaweedFS is healthy", RECOVERY_SECONDS_MAX, || lab.has_volume_servers(zone))?;
+        life::wait_until("the chunk is back", RECOVERY_SECONDS_MAX, || {
+            let response = http::get(name, Place::Client, zone.at(port), &path)?;
+            ensure!(response.status == 200 && response.body == bytes, "{} returns {}", zone.name(), response.status);
             Ok(())
         })?;
-        let whole = healed.elapsed();
-        life::wait_until("PostgreSQL is healthy", STANDSTILL_SECONDS, || lab.has_quorum())?;
+        let wait_until_healthy = healed.elapsed();
+        life::wait_until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
         ensure!(lab.at_fault(zone).iter().all(|(_, state)| *state == State::Running), "not everything runs again");
         let line = format!(
             "       {} {word}: the others stored a chunk each after {} and PostgreSQL committed after {}; healed: SeaweedFS healthy after {}, PostgreSQL after {}",
             zone.name(),
             seconds(stored_after),
             seconds(committed_after),
-            seconds(whole),
+            seconds(wait_until_healthy),
             seconds(healed.elapsed()),
         );
         self.context.say(&line)
@@ -462,7 +457,7 @@ impl Trial<'_, '_> {
 
     /// Retries until success and returns the time since `began`.
     fn retry<T>(began: Instant, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<Duration> {
-        life::wait_until("it succeeds", STANDSTILL_SECONDS, || attempt().map(drop))?;
+        life::wait_until("it succeeds", RECOVERY_SECONDS_MAX, || attempt().map(drop))?;
         Ok(began.elapsed())
     }
 
@@ -473,13 +468,18 @@ impl Trial<'_, '_> {
             Ok(database::members(name)?.into_iter().find(|member| member.zone == zone).and_then(|member| member.timeline))
         };
         let old_timeline = timeline(old)?;
-        self.sql(Place::Client, Target::Primary, "INSERT INTO public.remarks VALUES ('before')", ANSWER_SECONDS_MAX)?;
+        self.sql(Place::Client, Target::Primary, "INSERT INTO public.remarks VALUES ('before')", STATEMENT_SECONDS_MAX)?;
         lab.cut(old)?;
         let began = clock::now();
         ensure!(
             http::get(name, Place::Client, old.at(ports::PATRONI), "/").is_err()
-                && http::get(name, Place::Zone(old), old.others().next().context("no other datacentre")?.at(ports::ETCD), "/version")
-                    .is_err(),
+                && http::get(
+                    name,
+                    Place::Zone(old),
+                    old.others().next().context("no other datacentre")?.at(ports::ETCD),
+                    "/version"
+                )
+                .is_err(),
             "{} is partitioned but still reachable",
             old.name()
         );
@@ -490,8 +490,8 @@ impl Trial<'_, '_> {
                 let mut acknowledged = Vec::new();
                 for attempt in 0.. {
                     let statement = format!("INSERT INTO public.remarks VALUES ('isolated {attempt}')");
-                    if let Ok(answer) = this.sql(Place::Zone(old), Target::Member(old), &statement, 20) {
-                        acknowledged.push((attempt, answer));
+                    if let Ok(response) = this.sql(Place::Zone(old), Target::Member(old), &statement, 20) {
+                        acknowledged.push((attempt, response));
                     }
                     if began.elapsed() > Duration::from_secs(patroni::LEADER_SECONDS + 10) {
                         break;
@@ -510,7 +510,7 @@ impl Trial<'_, '_> {
                     Place::Client,
                     Target::Primary,
                     &format!("INSERT INTO public.remarks VALUES ('{note}')"),
-                    ANSWER_SECONDS_MAX,
+                    STATEMENT_SECONDS_MAX,
                 )
             })?;
             Ok((led, written, isolated.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))))
@@ -519,7 +519,7 @@ impl Trial<'_, '_> {
         let new = self.primary()?;
         lab.heal(old)?;
         let healed = clock::now();
-        life::wait_until("PostgreSQL is healthy", STANDSTILL_SECONDS, || lab.has_quorum())?;
+        life::wait_until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
         let back_after = healed.elapsed();
         let now = self.primary()?;
         ensure!(timeline(old)? == timeline(now)? && timeline(now)? > old_timeline, "{} is on another timeline", old.name());
@@ -529,10 +529,10 @@ impl Trial<'_, '_> {
                     Place::Client,
                     Target::Member(zone),
                     &format!("SELECT count(*) FROM public.remarks WHERE note LIKE '{like}'"),
-                    ANSWER_SECONDS_MAX,
+                    STATEMENT_SECONDS_MAX,
                 )
             };
-            life::wait_until("a standby has read what was written", STANDSTILL_SECONDS, || {
+            life::wait_until("a standby has read what was written", RECOVERY_SECONDS_MAX, || {
                 ensure!(count("before")? == "1" && count("after %")? != "0", "{} lacks acknowledged rows", zone.name());
                 Ok(())
             })?;
@@ -578,12 +578,12 @@ impl Trial<'_, '_> {
             if let Some(status) = up.ended()? {
                 bail!("`up` exited with {status}");
             }
-            ensure!(started.elapsed() < Duration::from_secs(STANDSTILL_SECONDS), "`up` did not reach PostgreSQL");
+            ensure!(started.elapsed() < Duration::from_secs(RECOVERY_SECONDS_MAX), "`up` did not reach PostgreSQL");
             std::thread::sleep(Duration::from_millis(20));
         }
         if killed == Killed::Up {
             drop(up);
-            life::wait_until("nothing is left", STANDSTILL_SECONDS, || remains::none(&name))?;
+            life::wait_until("nothing is left", RECOVERY_SECONDS_MAX, || remains::none(&name))?;
             return Ok(());
         }
         remains::kill_guard(&name)?;
@@ -612,29 +612,20 @@ impl Trial<'_, '_> {
         let before = put("/notes/before")?;
         ensure!(before.status == 201, "with all datacentres online a PUT returns {}", before.status);
         // Kill a follower's datacentre. Losing the leading master is a different scenario.
-        let told = status::look(lab)?;
+        let report = status::query(lab)?;
         let zone = Zone::ALL
             .into_iter()
             .skip(1)
-            .find(|zone| told.of(*zone, seaweedfs::MASTER) == Some("up"))
+            .find(|zone| report.of(*zone, seaweedfs::MASTER) == Some("up"))
             .context("no master follows another")?;
         lab.kill(zone, None)?;
         // The master may still assign the dead volume server until it notices. The write fails either way.
         for attempt in 0..5 {
-            let status = put(&format!("/notes/during-{attempt}")).map(|answer| answer.status);
-            ensure!(
-                !status.as_ref().is_ok_and(|status| *status < 300),
-                "with {} killed a PUT returns {status:?}",
-                zone.name()
-            );
+            let status = put(&format!("/notes/during-{attempt}")).map(|response| response.status);
+            ensure!(!status.as_ref().is_ok_and(|status| *status < 300), "with {} killed a PUT returns {status:?}", zone.name());
         }
         let read = http::get(lab.name(), Place::Client, filer, "/notes/before")?;
-        ensure!(
-            read.status == 200 && read.body == b"three copies",
-            "with {} killed a GET returns {}",
-            zone.name(),
-            read.status
-        );
+        ensure!(read.status == 200 && read.body == b"three copies", "with {} killed a GET returns {}", zone.name(), read.status);
         Ok(())
     }
 }

@@ -64,7 +64,7 @@ fn overwrite(machine: &Machine, path: &Path, offset: u64, length: u64, with: imp
 }
 
 #[test]
-fn a_damaged_header_in_an_unsealed_segment_costs_its_chunk_alone() {
+fn a_corrupt_header_in_an_unsealed_segment_loses_only_its_chunk() {
     simulate(async {
         // Without a position from the catalog, later records prove what was durable (L5).
         for recorded in [0, 10] {
@@ -94,7 +94,7 @@ fn a_damaged_header_in_an_unsealed_segment_costs_its_chunk_alone() {
 }
 
 #[test]
-fn a_chunk_whose_last_bytes_were_cut_off_is_damage_and_gets_no_zeros() {
+fn a_truncated_chunk_is_corrupt_and_not_zero_filled() {
     simulate(async {
         let mut machine = Machine::new(3);
         let zone = machine.open(no_reserve()).await;
@@ -123,7 +123,7 @@ fn a_chunk_whose_last_bytes_were_cut_off_is_damage_and_gets_no_zeros() {
 }
 
 #[test]
-fn records_above_a_later_generations_base_do_not_count() {
+fn records_above_a_later_generations_base_are_ignored() {
     simulate(async {
         // Run the same machine twice. In one run five records reach the disk. In the other, power fails after three and the zone
         // continues without the rest. Then restore the tail, as after a lost truncation.
@@ -154,7 +154,7 @@ fn records_above_a_later_generations_base_do_not_count() {
 }
 
 #[test]
-fn a_damaged_index_is_made_again_while_the_zone_serves() {
+fn a_corrupt_index_is_rebuilt_online() {
     simulate(async {
         let mut machine = Machine::new(12);
         let zone = machine.open(no_reserve()).await;
@@ -196,7 +196,7 @@ fn a_file_that_is_not_all_zeros_is_never_taken_for_a_leftover() {
 }
 
 #[test]
-fn damage_at_the_very_end_is_told_from_a_torn_tail_by_what_the_catalog_recorded() {
+fn the_recorded_position_distinguishes_corruption_from_a_torn_tail() {
     simulate(async {
         for field in [0, 17, 30, 36, 42, 60, 70, 90, 126] {
             let mut machine = Machine::new(2);
@@ -233,7 +233,7 @@ fn damage_at_the_very_end_is_told_from_a_torn_tail_by_what_the_catalog_recorded(
 }
 
 #[test]
-fn a_payload_torn_in_the_last_batch_is_cut_and_never_comes_back() {
+fn a_torn_payload_in_the_last_batch_is_durably_truncated() {
     simulate(async {
         let mut machine = Machine::new(3);
         let zone = machine.open(no_reserve()).await;
@@ -256,7 +256,7 @@ fn a_payload_torn_in_the_last_batch_is_cut_and_never_comes_back() {
 }
 
 #[test]
-fn sealed_segments_stand_damage_to_headers_and_to_the_index() {
+fn sealed_segments_survive_corrupt_headers_and_indexes() {
     simulate(async {
         let mut machine = Machine::new(4);
         let zone = machine.open(no_reserve()).await;
@@ -289,8 +289,8 @@ fn sealed_segments_stand_damage_to_headers_and_to_the_index() {
                 assert_eq!(damage, Vec::new(), "{what} costs nothing");
                 for (number, (locator, bytes)) in &chunks {
                     if [3, 11].contains(number) {
-                        let answer = zone.read(locator, chunk_id(*number), 0, 10).await;
-                        assert!(matches!(answer, Err(ZoneError::NotFound)), "{what}: {number} came back: {answer:?}");
+                        let result = zone.read(locator, chunk_id(*number), 0, 10).await;
+                        assert!(matches!(result, Err(ZoneError::NotFound)), "{what}: {number} came back: {result:?}");
                     } else {
                         expect(&zone, locator, chunk_id(*number), bytes).await;
                     }
@@ -344,7 +344,7 @@ fn both_copies_of_a_files_header_may_be_lost() {
 }
 
 #[test]
-fn a_file_of_which_nothing_can_be_read_is_kept_and_reported() {
+fn an_unreadable_file_is_kept_and_reported() {
     simulate(async {
         let mut machine = Machine::new(6);
         let zone = machine.open(no_reserve()).await;
@@ -356,10 +356,10 @@ fn a_file_of_which_nothing_can_be_read_is_kept_and_reported() {
         let (zone, damage) = open_damaged(&mut machine, position).await;
         assert_eq!(damage.len(), 1, "{damage:?}");
         assert_eq!(zone.position(), position);
-        let answer = zone.read(&chunks[&2].0, chunk_id(2), 0, 10).await;
-        assert!(matches!(answer, Err(ZoneError::Damaged(_))), "{answer:?}");
-        let answer = delete(&zone, &chunks[&2].0, chunk_id(2)).await;
-        assert!(matches!(answer, Err(ZoneError::Damaged(_))), "a deletion that cannot be verified: {answer:?}");
+        let result = zone.read(&chunks[&2].0, chunk_id(2), 0, 10).await;
+        assert!(matches!(result, Err(ZoneError::Damaged(_))), "{result:?}");
+        let result = delete(&zone, &chunks[&2].0, chunk_id(2)).await;
+        assert!(matches!(result, Err(ZoneError::Damaged(_))), "a deletion that cannot be verified: {result:?}");
         let new = put(&zone, chunk_id(9), &payload(9, 100)).await;
         assert_eq!(place(&new).sequence, position + 1);
         zone.close().await;
@@ -398,7 +398,7 @@ fn a_zone_behind_its_record_is_not_touched() {
 }
 
 #[test]
-fn foreign_segments_are_refused_with_words_and_not_touched() {
+fn foreign_segments_are_refused_and_left_unchanged() {
     simulate(async {
         let mut machine = Machine::new(8);
         let zone = machine.open(no_reserve()).await;
@@ -411,26 +411,26 @@ fn foreign_segments_are_refused_with_words_and_not_touched() {
             (Opening { incarnation: Incarnation(5), ..machine.opening(no_reserve()) }, "incarnation 4"),
             (machine.opening(Settings { segment_bytes: 100_000, ..no_reserve() }), "segment_bytes"),
         ];
-        for (opening, words) in openings {
+        for (opening, message) in openings {
             match EmbeddedZone::open(opening).await {
-                Err(OpenError::Refused(said)) => assert!(said.contains(words), "{said}"),
-                Err(other) => panic!("{words}: {other}"),
-                Ok(_) => panic!("{words}: opened"),
+                Err(OpenError::Refused(expected_message)) => assert!(expected_message.contains(message), "{expected_message}"),
+                Err(other) => panic!("{message}: {other}"),
+                Ok(_) => panic!("{message}: opened"),
             }
-            assert_eq!(before, machine.disk.backup(Path::new("/data")), "{words}: nothing is changed");
+            assert_eq!(before, machine.disk.backup(Path::new("/data")), "{message}: nothing is changed");
         }
         let name = machine.files()[0].0.clone();
         let relative = PathBuf::from("gland/segments/segment-00000077");
         let mut twins = before.clone();
         twins.insert(relative, before[name.strip_prefix("/data").expect("below")].clone());
         machine.disk.restore(Path::new("/data"), &twins);
-        let answer = machine.try_open(no_reserve(), 0).await;
-        assert!(matches!(answer, Err(OpenError::Refused(words)) if words.contains("same generation")));
+        let result = machine.try_open(no_reserve(), 0).await;
+        assert!(matches!(result, Err(OpenError::Refused(message)) if message.contains("same generation")));
     });
 }
 
 #[test]
-fn names_that_are_not_ours_are_left_alone() {
+fn unrelated_files_are_left_alone() {
     simulate(async {
         let mut machine = Machine::new(9);
         let files = ["identity", "segments/notes.txt", "segments/segment-1", "segments/segment-0000000G"];
@@ -521,7 +521,7 @@ proptest! {
 /// A restored older copy of the directory that is not behind any recorded position reuses sequences in the same incarnation (L7).
 /// The recorded position lags by a moment. Locators of the lost history must refer to nothing in the new one (B7).
 #[test]
-fn b7_an_older_copy_of_the_directory_gives_out_no_locator_of_the_lost_history() {
+fn b7_a_restored_directory_reuses_no_locator_of_the_lost_history() {
     simulate(async {
         let mut machine = Machine::new(5);
         let settings = Settings { reserve_bytes: 0, ..small() };

@@ -1,5 +1,6 @@
 //! Data loss in real clusters: rolled-back servers, another cluster at the same addresses, reused volume numbers, and
-//! erasure-coded or deleted volumes (L7).
+//! erasure-coded or deleted volumes (L7). Acknowledged data is either present or reported as doubtful, no write is acknowledged
+//! where it would be lost, and the incarnation continues.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,22 +14,22 @@ use cairn_zone::seaweedfs::format::Place;
 use cairn_zone::seaweedfs::{Cluster, Looked, Settings};
 use cairn_zone::{Zone, ZoneError};
 
-use crate::zones::{Tried, settings};
+use crate::zones::{TestZone, settings};
 
 /// A probe interval so long that only the test probes.
 const NEVER: Duration = Duration::from_secs(3_600);
 
 /// Short timeouts, because failures in these tests are permanent.
-fn impatient() -> Settings {
+fn short_timeouts() -> Settings {
     let short = Duration::from_secs(2);
     let times =
         Settings { write_timeout: short, request_timeout: short, master_timeout: short, assign_timeout: short, ..settings() };
     Settings { look_age_max: NEVER, avoid_for: Duration::from_millis(200), ..times }
 }
 
-struct Kept(Vec<(ChunkId, Locator, Bytes)>);
+struct Written(Vec<(ChunkId, Locator, Bytes)>);
 
-impl Kept {
+impl Written {
     async fn write(zone: &dyn Zone, from: u64, count: u64) -> Self {
         let mut kept = Self(Vec::new());
         for number in from..from + count {
@@ -38,7 +39,7 @@ impl Kept {
         kept
     }
 
-    async fn are_there(&self, zone: &dyn Zone) {
+    async fn assert_readable(&self, zone: &dyn Zone) {
         for (id, locator, bytes) in &self.0 {
             expect(zone, locator, *id, bytes).await;
         }
@@ -49,8 +50,8 @@ fn volume_of(locator: &Locator) -> u32 {
     Place::decode(locator).expect("a place").fid.volume
 }
 
-fn is_away<T: std::fmt::Debug>(answer: Result<T, ZoneError>) {
-    match answer {
+fn expect_unavailable<T: std::fmt::Debug>(result: Result<T, ZoneError>) {
+    match result {
         Err(ZoneError::Away(_) | ZoneError::PlaceAway(_)) => {}
         other => panic!("it should be away, not: {other:?}"),
     }
@@ -71,11 +72,11 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Probes until the condition holds. The master learns of changes only by heartbeat.
-async fn look_until(tried: &Tried, what: &str, is_so: impl Fn(&Looked) -> bool) -> Looked {
+async fn probe_until(subject: &TestZone, what: &str, condition: impl Fn(&Looked) -> bool) -> Looked {
     let mut last = None;
     for _ in 0..600 {
-        match tried.engine().look(true).await {
-            Ok(looked) if is_so(&looked) => return looked,
+        match subject.engine().look(true).await {
+            Ok(looked) if condition(&looked) => return looked,
             other => last = Some(other),
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -83,14 +84,14 @@ async fn look_until(tried: &Tried, what: &str, is_so: impl Fn(&Looked) -> bool) 
     panic!("it does not come to this: {what}: {last:?}");
 }
 
-fn is_well(looked: &Looked) -> bool {
+fn is_healthy(looked: &Looked) -> bool {
     looked.stranger.is_none() && looked.missing.is_empty() && looked.unknown.is_empty()
 }
 
 /// One of two servers is rolled back and gets writes at full speed as soon as it returns, with no probe in between.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
-async fn a_server_that_was_put_back_takes_nothing_and_the_others_go_on() {
+async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan { volume_servers: 2, ..Plan::default() });
     // Enough volumes that both servers get some.
@@ -99,40 +100,40 @@ async fn a_server_that_was_put_back_takes_nothing_and_the_others_go_on() {
         assign_count: 4,
         volume_growth_count: 12,
         volumes_in_use: 4,
-        ..impatient()
+        ..short_timeouts()
     };
-    let tried = Tried::looked_at_every(NEVER, Cluster::new(weed.masters()), eager).await;
-    let zone = tried.zone();
-    let mut first = Kept::write(&*zone, 0, 40).await;
+    let subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), eager).await;
+    let zone = subject.zone();
+    let mut first = Written::write(&*zone, 0, 40).await;
     let on_first = weed.volume_server(0);
     let mut held: BTreeSet<u32> = BTreeSet::new();
     for round in 1..50 {
-        let known = tried.kept.memory().volumes;
+        let known = subject.kept.memory().volumes;
         held = known.iter().filter(|(_, known)| known.servers.contains(&on_first)).map(|(volume, _)| *volume).collect();
         if !held.is_empty() && held.len() < known.len() {
             break;
         }
-        first.0.extend(Kept::write(&*zone, round * 1_000, 20).await.0);
+        first.0.extend(Written::write(&*zone, round * 1_000, 20).await.0);
     }
     weed.kill_volume_server(0);
     let earlier = directory.path().join("earlier");
     copy(&weed.volume_directory(0), &earlier);
     weed.start_volume_server(0);
     weed.wait_for_volume_servers();
-    look_until(&tried, "all is there again", is_well).await;
-    let mut later = Kept(Vec::new());
+    probe_until(&subject, "all is there again", is_healthy).await;
+    let mut later = Written(Vec::new());
     let mut round = 100;
     while later.0.iter().filter(|(_, locator, _)| held.contains(&volume_of(locator))).count() < 5 {
-        later.0.extend(Kept::write(&*zone, round * 1_000, 10).await.0);
+        later.0.extend(Written::write(&*zone, round * 1_000, 10).await.0);
         round += 1;
         assert!(round < 200, "nothing goes to {held:?} any more");
     }
-    tried.engine().look(true).await.expect("looking");
+    subject.engine().look(true).await.expect("looking");
 
     weed.kill_volume_server(0);
     copy(&earlier, &weed.volume_directory(0));
     weed.start_volume_server(0);
-    let mut hard = Kept(Vec::new());
+    let mut hard = Written(Vec::new());
     let began = tokio::time::Instant::now();
     let mut number = 500_000;
     let mut listed_for = 0;
@@ -150,19 +151,19 @@ async fn a_server_that_was_put_back_takes_nothing_and_the_others_go_on() {
     // volume may not have checked all the others, so wait until only quarantined volumes are unknown.
     let found_out =
         |looked: &Looked| !looked.suspects.is_empty() && looked.unknown.keys().all(|volume| looked.suspects.contains(volume));
-    let Looked { suspects, missing, .. } = look_until(&tried, "it is found out", found_out).await;
+    let Looked { suspects, missing, .. } = probe_until(&subject, "it is found out", found_out).await;
     assert!(suspects.is_subset(&held) && missing.is_disjoint(&held), "{suspects:?} and {missing:?} of {held:?}");
     assert!(
         taken.is_disjoint(&suspects) && taken.is_disjoint(&missing) && !hard.0.is_empty(),
         "{taken:?} were written to, and {suspects:?} had forgotten something"
     );
     assert_eq!(zone.suspects(), suspects);
-    first.are_there(&*zone).await;
-    hard.are_there(&*zone).await;
+    first.assert_readable(&*zone).await;
+    hard.assert_readable(&*zone).await;
     let mut lost = Vec::new();
     for (id, locator, bytes) in &later.0 {
         match zone.suspect_of(locator) {
-            None if missing.contains(&volume_of(locator)) => is_away(zone.read(locator, *id, 0, 10).await),
+            None if missing.contains(&volume_of(locator)) => expect_unavailable(zone.read(locator, *id, 0, 10).await),
             None => expect(&*zone, locator, *id, bytes).await,
             Some(volume) => match zone.read(locator, *id, 0, 10).await {
                 Ok(_) => {}
@@ -173,12 +174,12 @@ async fn a_server_that_was_put_back_takes_nothing_and_the_others_go_on() {
     }
     assert!(!lost.is_empty(), "what was lost is where it is looked for");
     for volume in &suspects {
-        tried.engine().acquit(*volume).await.expect("what is lost was repaired elsewhere");
+        subject.engine().acquit(*volume).await.expect("what is lost was repaired elsewhere");
     }
     for volume in missing {
-        tried.engine().give_up(volume).await.expect("giving up");
+        subject.engine().give_up(volume).await.expect("giving up");
     }
-    look_until(&tried, "all is well", |looked| is_well(looked) && looked.suspects.is_empty()).await;
+    probe_until(&subject, "all is well", |looked| is_healthy(looked) && looked.suspects.is_empty()).await;
     put(&*zone, chunk_id(1), &payload(1, 100)).await;
 }
 
@@ -188,10 +189,10 @@ async fn a_server_that_was_put_back_takes_nothing_and_the_others_go_on() {
 async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan::default());
-    let tried = Tried::looked_at_every(NEVER, Cluster::new(weed.masters()), impatient()).await;
-    let zone = tried.zone();
-    let kept = Kept::write(&*zone, 0, 20).await;
-    tried.engine().look(true).await.expect("looking");
+    let subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), short_timeouts()).await;
+    let zone = subject.zone();
+    let kept = Written::write(&*zone, 0, 20).await;
+    subject.engine().look(true).await.expect("looking");
     let places = [weed.master_directory(0), weed.volume_directory(0)];
     let aside = |number: usize| directory.path().join(format!("aside-{number}"));
     weed.kill_all();
@@ -202,13 +203,13 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
     weed.start_all();
     // It creates volumes with our collection name and the same numbers as soon as it is asked for one.
     for number in 100..104 {
-        is_away(zone.write(WRITER, chunk_id(number), vec![payload(number, 3_000)]).await);
+        expect_unavailable(zone.write(WRITER, chunk_id(number), vec![payload(number, 3_000)]).await);
     }
     let (id, locator, _) = &kept.0[0];
-    is_away(zone.read(locator, *id, 0, 10).await);
-    is_away(delete(&*zone, locator, *id).await);
+    expect_unavailable(zone.read(locator, *id, 0, 10).await);
+    expect_unavailable(delete(&*zone, locator, *id).await);
     for _ in 0..3 {
-        let looked = tried.engine().look(true).await.expect("looking");
+        let looked = subject.engine().look(true).await.expect("looking");
         assert!(looked.stranger.is_some() && looked.suspects.is_empty(), "{looked:?}");
     }
     weed.kill_all();
@@ -217,45 +218,46 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
         std::fs::rename(aside(number), place).expect("moving back");
     }
     weed.start_all();
-    look_until(&tried, "its own is back", is_well).await;
+    probe_until(&subject, "its own is back", is_healthy).await;
     weed.wait_for_warm_up();
-    kept.are_there(&*zone).await;
+    kept.assert_readable(&*zone).await;
     put(&*zone, chunk_id(1), &payload(1, 100)).await;
 }
 
 /// A volume is converted to shards by `ec.encode`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
-async fn a_volume_that_was_cut_into_shards_is_read_and_nothing_else() {
+async fn an_erasure_coded_volume_is_read_only() {
     // Use a memory file system, because `ec.encode` refuses an almost full disk.
     let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan::default());
-    let mut tried = Tried::looked_at_every(NEVER, Cluster::new(weed.masters()), impatient()).await;
+    let mut subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), short_timeouts()).await;
     weed.wait_for_warm_up();
-    let zone = tried.zone();
-    let kept = Kept::write(&*zone, 0, 20).await;
-    let (gone, gone_at, _) = Kept::write(&*zone, 50, 1).await.0.remove(0);
+    let zone = subject.zone();
+    let kept = Written::write(&*zone, 0, 20).await;
+    let (gone, gone_at, _) = Written::write(&*zone, 50, 1).await.0.remove(0);
     delete(&*zone, &gone_at, gone).await.expect("deleting");
     let cut = volume_of(&kept.0[0].1);
-    let said = weed.shell(&[format!("ec.encode -volumeId={cut} -collection={} -force", tried.collection())]);
-    let looked = look_until(&tried, &said, |looked| looked.unknown.get(&cut).is_some_and(|why| why.contains("erasure-coded"))).await;
+    let output = weed.shell(&[format!("ec.encode -volumeId={cut} -collection={} -force", subject.collection())]);
+    let looked =
+        probe_until(&subject, &output, |looked| looked.unknown.get(&cut).is_some_and(|why| why.contains("erasure-coded"))).await;
     assert!(looked.missing.is_empty() && looked.suspects.is_empty(), "{looked:?}");
     for fresh in [false, true] {
         if fresh {
-            tried.reopen().await;
+            subject.reopen().await;
         }
-        let zone = tried.zone();
-        kept.are_there(&*zone).await;
+        let zone = subject.zone();
+        kept.assert_readable(&*zone).await;
         for (id, locator, _) in kept.0.iter().filter(|(_, locator, _)| volume_of(locator) == cut).take(2) {
-            is_away(delete(&*zone, locator, *id).await);
+            expect_unavailable(delete(&*zone, locator, *id).await);
             let place = Place::decode(locator).expect("a place");
             let never = Place { fid: cairn_zone::seaweedfs::format::Fid { key: place.fid.key ^ 1 << 20, ..place.fid }, ..place };
-            is_away(zone.read(&never.encode(), *id, 0, 10).await);
+            expect_unavailable(zone.read(&never.encode(), *id, 0, 10).await);
         }
         if volume_of(&gone_at) == cut {
-            is_away(zone.read(&gone_at, gone, 0, 1).await);
+            expect_unavailable(zone.read(&gone_at, gone, 0, 1).await);
         }
-        is_away(zone.enumerate(SessionId(0), None, 10).await);
+        expect_unavailable(zone.enumerate(SessionId(0), None, 10).await);
         put(&*zone, chunk_id(1_000), &payload(1_000, 100)).await;
     }
 }
@@ -263,12 +265,12 @@ async fn a_volume_that_was_cut_into_shards_is_read_and_nothing_else() {
 /// A master that has lost its state reuses a volume number in our collection while the original's server is offline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
-async fn a_number_that_is_given_again_is_another_volume() {
+async fn a_reused_number_is_another_volume() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan::default());
-    let tried = Tried::looked_at_every(NEVER, Cluster::new(weed.masters()), impatient()).await;
-    let zone = tried.zone();
-    let kept = Kept::write(&*zone, 0, 12).await;
+    let subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), short_timeouts()).await;
+    let zone = subject.zone();
+    let kept = Written::write(&*zone, 0, 12).await;
     let held: BTreeSet<u32> = kept.0.iter().map(|(_, locator, _)| volume_of(locator)).collect();
     // Replace the server and the master's state with empty ones at the same addresses, so that new volumes get the same numbers.
     weed.kill_all();
@@ -280,50 +282,50 @@ async fn a_number_that_is_given_again_is_another_volume() {
     }
     weed.start_all();
     for turn in 0..10 {
-        let said = weed.ask_master(&format!("/dir/assign?collection={}&writableVolumeCount=7", tried.collection()));
-        assert!(turn < 9 || said.contains("fid"), "{said}");
-        if said.contains("fid") {
+        let output = weed.ask_master(&format!("/dir/assign?collection={}&writableVolumeCount=7", subject.collection()));
+        assert!(turn < 9 || output.contains("fid"), "{output}");
+        if output.contains("fid") {
             break;
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    let looked = look_until(&tried, "it is there", |looked| looked.missing == held).await;
+    let looked = probe_until(&subject, "it is there", |looked| looked.missing == held).await;
     assert!(looked.stranger.is_some() && looked.suspects.is_empty(), "{looked:?}");
     for (id, locator, _) in &kept.0 {
-        is_away(zone.read(locator, *id, 0, 1).await);
-        is_away(delete(&*zone, locator, *id).await);
+        expect_unavailable(zone.read(locator, *id, 0, 1).await);
+        expect_unavailable(delete(&*zone, locator, *id).await);
     }
-    is_away(zone.enumerate(SessionId(0), None, 10).await);
-    is_away(zone.write(WRITER, chunk_id(100), vec![payload(100, 3_000)]).await);
+    expect_unavailable(zone.enumerate(SessionId(0), None, 10).await);
+    expect_unavailable(zone.write(WRITER, chunk_id(100), vec![payload(100, 3_000)]).await);
     weed.kill_volume_server(0);
     std::fs::remove_dir_all(weed.volume_directory(0)).expect("removing");
     std::fs::rename(&aside, weed.volume_directory(0)).expect("moving back");
     weed.start_volume_server(0);
     weed.wait_for_volume_servers();
-    look_until(&tried, "its own is back", is_well).await;
+    probe_until(&subject, "its own is back", is_healthy).await;
     weed.wait_for_warm_up();
-    kept.are_there(&*zone).await;
+    kept.assert_readable(&*zone).await;
     put(&*zone, chunk_id(1), &payload(1, 100)).await;
 }
 
 /// Recorded volumes survive vacuum and `volume.deleteEmpty` after all their chunks are deleted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
-async fn no_volume_that_is_remembered_is_ever_empty() {
+async fn a_recorded_volume_is_never_empty() {
     let directory = tempfile::tempdir().expect("a directory");
     let weed = Weed::start(directory.path(), &Plan::default());
-    let tried = Tried::looked_at_every(NEVER, Cluster::new(weed.masters()), impatient()).await;
-    let zone = tried.zone();
-    for (id, locator, _) in Kept::write(&*zone, 0, 30).await.0 {
+    let subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), short_timeouts()).await;
+    let zone = subject.zone();
+    for (id, locator, _) in Written::write(&*zone, 0, 30).await.0 {
         delete(&*zone, &locator, id).await.expect("deleting");
     }
     for _ in 0..3 {
-        let said = weed.shell(&[
-            format!("volume.vacuum -garbageThreshold=0.0001 -collection={}", tried.collection()),
+        let output = weed.shell(&[
+            format!("volume.vacuum -garbageThreshold=0.0001 -collection={}", subject.collection()),
             "volume.deleteEmpty -quietFor=0s -apply".to_owned(),
         ]);
-        let looked = tried.engine().look(true).await.expect("looking");
-        assert!(is_well(&looked) && looked.suspects.is_empty(), "{looked:?}: {said}");
+        let looked = subject.engine().look(true).await.expect("looking");
+        assert!(is_healthy(&looked) && looked.suspects.is_empty(), "{looked:?}: {output}");
     }
     assert_eq!(zone.usage().await.expect("usage").chunks, 0);
     let listed = zone.enumerate(SessionId(0), None, 10).await.expect("listing");

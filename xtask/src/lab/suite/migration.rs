@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use rustix::process::Signal;
 
-use super::{ROUND_TRIP_MS, STANDSTILL_SECONDS, Trial, seconds};
+use super::{RECOVERY_SECONDS_MAX, ROUND_TRIP_MS, Suite, seconds};
 use crate::clock;
 use crate::e2e::tree;
 use crate::lab::component::{self, Home, State};
@@ -28,19 +28,19 @@ const REST_SECONDS: u64 = 3;
 const SERVICE_SECONDS_MAX: u64 = 60;
 
 /// An embedded store in the clients' network.
-struct Small {
+struct EmbeddedStore {
     data: PathBuf,
     endpoint: String,
     running: Running,
 }
 
-impl Trial<'_, '_> {
+impl Suite<'_, '_> {
     /// The path of the clients' journal for the migrating store.
     fn moved(&self) -> anyhow::Result<PathBuf> {
         self.scratch("moved")
     }
 
-    fn small(&self, name: &str) -> anyhow::Result<Small> {
+    fn embedded_store(&self, name: &str) -> anyhow::Result<EmbeddedStore> {
         let data = self.scratch(name)?;
         let address = format!("{}:{PORT}", Place::Client.address());
         let mut command = self.client(self.context.cairn())?;
@@ -54,14 +54,14 @@ impl Trial<'_, '_> {
             ensure!(status["ready"] == true, "{status}");
             Ok(())
         })?;
-        Ok(Small { data, endpoint: format!("http://{address}"), running })
+        Ok(EmbeddedStore { data, endpoint: format!("http://{address}"), running })
     }
 
     /// Starts a migration, waits for the initial copy, runs `last` and finishes the migration.
-    fn move_to(&self, data: &Path, configuration: &Path, last: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<String> {
+    fn migrate_to(&self, data: &Path, configuration: &Path, last: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<String> {
         let to = configuration.to_string_lossy().into_owned();
         self.administer_at(data, &["migrate", "start", "--to", &to])?;
-        life::wait_until("everything was copied once", STANDSTILL_SECONDS, || {
+        life::wait_until("everything was copied once", RECOVERY_SECONDS_MAX, || {
             let migration = self.administer_at(data, &["migrate", "status"])?;
             ensure!(migration["state"] == "following", "{migration}");
             Ok(())
@@ -80,34 +80,34 @@ impl Trial<'_, '_> {
     }
 
     /// Migrates an embedded store into the lab under load. The lab's gateways serve it afterwards.
-    pub fn moves_in(&mut self) -> anyhow::Result<()> {
-        let small = self.small("small")?;
+    pub fn migrate_in(&mut self) -> anyhow::Result<()> {
+        let embedded_store = self.embedded_store("small")?;
         let up = self.scratch("up")?;
         tree::write(&up, crate::e2e::Size::SMALL, 3)?;
         let up_text = up.to_string_lossy().into_owned();
-        self.aws(&["s3", "mb", "s3://moved", "--endpoint-url", &small.endpoint])?;
-        self.aws(&["s3", "sync", "--quiet", &up_text, "s3://moved/tree", "--endpoint-url", &small.endpoint])?;
-        let (journal, said) = (self.moved()?.to_string_lossy().into_owned(), self.scratch("said")?);
-        let client = self.journal_at(Some(&small.endpoint), &["load", &journal, &LOAD_SECONDS.to_string()], &said)?;
+        self.aws(&["s3", "mb", "s3://moved", "--endpoint-url", &embedded_store.endpoint])?;
+        self.aws(&["s3", "sync", "--quiet", &up_text, "s3://moved/tree", "--endpoint-url", &embedded_store.endpoint])?;
+        let (journal, output) = (self.moved()?.to_string_lossy().into_owned(), self.scratch("output")?);
+        let client = self.journal_at(Some(&embedded_store.endpoint), &["load", &journal, &LOAD_SECONDS.to_string()], &output)?;
         let began = clock::now();
         let configuration = component::directory(self.name()?, Home::Zone(Zone::Geneva), gateway::NAME).join("cairn.toml");
-        let told = self.move_to(&small.data, &configuration, || {
+        let report = self.migrate_to(&embedded_store.data, &configuration, || {
             std::thread::sleep(Duration::from_secs(LOAD_SECONDS - REST_SECONDS).saturating_sub(began.elapsed()));
             Ok(())
         })?;
-        self.context.say(&told)?;
-        let Small { mut running, .. } = small;
+        self.context.say(&report)?;
+        let EmbeddedStore { mut running, .. } = embedded_store;
         running.stop()?;
-        Self::said(client, &said, began + Duration::from_secs(LOAD_SECONDS + STANDSTILL_SECONDS))?;
+        Self::client_report(client, &output, began + Duration::from_secs(LOAD_SECONDS + RECOVERY_SECONDS_MAX))?;
         let mut lines = Vec::new();
         self.lab()?.start_gateways(&mut |line| lines.push(line.to_owned()))?;
         lines.iter().try_for_each(|line| self.context.say(line))?;
-        let judged = Self::said(
-            self.journal_at(None, &["judge", &journal], &said)?,
-            &said,
-            clock::now() + Duration::from_secs(STANDSTILL_SECONDS),
+        let verified = Self::client_report(
+            self.journal_at(None, &["judge", &journal], &output)?,
+            &output,
+            clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX),
         )?;
-        self.context.say(&format!("       {} keys verified", judged["keys"]))?;
+        self.context.say(&format!("       {} keys verified", verified["keys"]))?;
         self.same_tree("s3://moved/tree", None)
     }
 
@@ -122,12 +122,12 @@ impl Trial<'_, '_> {
     }
 
     /// Migrates the store back to embedded mode. Only one gateway may be running at the end, so the others are stopped first.
-    pub fn moves_out(&mut self) -> anyhow::Result<()> {
+    pub fn migrate_out(&mut self) -> anyhow::Result<()> {
         let data = self.scratch("back")?;
         let file = self.scratch("back.toml")?;
         std::fs::write(&file, format!("data = {:?}\n", data.to_string_lossy())).context("the configuration cannot be written")?;
         let gateway_data = component::directory(self.name()?, Home::Zone(Zone::Geneva), gateway::NAME).join("data");
-        let told = self.move_to(&gateway_data, &file, || {
+        let report = self.migrate_to(&gateway_data, &file, || {
             let lab = self.lab()?;
             for zone in [Zone::Gland, Zone::Lucerne] {
                 let gateway = lab.component(zone, gateway::NAME).context("there is a gateway")?;
@@ -140,15 +140,15 @@ impl Trial<'_, '_> {
             }
             Ok(())
         })?;
-        self.context.say(&told)?;
-        let small = self.small("back")?;
-        self.same_tree("s3://moved/tree", Some(&small.endpoint))?;
-        let (journal, said) = (self.moved()?.to_string_lossy().into_owned(), self.scratch("said")?);
-        let judging = self.journal_at(Some(&small.endpoint), &["judge", &journal], &said)?;
-        let judged = Self::said(judging, &said, clock::now() + Duration::from_secs(STANDSTILL_SECONDS))?;
-        let Small { mut running, .. } = small;
+        self.context.say(&report)?;
+        let embedded_store = self.embedded_store("back")?;
+        self.same_tree("s3://moved/tree", Some(&embedded_store.endpoint))?;
+        let (journal, output) = (self.moved()?.to_string_lossy().into_owned(), self.scratch("output")?);
+        let judging = self.journal_at(Some(&embedded_store.endpoint), &["judge", &journal], &output)?;
+        let verified = Self::client_report(judging, &output, clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
+        let EmbeddedStore { mut running, .. } = embedded_store;
         running.stop()?;
-        self.context.say(&format!("       {} keys verified", judged["keys"]))
+        self.context.say(&format!("       {} keys verified", verified["keys"]))
     }
 
     /// Runs the client tool suites through the load balancer. `CAIRN_LAB_TOOLS` selects some of them, separated by commas.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use super::{Programs, STANDSTILL_SECONDS, Shape, Trial};
+use super::{Programs, RECOVERY_SECONDS_MAX, Shape, Suite};
 use crate::clock;
 use crate::lab::component::{self, Component, Home};
 use crate::lab::plan::{Place, Zone, ports};
@@ -25,7 +25,7 @@ const GROWTH: u64 = 3;
 /// The second gateway of a datacentre listens this far above the first one's ports.
 const PORT_OFFSET: u16 = 10;
 
-impl Trial<'_, '_> {
+impl Suite<'_, '_> {
     /// Checks the findings of `cairn doctor` while the datacentre `offline` is down.
     pub(super) fn doctor_reports_the_slot_of(&self, offline: Zone) -> anyhow::Result<()> {
         let (name, zone) = (self.name()?, self.primary()?);
@@ -66,8 +66,8 @@ impl Trial<'_, '_> {
         }
         let output = self.scratch("steady writes")?;
         let streams = Streams { input: None, output: File::create(&output)?, errors: self.context.log.try_clone()? };
-        let deadline = clock::now() + Duration::from_secs(WRITE_SECONDS + STANDSTILL_SECONDS);
-        let summary = Self::said(Running::start(&mut command, streams)?, &output, deadline)?;
+        let deadline = clock::now() + Duration::from_secs(WRITE_SECONDS + RECOVERY_SECONDS_MAX);
+        let summary = Self::client_report(Running::start(&mut command, streams)?, &output, deadline)?;
         let bytes = summary["bytes"].as_u64().context("the client does not report its bytes")?;
         let volumes_max = bytes.div_ceil(u64::from(VOLUME_MIB) << 20).next_multiple_of(GROWTH);
         for zone in Zone::ALL {
@@ -97,7 +97,7 @@ impl Trial<'_, '_> {
             *word = word.replace(&*from.to_string_lossy(), &to.to_string_lossy());
         }
         second.start(name)?;
-        life::wait_until("the second gateway is ready", STANDSTILL_SECONDS, || {
+        life::wait_until("the second gateway is ready", RECOVERY_SECONDS_MAX, || {
             let response = http::get(name, Place::Zone(zone), zone.at(ports::ADMIN + PORT_OFFSET), "/readyz")?;
             ensure!(response.status == 200, "/readyz returns {}", response.status);
             Ok(())

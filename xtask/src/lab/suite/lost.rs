@@ -7,14 +7,14 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::gateways::Which;
-use super::{STANDSTILL_SECONDS, Trial, seconds};
+use super::{RECOVERY_SECONDS_MAX, Suite, seconds};
 use crate::clock;
 use crate::lab::component::{self, Home};
 use crate::lab::life;
 use crate::lab::plan::Zone;
 use crate::lab::stack::seaweedfs;
 
-impl Trial<'_, '_> {
+impl Suite<'_, '_> {
     /// The data directories of a datacentre's SeaweedFS, by component.
     fn disks(&self, zone: Zone) -> anyhow::Result<Vec<(String, PathBuf)>> {
         let lab = self.lab()?;
@@ -28,45 +28,45 @@ impl Trial<'_, '_> {
             .collect())
     }
 
-    /// A zone's status, as reported by the gateway in `asked`.
-    fn zone_status(&self, zone: Zone, asked: Zone) -> anyhow::Result<Value> {
-        let status = self.administer(asked, &["zone", "status"])?;
+    /// A zone's status, as reported by the gateway in `reporter`.
+    fn zone_status(&self, zone: Zone, reporter: Zone) -> anyhow::Result<Value> {
+        let status = self.administer(reporter, &["zone", "status"])?;
         let zones = status["zones"].as_array().context("the zones")?;
         zones.iter().find(|one| one["name"] == zone.name()).cloned().context("the zone")
     }
 
     /// Deletes a volume's files. Its chunks are read from other zones, and rebuilt once the volume is declared lost.
     pub fn volume_is_lost(&mut self) -> anyhow::Result<()> {
-        self.whole()?;
-        let zone = self.struck(Which::Other)?;
-        let asked = zone.others().next().context("no other datacentre")?;
+        self.wait_until_healthy()?;
+        let zone = self.target(Which::Other)?;
+        let reporter = zone.others().next().context("no other datacentre")?;
         let (server, data) = self.disks(zone)?.into_iter().next().context("a volume server")?;
         self.lab()?.kill(zone, Some(&server))?;
         let volume = remove_largest_volume(&data)?;
         self.lab()?.heal(zone)?;
         let named = format!("volume {volume} is on no reachable server");
-        life::wait_until("the volume is reported missing", STANDSTILL_SECONDS, || {
-            let status = self.zone_status(zone, asked)?;
+        life::wait_until("the volume is reported missing", RECOVERY_SECONDS_MAX, || {
+            let status = self.zone_status(zone, reporter)?;
             ensure!(status["notices"].to_string().contains(&named), "{status}");
             Ok(())
         })?;
-        let given_up = clock::now();
-        self.administer(asked, &["zone", "give-up-volume", zone.name(), &volume.to_string()])?;
-        life::wait_until("no volume is reported missing", STANDSTILL_SECONDS, || {
-            let status = self.zone_status(zone, asked)?;
+        let declared_lost = clock::now();
+        self.administer(reporter, &["zone", "give-up-volume", zone.name(), &volume.to_string()])?;
+        life::wait_until("no volume is reported missing", RECOVERY_SECONDS_MAX, || {
+            let status = self.zone_status(zone, reporter)?;
             ensure!(status["notices"].is_null(), "{status}");
             Ok(())
         })?;
         self.audit()?;
-        let line = format!("       volume {volume} of {} was rebuilt in {}", zone.name(), seconds(given_up.elapsed()));
+        let line = format!("       volume {volume} of {} was rebuilt in {}", zone.name(), seconds(declared_lost.elapsed()));
         self.context.say(&line)
     }
 
     /// Empties all disks of a datacentre's SeaweedFS. The zone takes no writes until an administrator replaces it.
     pub fn cluster_is_lost(&mut self) -> anyhow::Result<()> {
-        self.whole()?;
-        let zone = self.struck(Which::Other)?;
-        let asked = zone.others().next().context("no other datacentre")?;
+        self.wait_until_healthy()?;
+        let zone = self.target(Which::Other)?;
+        let reporter = zone.others().next().context("no other datacentre")?;
         let disks = self.disks(zone)?;
         for (name, _) in &disks {
             self.lab()?.kill(zone, Some(name))?;
@@ -76,17 +76,17 @@ impl Trial<'_, '_> {
         }
         self.lab()?.heal(zone)?;
         let ask = ["zone", "replace", zone.name()];
-        ensure!(self.administer(asked, &ask).is_err(), "a cluster that has only just gone missing can be replaced");
-        life::wait_until("the cluster can be replaced", STANDSTILL_SECONDS, || {
-            let answer = self.administer(asked, &ask)?;
-            ensure!(answer["done"] == false, "{answer}");
+        ensure!(self.administer(reporter, &ask).is_err(), "a cluster that has only just gone missing can be replaced");
+        life::wait_until("the cluster can be replaced", RECOVERY_SECONDS_MAX, || {
+            let response = self.administer(reporter, &ask)?;
+            ensure!(response["done"] == false, "{response}");
             Ok(())
         })?;
-        let before = self.zone_status(zone, asked)?;
+        let before = self.zone_status(zone, reporter)?;
         ensure!(before["takesWrites"] == false, "an unverified cluster takes writes: {before}");
         let replaced = clock::now();
-        let answer = self.administer(asked, &[&ask[..], &["--confirm"]].concat())?;
-        ensure!(answer["done"] == true && answer["next"].as_u64() > before["incarnation"].as_u64(), "{answer}");
+        let response = self.administer(reporter, &[&ask[..], &["--confirm"]].concat())?;
+        ensure!(response["done"] == true && response["next"].as_u64() > before["incarnation"].as_u64(), "{response}");
         self.audit()?;
         let line =
             format!("       everything was copied to the new cluster of {} in {}", zone.name(), seconds(replaced.elapsed()));

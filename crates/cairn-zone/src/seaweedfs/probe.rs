@@ -16,11 +16,11 @@ use super::format::Fid;
 use super::masters::{AssignError, Listing, Server, Volume};
 use super::memory::{Known, Mark, Memory, Seal};
 use super::seal::{Sealed, names};
-use super::trust::{Epochs, Fresh, Standing, suspect};
+use super::trust::{Epochs, Fresh, Verdict, suspect};
 use crate::ZoneError;
 
 /// Delay between a failure and the early probe that it triggers.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const EARLY_PROBE_DELAY: Duration = Duration::from_secs(1);
 
 /// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,10 +40,10 @@ pub struct Looked {
 }
 
 /// A probe's result for one recorded volume.
-enum Seen {
+enum VolumeResult {
     Missing,
     /// It holds at least the recorded data.
-    Sound(Box<Sound>),
+    Verified(Box<Verified>),
     /// It cannot be fully verified. Carries the reason and whether any replica returned a seal.
     Unknown(String, bool),
     /// It has lost data. Carries the reason and whether the evidence is conclusive.
@@ -51,7 +51,7 @@ enum Seen {
     Ahead,
 }
 
-struct Sound {
+struct Verified {
     known: Known,
     servers: Vec<Server>,
     copies: usize,
@@ -80,7 +80,7 @@ impl SeaweedZone {
                 () = tokio::time::sleep(every) => {}
                 () = async {
                     self.core.doubted.notified().await;
-                    tokio::time::sleep(LOOK_AGAIN_AFTER).await;
+                    tokio::time::sleep(EARLY_PROBE_DELAY).await;
                 } => {}
             }
             match self.look(sealing).await {
@@ -172,17 +172,21 @@ impl SeaweedZone {
     /// [`ZoneError::Refused`] if the volume is not quarantined; [`ZoneError::Away`] if it cannot be sealed or recorded.
     pub async fn acquit(&self, volume: u32) -> Result<(), ZoneError> {
         let core = &self.core;
-        let remembered = core.ledger.load().await?;
-        let Some(known) = remembered.memory.volumes.get(&volume).filter(|known| known.suspect.is_some()) else {
+        let recorded = core.ledger.load().await?;
+        let Some(known) = recorded.memory.volumes.get(&volume).filter(|known| known.suspect.is_some()) else {
             return Err(ZoneError::Refused(format!("volume {volume} is not quarantined")));
         };
-        if remembered.memory.given_up.contains(&volume) {
+        if recorded.memory.given_up.contains(&volume) {
             // Nothing references the volume any more, so only its entry in the list of lost volumes stays.
             return core.ledger.update(|memory| drop(memory.volumes.remove(&volume))).await;
         }
         let servers = core.volumes.look_up(volume).await?;
         if servers.len() < known.copies {
-            return Err(ZoneError::Away(format!("only {} of {} replicas of volume {volume} are online", servers.len(), known.copies)));
+            return Err(ZoneError::Away(format!(
+                "only {} of {} replicas of volume {volume} are online",
+                servers.len(),
+                known.copies
+            )));
         }
         if core.sealed(volume, &servers, &known.birth).await != Sealed::Everywhere {
             return Err(ZoneError::Away(format!("not all replicas of volume {volume} have its first seal")));
@@ -221,7 +225,7 @@ impl Core {
     async fn look(&self, sealing: bool) -> Result<Looked, ZoneError> {
         let _looking = self.trust.looking.lock().await;
         let began = Instant::now();
-        let mut remembered = self.ledger.load().await?;
+        let mut recorded = self.ledger.load().await?;
         let mut listing = self.volumes.list_cluster().await?;
         let mut looked = Looked {
             began,
@@ -231,7 +235,7 @@ impl Core {
             suspects: BTreeSet::new(),
             ahead: BTreeSet::new(),
         };
-        let begins = remembered.memory.expected().next().is_none();
+        let begins = recorded.memory.expected().next().is_none();
         if let Some(why) = self.whose(&listing, begins) {
             return Ok(self.stranger(looked, why));
         }
@@ -240,37 +244,36 @@ impl Core {
                 Ok(now) => listing = now,
                 Err(why) => return Ok(self.stranger(looked, why)),
             }
-            remembered = self.ledger.seen();
+            recorded = self.ledger.seen();
         }
         let silent = Mutex::new(BTreeSet::new());
-        let expected: Vec<(u32, Known, Option<Volume>)> = remembered
+        let expected: Vec<(u32, Known, Option<Volume>)> = recorded
             .memory
             .expected()
             .map(|(volume, known)| (volume, known.clone(), listing.volumes.get(&volume).cloned()))
             .collect();
         let silent = &silent;
-        let seen: Vec<(u32, Seen)> =
-            stream::iter(expected)
-                .map(|(volume, known, found)| async move {
-                    (volume, self.look_at(volume, &known, found.as_ref(), sealing, silent).await)
-                })
-                .buffer_unordered(self.settings.parallelism.max(1))
-                .collect()
-                .await;
-        if let Some(why) = not_shown(&seen, &listing) {
+        let seen: Vec<(u32, VolumeResult)> = stream::iter(expected)
+            .map(|(volume, known, found)| async move {
+                (volume, self.probe_volume(volume, &known, found.as_ref(), sealing, silent).await)
+            })
+            .buffer_unordered(self.settings.parallelism.max(1))
+            .collect()
+            .await;
+        if let Some(why) = unverified_reason(&seen, &listing) {
             for (volume, seen) in seen {
                 match seen {
-                    Seen::Unknown(why, _) => drop(looked.unknown.insert(volume, why)),
+                    VolumeResult::Unknown(why, _) => drop(looked.unknown.insert(volume, why)),
                     _ => drop(looked.missing.insert(volume)),
                 }
             }
             return Ok(self.stranger(looked, why));
         }
-        self.conclude(looked, &remembered.memory, seen).await
+        self.conclude(looked, &recorded.memory, seen).await
     }
 
     fn stranger(&self, looked: Looked, why: String) -> Looked {
-        self.trust.stand(Standing::Not(why.clone()));
+        self.trust.set_verdict(Verdict::Not(why.clone()));
         Looked { stranger: Some(why), ..looked }
     }
 
@@ -305,32 +308,35 @@ impl Core {
         if let Some(why) = self.whose(&listing, true) {
             return Ok(Err(why));
         }
-        self.bear(assigned.volume, &assigned.servers, true).await?;
+        self.write_first_seal(assigned.volume, &assigned.servers, true).await?;
         Ok(Ok(listing))
     }
 
     /// Probes one volume. `silent` lists the servers that have already failed in this probe. They are skipped, so that the probe
     /// ends before the verification of the other servers expires.
-    async fn look_at(
+    async fn probe_volume(
         &self,
         volume: u32,
         known: &Known,
         found: Option<&Volume>,
         sealing: bool,
         silent: &Mutex<BTreeSet<String>>,
-    ) -> Seen {
-        let Some(found) = found else { return Seen::Missing };
+    ) -> VolumeResult {
+        let Some(found) = found else { return VolumeResult::Missing };
         if found.erasure_coded {
-            let shows = self.shows_whose(volume, known, found).await;
-            return Seen::Unknown(format!("volume {volume} is erasure-coded (ec.encode)"), shows);
+            let shows = self.has_first_seal(volume, known, found).await;
+            return VolumeResult::Unknown(format!("volume {volume} is erasure-coded (ec.encode)"), shows);
         }
         let servers = &found.servers;
         let copies = usize::try_from(found.copies).unwrap_or(usize::MAX).max(1);
         if servers.is_empty() || servers.len() < copies {
-            return Seen::Unknown(format!("only {} of {copies} replicas of volume {volume} are online", servers.len()), false);
+            return VolumeResult::Unknown(
+                format!("only {} of {copies} replicas of volume {volume} are online", servers.len()),
+                false,
+            );
         }
         if let Some(server) = servers.iter().find(|server| silent.lock().contains(&server.http)) {
-            return Seen::Unknown(format!("{} did not respond to this probe", server.http), false);
+            return VolumeResult::Unknown(format!("{} did not respond to this probe", server.http), false);
         }
         let epochs = self.epochs(servers);
         let marks = match self.marks(volume, servers).await {
@@ -338,7 +344,7 @@ impl Core {
             Err(error) => {
                 let failed = self.epochs(servers).into_iter().filter(|(server, count)| epochs.get(server) != Some(count));
                 silent.lock().extend(failed.map(|(server, _)| server));
-                return Seen::Unknown(error.to_string(), false);
+                return VolumeResult::Unknown(error.to_string(), false);
             }
         };
         let before = self.sealed(volume, servers, &known.seal).await;
@@ -346,18 +352,18 @@ impl Core {
             return self.without_seal(volume, known, servers, before).await;
         }
         if known.suspect.is_some() {
-            return Seen::Unknown(format!("volume {volume} is quarantined"), true);
+            return VolumeResult::Unknown(format!("volume {volume} is quarantined"), true);
         }
         if marks.iter().all(|mark| mark.is_behind(known.mark)) {
             let (now, then) = (marks.iter().max().map_or(0, |mark| mark.bytes), known.mark.bytes);
-            return Seen::Behind(format!("it ends at byte {now}, but byte {then} was durable"), true);
+            return VolumeResult::Behind(format!("it ends at byte {now}, but byte {then} was durable"), true);
         }
-        match self.fresh_is_there(volume, servers, &epochs).await {
+        match self.check_recent_writes(volume, servers, &epochs).await {
             Fresh::There => {}
-            Fresh::Lost(why) => return Seen::Behind(why, true),
-            Fresh::Unknown(why) => return Seen::Unknown(why, true),
+            Fresh::Lost(why) => return VolumeResult::Behind(why, true),
+            Fresh::Unknown(why) => return VolumeResult::Unknown(why, true),
         }
-        let mut sound = Box::new(Sound {
+        let mut verified = Box::new(Verified {
             known: known.clone(),
             servers: servers.clone(),
             copies,
@@ -370,15 +376,15 @@ impl Core {
         if moved || marks.iter().any(|mark| *mark != known.mark) {
             // A server does not sync a volume that it has copied. The replica counts only after a sync.
             if let Err(error) = self.sync(volume, servers).await {
-                return Seen::Unknown(error.to_string(), true);
+                return VolumeResult::Unknown(error.to_string(), true);
             }
             if sealing && found.read_only {
-                sound.mark = marks.iter().min().copied();
+                verified.mark = marks.iter().min().copied();
             } else if sealing {
-                return self.seal_anew(volume, sound).await;
+                return self.reseal(volume, verified).await;
             }
         }
-        Seen::Sound(sound)
+        VolumeResult::Verified(verified)
     }
 
     async fn marks(&self, volume: u32, servers: &[Server]) -> Result<Vec<Mark>, ZoneError> {
@@ -391,14 +397,14 @@ impl Core {
 
     /// Seals a volume that has grown. Checks the recorded seal again after writing the new one: a volume that lost data before
     /// the new seal would lack the old one.
-    async fn seal_anew(&self, volume: u32, mut sound: Box<Sound>) -> Seen {
-        let (known, servers) = (sound.known.clone(), sound.servers.clone());
+    async fn reseal(&self, volume: u32, mut verified: Box<Verified>) -> VolumeResult {
+        let (known, servers) = (verified.known.clone(), verified.servers.clone());
         let covered = self.trust.fresh(volume);
         if let Some(previous) = known.previous {
             let _ = self.remove(&[previous.fid(volume)]).await;
         }
         let Ok(seal) = self.put_seal(volume, &servers).await else {
-            return Seen::Sound(sound);
+            return VolumeResult::Verified(verified);
         };
         match self.sealed(volume, &servers, &known.seal).await {
             Sealed::Everywhere => {}
@@ -406,58 +412,58 @@ impl Core {
         }
         match self.marks(volume, &servers).await {
             Ok(marks) => {
-                (sound.mark, sound.seal, sound.covered) = (marks.into_iter().min(), Some(seal), covered);
-                Seen::Sound(sound)
+                (verified.mark, verified.seal, verified.covered) = (marks.into_iter().min(), Some(seal), covered);
+                VolumeResult::Verified(verified)
             }
-            Err(error) => Seen::Unknown(error.to_string(), true),
+            Err(error) => VolumeResult::Unknown(error.to_string(), true),
         }
     }
 
     /// Classifies a volume whose latest seal is not in all replicas.
-    async fn without_seal(&self, volume: u32, known: &Known, servers: &[Server], sealed: Sealed) -> Seen {
+    async fn without_seal(&self, volume: u32, known: &Known, servers: &[Server], sealed: Sealed) -> VolumeResult {
         if let Sealed::Partly(there, why) = sealed {
-            return Seen::Unknown(why, there > 0);
+            return VolumeResult::Unknown(why, there > 0);
         }
         match self.sealed(volume, servers, &known.birth).await {
             // This is another volume with the same number, so the recorded one is missing.
-            Sealed::Nowhere => return Seen::Missing,
-            Sealed::Partly(0, why) => return Seen::Unknown(why, false),
+            Sealed::Nowhere => return VolumeResult::Missing,
+            Sealed::Partly(0, why) => return VolumeResult::Unknown(why, false),
             Sealed::Everywhere | Sealed::Partly(..) => {}
         }
         let numbers = match self.seal_numbers(volume).await {
             Ok(numbers) => numbers,
-            Err(error) => return Seen::Unknown(error.to_string(), true),
+            Err(error) => return VolumeResult::Unknown(error.to_string(), true),
         };
         let revision = match self.ledger.load().await {
-            Ok(remembered) => remembered.revision,
-            Err(error) => return Seen::Unknown(error.to_string(), true),
+            Ok(recorded) => recorded.revision,
+            Err(error) => return VolumeResult::Unknown(error.to_string(), true),
         };
         // Another gateway may be writing a seal for the next revision right now.
         if numbers.into_iter().any(|number| number > revision + 1) {
-            return Seen::Ahead;
+            return VolumeResult::Ahead;
         }
-        Seen::Behind("its latest seal is missing".to_owned(), false)
+        VolumeResult::Behind("its latest seal is missing".to_owned(), false)
     }
 
     /// Saves a probe's results and enables writes to the verified volumes. The results refer to the record at the start of the
     /// probe. A volume that was sealed or released since is left to the next probe.
-    async fn conclude(&self, mut looked: Looked, remembered: &Memory, seen: Vec<(u32, Seen)>) -> Result<Looked, ZoneError> {
-        let mut sound = Vec::new();
+    async fn conclude(&self, mut looked: Looked, recorded: &Memory, seen: Vec<(u32, VolumeResult)>) -> Result<Looked, ZoneError> {
+        let mut verified = Vec::new();
         let mut behind = Vec::new();
         let mut missed = self.trust.missed.lock().clone();
         for (volume, seen) in seen {
             match seen {
-                Seen::Sound(found) => {
+                VolumeResult::Verified(found) => {
                     missed.remove(&volume);
-                    sound.push((volume, found));
+                    verified.push((volume, found));
                     continue;
                 }
-                Seen::Missing => drop(looked.missing.insert(volume)),
-                Seen::Unknown(why, _) => drop(looked.unknown.insert(volume, why)),
-                Seen::Ahead => drop(looked.ahead.insert(volume)),
+                VolumeResult::Missing => drop(looked.missing.insert(volume)),
+                VolumeResult::Unknown(why, _) => drop(looked.unknown.insert(volume, why)),
+                VolumeResult::Ahead => drop(looked.ahead.insert(volume)),
                 // One miss can be transient, for example while a volume loads. Two in a row are not.
-                Seen::Behind(why, beyond_doubt) if beyond_doubt || missed.contains(&volume) => behind.push((volume, why)),
-                Seen::Behind(why, _) => {
+                VolumeResult::Behind(why, beyond_doubt) if beyond_doubt || missed.contains(&volume) => behind.push((volume, why)),
+                VolumeResult::Behind(why, _) => {
                     missed.insert(volume);
                     self.doubted.notify_one();
                     looked.unknown.insert(volume, why);
@@ -469,18 +475,18 @@ impl Core {
             .ledger
             .update(|memory| {
                 for (volume, why) in &behind {
-                    if let Some(known) = remembered.volumes.get(volume) {
+                    if let Some(known) = recorded.volumes.get(volume) {
                         suspect(memory, *volume, known, why);
                     }
                 }
-                sound
+                verified
                     .iter()
                     .filter(|(volume, found)| take(memory, *volume, found))
                     .map(|(volume, _)| *volume)
                     .collect::<BTreeSet<u32>>()
             })
             .await?;
-        for (volume, found) in sound {
+        for (volume, found) in verified {
             if taken.contains(&volume) {
                 self.trust.forget(&found.covered);
                 self.trust.trust(volume, found.epochs);
@@ -500,21 +506,26 @@ impl Core {
         *self.trust.missed.lock() = missed;
         let now = self.ledger.seen();
         looked.suspects = now.memory.expected().filter(|(_, known)| known.suspect.is_some()).map(|(volume, _)| volume).collect();
-        self.trust.stand(Standing::Own(looked.began));
+        self.trust.set_verdict(Verdict::Own(looked.began));
         Ok(looked)
     }
 }
 
 /// Why the cluster cannot be verified as this zone's. One volume with a recorded seal is enough to verify it.
-fn not_shown(seen: &[(u32, Seen)], listing: &Listing) -> Option<String> {
-    let shows = |seen: &Seen| matches!(seen, Seen::Sound(_) | Seen::Unknown(_, true) | Seen::Behind(..) | Seen::Ahead);
+fn unverified_reason(seen: &[(u32, VolumeResult)], listing: &Listing) -> Option<String> {
+    let shows = |seen: &VolumeResult| {
+        matches!(
+            seen,
+            VolumeResult::Verified(_) | VolumeResult::Unknown(_, true) | VolumeResult::Behind(..) | VolumeResult::Ahead
+        )
+    };
     if seen.iter().any(|(_, seen)| shows(seen)) {
         return None;
     }
     if listing.servers.is_empty() {
         return Some("the cluster's master knows no volume server".to_owned());
     }
-    if let Some(why) = seen.iter().find_map(|(_, seen)| if let Seen::Unknown(why, _) = seen { Some(why) } else { None }) {
+    if let Some(why) = seen.iter().find_map(|(_, seen)| if let VolumeResult::Unknown(why, _) = seen { Some(why) } else { None }) {
         return Some(format!("no volume of the cluster can be checked: {why}"));
     }
     Some(format!(
@@ -524,7 +535,7 @@ fn not_shown(seen: &[(u32, Seen)], listing: &Listing) -> Option<String> {
 }
 
 /// Applies a probe's result for a volume if its record has not changed since. Returns whether it did.
-fn take(memory: &mut Memory, volume: u32, found: &Sound) -> bool {
+fn take(memory: &mut Memory, volume: u32, found: &Verified) -> bool {
     let given_up = memory.given_up.contains(&volume);
     let Some(known) = memory.volumes.get_mut(&volume).filter(|known| known.seal == found.known.seal && known.suspect.is_none())
     else {

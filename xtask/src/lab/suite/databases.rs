@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 
-use super::{ANSWER_SECONDS_MAX, Programs, ROUND_TRIP_MS, Shape, Trial};
+use super::{Programs, ROUND_TRIP_MS, STATEMENT_SECONDS_MAX, Shape, Suite};
 use crate::e2e::tree;
 use crate::lab::database::{self, Target};
 use crate::lab::http;
@@ -14,19 +14,19 @@ const BUCKETS: usize = 8;
 /// Too large to be stored inline, and large enough for a multipart upload.
 const LARGE_BYTES: usize = 9 << 20;
 
-impl Trial<'_, '_> {
+impl Suite<'_, '_> {
     /// Runs in a separate lab.
-    pub fn several_databases(&mut self) -> anyhow::Result<()> {
+    pub fn sharded_catalog(&mut self) -> anyhow::Result<()> {
         let shape = Shape { databases: 2, round_trip_ms: ROUND_TRIP_MS, ..Shape::default() };
-        self.in_new_lab("two", shape, &Programs::of(self.context), Self::in_several_databases)
+        self.in_new_lab("two", shape, &Programs::of(self.context), Self::check_sharded_catalog)
     }
 
     /// The number of bucket rows in a schema.
     fn buckets_in(&self, schema: &str) -> anyhow::Result<usize> {
         let user = (patroni::USER, patroni::USER);
-        let (statement, patience) =
-            (format!("SELECT count(*) FROM {schema}.buckets"), std::time::Duration::from_secs(ANSWER_SECONDS_MAX));
-        let count = database::run(self.name()?, Place::Client, Target::Primary, user, &statement, patience)?;
+        let (statement, timeout) =
+            (format!("SELECT count(*) FROM {schema}.buckets"), std::time::Duration::from_secs(STATEMENT_SECONDS_MAX));
+        let count = database::run(self.name()?, Place::Client, Target::Primary, user, &statement, timeout)?;
         count.parse().with_context(|| format!("{schema} has {count:?} buckets"))
     }
 
@@ -42,7 +42,7 @@ impl Trial<'_, '_> {
         Ok(chunks)
     }
 
-    fn in_several_databases(&mut self) -> anyhow::Result<()> {
+    fn check_sharded_catalog(&mut self) -> anyhow::Result<()> {
         let names: Vec<String> = (0..BUCKETS).map(|number| format!("divided-{number}")).collect();
         for name in &names {
             self.aws(&["s3", "mb", &format!("s3://{name}")])?;

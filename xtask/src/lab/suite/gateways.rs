@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use super::{STANDSTILL_SECONDS, Trial, seconds};
+use super::{RECOVERY_SECONDS_MAX, Suite, seconds};
 use crate::clock;
 use crate::e2e::{Size, tree};
 use crate::lab::component::{self, Home};
@@ -47,7 +47,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    fn strike(self, lab: &Lab, zone: Zone) -> anyhow::Result<()> {
+    fn inject(self, lab: &Lab, zone: Zone) -> anyhow::Result<()> {
         match self {
             Self::Cut => lab.cut(zone),
             Self::Kill => lab.kill(zone, None).map(drop),
@@ -73,7 +73,7 @@ pub enum Which {
     Other,
 }
 
-impl Trial<'_, '_> {
+impl Suite<'_, '_> {
     pub(super) fn scratch(&self, name: &str) -> anyhow::Result<PathBuf> {
         let directory = self.name()?.directory().join("scratch");
         std::fs::create_dir_all(&directory)?;
@@ -104,29 +104,29 @@ impl Trial<'_, '_> {
     }
 
     /// Starts `client.py` with its output going to this file.
-    fn journal(&self, task: &[&str], said: &Path) -> anyhow::Result<Running> {
-        self.journal_at(None, task, said)
+    fn journal(&self, task: &[&str], output: &Path) -> anyhow::Result<Running> {
+        self.journal_at(None, task, output)
     }
 
     /// Like `journal`. With another endpoint, the client does not retry.
-    pub(super) fn journal_at(&self, endpoint: Option<&str>, task: &[&str], said: &Path) -> anyhow::Result<Running> {
+    pub(super) fn journal_at(&self, endpoint: Option<&str>, task: &[&str], output: &Path) -> anyhow::Result<Running> {
         let mut command = self.client(BOTO3.program(&self.context.workspace.tools()))?;
         if let Some(endpoint) = endpoint {
             command.env("AWS_ENDPOINT_URL", endpoint).env("AWS_MAX_ATTEMPTS", "1");
         }
         command.arg(self.context.workspace.root().join("tests").join("lab").join("client.py")).args(task);
-        let (output, errors) = (File::create(said)?, self.context.log.try_clone()?);
+        let (output, errors) = (File::create(output)?, self.context.log.try_clone()?);
         Running::start(&mut command, Streams { input: None, output, errors })
     }
 
-    pub(super) fn said(mut client: Running, path: &Path, deadline: Instant) -> anyhow::Result<Value> {
+    pub(super) fn client_report(mut client: Running, path: &Path, deadline: Instant) -> anyhow::Result<Value> {
         let status = client.wait(deadline)?;
         let text = std::fs::read_to_string(path)?;
         ensure!(status.success(), "the client ended with {status} and said {text}");
         serde_json::from_str(&text).with_context(|| format!("the client said {text:?}"))
     }
 
-    pub(super) fn struck(&self, which: Which) -> anyhow::Result<Zone> {
+    pub(super) fn target(&self, which: Which) -> anyhow::Result<Zone> {
         let primary = self.primary()?;
         match which {
             Which::Primary => Ok(primary),
@@ -139,15 +139,15 @@ impl Trial<'_, '_> {
         let (up, down) = (self.scratch("up")?, self.scratch("down")?);
         tree::write(&up, Size::SMALL, 3)?;
         self.aws(&["s3", "mb", "s3://synced"])?;
-        let zone = self.struck(Which::Other)?;
+        let zone = self.target(Which::Other)?;
         let mut command = self.client(AWS_CLI_1.program(&self.context.workspace.tools()))?;
         command.args(["s3", "sync", "--quiet"]).arg(&up).arg("s3://synced/tree");
         let began = clock::now();
         let mut syncing = Running::start(&mut command, Streams::to_log(&self.context.log)?)?;
         std::thread::sleep(Duration::from_secs(2));
         ensure!(syncing.ended()?.is_none(), "the sync was over before anything happened");
-        Fault::Kill.strike(self.lab()?, zone)?;
-        let status = syncing.wait(began + Duration::from_secs(STANDSTILL_SECONDS))?;
+        Fault::Kill.inject(self.lab()?, zone)?;
+        let status = syncing.wait(began + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
         let took = began.elapsed();
         ensure!(status.success(), "the sync ended with {status}");
         let down_text = down.to_string_lossy().into_owned();
@@ -155,14 +155,14 @@ impl Trial<'_, '_> {
         tree::same(&up, &down)?;
         self.doctor_reports_the_slot_of(zone)?;
         self.lab()?.heal(zone)?;
-        self.whole()?;
+        self.wait_until_healthy()?;
         let line = format!("       {} was killed in the middle of a sync that took {}", zone.name(), seconds(took));
         self.context.say(&line)
     }
 
     /// Clients write, read and delete during a fault. Afterwards every key holds its last acknowledged write.
     pub fn under_load(&mut self, fault: Fault, which: Which) -> anyhow::Result<()> {
-        let zone = self.struck(which)?;
+        let zone = self.target(which)?;
         let load = match which {
             Which::Primary if self.context.long => LONG_LOAD_SECONDS,
             Which::Primary => FAILOVER_LOAD_SECONDS,
@@ -172,27 +172,27 @@ impl Trial<'_, '_> {
         let of_primary = if which == Which::Primary { " with the primary" } else { "" };
         let journal = self.scratch(&format!("{} {}{of_primary}", fault.word(), zone.name()))?;
         let journal_text = journal.to_string_lossy().into_owned();
-        let said = self.scratch("said")?;
-        let client = self.journal(&["load", &journal_text, &load.to_string()], &said)?;
+        let output = self.scratch("output")?;
+        let client = self.journal(&["load", &journal_text, &load.to_string()], &output)?;
         std::thread::sleep(BEFORE);
-        let struck = clock::now();
-        fault.strike(self.lab()?, zone)?;
-        let deadline = struck + Duration::from_secs(load + STANDSTILL_SECONDS);
-        let told = Self::said(client, &said, deadline)?;
-        let gap = told["longest_gap_s"].as_f64().context("the client does not report its longest gap")?;
+        let injected = clock::now();
+        fault.inject(self.lab()?, zone)?;
+        let deadline = injected + Duration::from_secs(load + RECOVERY_SECONDS_MAX);
+        let report = Self::client_report(client, &output, deadline)?;
+        let gap = report["longest_gap_s"].as_f64().context("the client does not report its longest gap")?;
         ensure!(gap < WAIT_SECONDS_MAX, "nothing was written for {gap} s");
         // Verify while the datacentre is still offline: the other two hold everything.
-        let judged = Self::said(self.journal(&["judge", &journal_text], &said)?, &said, deadline)?;
+        let verified = Self::client_report(self.journal(&["judge", &journal_text], &output)?, &output, deadline)?;
         self.lab()?.heal(zone)?;
         let healed = clock::now();
-        self.whole()?;
+        self.wait_until_healthy()?;
         let line = format!(
             "       {} {}: {} writes acknowledged, longest gap {gap} s, slowest write {} s; {} keys verified; healthy again after {}",
             zone.name(),
             fault.word(),
-            told["writes"],
-            told["slowest_write_s"],
-            judged["keys"],
+            report["writes"],
+            report["slowest_write_s"],
+            verified["keys"],
             seconds(healed.elapsed()),
         );
         self.context.say(&line)
@@ -200,13 +200,13 @@ impl Trial<'_, '_> {
 
     /// Drops database responses and their connections while clients write. The gateway must resolve each commit with an unknown
     /// outcome correctly.
-    pub fn lost_answers(&mut self) -> anyhow::Result<()> {
+    pub fn dropped_responses(&mut self) -> anyhow::Result<()> {
         let (times, load) = if self.context.long { (500, 150) } else { (20, 12) };
         let journal = self.scratch("lost answers")?;
         let journal_text = journal.to_string_lossy().into_owned();
-        let said = self.scratch("said")?;
+        let output = self.scratch("output")?;
         let before: u64 = wire::ask(self.name()?, "lost")?.parse()?;
-        let client = self.journal(&["load", &journal_text, &load.to_string()], &said)?;
+        let client = self.journal(&["load", &journal_text, &load.to_string()], &output)?;
         let began = clock::now();
         let end = began + Duration::from_secs(load);
         let lost = || anyhow::Ok(wire::ask(self.name()?, "lost")?.parse::<u64>()? - before);
@@ -219,14 +219,14 @@ impl Trial<'_, '_> {
             lose(self.lab()?, ports::POSTGRESQL, text, 1)?;
             std::thread::sleep(Duration::from_secs(load) * 4 / 5 / u32::try_from(times)?);
         }
-        let deadline = end + Duration::from_secs(STANDSTILL_SECONDS);
-        let told = Self::said(client, &said, deadline)?;
+        let deadline = end + Duration::from_secs(RECOVERY_SECONDS_MAX);
+        let report = Self::client_report(client, &output, deadline)?;
         let lost = lost()?;
         ensure!(lost >= if self.context.long { times } else { times / 2 }, "{lost} responses were dropped");
-        let judged = Self::said(self.journal(&["judge", &journal_text], &said)?, &said, deadline)?;
+        let verified = Self::client_report(self.journal(&["judge", &journal_text], &output)?, &output, deadline)?;
         let line = format!(
             "       {lost} responses dropped; {} writes acknowledged, {} keys verified",
-            told["writes"], judged["keys"]
+            report["writes"], verified["keys"]
         );
         self.context.say(&line)
     }
@@ -235,10 +235,10 @@ impl Trial<'_, '_> {
     pub fn race(&mut self) -> anyhow::Result<()> {
         let rounds = if self.context.long { "1000" } else { "40" };
         let gateways = Zone::ALL.map(|zone| format!("http://{}", zone.at(ports::S3)));
-        let said = self.scratch("said")?;
-        let racing = self.journal(&["race", rounds, &gateways[0], &gateways[1], &gateways[2]], &said)?;
-        let told = Self::said(racing, &said, clock::now() + Duration::from_secs(STANDSTILL_SECONDS))?;
-        self.context.say(&format!("       {rounds} rounds of 6 writers, {} unknown outcomes", told["unknown"]))
+        let output = self.scratch("output")?;
+        let racing = self.journal(&["race", rounds, &gateways[0], &gateways[1], &gateways[2]], &output)?;
+        let report = Self::client_report(racing, &output, clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
+        self.context.say(&format!("       {rounds} rounds of 6 writers, {} unknown outcomes", report["unknown"]))
     }
 
     /// Revokes a key at one gateway while clients use it at all of them.
@@ -247,15 +247,15 @@ impl Trial<'_, '_> {
         let made = self.administer(Zone::Geneva, &["key", "create", "--whole-tenant"])?;
         let text = |name: &str| made[name].as_str().with_context(|| format!("the key has no {name}: {made}"));
         let (id, secret) = (text("accessKeyId")?, text("secretAccessKey")?);
-        let said = self.scratch("said")?;
-        let watching = self.journal(&["watch", id, secret, &gateways[0], &gateways[1], &gateways[2]], &said)?;
+        let output = self.scratch("output")?;
+        let watching = self.journal(&["watch", id, secret, &gateways[0], &gateways[1], &gateways[2]], &output)?;
         std::thread::sleep(BEFORE);
         self.administer(Zone::Gland, &["key", "revoke", id])?;
         let revoked = clock::seconds_since_1970();
-        let told = Self::said(watching, &said, clock::now() + Duration::from_secs(STANDSTILL_SECONDS))?;
-        let all = told["last_taken_s"].as_array().context("the client does not report when the key was last accepted")?;
+        let report = Self::client_report(watching, &output, clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
+        let all = report["last_taken_s"].as_array().context("the client does not report when the key was last accepted")?;
         let late = all.iter().filter_map(Value::as_f64).map(|last| last - revoked).fold(f64::MIN, f64::max);
-        ensure!(late < REVOKED_SECONDS_MAX, "a gateway accepted the key for another {late:.2} s: {told}");
+        ensure!(late < REVOKED_SECONDS_MAX, "a gateway accepted the key for another {late:.2} s: {report}");
         self.context.say(&format!("       the key was accepted for another {:.2} s", late.max(0.0)))
     }
 
@@ -275,11 +275,11 @@ impl Trial<'_, '_> {
     }
 
     /// Waits until PostgreSQL is healthy, every gateway is ready and no chunk is under-replicated.
-    pub(super) fn whole(&self) -> anyhow::Result<()> {
+    pub(super) fn wait_until_healthy(&self) -> anyhow::Result<()> {
         let lab = self.lab()?;
-        life::wait_until("PostgreSQL is healthy", STANDSTILL_SECONDS, || lab.has_quorum())?;
-        life::wait_until("the load balancer sees all gateways", STANDSTILL_SECONDS, || lab.balancer_is_up())?;
-        life::wait_until("every zone is fully replicated", STANDSTILL_SECONDS, || {
+        life::wait_until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
+        life::wait_until("the load balancer sees all gateways", RECOVERY_SECONDS_MAX, || lab.balancer_is_up())?;
+        life::wait_until("every zone is fully replicated", RECOVERY_SECONDS_MAX, || {
             let status = self.administer(Zone::Geneva, &["zone", "status"])?;
             let repair = &status["repair"];
             let zones = status["zones"].as_array().context("the zones")?;
@@ -293,7 +293,7 @@ impl Trial<'_, '_> {
 
     /// Audits every object and every copy in every zone.
     pub fn audit(&mut self) -> anyhow::Result<()> {
-        self.whole()?;
+        self.wait_until_healthy()?;
         let audit = self.administer(Zone::Gland, &["audit", "--settle-seconds", "5"])?;
         ensure!(audit["whole"] == true, "{audit}");
         let line = format!("       {} versions, {} chunks in three zones", audit["objects"]["versions"], audit["chunks"]);
@@ -302,17 +302,17 @@ impl Trial<'_, '_> {
 
     /// A gateway that is partitioned together with the old primary reports that it is not ready.
     pub fn isolated(&mut self) -> anyhow::Result<()> {
-        let zone = self.struck(Which::Primary)?;
+        let zone = self.target(Which::Primary)?;
         let name = self.name()?.clone();
         self.lab()?.cut(zone)?;
-        let result = life::wait_until("the partitioned gateway is not ready", STANDSTILL_SECONDS, || {
-            let answer = http::get(&name, Place::Zone(zone), zone.at(ports::ADMIN), "/readyz")?;
-            ensure!(answer.status == 503, "it returns {}", answer.status);
+        let result = life::wait_until("the partitioned gateway is not ready", RECOVERY_SECONDS_MAX, || {
+            let response = http::get(&name, Place::Zone(zone), zone.at(ports::ADMIN), "/readyz")?;
+            ensure!(response.status == 503, "it returns {}", response.status);
             Ok(())
         });
         // Heal before checking the result, so that a failure leaves the lab usable.
         self.lab()?.heal(zone)?;
-        self.whole()?;
+        self.wait_until_healthy()?;
         let took = result?;
         self.context.say(&format!("       {} partitioned: its gateway was not ready after {}", zone.name(), seconds(took)))
     }

@@ -15,7 +15,7 @@ use crate::steps::Context;
 const KINDS: [&str; 5] = ["gate", "kill", "six", "stock", "two"];
 
 /// Limits on the leftovers listed in an error, and on the length of each command line.
-const TOLD_MAX: usize = 12;
+const LISTED_MAX: usize = 12;
 const COMMAND_CHARACTERS_MAX: usize = 80;
 
 /// A run of the suite: its process ID, and an abstract socket that exists as long as the process does. The socket is in no file
@@ -95,17 +95,17 @@ pub fn none(lab: &Name) -> anyhow::Result<()> {
     }
     for process in names(Path::new("/proc")).filter(|name| name.bytes().all(|byte| byte.is_ascii_digit())) {
         let directory = Path::new("/proc").join(&process);
-        let told = std::fs::read(directory.join("cmdline")).unwrap_or_default();
-        let told = String::from_utf8_lossy(&told).replace('\0', " ");
+        let report = std::fs::read(directory.join("cmdline")).unwrap_or_default();
+        let report = String::from_utf8_lossy(&report).replace('\0', " ");
         let working = std::fs::read_link(directory.join("cwd")).unwrap_or_default();
-        if mentions(&told, &lab.prefix()) || working.starts_with(lab.directory()) {
+        if mentions(&report, &lab.prefix()) || working.starts_with(lab.directory()) {
             // PostgreSQL pads its process titles with spaces.
-            let told: String = told.trim_end().chars().take(COMMAND_CHARACTERS_MAX).collect();
-            left.push(format!("process {process} ({told})"));
+            let report: String = report.trim_end().chars().take(COMMAND_CHARACTERS_MAX).collect();
+            left.push(format!("process {process} ({report})"));
         }
     }
     let count = left.len();
-    left.truncate(TOLD_MAX);
+    left.truncate(LISTED_MAX);
     ensure!(left.is_empty(), "{count} left behind: {}", left.join(", "));
     Ok(())
 }
@@ -117,7 +117,7 @@ pub fn none(lab: &Name) -> anyhow::Result<()> {
 pub fn kill_guard(lab: &Name) -> anyhow::Result<()> {
     let words = format!("lab\0guard\0{lab}\0");
     let is_it = |process: &i32| {
-        std::fs::read(format!("/proc/{process}/cmdline")).is_ok_and(|told| String::from_utf8_lossy(&told).ends_with(&words))
+        std::fs::read(format!("/proc/{process}/cmdline")).is_ok_and(|report| String::from_utf8_lossy(&report).ends_with(&words))
     };
     let guard = names(Path::new("/proc")).filter_map(|name| name.parse::<i32>().ok()).find(is_it).context("there is no guard")?;
     life::signal(guard, Signal::KILL);
@@ -139,7 +139,7 @@ mod tests {
     use super::{Run, is_there, mentions};
 
     #[test]
-    fn a_run_is_there_for_as_long_as_it_lasts() {
+    fn a_run_is_visible_until_it_ends() {
         let run = Run::begin().expect("a run");
         assert!(is_there(run.number).expect("an answer"));
         assert!(Run::begin().is_err(), "one process runs this part once at a time");
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lab_is_not_taken_for_one_whose_name_begins_alike() {
+    fn a_name_does_not_match_a_longer_one() {
         assert!(mentions("/var/tmp/cairn-gate12/wire", "cairn-gate12") && mentions("cairn-gate12", "cairn-gate12"));
         assert!(mentions("cairn-gate123 cairn-gate12-border", "cairn-gate12"));
         assert!(!mentions("cairn-gate123", "cairn-gate12"));
