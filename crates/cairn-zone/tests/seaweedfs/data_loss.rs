@@ -103,6 +103,7 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
         ..short_timeouts()
     };
     let subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), eager).await;
+    weed.wait_for_warm_up();
     let zone = subject.zone();
     let mut first = Written::write(&*zone, 0, 40).await;
     let on_first = weed.volume_server(0);
@@ -114,6 +115,7 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
             break;
         }
         first.0.extend(Written::write(&*zone, round * 1_000, 20).await.0);
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
     weed.kill_volume_server(0);
     let earlier = directory.path().join("earlier");
