@@ -3,7 +3,9 @@
     client.py load JOURNAL SECONDS     writes, reads, overwrites and deletes through the one address, with boto3 as it comes
     client.py judge JOURNAL            reads everything again: what was acknowledged must be there, and nothing else
     client.py race ROUNDS URL...       writers at each of these gateways make the same key under If-None-Match: one wins, every time
-    client.py watch ID SECRET URL...   asks each of these gateways with this key until all refuse it, and says when one last took it
+    client.py watch ID SECRET FILE URL...
+                                       uses this key at each gateway until all refuse it, and reports when each last accepted it;
+                                       FILE gets a line when a gateway first accepts it
 
 What was not acknowledged may have happened or not; what was is final. The endpoint and the keys are those of the environment.
 """
@@ -47,9 +49,9 @@ def client(endpoint=None, key=(None, None)):
 class Writer:
     """One thread with keys of its own: so it knows what each of them may hold."""
 
-    def __init__(self, journal, number, end):
+    def __init__(self, journal, number):
         self.file = open(f"{journal}.{number}", "w", encoding="utf-8")
-        self.bucket, self.number, self.end = bucket_of(journal), number, end
+        self.bucket, self.number = bucket_of(journal), number
         self.random = random.Random(number)
         self.s3 = client()
         # For each key what it may hold: digests, or None where it may be absent.
@@ -77,8 +79,8 @@ class Writer:
         self.answered.append((began, time.monotonic(), key))
         self.writes += 1
 
-    def run(self):
-        while time.monotonic() < self.end:
+    def run(self, end):
+        while time.monotonic() < end:
             choice = self.random.random()
             known = list(self.possible)
             if choice < 0.6 or not known:
@@ -120,10 +122,10 @@ def read(s3, bucket, key):
 def load(journal, seconds):
     s3 = client()
     s3.create_bucket(Bucket=bucket_of(journal))
+    writers = [Writer(journal, number) for number in range(THREADS)]
     began = time.monotonic()
-    writers = [Writer(journal, number, began + seconds) for number in range(THREADS)]
     with concurrent.futures.ThreadPoolExecutor(THREADS) as pool:
-        writers = list(pool.map(Writer.run, writers))
+        writers = list(pool.map(Writer.run, writers, [began + seconds] * THREADS))
     wrong = [words for writer in writers for words in writer.wrong]
     requests = [request for writer in writers for request in writer.answered]
     answered = sorted(end for _, end, _ in requests)
@@ -197,7 +199,7 @@ def race(rounds, gateways):
     return not wrong
 
 
-def watch(key, gateways):
+def watch(key, accepted, gateways):
     def until_refused(gateway):
         s3, last = client(gateway, key), None
         while True:
@@ -206,6 +208,9 @@ def watch(key, gateways):
                 s3.list_buckets()
             except ClientError as error:
                 return last, error.response["Error"]["Code"]
+            if last is None:
+                with open(accepted, "a", encoding="utf-8") as file:
+                    print(gateway, file=file)
             last = began
             time.sleep(0.01)
 
@@ -221,7 +226,7 @@ if __name__ == "__main__":
     if what == "load":
         held = load(sys.argv[2], float(sys.argv[3]))
     elif what == "watch":
-        held = watch(sys.argv[2:4], sys.argv[4:])
+        held = watch(sys.argv[2:4], sys.argv[4], sys.argv[5:])
     else:
         held = judge(sys.argv[2]) if what == "judge" else race(int(sys.argv[2]), sys.argv[3:])
     sys.exit(0 if held else 1)

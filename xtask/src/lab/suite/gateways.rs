@@ -27,7 +27,7 @@ const LONG_LOAD_SECONDS: u64 = 75;
 /// The same in the default run: just past the failover. Clients wait for the writes that they have begun.
 const FAILOVER_LOAD_SECONDS: u64 = 40;
 /// How long clients write before the fault.
-const BEFORE: Duration = Duration::from_secs(4);
+const BEFORE: Duration = Duration::from_secs(2);
 /// The longest wait for a new primary (docs/getting-started/three-datacentres.md), plus a margin for a busy machine and client
 /// retries.
 const WAIT_SECONDS_MAX: f64 = 45.0 + 15.0;
@@ -71,6 +71,21 @@ pub enum Which {
     Primary,
     /// One with a standby.
     Other,
+}
+
+/// Waits until `client.py load` has an acknowledged write. On a busy machine it takes many seconds to start.
+pub(super) fn wait_for_first_write(journal: &str) -> anyhow::Result<()> {
+    // A writer logs each write before it sends it and after the acknowledgement.
+    wait_for_lines(Path::new(&format!("{journal}.0")), 2)
+}
+
+fn wait_for_lines(path: &Path, count: usize) -> anyhow::Result<()> {
+    life::wait_until("the client has started", RECOVERY_SECONDS_MAX, || {
+        let lines = std::fs::read_to_string(path)?.lines().count();
+        ensure!(lines >= count, "{} has {lines} lines", path.display());
+        Ok(())
+    })
+    .map(drop)
 }
 
 impl Suite<'_, '_> {
@@ -174,6 +189,7 @@ impl Suite<'_, '_> {
         let journal_text = journal.to_string_lossy().into_owned();
         let output = self.scratch("output")?;
         let client = self.journal(&["load", &journal_text, &load.to_string()], &output)?;
+        wait_for_first_write(&journal_text)?;
         std::thread::sleep(BEFORE);
         let injected = clock::now();
         fault.inject(self.lab()?, zone)?;
@@ -207,6 +223,7 @@ impl Suite<'_, '_> {
         let output = self.scratch("output")?;
         let before: u64 = wire::ask(self.name()?, "lost")?.parse()?;
         let client = self.journal(&["load", &journal_text, &load.to_string()], &output)?;
+        wait_for_first_write(&journal_text)?;
         let began = clock::now();
         let end = began + Duration::from_secs(load);
         let lost = || anyhow::Ok(wire::ask(self.name()?, "lost")?.parse::<u64>()? - before);
@@ -248,8 +265,10 @@ impl Suite<'_, '_> {
         let text = |name: &str| made[name].as_str().with_context(|| format!("the key has no {name}: {made}"));
         let (id, secret) = (text("accessKeyId")?, text("secretAccessKey")?);
         let output = self.scratch("output")?;
-        let watching = self.journal(&["watch", id, secret, &gateways[0], &gateways[1], &gateways[2]], &output)?;
-        std::thread::sleep(BEFORE);
+        let accepted = self.scratch("accepted")?;
+        let task = ["watch", id, secret, &accepted.to_string_lossy(), &gateways[0], &gateways[1], &gateways[2]];
+        let watching = self.journal(&task, &output)?;
+        wait_for_lines(&accepted, gateways.len())?;
         self.administer(Zone::Gland, &["key", "revoke", id])?;
         let revoked = clock::seconds_since_1970();
         let report = Self::client_report(watching, &output, clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;

@@ -89,6 +89,7 @@ impl Suite<'_, '_> {
         self.aws(&["s3", "sync", "--quiet", &up_text, "s3://moved/tree", "--endpoint-url", &embedded_store.endpoint])?;
         let (journal, output) = (self.moved()?.to_string_lossy().into_owned(), self.scratch("output")?);
         let client = self.journal_at(Some(&embedded_store.endpoint), &["load", &journal, &LOAD_SECONDS.to_string()], &output)?;
+        super::gateways::wait_for_first_write(&journal)?;
         let began = clock::now();
         let configuration = component::directory(self.name()?, Home::Zone(Zone::Geneva), gateway::NAME).join("cairn.toml");
         let report = self.migrate_to(&embedded_store.data, &configuration, || {
