@@ -24,8 +24,8 @@ use super::settings::Settings;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Attempts before the caller gets an error. The caller retries until its own deadline.
 const ATTEMPTS_MAX: usize = 5;
-/// The most that one assignment books. A fast writer renews its assignments more often instead of booking more.
-const BOOKED_BYTES_MAX: u64 = 16 << 20;
+/// One assignment books at most this fraction of a volume. A fast writer renews its assignments more often instead.
+const BOOKINGS_PER_VOLUME_MIN: u64 = 128;
 
 /// A volume to write to.
 #[derive(Debug, Clone)]
@@ -85,9 +85,9 @@ impl State {
 
     /// Bytes to book for each of the next `assignments`: twice what was written since the last renewal, so that the booking
     /// follows a rising load, and at least the write that is waiting.
-    fn next_booking(&mut self, write_bytes: u64, assignments: u64) -> u64 {
+    fn next_booking(&mut self, write_bytes: u64, assignments: u64, volume_bytes_max: u64) -> u64 {
         let written = std::mem::take(&mut self.written_bytes);
-        (written.saturating_mul(2) / assignments).min(BOOKED_BYTES_MAX).max(write_bytes)
+        (written.saturating_mul(2) / assignments).min(volume_bytes_max / BOOKINGS_PER_VOLUME_MIN).max(write_bytes)
     }
 
     /// Replaces the assignments with the master's responses, merging duplicates and dropping avoided volumes.
@@ -192,7 +192,7 @@ impl Assignments {
     /// Requests [`Settings::volumes_in_use`] assignments. One success is enough.
     async fn renew(&self, bytes: u64) -> Result<(), AssignError> {
         let count = self.settings.volumes_in_use.max(1) as u64;
-        let booked_bytes = self.state.lock().next_booking(bytes, count);
+        let booked_bytes = self.state.lock().next_booking(bytes, count, self.masters.volume_bytes_max());
         let asked = join_all((0..count).map(|_| self.masters.assign(booked_bytes))).await;
         let mut failed = None;
         let mut responses = Vec::new();

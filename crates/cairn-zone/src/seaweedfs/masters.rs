@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::grpc::{CallError, GrpcClient};
@@ -19,7 +19,7 @@ const UNAVAILABLE: u32 = 14;
 const GRPC_PORT_ABOVE: u16 = 10_000;
 /// The longest host name (RFC 1035) with a colon and a port. The limit matters because each volume holds a copy of the address.
 const ADDRESS_BYTES_MAX: usize = 255 + 6;
-/// A master with a writable volume responds to `Assign` sooner. Without one, SeaweedFS 4.18 waits 10 s even if it has no free slot.
+/// A master with a writable volume responds to `Assign` sooner. Without one, version 4.18 waits 10 s even with no free slot.
 const ASSIGN_SLOW_AFTER: Duration = Duration::from_millis(250);
 /// The fewest volumes to grow at once. With fewer writable volumes, the master's periodic check grows two more on its own.
 const GROWTH_MIN: usize = 3;
@@ -122,6 +122,8 @@ pub struct Masters {
     current: AtomicUsize,
     /// Volume servers in the latest listing.
     server_count: AtomicUsize,
+    /// The volume size limit in the latest listing.
+    volume_bytes_max: AtomicU64,
     grpc: Arc<GrpcClient>,
     timeout: Duration,
     assign_timeout: Duration,
@@ -159,6 +161,7 @@ impl Masters {
             addresses: cluster.masters.clone(),
             current: AtomicUsize::new(0),
             server_count: AtomicUsize::new(0),
+            volume_bytes_max: AtomicU64::new(0),
             grpc,
             timeout: settings.master_timeout,
             assign_timeout: settings.assign_timeout,
@@ -273,7 +276,13 @@ impl Masters {
     fn record(&self, response: VolumeListResponse) -> Listing {
         let listing = listing(response, &self.assign.collection);
         self.server_count.store(listing.servers.len(), Ordering::Relaxed);
+        self.volume_bytes_max.store(listing.volume_bytes_max, Ordering::Relaxed);
         listing
+    }
+
+    /// The volume size limit, or 0 before the first listing.
+    pub fn volume_bytes_max(&self) -> u64 {
+        self.volume_bytes_max.load(Ordering::Relaxed)
     }
 }
 

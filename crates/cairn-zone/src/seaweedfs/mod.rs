@@ -79,8 +79,8 @@ pub struct Opening {
 /// # Errors
 /// [`ZoneError::Away`] if no master responds.
 pub async fn stores(environment: Environment, cluster: &Cluster) -> Result<BTreeSet<StoreId>, ZoneError> {
-    let nobody = (StoreId(0), ZoneIndex(0), Incarnation(0));
-    let core = Core::new(environment, cluster, Settings::default(), Arc::new(memory::NoMemory), nobody);
+    let no_owner = (StoreId(0), ZoneIndex(0), Incarnation(0));
+    let core = Core::new(environment, cluster, Settings::default(), Arc::new(memory::NoMemory), no_owner);
     let listing = core.volumes.list_cluster().await?;
     Ok(listing.collections.iter().filter_map(|name| self::core::store_of(&cluster.collection_prefix, name)).collect())
 }

@@ -1,7 +1,7 @@
 //! Checks whether a volume server can still vacuum once all of its volume slots are full.
 //!
-//! Vacuum copies a volume and starts only if the volume's whole size is free on the disk. A server without that reserve never gets
-//! space back after it has filled up. The Helm chart's `files/volume-slots.sh` sizes `-max` by the same rule.
+//! Vacuum copies a volume and starts only if the volume's whole size is free on the disk. A server without that reserve never
+//! gets space back after it has filled up. The Helm chart's `files/volume-slots.sh` sizes `-max` by the same rule.
 
 use futures::future::try_join_all;
 

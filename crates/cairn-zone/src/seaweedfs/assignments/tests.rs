@@ -45,14 +45,15 @@ async fn an_assignment_is_renewed_when_its_booking_is_used_up() {
 #[test]
 fn bookings_follow_the_bytes_written() {
     const CHUNK: u64 = 4 << 20;
-    let booking = |written_bytes, write_bytes| State { written_bytes, ..State::default() }.next_booking(write_bytes, 3);
+    const VOLUME: u64 = 2 << 30;
+    let booking = |written_bytes, write_bytes| State { written_bytes, ..State::default() }.next_booking(write_bytes, 3, VOLUME);
     assert_eq!(booking(0, CHUNK), CHUNK, "an idle gateway books one write");
     assert_eq!(booking(3 * CHUNK, CHUNK), 2 * CHUNK);
     assert_eq!(booking(3_000, 100), 2_000, "small writes book little");
-    assert_eq!(booking(1_000 * CHUNK, CHUNK), BOOKED_BYTES_MAX);
+    assert_eq!(booking(1_000 * CHUNK, CHUNK), VOLUME / 128);
     let mut state = State { written_bytes: 1_000 * CHUNK, ..State::default() };
-    state.next_booking(CHUNK, 3);
-    assert_eq!(state.next_booking(CHUNK, 3), CHUNK, "a burst is booked once");
+    state.next_booking(CHUNK, 3, VOLUME);
+    assert_eq!(state.next_booking(CHUNK, 3, VOLUME), CHUNK, "a burst is booked once");
 }
 
 #[tokio::test(start_paused = true)]
