@@ -1,5 +1,5 @@
-//! Findings about disks that will fill up and stay full: PostgreSQL's WAL behind a replication slot, and a SeaweedFS volume server
-//! without room to vacuum.
+//! Findings about disks that will fill up and stay full: PostgreSQL's WAL behind a replication slot, and a SeaweedFS volume
+//! server without room to vacuum.
 
 use std::fmt::Display;
 

@@ -49,7 +49,7 @@ impl Suite<'_, '_> {
         Ok(())
     }
 
-    /// Six gateways write steadily to clusters with 8 slots. No write fails, and the masters grow no more volumes than the data needs.
+    /// Six gateways write steadily to clusters with 8 slots. No write fails, and the masters create only the volumes needed.
     pub(super) fn six_gateways(&mut self, weed: &Tool) -> anyhow::Result<()> {
         weed.provide(self.context)?;
         let programs = Programs { weed: weed.program(&self.context.workspace.tools()), ..Programs::of(self.context) };
