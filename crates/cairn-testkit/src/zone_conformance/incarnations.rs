@@ -79,7 +79,7 @@ pub async fn ignores_locators_of_earlier_incarnations(subject: &mut dyn Subject)
             }
         }
         earlier.extend(live.into_iter().map(|(locator, id, _)| (locator, id)));
-        subject.begin_new_life().await;
+        subject.begin_new_incarnation().await;
         let zone = subject.zone();
         assert!(zone.incarnation() > incarnation, "incarnations rise");
         incarnation = zone.incarnation();

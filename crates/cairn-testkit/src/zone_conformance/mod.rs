@@ -33,7 +33,7 @@ pub trait Subject: Send + Sync {
     /// Closes the zone cleanly and reopens it. Called only for `durable` engines.
     fn reopen(&mut self) -> BoxFuture<'_, ()>;
     /// Starts a new, empty incarnation, like a zone that has lost its data (L7).
-    fn begin_new_life(&mut self) -> BoxFuture<'_, ()>;
+    fn begin_new_incarnation(&mut self) -> BoxFuture<'_, ()>;
 }
 
 /// A subject that cannot be reopened: the memory engine, alone or behind a wrapper.
@@ -61,7 +61,7 @@ impl Subject for Volatile {
         panic!("a durable engine needs a Subject that can reopen it")
     }
 
-    fn begin_new_life(&mut self) -> BoxFuture<'_, ()> {
+    fn begin_new_incarnation(&mut self) -> BoxFuture<'_, ()> {
         let next = self.engine.incarnation().unwrap_or_default().0 + 1;
         self.engine.lose_memory(Incarnation(next));
         Box::pin(async {})

@@ -52,7 +52,7 @@ pub struct Core {
     /// Failure counts per server.
     pub failures: Arc<Failures>,
     /// The cluster record.
-    pub ledger: Arc<RecordCache>,
+    pub record_cache: Arc<RecordCache>,
     /// Which volumes are verified for writing.
     pub trust: Trust,
     /// Set once probing has stopped.
@@ -93,10 +93,10 @@ impl Core {
         let failures = Arc::new(Failures::default());
         let grpc = Arc::new(GrpcClient::new(cluster, &settings, failures.clone()));
         let masters = Arc::new(Masters::new(cluster, &settings, &collection, grpc.clone()));
-        let ledger = Arc::new(RecordCache::new(memory, Memory::new(store, zone, incarnation), settings.master_timeout));
+        let record_cache = Arc::new(RecordCache::new(memory, Memory::new(store, zone, incarnation), settings.master_timeout));
         Self {
             http: HttpClient::new(cluster, &settings, failures.clone()),
-            volumes: Volumes::new(masters.clone(), ledger.clone(), settings.clone()),
+            volumes: Volumes::new(masters.clone(), record_cache.clone(), settings.clone()),
             assignments: Arc::new(Assignments::new(masters, settings.clone())),
             scans: Scans::default(),
             keys: cluster.keys.clone(),
@@ -110,7 +110,7 @@ impl Core {
             prefix: cluster.collection_prefix.clone(),
             last_response: Mutex::default(),
             failures,
-            ledger,
+            record_cache,
             trust: Trust::default(),
             damaged: AtomicU64::new(0),
             closed: AtomicBool::new(false),
@@ -260,7 +260,7 @@ pub fn collection(prefix: &str, store: StoreId, zone: ZoneIndex, incarnation: In
 
 /// Parses the zone and incarnation from a collection name of this store. Accepts any prefix, because another zone may use a
 /// different one.
-pub fn life_of(store: StoreId, name: &str) -> Option<(ZoneIndex, Incarnation)> {
+pub fn incarnation_of(store: StoreId, name: &str) -> Option<(ZoneIndex, Incarnation)> {
     let (_, rest) = name.rsplit_once(&format!("-{:032x}-", store.0))?;
     let (zone, incarnation) = rest.split_once('-')?;
     Some((ZoneIndex(zone.parse().ok()?), Incarnation(incarnation.parse().ok()?)))

@@ -147,7 +147,7 @@ impl Core {
         for (fid, reported) in fids.iter().zip(reported) {
             results.push(match reported {
                 Removed::Now | Removed::Gone => Ok(()),
-                Removed::Damaged(why) => self.remove_damaged(server, *fid, &why).await,
+                Removed::Damaged(why) => self.remove_corrupt(server, *fid, &why).await,
                 Removed::Not(why) => Err(ZoneError::Away(why)),
             });
         }
@@ -167,7 +167,7 @@ impl Core {
 
     /// Deletes a corrupt needle. SeaweedFS reads a needle to compare its cookie, so it never deletes an unreadable one. This
     /// compares the cookie at the needle's offset instead (B7) and then skips SeaweedFS's check.
-    async fn remove_damaged(&self, server: &Server, fid: Fid, why: &str) -> Result<(), ZoneError> {
+    async fn remove_corrupt(&self, server: &Server, fid: Fid, why: &str) -> Result<(), ZoneError> {
         let not = |more: &str| Err(ZoneError::Away(format!("{}: {fid} was not deleted: {why}; {more}", server.http)));
         let mut replay = Replay::new(fid.key, 1);
         if let Err(error) = self.fetch_index(fid.volume, server, &mut replay).await {

@@ -37,9 +37,9 @@ pub fn texts(data: &[u8]) {
     }
     let name = grpc::percent_decoded(data);
     if let Some(store) = core::store_of("c", &name)
-        && let Some((zone, incarnation)) = core::life_of(store, &name)
+        && let Some((zone, incarnation)) = core::incarnation_of(store, &name)
     {
-        assert_eq!(core::life_of(store, &core::collection("c", store, zone, incarnation)), Some((zone, incarnation)));
+        assert_eq!(core::incarnation_of(store, &core::collection("c", store, zone, incarnation)), Some((zone, incarnation)));
     }
 }
 

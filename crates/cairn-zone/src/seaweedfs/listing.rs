@@ -106,7 +106,7 @@ impl Core {
             walk
         } else {
             // Other gateways may have adopted volumes since this one's last probe.
-            let recorded = self.ledger.load().await?;
+            let recorded = self.record_cache.load().await?;
             let listing = self.volumes.list(&recorded).await?;
             if let Some((volume, _)) = listing.volumes.iter().find(|(_, found)| found.erasure_coded) {
                 let why = format!("volume {volume} is erasure-coded (ec.encode): its chunks can be read but not listed");
@@ -245,7 +245,7 @@ impl Core {
     /// failed write.
     pub async fn window(&self, volume: u32, from: u64) -> Result<Window, ZoneError> {
         let servers = self.volumes.locate(volume).await?;
-        let birth = self.ledger.seen().memory.volumes.get(&volume).map(|known| known.birth.key);
+        let birth = self.record_cache.seen().memory.volumes.get(&volume).map(|known| known.birth.key);
         let mut replay = Replay::new(from, self.settings.walk_keys_max.max(1));
         for turn in 0..ATTEMPTS {
             let servers = if turn == 0 { servers.clone() } else { self.volumes.look_up(volume).await? };

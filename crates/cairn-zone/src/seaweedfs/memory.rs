@@ -44,9 +44,9 @@ pub trait ClusterMemory: Send + Sync + 'static {
 }
 
 /// Storage for read-only callers: it has no record and saves none.
-pub struct NoMemory;
+pub struct NoRecordStore;
 
-impl ClusterMemory for NoMemory {
+impl ClusterMemory for NoRecordStore {
     fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
         Box::pin(std::future::ready(Ok(None)))
     }

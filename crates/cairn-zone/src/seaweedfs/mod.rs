@@ -80,7 +80,7 @@ pub struct Opening {
 /// [`ZoneError::Away`] if no master responds.
 pub async fn stores(environment: Environment, cluster: &Cluster) -> Result<BTreeSet<StoreId>, ZoneError> {
     let no_owner = (StoreId(0), ZoneIndex(0), Incarnation(0));
-    let core = Core::new(environment, cluster, Settings::default(), Arc::new(memory::NoMemory), no_owner);
+    let core = Core::new(environment, cluster, Settings::default(), Arc::new(memory::NoRecordStore), no_owner);
     let listing = core.volumes.list_cluster().await?;
     Ok(listing.collections.iter().filter_map(|name| self::core::store_of(&cluster.collection_prefix, name)).collect())
 }
@@ -109,7 +109,7 @@ impl SeaweedZone {
             )));
         }
         let core = Core::new(environment, &cluster, settings, memory, (store, zone, incarnation));
-        core.ledger.load().await?;
+        core.record_cache.load().await?;
         let listing = core.volumes.list_cluster().await?;
         if let Some((volume, _)) = listing.volumes.iter().find(|(_, volume)| volume.expires) {
             return Err(ZoneError::Away(format!("volume {volume} has a TTL, so SeaweedFS would expire the chunks in it")));
@@ -127,7 +127,7 @@ impl SeaweedZone {
 
     /// The number of unreadable needles that this process's listings have skipped.
     #[must_use]
-    pub fn damaged_needles(&self) -> u64 {
+    pub fn unreadable_needles(&self) -> u64 {
         self.core.damaged.load(std::sync::atomic::Ordering::Relaxed)
     }
 }
@@ -190,14 +190,14 @@ impl Zone for SeaweedZone {
     }
 
     fn suspects(&self) -> BTreeSet<u32> {
-        let seen = self.core.ledger.seen();
+        let seen = self.core.record_cache.seen();
         // Includes volumes declared lost, because their chunks must be found and repaired.
         seen.memory.volumes.iter().filter(|(_, known)| known.suspect.is_some()).map(|(volume, _)| *volume).collect()
     }
 
     fn suspect_of(&self, locator: &Locator) -> Option<u32> {
         let place = Place::decode(locator).filter(|place| place.incarnation == self.core.incarnation)?;
-        let seen = self.core.ledger.seen();
+        let seen = self.core.record_cache.seen();
         seen.memory.volumes.get(&place.fid.volume)?.suspect.is_some().then_some(place.fid.volume)
     }
 

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::SeaweedZone;
-use super::core::{Core, collection, life_of};
+use super::core::{Core, collection, incarnation_of};
 use super::format::Fid;
 use super::masters::{AssignError, Listing, Server, Volume};
 use super::memory::{Known, Mark, Memory, Seal};
@@ -68,7 +68,7 @@ impl SeaweedZone {
     ///
     /// # Errors
     /// [`ZoneError::Away`] if no master responds or the record is unavailable. Nothing changes then, and writes stop after
-    /// [`super::Settings::look_age_max`]. [`ZoneError::Full`] if a new incarnation finds no free volume slot.
+    /// [`super::Settings::probe_age_max`]. [`ZoneError::Full`] if a new incarnation finds no free volume slot.
     pub async fn look(&self, sealing: bool) -> Result<Looked, ZoneError> {
         self.core.look(sealing).await
     }
@@ -106,7 +106,7 @@ impl SeaweedZone {
     ///
     /// # Errors
     /// [`ZoneError::Refused`] for the current or a later incarnation; [`ZoneError::Away`] if the deletion was incomplete.
-    pub async fn drop_life(&self, incarnation: Incarnation) -> Result<(), ZoneError> {
+    pub async fn drop_incarnation(&self, incarnation: Incarnation) -> Result<(), ZoneError> {
         let core = &self.core;
         if incarnation >= core.incarnation {
             return Err(ZoneError::Refused(format!("incarnation {} is not older than the current one", incarnation.0)));
@@ -144,7 +144,7 @@ impl SeaweedZone {
             }
             memory.given_up.insert(volume)
         };
-        self.core.ledger.update(given_up).await?;
+        self.core.record_cache.update(given_up).await?;
         self.core.trust.distrust(volume);
         self.core.assignments.avoid_volume(volume);
         Ok(())
@@ -162,7 +162,7 @@ impl SeaweedZone {
                 }
             }
         };
-        self.core.ledger.update(suspect).await
+        self.core.record_cache.update(suspect).await
     }
 
     /// Releases a volume from quarantine, so that it takes writes again. The caller has verified that every chunk expected in it
@@ -172,13 +172,13 @@ impl SeaweedZone {
     /// [`ZoneError::Refused`] if the volume is not quarantined; [`ZoneError::Away`] if it cannot be sealed or recorded.
     pub async fn acquit(&self, volume: u32) -> Result<(), ZoneError> {
         let core = &self.core;
-        let recorded = core.ledger.load().await?;
+        let recorded = core.record_cache.load().await?;
         let Some(known) = recorded.memory.volumes.get(&volume).filter(|known| known.suspect.is_some()) else {
             return Err(ZoneError::Refused(format!("volume {volume} is not quarantined")));
         };
         if recorded.memory.given_up.contains(&volume) {
             // Nothing references the volume any more, so only its entry in the list of lost volumes stays.
-            return core.ledger.update(|memory| drop(memory.volumes.remove(&volume))).await;
+            return core.record_cache.update(|memory| drop(memory.volumes.remove(&volume))).await;
         }
         let servers = core.volumes.look_up(volume).await?;
         if servers.len() < known.copies {
@@ -198,7 +198,7 @@ impl SeaweedZone {
         let fresh = core.trust.fresh(volume);
         let seal = core.put_seal(volume, &servers).await?;
         let acquitted = core
-            .ledger
+            .record_cache
             .update(|memory| {
                 let now = memory.volumes.get_mut(&volume).filter(|now| now.seal == known.seal && now.suspect == known.suspect);
                 now.map(|now| {
@@ -219,13 +219,13 @@ impl SeaweedZone {
 
 impl Core {
     fn lives(&self, listing: &Listing) -> BTreeSet<(ZoneIndex, Incarnation)> {
-        listing.collections.iter().filter_map(|name| life_of(self.store, name)).collect()
+        listing.collections.iter().filter_map(|name| incarnation_of(self.store, name)).collect()
     }
 
     async fn look(&self, sealing: bool) -> Result<Looked, ZoneError> {
         let _looking = self.trust.looking.lock().await;
         let began = Instant::now();
-        let mut recorded = self.ledger.load().await?;
+        let mut recorded = self.record_cache.load().await?;
         let mut listing = self.volumes.list_cluster().await?;
         let mut looked = Looked {
             began,
@@ -244,7 +244,7 @@ impl Core {
                 Ok(now) => listing = now,
                 Err(why) => return Ok(self.stranger(looked, why)),
             }
-            recorded = self.ledger.seen();
+            recorded = self.record_cache.seen();
         }
         let silent = Mutex::new(BTreeSet::new());
         let expected: Vec<(u32, Known, Option<Volume>)> = recorded
@@ -434,7 +434,7 @@ impl Core {
             Ok(numbers) => numbers,
             Err(error) => return VolumeResult::Unknown(error.to_string(), true),
         };
-        let revision = match self.ledger.load().await {
+        let revision = match self.record_cache.load().await {
             Ok(recorded) => recorded.revision,
             Err(error) => return VolumeResult::Unknown(error.to_string(), true),
         };
@@ -472,7 +472,7 @@ impl Core {
             self.trust.distrust(volume);
         }
         let taken = self
-            .ledger
+            .record_cache
             .update(|memory| {
                 for (volume, why) in &behind {
                     if let Some(known) = recorded.volumes.get(volume) {
@@ -504,7 +504,7 @@ impl Core {
             );
         }
         *self.trust.missed.lock() = missed;
-        let now = self.ledger.seen();
+        let now = self.record_cache.seen();
         looked.suspects = now.memory.expected().filter(|(_, known)| known.suspect.is_some()).map(|(volume, _)| volume).collect();
         self.trust.set_verdict(Verdict::Own(looked.began));
         Ok(looked)

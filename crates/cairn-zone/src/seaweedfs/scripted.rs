@@ -369,7 +369,7 @@ async fn a_scan_skips_unreadable_needles() {
     fake.hold(vec![needle(1, 800), wrong, past, needle(4, 3_200)]);
     let page = zone.enumerate(SessionId(0), None, 10).await.expect("listing");
     assert_eq!(page.found.iter().map(|found| found.id).collect::<Vec<_>>(), [id(1), id(4)]);
-    assert_eq!((zone.damaged_needles(), fake.logged("index").len()), (2, 2), "after the index was fetched once more");
+    assert_eq!((zone.unreadable_needles(), fake.logged("index").len()), (2, 2), "after the index was fetched once more");
 }
 
 /// SeaweedFS reads a needle before it deletes it. An unreadable one is identified by the header at its offset instead, and no

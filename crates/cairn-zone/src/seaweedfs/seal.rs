@@ -68,7 +68,7 @@ impl Core {
         let seal = Seal {
             key: seal_key(random.next_u64()),
             cookie: (random.next_u64() as u32).max(1),
-            number: self.ledger.seen().revision + 1,
+            number: self.record_cache.seen().revision + 1,
             nonce: (u128::from(high) << 64 | u128::from(low)).to_be_bytes(),
         };
         let fid = seal.fid(volume);
@@ -212,10 +212,10 @@ impl Core {
     /// The record of a locator's volume. Reloads if needed, since another gateway may have adopted the volume after the last
     /// probe.
     async fn known(&self, volume: u32) -> Result<Known, ZoneError> {
-        if let Some(known) = self.ledger.seen().memory.volumes.get(&volume) {
+        if let Some(known) = self.record_cache.seen().memory.volumes.get(&volume) {
             return Ok(known.clone());
         }
-        let recorded = self.ledger.load().await?;
+        let recorded = self.record_cache.load().await?;
         let known = recorded.memory.volumes.get(&volume).cloned();
         known.ok_or_else(|| ZoneError::Away(format!("volume {volume} is not in the cluster record")))
     }

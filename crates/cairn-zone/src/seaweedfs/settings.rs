@@ -116,7 +116,7 @@ pub struct Settings {
     pub trust_age_max: Duration,
     /// How long writes continue after the last successful probe. Default 60 s, or six probes. Without probes, data loss in the
     /// cluster would go unnoticed.
-    pub look_age_max: Duration,
+    pub probe_age_max: Duration,
     /// Connection timeout. Default 1 s. Within a datacentre, connecting takes under a millisecond or never succeeds.
     pub connect_timeout: Duration,
     /// Timeout of one call to a master, after which the next master is tried. Default 3 s.
@@ -163,7 +163,7 @@ impl Default for Settings {
             avoid_for: Duration::from_secs(2),
             location_age_max: Duration::from_secs(600),
             trust_age_max: Duration::from_secs(5),
-            look_age_max: Duration::from_secs(60),
+            probe_age_max: Duration::from_secs(60),
             connect_timeout: Duration::from_secs(1),
             master_timeout: Duration::from_secs(3),
             assign_timeout: Duration::from_secs(12),

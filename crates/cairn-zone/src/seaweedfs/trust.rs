@@ -6,7 +6,7 @@
 //! - Each of its assigned servers has recently returned its latest seal, and has since neither failed a request nor closed a
 //!   connection.
 //! - If a server has failed, the chunks that this process wrote after that seal are still there.
-//! - The last probe verified the cluster and is not older than [`super::Settings::look_age_max`].
+//! - The last probe verified the cluster and is not older than [`super::Settings::probe_age_max`].
 //!
 //! Even between probes, this prevents writes to a server that returned with less data, to another cluster at the same address,
 //! and to another volume with the same number.
@@ -154,7 +154,7 @@ impl Core {
             return Ok(epochs);
         }
         let volume = assigned.volume;
-        let recorded = self.ledger.seen();
+        let recorded = self.record_cache.seen();
         if recorded.memory.given_up.contains(&volume) {
             return Err(ZoneError::Away(format!("volume {volume} was declared lost")));
         }
@@ -167,7 +167,7 @@ impl Core {
             return found;
         }
         // Another gateway may have sealed it since.
-        match self.ledger.load().await?.memory.volumes.get(&volume) {
+        match self.record_cache.load().await?.memory.volumes.get(&volume) {
             Some(now) if now.seal != known.seal => self.verify_volume(volume, &assigned.servers, now).await,
             _ => found,
         }
@@ -178,7 +178,7 @@ impl Core {
         if self.closed.load(Ordering::SeqCst) {
             return Err(ZoneError::Refused("the zone was closed".to_owned()));
         }
-        let age_max = self.settings.look_age_max;
+        let age_max = self.settings.probe_age_max;
         match &*self.trust.verdict.lock() {
             Verdict::Own(since) if since.elapsed() <= age_max => Ok(()),
             Verdict::Own(_) => Err(ZoneError::Refused(format!("no probe of the cluster has succeeded for {age_max:?}"))),
@@ -253,7 +253,7 @@ impl Core {
             "a volume has lost durable data and is quarantined: it takes no writes until its chunks are verified"
         );
         self.trust.distrust(volume);
-        self.ledger.update(|memory| suspect(memory, volume, known, why)).await
+        self.record_cache.update(|memory| suspect(memory, volume, known, why)).await
     }
 
     /// Adopts an unrecorded volume before its first write: verifies the cluster's identity, seals the volume and records it.
@@ -263,7 +263,7 @@ impl Core {
         if listed.is_none() {
             return Err(ZoneError::Away(format!("the master assigned volume {volume} but does not list it on the same servers")));
         }
-        let recorded = self.ledger.seen();
+        let recorded = self.record_cache.seen();
         let mut proofs = 0;
         for (other, known) in recorded.memory.expected() {
             let Some(found) = listing.volumes.get(&other) else { continue };
@@ -298,7 +298,7 @@ impl Core {
         let born = Known::born(seal, mark, names(servers));
         // A failed update may still have been saved, so the seal stays.
         let known = self
-            .ledger
+            .record_cache
             .update(|memory| {
                 if memory.given_up.contains(&volume) || (begins && memory.expected().next().is_some()) {
                     return None;

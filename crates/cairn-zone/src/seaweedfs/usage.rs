@@ -47,7 +47,7 @@ pub(super) struct Status {
 impl Core {
     /// Counts live chunks and their bytes, each replica set once, and the free capacity.
     pub async fn usage(&self) -> Result<Usage, ZoneError> {
-        let recorded = self.ledger.seen();
+        let recorded = self.record_cache.seen();
         let listing = self.volumes.list(&recorded).await?;
         let servers: BTreeSet<&Server> = listing.volumes.values().flat_map(|volume| &volume.servers).collect();
         let reported = try_join_all(servers.into_iter().map(|server| self.status(server))).await?;

@@ -34,7 +34,7 @@ struct Properties {
 /// The locations of one collection's volumes.
 pub struct Volumes {
     masters: Arc<Masters>,
-    ledger: Arc<RecordCache>,
+    record_cache: Arc<RecordCache>,
     settings: Settings,
     locations: Mutex<HashMap<u32, CachedLocation>>,
     properties: Mutex<Properties>,
@@ -42,13 +42,13 @@ pub struct Volumes {
 
 impl Volumes {
     /// Starts with an empty cache.
-    pub fn new(masters: Arc<Masters>, ledger: Arc<RecordCache>, settings: Settings) -> Self {
-        Self { masters, ledger, settings, locations: Mutex::default(), properties: Mutex::default() }
+    pub fn new(masters: Arc<Masters>, record_cache: Arc<RecordCache>, settings: Settings) -> Self {
+        Self { masters, record_cache, settings, locations: Mutex::default(), properties: Mutex::default() }
     }
 
     /// Whether an administrator has declared this volume lost. It is ignored even if it returns.
     pub fn is_declared_lost(&self, volume: u32) -> bool {
-        self.ledger.seen().memory.given_up.contains(&volume)
+        self.record_cache.seen().memory.given_up.contains(&volume)
     }
 
     /// Whether this volume was erasure-coded in the last listing.
@@ -97,7 +97,7 @@ impl Volumes {
             self.list_again().await?;
         }
         let listed = self.properties.lock().copies.get(&volume).copied();
-        let recorded = || self.ledger.seen().memory.volumes.get(&volume).map_or(1, |known| known.copies);
+        let recorded = || self.record_cache.seen().memory.volumes.get(&volume).map_or(1, |known| known.copies);
         Ok(listed.unwrap_or_else(recorded).max(1))
     }
 

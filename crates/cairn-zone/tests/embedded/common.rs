@@ -160,7 +160,7 @@ impl Subject for Reopenable {
         .boxed()
     }
 
-    fn begin_new_life(&mut self) -> BoxFuture<'_, ()> {
+    fn begin_new_incarnation(&mut self) -> BoxFuture<'_, ()> {
         async move {
             self.zone.take().expect("open").close().await;
             self.life += 1;

@@ -24,7 +24,7 @@ fn short_timeouts() -> Settings {
     let short = Duration::from_secs(2);
     let times =
         Settings { write_timeout: short, request_timeout: short, master_timeout: short, assign_timeout: short, ..settings() };
-    Settings { look_age_max: NEVER, avoid_for: Duration::from_millis(200), ..times }
+    Settings { probe_age_max: NEVER, avoid_for: Duration::from_millis(200), ..times }
 }
 
 struct Written(Vec<(ChunkId, Locator, Bytes)>);

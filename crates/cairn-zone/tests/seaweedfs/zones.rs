@@ -143,7 +143,7 @@ impl Subject for TestZone {
         .boxed()
     }
 
-    fn begin_new_life(&mut self) -> BoxFuture<'_, ()> {
+    fn begin_new_incarnation(&mut self) -> BoxFuture<'_, ()> {
         async move {
             self.incarnation = Incarnation(self.incarnation.0 + 1);
             self.kept = Arc::default();

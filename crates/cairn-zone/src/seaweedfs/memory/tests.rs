@@ -51,18 +51,18 @@ impl ClusterMemory for SharedRecord {
     }
 }
 
-fn ledger(kept: &Arc<SharedRecord>) -> RecordCache {
+fn record_cache(kept: &Arc<SharedRecord>) -> RecordCache {
     RecordCache::new(kept.clone(), Memory::new(STORE, OWN, INCARNATION), Duration::from_secs(1))
 }
 
 #[tokio::test]
 async fn an_update_is_retried_after_a_concurrent_save() {
     let kept = Arc::new(SharedRecord::default());
-    let ledger = ledger(&kept);
+    let record_cache = record_cache(&kept);
     *kept.others.lock() = vec![memory(&[1, 2]), memory(&[1])];
     let known = memory(&[3]).volumes[&3].clone();
     let mut seen = Vec::new();
-    ledger
+    record_cache
         .update(|memory| {
             seen.push(memory.volumes.len());
             memory.volumes.insert(3, known.clone());
@@ -70,15 +70,15 @@ async fn an_update_is_retried_after_a_concurrent_save() {
         .await
         .unwrap();
     assert_eq!(seen, [0, 1, 2], "the change ran again after each conflict");
-    let recorded = ledger.seen();
+    let recorded = record_cache.seen();
     assert_eq!((recorded.revision, recorded.memory.volumes.keys().copied().collect::<Vec<_>>()), (3, vec![1, 2, 3]));
-    assert_eq!(ledger.load().await.unwrap(), recorded);
-    ledger.update(|_| ()).await.unwrap();
-    assert_eq!(ledger.seen().revision, 3, "an unchanged record is not saved");
+    assert_eq!(record_cache.load().await.unwrap(), recorded);
+    record_cache.update(|_| ()).await.unwrap();
+    assert_eq!(record_cache.seen().revision, 3, "an unchanged record is not saved");
     *kept.failing.lock() = true;
-    let result = ledger.update(|memory| memory.given_up.insert(3)).await;
+    let result = record_cache.update(|memory| memory.given_up.insert(3)).await;
     assert!(matches!(result, Err(ZoneError::Away(why)) if why.contains("the response was lost")));
-    assert!(ledger.seen().memory.given_up.is_empty(), "a save with an unknown outcome is not cached");
+    assert!(record_cache.seen().memory.given_up.is_empty(), "a save with an unknown outcome is not cached");
 }
 
 #[tokio::test]
@@ -86,7 +86,7 @@ async fn the_record_of_another_incarnation_is_refused() {
     let kept = Arc::new(SharedRecord::default());
     let other = Memory::new(STORE, OWN, Incarnation(5));
     *kept.record.lock() = Some((1, other.encode().unwrap()));
-    assert!(matches!(ledger(&kept).load().await, Err(ZoneError::Refused(why)) if why.contains("incarnation 5")));
+    assert!(matches!(record_cache(&kept).load().await, Err(ZoneError::Refused(why)) if why.contains("incarnation 5")));
 }
 
 #[test]

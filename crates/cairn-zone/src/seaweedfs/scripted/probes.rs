@@ -1,6 +1,6 @@
 //! Writes, reads and deletions after a cluster was rolled back or replaced (L7).
 
-use super::super::core::{collection, life_of};
+use super::super::core::{collection, incarnation_of};
 use super::fake::VOLUME;
 use super::*;
 
@@ -416,7 +416,7 @@ async fn a_volume_that_moved_is_synced_before_it_counts() {
 async fn writes_stop_while_probes_fail() {
     let (fake, kept) = (Fake::start().await, SharedRecord::default());
     let zone =
-        opened(&fake, Settings { look_age_max: Duration::from_millis(400), ..short_timeouts() }, &kept).await.expect("opening");
+        opened(&fake, Settings { probe_age_max: Duration::from_millis(400), ..short_timeouts() }, &kept).await.expect("opening");
     let why = expect_unavailable(write(&zone, 1).await);
     assert!(why.contains("not been probed"), "{why}");
     zone.look(true).await.expect("looking");
@@ -476,10 +476,10 @@ async fn an_unreadable_record_is_refused_with_a_reason() {
 #[tokio::test]
 async fn a_zone_does_not_start_on_another_zones_cluster() {
     assert_eq!(
-        life_of(StoreId(1), &collection("else-where", StoreId(1), ZoneIndex(2), Incarnation(7))),
+        incarnation_of(StoreId(1), &collection("else-where", StoreId(1), ZoneIndex(2), Incarnation(7))),
         Some((ZoneIndex(2), Incarnation(7)))
     );
-    assert_eq!(life_of(StoreId(2), &collection("cairn", StoreId(1), ZoneIndex(2), Incarnation(7))), None);
+    assert_eq!(incarnation_of(StoreId(2), &collection("cairn", StoreId(1), ZoneIndex(2), Incarnation(7))), None);
     let (fake, kept) = (Fake::start().await, SharedRecord::default());
     fake.add_collection(&collection("another", StoreId(1), ZoneIndex(2), Incarnation(1)));
     let zone = opened(&fake, short_timeouts(), &kept).await.expect("opening");
