@@ -10,7 +10,7 @@ use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::patroni;
 
 /// Enough that both databases get buckets.
-const BUCKETS: usize = 8;
+const BUCKETS_MAX: usize = 8;
 /// Too large to be stored inline, and large enough for a multipart upload.
 const LARGE_BYTES: usize = 9 << 20;
 
@@ -43,14 +43,20 @@ impl Suite<'_, '_> {
     }
 
     fn check_sharded_catalog(&mut self) -> anyhow::Result<()> {
-        let names: Vec<String> = (0..BUCKETS).map(|number| format!("divided-{number}")).collect();
-        for name in &names {
-            self.aws(&["s3", "mb", &format!("s3://{name}")])?;
+        let mut names = Vec::new();
+        for number in 0..BUCKETS_MAX {
+            names.push(format!("divided-{number}"));
+            self.aws(&["s3", "mb", &format!("s3://divided-{number}")])?;
+            // The default run stops as soon as each database has a bucket.
+            if !self.context.long && (1..names.len()).contains(&self.buckets_in("cairn_1")?) {
+                break;
+            }
         }
+        let buckets = names.len();
         let (named, further) = (self.buckets_in("cairn")?, self.buckets_in("cairn_1")?);
-        ensure!(named == BUCKETS, "the first database names {named} buckets");
-        ensure!((1..BUCKETS).contains(&further), "the second one has {further} of {BUCKETS} buckets");
-        self.context.say(&format!("       {further} of {BUCKETS} buckets in the second database"))?;
+        ensure!(named == buckets, "the first database names {named} buckets");
+        ensure!((1..buckets).contains(&further), "the second one has {further} of {buckets} buckets");
+        self.context.say(&format!("       {further} of {buckets} buckets in the second database"))?;
 
         let (put, got) = (self.scratch("divided")?, self.scratch("got")?);
         std::fs::write(&put, vec![7; LARGE_BYTES])?;
@@ -68,11 +74,11 @@ impl Suite<'_, '_> {
         let listed = self.administer(Zone::Gland, &["bucket", "list"])?;
         let objects = |bucket: &serde_json::Value| bucket["usage"]["objects"].as_u64();
         let counts: Vec<Option<u64>> = listed["items"].as_array().context("the buckets")?.iter().map(objects).collect();
-        ensure!(counts.len() == BUCKETS && counts.iter().skip(1).all(|count| *count == Some(2)), "{listed}");
-        for name in &names[..BUCKETS / 2] {
+        ensure!(counts.len() == buckets && counts.iter().skip(1).all(|count| *count == Some(2)), "{listed}");
+        for name in &names[..buckets / 2] {
             self.aws(&["s3", "rb", "--force", &format!("s3://{name}")])?;
         }
-        ensure!(self.buckets_in("cairn")? == BUCKETS / 2, "a name of a removed bucket is left");
+        ensure!(self.buckets_in("cairn")? == buckets - buckets / 2, "a name of a removed bucket is left");
         self.audit()
     }
 }
