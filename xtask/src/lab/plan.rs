@@ -139,6 +139,8 @@ pub mod ports {
     pub const ADMIN: u16 = 9001;
     /// A gateway's `/metrics`, reachable only inside its datacentre.
     pub const METRICS: u16 = 9100;
+    /// The offset of the ports of a datacentre's second gateway, in scenarios that start one.
+    pub const SECOND_GATEWAY: u16 = 10;
     /// The offset of SeaweedFS's gRPC ports.
     pub const GRPC: u16 = 10_000;
     /// Maximum volume servers per datacentre.
@@ -146,7 +148,7 @@ pub mod ports {
 
     /// The ports that the proxy forwards between networks.
     pub fn carried() -> Vec<u16> {
-        let mut ports = vec![ETCD, ETCD_PEER, POSTGRESQL, PATRONI, S3, ADMIN];
+        let mut ports = vec![ETCD, ETCD_PEER, POSTGRESQL, PATRONI, S3, S3 + SECOND_GATEWAY, ADMIN];
         let of_seaweedfs = [MASTER, FILER, SEAWEEDFS_S3].into_iter().chain(VOLUME..VOLUME + VOLUME_SERVERS_MAX);
         ports.extend(of_seaweedfs.flat_map(|port| [port, port + GRPC]));
         ports

@@ -22,8 +22,6 @@ const WRITE_SECONDS: u64 = 120;
 const VOLUME_MIB: u32 = 1_000;
 /// How many volumes the gateways ask a master with one volume server to grow at once.
 const GROWTH: u64 = 3;
-/// The second gateway of a datacentre listens this far above the first one's ports.
-const PORT_OFFSET: u16 = 10;
 
 impl Suite<'_, '_> {
     /// Checks the findings of `cairn doctor` while the datacentre `offline` is down.
@@ -62,7 +60,7 @@ impl Suite<'_, '_> {
         command.arg(self.context.workspace.root().join("tests/lab/steady_writes.py")).arg(WRITE_SECONDS.to_string());
         for zone in Zone::ALL {
             self.start_second_gateway(zone)?;
-            command.args([ports::S3, ports::S3 + PORT_OFFSET].map(|port| format!("http://{}", zone.at(port))));
+            command.args([ports::S3, ports::S3 + ports::SECOND_GATEWAY].map(|port| format!("http://{}", zone.at(port))));
         }
         let output = self.scratch("steady writes")?;
         let streams = Streams { input: None, output: File::create(&output)?, errors: self.context.log.try_clone()? };
@@ -89,7 +87,7 @@ impl Suite<'_, '_> {
         let mut configuration = std::fs::read_to_string(from.join("cairn.toml"))?;
         configuration = configuration.replace(&*from.join("data").to_string_lossy(), &to.join("data").to_string_lossy());
         for port in [ports::S3, ports::ADMIN, ports::METRICS] {
-            configuration = configuration.replace(&zone.at(port).to_string(), &zone.at(port + PORT_OFFSET).to_string());
+            configuration = configuration.replace(&zone.at(port).to_string(), &zone.at(port + ports::SECOND_GATEWAY).to_string());
         }
         std::fs::create_dir_all(&to)?;
         std::fs::write(to.join("cairn.toml"), configuration)?;
@@ -98,7 +96,7 @@ impl Suite<'_, '_> {
         }
         second.start(name)?;
         life::wait_until("the second gateway is ready", RECOVERY_SECONDS_MAX, || {
-            let response = http::get(name, Place::Zone(zone), zone.at(ports::ADMIN + PORT_OFFSET), "/readyz")?;
+            let response = http::get(name, Place::Zone(zone), zone.at(ports::ADMIN + ports::SECOND_GATEWAY), "/readyz")?;
             ensure!(response.status == 200, "/readyz returns {}", response.status);
             Ok(())
         })
