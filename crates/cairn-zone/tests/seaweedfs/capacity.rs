@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::faults::volumes_of;
 use crate::zones::TestZone;
 
+const START_SCRIPT: &str = "files/volume-slots.sh";
 const VOLUME_MIB: u32 = 16;
 /// Room for three slots and the reserve.
 const DISK_MIB: u32 = 80;
@@ -24,6 +25,17 @@ fn chart() -> PathBuf {
 fn small_cluster(directory: &Path, start_script: Option<PathBuf>) -> Weed {
     let small_disk = Some(SmallDisk { mib: DISK_MIB, start_script });
     Weed::start(directory, &Plan { volume_mib: VOLUME_MIB, volumes_max: 0, small_disk, ..Plan::default() })
+}
+
+/// The test of a full zone shares only the start script with the chart. Any of these flags would make the two differ.
+#[test]
+#[ignore = "belongs to the tests that need the program weed: cargo xtask test --only seaweedfs"]
+fn the_chart_sets_capacity_only_through_the_start_script() {
+    let template = std::fs::read_to_string(chart().join("templates/seaweedfs.yaml")).expect("the template");
+    assert!(template.contains(START_SCRIPT));
+    for flag in ["-max=", "-minFreeSpace", "-volumePreallocate", "-garbageThreshold", "-maxParallelVacuum"] {
+        assert!(!template.contains(flag), "the chart sets {flag}, and the test does not");
+    }
 }
 
 /// The lab suite runs this for two minutes with gateway processes under `--long`.
@@ -56,7 +68,7 @@ async fn six_gateways_do_not_use_up_the_slots_of_an_almost_empty_cluster() {
 async fn a_full_zone_configured_by_the_chart_gets_its_space_back() {
     const CHUNK_BYTES: usize = 32 * 1024;
     let directory = tempfile::tempdir().expect("a directory");
-    let mut weed = small_cluster(directory.path(), Some(chart().join("files/volume-slots.sh")));
+    let mut weed = small_cluster(directory.path(), Some(chart().join(START_SCRIPT)));
     let subject = TestZone::new(Cluster::new(weed.masters()), Settings::default()).await;
     weed.wait_for_warm_up();
     let zone = subject.zone();
