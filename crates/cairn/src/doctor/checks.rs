@@ -150,9 +150,9 @@ async fn zones(environment: &Environment, places: &[ZonePlace; ZONE_COUNT]) -> V
                 } else if identity.format < IDENTITY_FORMAT {
                     Finding::warning(
                         "zone",
-                        format!("Zone {name} ({path}) has format {}. This version writes format {IDENTITY_FORMAT}.", identity.format),
-                        "An earlier version wrote it, and this version can read it.",
-                        "No action is needed. Take a backup before you start a new version for the first time.",
+                        format!("Zone {name} ({path}) has format {}. The latest format is {IDENTITY_FORMAT}.", identity.format),
+                        "The upgrade is not finalized. The store can still be rolled back, and features that need the new format are off.",
+                        "Once you no longer need a rollback, run `cairn admin upgrade finalize` (docs/operations/upgrade.md).",
                     )
                 } else {
                     let (store, incarnation, format) = (identity.store, identity.incarnation.0, identity.format);
