@@ -199,7 +199,7 @@ impl Checker {
                     self.violations.push(format!("{}'s current version is a delete marker", describe()));
                 }
                 None => self.expect(matches!(newest_other, Some((_, VersionRow::Marker(_)))), || {
-                    format!("{} has no current version, and its newest is no delete marker", describe())
+                    format!("{} has no current version, and its newest is not a delete marker", describe())
                 }),
             }
             let mut nulls = Vec::new();
@@ -374,7 +374,7 @@ impl Checker {
             for (key, _) in rows(snapshot, table) {
                 let bucket = BucketId(number(&key[..8]));
                 let is_there = self.buckets.contains_key(&bucket);
-                self.expect(is_there, || format!("a setting of {bucket:?} is nobody's"));
+                self.expect(is_there, || format!("a setting of {bucket:?} is orphaned"));
             }
         }
         self.expect(names == actual, || format!("the buckets' names are {actual:?}, not {names:?}"));

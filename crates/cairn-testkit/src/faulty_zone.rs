@@ -290,14 +290,14 @@ impl FaultyZone {
             _ => {}
         }
         self.away()?;
-        let answer = work.await;
+        let result = work.await;
         match fault {
             Some(Fault::ErrorAfter(error)) => return Err(error.clone()),
             Some(Fault::HangAfter) => self.hang().await,
             _ => {}
         }
         self.away()?;
-        answer
+        result
     }
 
     fn flip_bit(&self, bytes: &Bytes) -> Bytes {
@@ -325,8 +325,8 @@ impl Zone for FaultyZone {
             let fault = self.choose(Operation::Write, |named| named == id);
             let placed = self.with_faults(fault.as_ref(), self.inner.write(session, id, pieces)).await?;
             if matches!(fault, Some(Fault::LoseAfterAnswer)) {
-                for answer in self.inner.delete(&[(placed.locator.clone(), id)]).await {
-                    answer?;
+                for result in self.inner.delete(&[(placed.locator.clone(), id)]).await {
+                    result?;
                 }
             }
             Ok(placed)
@@ -354,7 +354,7 @@ impl Zone for FaultyZone {
             let fault = self.choose(Operation::Delete, |named| chunks.iter().any(|(_, id)| *id == named));
             let work = async { Ok(self.inner.delete(chunks).await) };
             match self.with_faults(fault.as_ref(), work).await {
-                Ok(answers) => answers,
+                Ok(results) => results,
                 Err(error) => chunks.iter().map(|_| Err(error.clone())).collect(),
             }
         }

@@ -283,11 +283,11 @@ fn a_command_larger_than_a_batch_is_refused_alone() {
         let store = Replicated::open(environment, places(), own, engine, Large).await.unwrap();
         let lengths = [5 << 20, 5 << 20, 13 << 20, 5 << 20, 1];
         let responses = futures::future::join_all(lengths.map(|length| store.submit(length))).await;
-        for (number, answer) in responses.iter().enumerate() {
+        for (number, response) in responses.iter().enumerate() {
             if number == 2 {
-                assert!(matches!(answer, Err(Unavailable::Refused(reason)) if reason.contains("the limit is")), "{answer:?}");
+                assert!(matches!(response, Err(Unavailable::Refused(reason)) if reason.contains("the limit is")), "{response:?}");
             } else {
-                assert_eq!(*answer, Ok(()), "command {number}");
+                assert_eq!(*response, Ok(()), "command {number}");
             }
         }
     });

@@ -24,11 +24,11 @@ pub async fn takes_no_more_than_the_quota_from_many_at_once(world: &World<'_>, t
     let names: Vec<String> = (0..WRITERS).map(|writer| format!("key {writer:02}")).collect();
     let responses = join_all(names.iter().map(|name| put(name))).await;
     let mut taken = Vec::new();
-    for (name, answer) in names.iter().zip(responses) {
-        if answer.is_ok() {
+    for (name, response) in names.iter().zip(responses) {
+        if response.is_ok() {
             taken.push(name.as_str());
         } else {
-            expect_error(answer, &CatalogError::QuotaExceeded);
+            expect_error(response, &CatalogError::QuotaExceeded);
         }
     }
     assert!((OBJECTS_MAX..=taken_max).contains(&taken.len()), "{} of {WRITERS} got in", taken.len());
@@ -37,8 +37,8 @@ pub async fn takes_no_more_than_the_quota_from_many_at_once(world: &World<'_>, t
 
     // All successful writes are committed now, so later writers see them.
     let late: Vec<String> = (0..WRITERS).map(|writer| format!("late {writer:02}")).collect();
-    for answer in join_all(late.iter().map(|name| put(name))).await {
-        expect_error(answer, &CatalogError::QuotaExceeded);
+    for response in join_all(late.iter().map(|name| put(name))).await {
+        expect_error(response, &CatalogError::QuotaExceeded);
     }
     for name in &taken[OBJECTS_MAX - 1..] {
         assert!(world.delete(name, None).await.expect("a deletion").changed);

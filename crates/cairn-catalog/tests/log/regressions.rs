@@ -391,11 +391,12 @@ fn catching_up_avoids_a_hung_zone() {
         let _writer = tokio::spawn(async move { append(&store, &responses, 1).await });
         world.disk.lift(lucerne);
         tokio::time::sleep(Duration::from_secs(120)).await;
-        let answer = tokio::time::timeout(Duration::from_secs(60), process.store.submit(Append { list: 3, number: 9999 })).await;
+        let response =
+            tokio::time::timeout(Duration::from_secs(60), process.store.submit(Append { list: 3, number: 9999 })).await;
         let phases: Vec<_> = process.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
         assert!(
-            matches!(answer, Ok(Ok(_))),
-            "gland and lucerne are healthy: {answer:?} {phases:?} reader {}",
+            matches!(response, Ok(Ok(_))),
+            "gland and lucerne are healthy: {response:?} {phases:?} reader {}",
             process.store.reader().is_ok()
         );
     });
@@ -423,11 +424,12 @@ fn a_zone_comes_back_while_another_hangs_catching_up() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         world.disk.lift(gland);
         tokio::time::sleep(Duration::from_secs(60)).await;
-        let answer = tokio::time::timeout(Duration::from_secs(60), process.store.submit(Append { list: 3, number: 9999 })).await;
+        let response =
+            tokio::time::timeout(Duration::from_secs(60), process.store.submit(Append { list: 3, number: 9999 })).await;
         let phases: Vec<_> = process.store.zones().iter().map(|zone| zone.borrow().phase.clone()).collect();
         assert!(
-            matches!(answer, Ok(Ok(_))),
-            "geneva and gland are healthy: {answer:?} {phases:?} reader {}",
+            matches!(response, Ok(Ok(_))),
+            "geneva and gland are healthy: {response:?} {phases:?} reader {}",
             process.store.reader().is_ok()
         );
     });
@@ -451,8 +453,9 @@ fn a_zone_comes_back_after_a_moments_hang() {
             world.disk.lift(hung);
             tokio::time::sleep(Duration::from_secs(60)).await;
         }
-        let answer = tokio::time::timeout(Duration::from_secs(60), process.store.submit(Append { list: 3, number: 9999 })).await;
-        assert!(matches!(answer, Ok(Ok(_))), "all three disks are healthy: {answer:?}");
+        let response =
+            tokio::time::timeout(Duration::from_secs(60), process.store.submit(Append { list: 3, number: 9999 })).await;
+        assert!(matches!(response, Ok(Ok(_))), "all three disks are healthy: {response:?}");
     });
 }
 

@@ -69,8 +69,8 @@ async fn hung_calls_resume_when_released() {
 
     zone.inject(Rule::on(Operation::Read, Fault::Hang));
     let locator = put(&zone, chunk_id(5), &payload(5, 10)).await;
-    let given_up = tokio::time::timeout(Duration::from_secs(1), zone.read(&locator, chunk_id(5), 0, 10)).await;
-    assert!(given_up.is_err());
+    let timed_out = tokio::time::timeout(Duration::from_secs(1), zone.read(&locator, chunk_id(5), 0, 10)).await;
+    assert!(timed_out.is_err());
     assert_eq!(zone.hanging(), 0, "a cancelled call no longer counts");
 }
 
@@ -90,8 +90,8 @@ async fn offline_zone_has_no_incarnation_and_fails_calls() {
     let locator = put(&zone, chunk_id(1), &bytes).await;
     zone.go_away("the fibre is cut");
     assert_eq!(zone.incarnation(), None);
-    let answer = zone.write(WRITER, chunk_id(2), vec![bytes.clone()]).await;
-    assert!(matches!(&answer, Err(ZoneError::Away(reason)) if reason == "the fibre is cut"), "{answer:?}");
+    let result = zone.write(WRITER, chunk_id(2), vec![bytes.clone()]).await;
+    assert!(matches!(&result, Err(ZoneError::Away(reason)) if reason == "the fibre is cut"), "{result:?}");
     assert!(matches!(delete(&zone, &locator, chunk_id(1)).await, Err(ZoneError::Away(_))));
     zone.come_back();
     expect(&zone, &locator, chunk_id(1), &bytes).await;

@@ -78,14 +78,14 @@ impl Connection {
     /// Sends a request that was written as HTTP/1.1, and reads the response.
     pub async fn send(&mut self, bytes: &[u8]) -> io::Result<Answer> {
         let (head, body) = request(bytes)?;
-        let (answering, mut sending) = self.begin(head, !body.is_empty()).await?;
+        let (pending_response, mut sending) = self.begin(head, !body.is_empty()).await?;
         let body = async {
             // A server that has responded may reset the rest of the body.
             let _ = send_all(&mut sending, body).await;
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            answer = read_answer(answering) => answer,
+            result = read_answer(pending_response) => result,
             () = body => unreachable!("it is pending"),
         }
     }
@@ -109,13 +109,13 @@ pub async fn send_all(stream: &mut SendStream<Bytes>, mut body: Bytes) -> Result
 }
 
 /// Reads a whole response.
-pub async fn read_answer(answering: ResponseFuture) -> io::Result<Answer> {
-    let (head, mut body) = answering.await.map_err(io::Error::other)?.into_parts();
-    let mut answer = head_of(&Response::from_parts(head, ()));
+pub async fn read_answer(pending_response: ResponseFuture) -> io::Result<Answer> {
+    let (head, mut body) = pending_response.await.map_err(io::Error::other)?.into_parts();
+    let mut result = head_of(&Response::from_parts(head, ()));
     while let Some(piece) = next_piece(&mut body).await? {
-        answer.body.extend_from_slice(&piece);
+        result.body.extend_from_slice(&piece);
     }
-    Ok(answer)
+    Ok(result)
 }
 
 /// The next bytes of a response body, or `None` at its end.

@@ -75,31 +75,31 @@ pub async fn exchange(address: SocketAddr, bytes: &[u8], is_head: bool) -> io::R
         let _ = writer.write_all(&bytes).await;
         writer
     });
-    let answer = read_answer(&mut BufReader::new(reader), is_head).await;
+    let response = read_answer(&mut BufReader::new(reader), is_head).await;
     sending.abort();
-    answer
+    response
 }
 
 /// Reads one response, skipping `100 Continue`.
 pub async fn read_answer(reader: &mut (impl AsyncBufRead + Unpin), is_head: bool) -> io::Result<Answer> {
     loop {
-        let mut answer = read_head(reader).await?;
-        if answer.status == 100 {
+        let mut response = read_head(reader).await?;
+        if response.status == 100 {
             continue;
         }
-        if is_head || answer.status == 204 || answer.status == 304 {
-            return Ok(answer);
+        if is_head || response.status == 204 || response.status == 304 {
+            return Ok(response);
         }
-        if answer.header("transfer-encoding").is_some_and(|coding| coding.eq_ignore_ascii_case("chunked")) {
-            answer.body = read_chunks(reader).await?;
-        } else if let Some(length) = answer.header("content-length") {
+        if response.header("transfer-encoding").is_some_and(|coding| coding.eq_ignore_ascii_case("chunked")) {
+            response.body = read_chunks(reader).await?;
+        } else if let Some(length) = response.header("content-length") {
             let length = length.parse().map_err(io::Error::other)?;
-            answer.body = vec![0; length];
-            reader.read_exact(&mut answer.body).await?;
+            response.body = vec![0; length];
+            reader.read_exact(&mut response.body).await?;
         } else {
-            reader.read_to_end(&mut answer.body).await?;
+            reader.read_to_end(&mut response.body).await?;
         }
-        return Ok(answer);
+        return Ok(response);
     }
 }
 
@@ -115,14 +115,14 @@ async fn read_line(reader: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Strin
 pub async fn read_head(reader: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Answer> {
     let line = read_line(reader).await?;
     let status = line.split(' ').nth(1).and_then(|status| status.parse().ok());
-    let mut answer = Answer { status: status.ok_or_else(|| io::Error::other(line))?, ..Answer::default() };
+    let mut response = Answer { status: status.ok_or_else(|| io::Error::other(line))?, ..Answer::default() };
     loop {
         let line = read_line(reader).await?;
         if line.is_empty() {
-            return Ok(answer);
+            return Ok(response);
         }
         let (name, value) = line.split_once(':').ok_or_else(|| io::Error::other(line.clone()))?;
-        answer.headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
+        response.headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
     }
 }
 

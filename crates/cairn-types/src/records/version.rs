@@ -390,8 +390,8 @@ impl Field for Checksum {
     }
 }
 
-/// Set in the header bitmap if extended attributes follow. Release 0.1.0 rejects a record with this bit, so it cannot serve a version
-/// and ignore its attributes.
+/// Set in the header bitmap if extended attributes follow. Release 0.1.0 rejects a record with this bit, so it cannot serve a
+/// version and ignore its attributes.
 const HAS_ATTRIBUTES: u8 = 0x80;
 
 impl Field for ObjectMetadata {

@@ -18,7 +18,7 @@ pub type MountPoints = [bool; ZONE_COUNT];
 /// Keeps a zone's record current while it is linked, because a zone that moves to its own disk may be unmounted at the next
 /// startup.
 ///
-/// A write in progress is not cancelled when `participation` ends. A cancelled write could complete after a later one and undo it.
+/// A write in progress is not cancelled when `participation` ends. It could otherwise finish after a later write and undo it.
 pub async fn recording<T>(
     directory: &ZoneDirectory,
     mut known: watch::Receiver<MountPoints>,
