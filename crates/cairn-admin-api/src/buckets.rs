@@ -1,157 +1,157 @@
-//! Buckets: what they are told, what they hold, and those that were deleted.
+//! Buckets: their settings, their usage, and the trash.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A bucket to be made.
+/// A request to create a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewBucket {
-    /// Its name.
+    /// The bucket's name.
     pub name: String,
-    /// Its tenant; the default one where none is given.
+    /// The tenant's name. Defaults to the default tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// The account that is to own it, by id or name; the tenant's account `root` where none is given, which is made where it is missing.
+    /// The owning account, by ID or name. Defaults to the tenant's `root` account, which is created if needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account: Option<String>,
 }
 
-/// Whether a bucket is to keep versions.
+/// A request to enable or suspend versioning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetVersioning {
-    /// Every write makes a version from now on; otherwise those that there are stay, and no more are made.
+    /// `true` enables versioning. `false` suspends it, and existing versions are kept.
     pub enabled: bool,
 }
 
-/// What a bucket may hold. What is not given has no bound; what it holds already stays, and may be deleted.
+/// A bucket's quota. An absent field means no limit. Data above a new limit is kept and can be deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Quota {
-    /// Current objects, as [`Usage::objects`] counts them.
+    /// The maximum number of current objects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objects: Option<u64>,
-    /// Bytes of all versions and open uploads, as [`Usage::total_bytes`] counts them.
+    /// The maximum size in bytes of all versions and incomplete multipart uploads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }
 
-/// Object Lock. A bucket that has it keeps every version, and keeps having it.
+/// Object Lock. It requires versioning and cannot be disabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ObjectLock {
-    /// How versions are retained that come without a retention of their own; not at all where this is not given.
+    /// The retention of new versions that specify none. If absent, they are not retained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_retention: Option<DefaultRetention>,
 }
 
-/// For how long a version cannot be removed.
+/// The default retention of new versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DefaultRetention {
-    /// How strictly.
+    /// The retention mode.
     pub mode: RetentionMode,
-    /// For so many days from when it is written, 1 to 36,500.
+    /// The retention period in days from the write, 1 to 36,500.
     pub days: u32,
 }
 
-/// How strictly a version is retained.
+/// An Object Lock retention mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum RetentionMode {
-    /// Whoever administers the bucket may shorten it.
+    /// A key that administers the bucket can shorten the retention.
     Governance,
-    /// Nobody may.
+    /// The retention cannot be shortened.
     Compliance,
 }
 
-/// A bucket with what it holds.
+/// A bucket and its usage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Bucket {
-    /// Its name.
+    /// The bucket's name.
     pub name: String,
-    /// Its tenant.
+    /// The tenant's name.
     pub tenant: String,
-    /// The name of the account that owns it.
+    /// The name of the owning account.
     pub owner: String,
-    /// That account's id.
+    /// The ID of the owning account.
     pub owner_id: String,
-    /// Whether it keeps versions.
+    /// The versioning state.
     pub versioning: Versioning,
-    /// Object Lock, where it has it.
+    /// The Object Lock configuration, if it is enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object_lock: Option<ObjectLock>,
-    /// What it may hold.
+    /// The bucket's quota.
     #[serde(default)]
     pub quota: Quota,
-    /// When it was made, ISO 8601.
+    /// The creation time, ISO 8601.
     pub created: String,
-    /// What it holds.
+    /// The bucket's usage.
     pub usage: Usage,
-    /// Why that is not known: its catalog database does not answer.
+    /// Set if the usage is unknown because the bucket's catalog database is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
 
-/// A bucket that was deleted with what it held. Nobody finds it by its name, and it can be had back for a while (`cairn serve --trash-days`).
+/// A deleted bucket that can be restored with its contents until the trash retention ends.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TrashedBucket {
-    /// What it is called in the trash.
+    /// The bucket's ID in the trash.
     pub id: String,
-    /// The name that it had.
+    /// The bucket's former name.
     pub name: String,
-    /// The tenant that it was of.
+    /// The tenant's name.
     pub tenant: String,
-    /// When it was deleted, ISO 8601.
+    /// The deletion time, ISO 8601.
     pub deleted: String,
-    /// Current objects in it.
+    /// The number of current objects.
     pub objects: u64,
-    /// All bytes in it.
+    /// The size in bytes of all versions and incomplete multipart uploads.
     pub total_bytes: u64,
 }
 
-/// A bucket to be had back.
+/// A request to restore a bucket from the trash.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RestoreBucket {
-    /// Its name from now on; the one that it had where none is given.
+    /// A new name for the bucket. Defaults to its former name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
 }
 
-/// Whether a bucket keeps versions.
+/// A bucket's versioning state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Versioning {
-    /// It never did.
+    /// Versioning was never enabled.
     Unversioned,
-    /// Every write makes a version.
+    /// Every write creates a version.
     Enabled,
-    /// It did.
+    /// Versioning was enabled and is now suspended.
     Suspended,
 }
 
-/// What a bucket holds.
+/// What a bucket stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Usage {
-    /// Current objects.
+    /// The number of current objects.
     pub objects: u64,
-    /// Their bytes.
+    /// The size of current objects in bytes.
     pub object_bytes: u64,
-    /// Other versions.
+    /// The number of noncurrent versions.
     pub noncurrent_versions: u64,
-    /// Their bytes.
+    /// The size of noncurrent versions in bytes.
     pub noncurrent_bytes: u64,
-    /// Delete markers.
+    /// The number of delete markers.
     pub delete_markers: u64,
-    /// Open uploads.
+    /// The number of incomplete multipart uploads.
     pub uploads: u64,
-    /// Bytes of their parts.
+    /// The size of their parts in bytes.
     pub part_bytes: u64,
-    /// All bytes that the owner answers for.
+    /// The sum of all sizes above. The quota applies to this value.
     pub total_bytes: u64,
 }

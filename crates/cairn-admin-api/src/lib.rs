@@ -1,12 +1,13 @@
-//! The administration API, version 1: the paths, and what is asked and answered there, as JSON.
+//! The JSON requests and responses of the admin API, version 1, shared by its server and its client.
 //!
-//! It is the same for whoever administers: over the Unix socket, or over the network (K2). Within a version, answers may gain fields and
-//! requests may gain optional ones; nothing else changes. Requests with a field that this version does not know are refused, so that nobody
-//! believes in a restriction that was not understood. A secret stands in one request (import) and in one answer (creation), and nowhere else.
-//! What stands here in `///` is what readers of the OpenAPI document see.
+//! The API is the same on the Unix socket and over the network (K2). Within a version, responses may gain fields and requests may
+//! gain optional fields; nothing else changes. A request with an unknown field is rejected, so a restriction is never silently
+//! ignored. A secret appears only in the request that imports a key and in the response that creates one.
 //!
-//! Lists take `limit` (1 to 1,000, which is also the default) and `after` (an answer's `next`). A page may be empty and yet have a `next`.
-//! An error is a status of 4xx or 5xx with a [`Failure`].
+//! Lists take `limit` (1 to 1,000, default 1,000) and `after` (the previous page's `next`). A page can be empty and still have a
+//! `next`. An error has a 4xx or 5xx status and a [`Failure`] body.
+//!
+//! The doc comments of these types are published in the OpenAPI document, and their names are its schema names.
 
 mod buckets;
 pub mod socket;
@@ -23,9 +24,9 @@ pub use buckets::{
     Versioning,
 };
 
-/// The account of a tenant that keys act for where nothing else is said.
+/// The account that owns a tenant's keys and buckets unless another is specified.
 pub const DEFAULT_ACCOUNT: &str = "root";
-/// The longest list in one answer, and the default.
+/// The maximum and default page size.
 pub const LIST_LIMIT_MAX: u32 = 1000;
 
 /// Percent-encodes a path segment or a query value (RFC 3986, section 2.3).
@@ -34,55 +35,55 @@ pub fn encode(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
-/// What went wrong, for programs.
+/// The machine-readable cause of an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum FailureCode {
-    /// The request makes no sense. Nothing changed.
+    /// The request is invalid. Nothing was changed.
     Invalid,
-    /// The caller has not shown who it is: no token, no client certificate, or one that is not known here. Nothing changed.
+    /// The token or client certificate is missing or not accepted. Nothing was changed.
     Unauthenticated,
-    /// The caller may not administer.
+    /// The caller is not allowed to do this.
     Forbidden,
-    /// There is no such thing.
+    /// The resource does not exist.
     NotFound,
-    /// This version of the service has no such path.
+    /// This gateway has no such path.
     UnknownPath,
-    /// The path takes other methods.
+    /// The path does not support this method.
     MethodNotAllowed,
-    /// The request is too long.
+    /// The request body is too large.
     TooLarge,
-    /// Too many attempts with credentials that are not known here. Nothing changed.
+    /// Too many authentication failures came from this address. Nothing was changed.
     TooManyAttempts,
-    /// There is one already. Nothing changed.
+    /// The resource already exists. Nothing was changed.
     Exists,
-    /// It still holds something. Nothing changed.
+    /// The resource is not empty, or its state does not allow this. Nothing was changed.
     InUse,
-    /// It holds something that Object Lock may retain. Nothing changed.
+    /// Object Lock may protect versions in the bucket. Nothing was changed.
     Retained,
-    /// The tenant has as many buckets as it may have. Nothing changed.
+    /// The tenant has reached its bucket quota. Nothing was changed.
     TooManyBuckets,
-    /// The store is starting or stopping, or cannot do this now. Nothing changed.
+    /// The store is starting, stopping or temporarily unavailable. Nothing was changed.
     Unavailable,
-    /// The change may or may not have been made.
+    /// The change may or may not have taken effect.
     OutcomeUnknown,
-    /// A bug, or damage.
+    /// A bug or data corruption.
     Internal,
-    /// A code of a later server.
+    /// A code from a newer gateway.
     #[serde(other)]
     #[schemars(skip)]
     Other,
 }
 
-/// The body of every answer that is an error.
+/// The body of every error response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Failure {
-    /// For programs.
+    /// The cause, for programs.
     pub code: FailureCode,
-    /// For people: what happened, and what to do.
+    /// What happened and what to do, for people.
     pub message: String,
 }
 
-/// An answer that says nothing more than that it was done.
+/// An empty object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Empty {}
 
@@ -90,227 +91,227 @@ pub struct Empty {}
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "{T}List")]
 pub struct List<T> {
-    /// In order.
+    /// The items, in order.
     pub items: Vec<T>,
-    /// Where the next page starts, as `after`; none at the end of the list.
+    /// The `after` value for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
 
 // -- zones -----------------------------------------------------------------------------------------------------------------------
 
-/// How the store and its zones are doing.
+/// The status of the store and its zones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoreStatus {
-    /// The store's id, 32 hexadecimal digits.
+    /// The store's ID, 32 hexadecimal digits.
     pub store: String,
-    /// Whether objects can be written now.
+    /// Whether the store accepts writes.
     pub ready: bool,
-    /// Why not.
+    /// Why the store does not accept writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// What else is to be known, a sentence each: further catalog databases whose buckets cannot be written to.
+    /// One sentence for each additional catalog database whose buckets do not accept writes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notices: Vec<String>,
     /// The three zones.
     pub zones: Vec<Zone>,
-    /// How the copies are kept whole.
+    /// The progress of repair.
     pub repair: Repair,
 }
 
-/// A zone.
+/// The status of a zone.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Zone {
-    /// Its name.
+    /// The zone's name.
     pub name: String,
-    /// Where it is: its directory, or the masters of its SeaweedFS cluster.
+    /// The zone's directory, or the masters of its SeaweedFS cluster.
     pub path: String,
-    /// Its present life; a zone that has lost its memory begins a new one (L7).
+    /// A number that increases each time the zone loses its data and is rebuilt.
     pub incarnation: u64,
-    /// What it is doing.
+    /// The zone's state.
     #[serde(flatten)]
     pub phase: ZonePhase,
-    /// Its chunks, while they are open.
+    /// The zone's chunk usage. Absent while its chunk store is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chunks: Option<Chunks>,
-    /// Why they are not.
+    /// Why the chunk store is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chunks_reason: Option<String>,
-    /// Directories with what it held before it lost its memory, the oldest first. They are kept until it has all its copies again.
+    /// Directories with the data of earlier incarnations, oldest first. They are kept until the zone is fully replicated again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_aside: Vec<String>,
-    /// What is to be known of its SeaweedFS cluster, a sentence each: volumes that are away, or have forgotten something.
+    /// Problems with the zone's SeaweedFS volumes, such as missing or quarantined ones. One sentence each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notices: Vec<String>,
-    /// Whether writes are sent to it as in good times.
+    /// Whether the gateway sends writes to the zone.
     pub takes_writes: bool,
-    /// Whether reads are.
+    /// Whether the gateway sends reads to the zone.
     pub takes_reads: bool,
-    /// Whether it has no space left: the last write was refused for that.
+    /// Whether the zone rejected the last write for lack of space.
     #[serde(default)]
     pub is_full: bool,
 }
 
-/// What a zone is doing: its log of the catalog, where it is a directory, or its SeaweedFS cluster.
+/// The state of a zone's catalog log (embedded mode) or of its SeaweedFS cluster (clustered mode).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "phase", rename_all = "camelCase")]
 pub enum ZonePhase {
-    /// Being opened.
+    /// The zone is being opened.
     Opening,
-    /// Reading what it missed from the other zones' logs.
+    /// The zone is replaying the batches that it missed from the other zones' logs.
     CatchingUp {
-        /// The last batch that it has.
+        /// The last batch that the zone has.
         at: u64,
-        /// The last batch that there is.
+        /// The last batch of the log.
         of: u64,
     },
-    /// Its catalog is being copied from another zone.
+    /// The zone's catalog is being copied from another zone.
     Rebuilding {
-        /// Why.
+        /// Why the zone is being rebuilt.
         reason: String,
         /// Rows copied so far.
         rows: u64,
     },
-    /// Takes part in every commit.
+    /// Healthy (embedded mode): the zone takes part in every commit.
     Voting,
-    /// Cannot be used now; it is looked at again and again.
+    /// Offline (embedded mode). The gateway keeps retrying.
     Away {
-        /// Why.
+        /// Why the zone is offline.
         reason: String,
     },
-    /// Left alone: not a directory to touch (L9).
+    /// The directory is not this zone's, or its disk is not mounted. The gateway does not modify it.
     Refused {
-        /// Why.
+        /// Why the directory was rejected.
         reason: String,
     },
-    /// Its cluster is its own, and is used.
+    /// Healthy (clustered mode): the cluster is verified and in use.
     Serving,
-    /// Its cluster does not answer; it is asked again and again.
+    /// Offline (clustered mode). The gateway keeps retrying.
     Unreachable {
-        /// Why.
+        /// Why the cluster is unreachable.
         reason: String,
     },
-    /// Its cluster answers, and has not shown that it is the zone's own: it is read, and not written to.
+    /// The cluster responds but is not verified as this zone's. The gateway reads from it and does not write to it.
     Unproven {
-        /// Why.
+        /// Why the cluster could not be verified.
         reason: String,
     },
 }
 
-/// The chunks of a zone.
+/// The chunk usage of a zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Chunks {
-    /// Live ones.
+    /// The number of live chunks.
     pub count: u64,
-    /// Their stored bytes.
+    /// Their stored size in bytes.
     pub bytes: u64,
-    /// Bytes that can still be written, where the engine can tell.
+    /// Free space in bytes, if the storage engine reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub free_bytes: Option<u64>,
 }
 
-/// How copies are repaired. Numbers are since the start of the process, if not said otherwise.
+/// The progress of repair. Counters start at zero when the gateway starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Repair {
-    /// Whether the catalog has said what lacks copies, now: the two numbers that follow mean nothing without.
+    /// Whether the catalog responded. If it did not, `rebuilding` and `incompleteBlobs` are meaningless.
     pub known: bool,
-    /// Whether blobs are still being looked through for those that a zone has lost (B2).
+    /// Whether blobs are still being scanned for the copies that a zone has lost.
     pub rebuilding: bool,
-    /// Blobs that have less than three copies now; counted up to 1,000.
+    /// The current number of blobs with fewer than three copies, counted up to 1,000.
     pub incomplete_blobs: u64,
-    /// Copies that were made.
+    /// Copies created.
     pub copies_made: u64,
-    /// Their stored bytes.
+    /// Their stored size in bytes.
     pub copied_bytes: u64,
-    /// Copies that could not be made at the time; they are tried again.
+    /// Failed attempts to create a copy. They are retried.
     pub copies_failed: u64,
-    /// Chunks of which no good copy was found. Anything but 0 needs a person.
+    /// Chunks for which no intact copy was found. Any value above 0 needs an administrator.
     pub chunks_without_copy: u64,
-    /// Copies that were found damaged, each once.
+    /// Corrupt copies found, each counted once.
     pub damage_found: u64,
-    /// Copies that were reported as damaged and that repair has not seen to.
+    /// Corrupt copies that are currently waiting for repair.
     pub damage_waiting: u64,
-    /// Damaged copies that were taken off their records.
+    /// Corrupt copies that were removed from their blob's record.
     pub damage_cleared: u64,
 }
 
 impl Repair {
-    /// Whether something is to be repaired, as far as is known: until it is, the loss of another zone may lose data.
+    /// Whether repair has known work left. Until it is done, losing another zone can lose data.
     #[must_use]
     pub fn is_at_work(&self) -> bool {
         self.rebuilding || self.incomplete_blobs > 0 || self.damage_waiting > 0
     }
 }
 
-/// A zone's cluster is lost for good.
+/// A request to replace a zone whose SeaweedFS cluster is permanently lost.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ReplaceZone {
-    /// The life that is to end; the present one where it is not given. With it, the same request can be made again when its answer was lost.
+    /// The incarnation to end. Defaults to the current one. Setting it makes the request safe to retry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub life: Option<u64>,
-    /// Do it. Without this, it is only looked whether it could be done.
+    /// Whether to replace the zone. If `false`, the request is a dry run.
     #[serde(default)]
     pub confirm: bool,
 }
 
-/// Volumes of a zone's cluster that are lost for good.
+/// A request to declare SeaweedFS volumes permanently lost.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct GiveUpVolumes {
-    /// Their numbers.
+    /// The volume IDs.
     pub volumes: Vec<u32>,
 }
 
-/// A new life of a zone, in which everything is copied to it anew.
+/// The result of replacing a zone, or of a dry run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ZoneReplacement {
-    /// The zone.
+    /// The zone's name.
     pub name: String,
-    /// Whether it has begun.
+    /// Whether the new incarnation has started. `false` after a dry run.
     pub done: bool,
-    /// The life that ends.
+    /// The old incarnation.
     pub before: u64,
-    /// The life that begins.
+    /// The new incarnation.
     pub next: u64,
 }
 
 // -- the catalog -----------------------------------------------------------------------------------------------------------------
 
-/// Whether the catalog may have forgotten something that it had acknowledged: after a restore, or after a standby was promoted that lacked something (P5).
+/// Whether the catalog may have lost acknowledged writes, through a restore or the promotion of a lagging standby.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CatalogStatus {
-    /// The PostgreSQL server that this gateway believes now; none where there is none, or where the catalog is in the zones' directories.
+    /// The verified PostgreSQL primary. Absent in embedded mode, or while there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<CatalogPrimary>,
-    /// Whether it may lack something, and no administrator has looked: until one has, nothing that nobody names is removed.
+    /// Whether a possible loss awaits review. Until then, garbage collection of orphaned chunks is paused.
     pub may_lack: bool,
-    /// How often it has forgotten something.
+    /// The number of times that the catalog was rolled back.
     pub generation: i64,
-    /// Up to which of these times an administrator has looked.
+    /// The last generation that an administrator has reviewed.
     pub reviewed: i64,
-    /// The latest timeline of which nobody could say that it has everything.
+    /// The latest PostgreSQL timeline that no gateway could confirm to hold all acknowledged writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unattested: Option<i64>,
-    /// Why nothing is known of it: it does not answer.
+    /// Set if the status is unknown because the database is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// The same of the store's further databases, in the order of their numbers, from 1.
+    /// The status of the additional catalog databases, starting with number 1.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub further: Vec<Self>,
 }
 
-/// A catalog database was restored from a backup.
+/// A request to record that a catalog database was restored from a backup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RestoredCatalog {
-    /// Which of the store's databases, 0 being the first. It has to be given where there are several.
+    /// The number of the catalog database, from 0. Required if the store has several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub database: Option<usize>,
 }
@@ -319,280 +320,279 @@ pub struct RestoredCatalog {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CatalogPrimary {
-    /// As the connection string names it.
+    /// The host, as in the connection string.
     pub host: String,
-    /// Its port.
+    /// The port.
     pub port: u16,
-    /// The timeline that it writes.
+    /// The timeline that it is writing.
     pub timeline: i64,
 }
 
-/// An administrator has looked at what a catalog may lack.
+/// A request to record that an administrator has reviewed a possible loss of writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ReviewedCatalog {
-    /// The `generation` that he has seen.
+    /// The `generation` that was reviewed.
     pub generation: i64,
-    /// The `unattested` timeline that he has seen, if there was one.
+    /// The `unattested` timeline that was reviewed, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unattested: Option<i64>,
-    /// Which of the store's databases, 0 being the first. It has to be given where there are several.
+    /// The number of the catalog database, from 0. Required if the store has several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub database: Option<usize>,
 }
 
 // -- the audit -------------------------------------------------------------------------------------------------------------------
 
-/// An audit to be started: a look at every object, and at every copy of every chunk in every zone.
+/// A request to start an audit, which verifies every object and every copy of every chunk.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewAudit {
-    /// How many bytes a second it may read, all zones together; 64 MiB where it is not given.
+    /// The read rate limit for all zones together. Defaults to 64 MiB per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub bytes_per_second: Option<u64>,
-    /// How long it waits before it looks again at what looked wrong, seconds; 60 where it is not given. With less, what clients change
-    /// meanwhile may be told as wrong.
+    /// The wait before findings are rechecked. Defaults to 60. A short wait can report writes in progress as problems.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 3600))]
     pub settle_seconds: Option<u64>,
 }
 
-/// Where an audit is, or how it ended.
+/// The current step of an audit, or its outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum AuditState {
-    /// It looks whether each object's bytes have a place.
+    /// Checking that the data of each object is recorded in the catalog.
     Objects,
-    /// It reads each copy of each chunk.
+    /// Reading every copy of every chunk.
     Copies,
-    /// It asks for the name of each copy that the zones list.
+    /// Checking that each copy in the zones is referenced.
     Zones,
-    /// It waits, and looks again at what looked wrong.
+    /// Waiting, then rechecking the findings.
     SecondLook,
-    /// It has looked at everything.
+    /// The audit is complete.
     Done,
-    /// It was stopped.
+    /// An administrator stopped the audit.
     Stopped,
-    /// It could not go on.
+    /// An error ended the audit.
     Failed,
 }
 
-/// An audit: the one that runs, or the last one since the process started.
+/// The running audit, or the most recent one since the gateway started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Audit {
-    /// Where it is, or how it ended.
+    /// The current step, or the outcome.
     pub state: AuditState,
-    /// Why it could not go on.
+    /// Why the audit failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// How long it has run, or ran, seconds.
+    /// The elapsed time in seconds.
     pub seconds: u64,
-    /// Whether it has looked at everything, and every object's bytes are there, whole, in all three zones.
+    /// Whether the audit is complete and found all data intact in all three zones.
     pub whole: bool,
-    /// Objects, with their other versions.
+    /// The objects checked, including noncurrent versions.
     pub objects: AuditedObjects,
-    /// Chunks that something refers to.
+    /// The number of referenced chunks.
     pub chunks: u64,
-    /// Of these, chunks of which no zone that answers has a good copy. Anything but 0 needs a person.
+    /// Referenced chunks with no intact copy in any reachable zone. Any value above 0 needs an administrator.
     pub chunks_without_copy: u64,
-    /// What was found in each zone.
+    /// The results for each zone.
     pub zones: Vec<AuditedZone>,
-    /// What is wrong, in words, the first of it.
+    /// Descriptions of the first problems found.
     pub findings: Vec<String>,
 }
 
-/// What an audit found of objects.
+/// The objects that an audit checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuditedObjects {
-    /// Buckets.
+    /// The number of buckets.
     pub buckets: u64,
-    /// Versions, current ones and others.
+    /// The number of current and noncurrent versions.
     pub versions: u64,
-    /// Their bytes.
+    /// Their size in bytes.
     pub bytes: u64,
-    /// Versions whose bytes are not all where they should be.
+    /// Versions that refer to missing data.
     pub broken: u64,
 }
 
-/// What an audit found in a zone.
+/// The results of an audit for one zone.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuditedZone {
-    /// Its name.
+    /// The zone's name.
     pub name: String,
-    /// Copies that were read and are whole.
+    /// Copies that were read and are intact.
     pub good: u64,
-    /// Their stored bytes.
+    /// Their stored size in bytes.
     pub good_bytes: u64,
-    /// Chunks that have no copy here.
+    /// Chunks that have no copy in this zone.
     pub absent: u64,
-    /// Copies that are damaged, or not where they should be.
+    /// Copies that are corrupt, or missing from their recorded location.
     pub damaged: u64,
-    /// Copies that were damaged, and were replaced while the audit ran.
+    /// Corrupt copies that repair replaced during the audit.
     pub replaced: u64,
-    /// Copies that could not be read because the zone did not answer.
+    /// Copies that could not be read because the zone was unavailable.
     pub unread: u64,
-    /// Copies that the zone lists, those included that wait for their deletion; none where it did not list all.
+    /// All copies in the zone's listing, including those pending deletion. Absent if the listing was incomplete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listed: Option<u64>,
-    /// Their stored bytes.
+    /// Their stored size in bytes.
     pub listed_bytes: u64,
-    /// Of these, copies that nothing refers to yet: of writes under way, or of writes that came to nothing, whose writer's session has not ended.
+    /// Listed copies that are unreferenced while their writer's session is still open: writes in progress, or failed writes.
     pub waiting: u64,
-    /// Their stored bytes.
+    /// Their stored size in bytes.
     pub waiting_bytes: u64,
-    /// Of these, copies that nothing refers to and nothing ever will: garbage that the next sweep of everything removes.
+    /// Listed copies that are orphaned. The next full garbage collection removes them.
     pub left_over: u64,
-    /// Their stored bytes.
+    /// Their stored size in bytes.
     pub left_over_bytes: u64,
 }
 
 // -- tenants, accounts -----------------------------------------------------------------------------------------------------------
 
-/// A tenant to be made.
+/// A request to create a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewTenant {
-    /// Its name.
+    /// The tenant's name.
     pub name: String,
-    /// The identity behind the name, such as a namespace's UID.
+    /// The UID of the tenant's owner, such as a Kubernetes namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uid: Option<String>,
 }
 
-/// Another identity for a tenant, which inherits all that it has.
+/// A request to transfer a tenant, with all that it owns, to another UID.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AdoptTenant {
-    /// The identity, such as the UID of a namespace that was made again.
+    /// The new UID, such as that of a recreated namespace.
     pub uid: String,
 }
 
-/// What a tenant may have.
+/// A tenant's quota.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TenantQuota {
-    /// Buckets; as many as it likes where this is not given.
+    /// The maximum number of buckets. Absent means no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub buckets: Option<u64>,
 }
 
-/// A tenant.
+/// A tenant: a separate namespace of buckets, accounts and keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Tenant {
-    /// Its name.
+    /// The tenant's name.
     pub name: String,
-    /// The identity behind the name.
+    /// The UID of the tenant's owner, such as a Kubernetes namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uid: Option<String>,
-    /// When it was made, ISO 8601.
+    /// The creation time, ISO 8601.
     pub created: String,
-    /// How many buckets it may have; as many as it likes where this is not given.
+    /// The maximum number of buckets. Absent means no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub buckets_max: Option<u64>,
 }
 
-/// A move of the store to other engines.
+/// A request to start or resume a migration to another store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewMigration {
-    /// The absolute path of the other store's configuration file, on the machine where this one is served.
+    /// The absolute path of the destination's configuration file, on this gateway's machine.
     pub configuration: String,
 }
 
-/// Where a move is.
+/// The current step of a migration, or its outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum MigrationState {
-    /// The other store is being opened.
+    /// Opening the destination.
     Opening,
-    /// Everything is being copied.
+    /// Copying all data for the first time.
     Copying,
-    /// All was copied once, and changes follow.
+    /// The initial copy is complete. New changes are being copied.
     Following,
-    /// The rest is being copied, and nothing changes meanwhile.
+    /// Writes are frozen while the remaining changes are copied.
     Finishing,
-    /// All is there, and this store changes nothing any more.
+    /// The migration is complete, and this store is read-only.
     Done,
-    /// It was stopped, and can be started again.
+    /// An administrator stopped the migration. It can be resumed.
     Stopped,
-    /// It could not begin. This store serves as before.
+    /// The migration could not start. This store serves as before.
     Failed,
 }
 
-/// How a move of the store to other engines is going, or went.
+/// The progress or outcome of a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Migration {
-    /// Where it is.
+    /// The current step, or the outcome.
     pub state: MigrationState,
-    /// The other store's configuration file.
+    /// The destination's configuration file.
     pub configuration: String,
-    /// For how long it has gone on, or went on.
+    /// The elapsed time in seconds.
     pub seconds: u64,
-    /// How often everything was compared.
+    /// The number of complete passes over the catalog.
     pub passes: u64,
-    /// Rows that were compared in this round.
+    /// Rows compared in the current pass.
     pub rows_compared: u64,
-    /// Rows that were written there.
+    /// Rows written to the destination.
     pub rows_changed: u64,
-    /// Rows that the last whole round wrote there.
+    /// Rows written to the destination in the last complete pass.
     pub rows_changed_last: u64,
-    /// Blobs that were copied.
+    /// Blobs copied.
     pub blobs_copied: u64,
-    /// Bytes of data in them.
+    /// Their size in bytes.
     pub bytes_copied: u64,
-    /// For how long nothing changed at the end, milliseconds.
+    /// The duration of the write freeze in milliseconds.
     pub stood_still_ms: u64,
-    /// What keeps it from going on.
+    /// The error that is blocking or has ended the migration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
 
-/// An account to be made.
+/// A request to create an account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewAccount {
-    /// Its name, of which its tenant has no other.
+    /// The account's name, unique within its tenant.
     pub name: String,
-    /// Its tenant; the default one where none is given.
+    /// The tenant's name. Defaults to the default tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
 }
 
-/// An account.
+/// An account, which owns buckets and access keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Account {
-    /// Its canonical id, 64 hexadecimal digits.
+    /// The canonical ID, 64 hexadecimal digits.
     pub id: String,
-    /// Its name.
+    /// The account's name.
     pub name: String,
-    /// Its tenant.
+    /// The tenant's name.
     pub tenant: String,
-    /// When it was made, ISO 8601.
+    /// The creation time, ISO 8601.
     pub created: String,
 }
 
 // -- access keys -----------------------------------------------------------------------------------------------------------------
 
-/// Where a grant holds.
+/// The resources that a grant applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Scope {
-    /// In one bucket.
+    /// One bucket.
     Bucket,
-    /// In every bucket of the key's tenant, those to come included.
+    /// Every bucket of the key's tenant, including future ones.
     Tenant,
-    /// Everywhere: a root key.
+    /// The whole store. This makes the key a root key.
     Store,
 }
 
-/// What a grant allows; each includes those before it.
+/// An access level. Each level includes the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Access {
@@ -600,24 +600,24 @@ pub enum Access {
     Read,
     /// Also write and delete objects.
     Write,
-    /// Also make, configure and remove buckets.
+    /// Also create, configure and delete buckets.
     Administer,
 }
 
-/// A right that a key has.
+/// A permission of an access key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Grant {
-    /// Where.
+    /// The resources that the grant applies to.
     pub scope: Scope,
-    /// The bucket's name, where the scope is a bucket; in an answer it is missing where the bucket no longer exists.
+    /// The bucket's name, if the scope is `bucket`. Absent in a response if the bucket was deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket: Option<String>,
-    /// What.
+    /// The access level.
     pub access: Access,
 }
 
-/// The secret half of a key. It does not show itself in logs.
+/// A secret access key. It is never logged.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Secret(pub String);
@@ -628,79 +628,80 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Both halves of a key that exists already elsewhere.
+/// An existing access key to import.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Credentials {
-    /// The public half.
+    /// The access key ID.
     pub access_key_id: String,
-    /// The secret half.
+    /// The secret access key.
     pub secret_access_key: Secret,
 }
 
-/// A key to be made.
+/// A request to create or import an access key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewKey {
-    /// What it opens, at least one thing.
+    /// The key's permissions, 1 to 100.
     pub grants: Vec<Grant>,
-    /// The tenant in which it resolves bucket names; the default one where none is given.
+    /// The tenant in which the key resolves bucket names. Defaults to the default tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// Who it acts for, by id or name. Where none is given: the owner of the first bucket that it opens, else the tenant's account `root`.
+    /// The key's account, by ID or name. Defaults to the owner of the first granted bucket, or else to the tenant's `root`
+    /// account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account: Option<String>,
-    /// For people.
+    /// A description of at most 256 characters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
-    /// Both halves, to import a key; new ones are made where none are given.
+    /// The key to import. If absent, a new one is generated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<Credentials>,
 }
 
-/// When a key is to end.
+/// A request to make an access key expire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ExpireKey {
-    /// So many seconds from now on; a year at most.
+    /// Seconds from now, at most one year. An earlier expiry stays in effect.
     #[schemars(range(max = 31_536_000))]
     pub seconds: u64,
 }
 
-/// A key, without its secret.
+/// An access key, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Key {
-    /// The public half.
+    /// The access key ID.
     pub access_key_id: String,
-    /// The tenant in which it resolves bucket names.
+    /// The tenant in which the key resolves bucket names.
     pub tenant: String,
-    /// The name of the account that it acts for.
+    /// The name of the key's account.
     pub account: String,
-    /// That account's id.
+    /// The ID of the key's account.
     pub account_id: String,
-    /// What it opens, and nothing else.
+    /// The key's permissions. It has no others.
     pub grants: Vec<Grant>,
-    /// Whether it opens anything at all.
+    /// Whether the key is enabled.
     pub enabled: bool,
-    /// From then on it opens nothing, ISO 8601.
+    /// The expiry time, ISO 8601.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
-    /// For people.
+    /// The key's description.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// When it was made, ISO 8601.
+    /// The creation time, ISO 8601.
     pub created: String,
 }
 
-/// A key that was made.
+/// A created or imported access key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CreatedKey {
     /// The key.
     #[serde(flatten)]
     pub key: Key,
-    /// The secret half, which cannot be had again; missing where the key was imported.
+    /// The secret access key, which cannot be retrieved again. Absent for an imported key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_access_key: Option<Secret>,
 }

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 /// The socket's name in the data directory.
 pub const SOCKET_NAME: &str = "admin.sock";
-/// The longest path that a socket's address holds: `sun_path` has 108 bytes, the last is 0 (unix(7)).
+/// The longest path in a socket address: `sun_path` has 108 bytes, including the terminator (unix(7)).
 const ADDRESS_LENGTH_MAX: usize = 107;
 
-/// A path to the socket that fits into an address. It leads there for as long as this lives.
+/// A path to the socket that fits in a socket address. It is valid until this value is dropped.
 pub struct Address {
     /// The path to bind or connect to.
     pub path: PathBuf,

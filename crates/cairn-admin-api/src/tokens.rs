@@ -1,35 +1,32 @@
-//! Tokens: what a file of them looks like, which are good enough, and how one that was sent is compared.
+//! The format of a token file, and the minimum strength of a token.
 //!
-//! A line is a token, or a name and a token with a space between; empty lines and those that begin with `#` are passed over. Several may be in
-//! force at once, so that one can be replaced by another without a moment in which neither opens. They are kept as their SHA-256 alone.
-//! That needs no salt and no slow hash: they are not passwords that somebody chose, but 32 random bytes or more, and those are demanded.
+//! Each line holds a token, or a name and a token separated by white space. Blank lines and lines that start with `#` are
+//! ignored. A file can hold several tokens, so that one can be rotated without downtime.
 
 use std::collections::BTreeSet;
 
 use zeroize::Zeroizing;
 
-/// The least randomness that a token must have room for, bits.
+/// The minimum entropy that a token's length must allow.
 const TOKEN_BITS_MIN: usize = 256;
-/// Fewer different characters than this, and it was not made at random: among 64 random hexadecimal digits that has a chance of 1 in 10^18.
+/// A token with fewer distinct characters is not random: 64 random hexadecimal digits fail this test about once in 10^18.
 const DIFFERENT_CHARACTERS_MIN: usize = 8;
-/// The longest token, characters.
+/// The maximum length of a token in characters.
 pub const TOKEN_LENGTH_MAX: usize = 1024;
-/// The most tokens at once.
 const TOKENS_MAX: usize = 64;
-/// The longest name, characters.
 const NAME_LENGTH_MAX: usize = 64;
-/// How a token is made.
-pub const HOW_TO_MAKE: &str = "make one with: (umask 077; openssl rand -hex 32 > FILE)";
+/// Advice for error messages.
+pub const HOW_TO_MAKE: &str = "generate one with: (umask 077; openssl rand -hex 32 > FILE)";
 
-/// A token in clear, and its name where it was given one. It does not show itself.
+/// A plaintext token. It has no `Debug` implementation, so it cannot be logged by accident.
 pub struct Token {
-    /// Its name.
+    /// The name from the file, if there is one.
     pub name: Option<String>,
-    /// What is sent.
+    /// The bearer token.
     pub secret: Zeroizing<String>,
 }
 
-/// Reads a file's text; in words, without quoting it, why it cannot be used.
+/// Parses the contents of a token file. Errors never quote the contents.
 pub fn parse(text: &str) -> Result<Vec<Token>, String> {
     let mut tokens: Vec<Token> = Vec::new();
     for (index, line) in text.lines().enumerate() {
@@ -47,11 +44,11 @@ pub fn parse(text: &str) -> Result<Vec<Token>, String> {
             None => (None, line),
         };
         if name.as_deref().is_some_and(|name| !is_name(name)) {
-            return Err(wrong("a token's name has at most 64 of a-z, A-Z, 0-9, '-', '.' and '_', and ends at a space"));
+            return Err(wrong("a token's name must be at most 64 characters from a-z, A-Z, 0-9, '-', '.' and '_'"));
         }
         check(secret).map_err(|words| wrong(&words))?;
         if tokens.iter().any(|token| *token.secret == secret) {
-            return Err(wrong("this token stands here twice"));
+            return Err(wrong("this token is listed twice"));
         }
         if name.is_some() && tokens.iter().any(|token| token.name == name) {
             return Err(wrong("another token has this name"));
@@ -69,28 +66,28 @@ fn is_name(name: &str) -> bool {
     !name.is_empty() && name.len() <= NAME_LENGTH_MAX && name.bytes().all(is_known)
 }
 
-/// Whether these are characters that a token in a header has (`b64token`, RFC 6750, section 2.1).
+/// Whether the token is a valid `b64token` (RFC 6750, section 2.1).
 fn is_sendable(token: &str) -> bool {
     let body = token.trim_end_matches('=');
     let is_known = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~' | b'+' | b'/');
     !body.is_empty() && body.bytes().all(is_known)
 }
 
-/// Whether a token can be as random as is demanded.
+/// Rejects a token that cannot be sent in a header or is too weak.
 fn check(token: &str) -> Result<(), String> {
     if token.len() > TOKEN_LENGTH_MAX {
-        return Err(format!("a token has at most {TOKEN_LENGTH_MAX} characters"));
+        return Err(format!("a token must be at most {TOKEN_LENGTH_MAX} characters"));
     }
     if !is_sendable(token) {
         return Err("a token consists of a-z, A-Z, 0-9 and -._~+/, and '=' at its end".to_owned());
     }
     let body = token.trim_end_matches('=');
-    // Digits that are all hexadecimal are taken for that: four bits each, where a character of base64 has six.
+    // A hexadecimal digit carries 4 bits, and a base64 character 6.
     let bits_each = if body.bytes().all(|byte| byte.is_ascii_hexdigit()) { 4 } else { 6 };
     let different: BTreeSet<u8> = body.bytes().collect();
     if body.len() * bits_each < TOKEN_BITS_MIN || different.len() < DIFFERENT_CHARACTERS_MIN {
         return Err(format!(
-            "a token is made of at least 32 random bytes, so of 64 hexadecimal digits, or 43 characters of base64; {HOW_TO_MAKE}"
+            "a token needs at least 32 random bytes (64 hexadecimal digits or 43 base64 characters); {HOW_TO_MAKE}"
         ));
     }
     Ok(())
@@ -132,8 +129,8 @@ mod tests {
         for (text, words) in [
             (String::new(), "there is no token"),
             ("# nothing\n".to_owned(), "openssl rand -hex 32"),
-            (format!("{HEX}\nshort-secret"), "line 2: a token is made of at least 32 random bytes"),
-            (format!("{HEX}\n\n{HEX}"), "line 3: this token stands here twice"),
+            (format!("{HEX}\nshort-secret"), "line 2: a token needs at least 32 random bytes"),
+            (format!("{HEX}\n\n{HEX}"), "line 3: this token is listed twice"),
             (format!("a {HEX}\na {BASE64}"), "line 2: another token has this name"),
             (format!("a/b {HEX}"), "line 1: a token's name"),
             (format!("a {HEX} {BASE64}"), "line 1: a token consists of"),

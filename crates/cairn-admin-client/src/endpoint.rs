@@ -1,4 +1,5 @@
-//! A service on the network: reached by TLS alone, its certificate verified, with a token or a client certificate (K2).
+//! Connects to a gateway over the network: TLS only, with a verified server certificate, and a token or a client certificate
+//! (K2).
 
 use std::error::Error;
 use std::io;
@@ -19,27 +20,26 @@ use cairn_admin_api::{Failure, FailureCode};
 use cairn_config::file::{Kind, read_secret};
 use cairn_config::tls::{self, Role};
 
-/// How long reaching it may take, the handshake included.
+/// The deadline for connecting, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-/// Where `https` is when nothing else is said (RFC 9110, section 4.2.2).
+/// The default port of `https` (RFC 9110, section 4.2.2).
 const DEFAULT_PORT: u16 = 443;
-/// A token, where it is given by the environment and not in a file.
+/// Holds the token, as an alternative to a token file.
 pub const TOKEN_VARIABLE: &str = "CAIRN_ADMIN_TOKEN";
 
-/// By what this side is known, and what it trusts.
+/// The client's credentials and trusted CAs.
 #[derive(Debug, Clone, Default)]
 pub struct Means {
-    /// A file with the token.
+    /// The token file.
     pub token_file: Option<PathBuf>,
-    /// The authorities that are trusted in place of the system's, PEM.
+    /// CA certificates (PEM) to use instead of the system's.
     pub authority: Option<PathBuf>,
-    /// The client certificate and its private key, PEM.
+    /// The client certificate and its private key (PEM).
     pub certificate: Option<(PathBuf, PathBuf)>,
 }
 
-/// The service.
+/// A gateway's address, and the credentials to use with it.
 pub struct Endpoint {
-    /// As it was given.
     url: String,
     name: String,
     port: u16,
@@ -55,26 +55,26 @@ fn invalid(message: String) -> Failure {
     Failure { code: FailureCode::Invalid, message }
 }
 
-/// The host and port of a URL such as `https://host:9443`.
+/// Parses a URL such as `https://host:9443` into the host, the port and the `Host` header.
 pub(crate) fn parse(url: &str) -> Result<(String, u16, HeaderValue), String> {
-    let uri: Uri = url.parse().map_err(|error| format!("it is no URL ({error})"))?;
+    let uri: Uri = url.parse().map_err(|error| format!("it is not a URL ({error})"))?;
     match uri.scheme_str() {
         Some("https") => {}
         Some("http") => return Err("a token must not be sent without TLS".to_owned()),
-        _ => return Err("it does not begin with https://".to_owned()),
+        _ => return Err("it does not start with https://".to_owned()),
     }
     let authority = uri.authority().ok_or("it has no host")?;
     if authority.as_str().contains('@') {
-        return Err("a user's name or password has no place in it".to_owned());
+        return Err("it must not have a user name or password".to_owned());
     }
     if !matches!(uri.path(), "" | "/") || uri.query().is_some() {
-        return Err("a path has no place in it".to_owned());
+        return Err("it must not have a path or query".to_owned());
     }
     let port = match authority.as_str().strip_prefix(authority.host()) {
         Some("") => DEFAULT_PORT,
         rest => {
             let port = rest.and_then(|rest| rest.strip_prefix(':')).and_then(|port| port.parse().ok());
-            port.ok_or("its port is no number from 0 to 65535")?
+            port.ok_or("its port must be a number from 0 to 65535")?
         }
     };
     let name = authority.host().trim_start_matches('[').trim_end_matches(']').to_owned();
@@ -83,7 +83,7 @@ pub(crate) fn parse(url: &str) -> Result<(String, u16, HeaderValue), String> {
 }
 
 impl Endpoint {
-    /// A service by its URL. Files are read; nothing is asked of anyone.
+    /// Validates the URL and reads the credential files. Does not connect.
     pub fn new(url: &str, means: &Means, given_token: Option<String>) -> ClientResult<Self> {
         let wrong = |words: String| {
             invalid(format!(
@@ -95,7 +95,8 @@ impl Endpoint {
         let token = token(means.token_file.as_deref(), given_token)?;
         if token.is_none() && means.certificate.is_none() {
             return Err(invalid(format!(
-                "{url} asks who you are. Give --token-file FILE (or CAIRN_ADMIN_TOKEN_FILE, {TOKEN_VARIABLE}), or --client-cert FILE and --client-key FILE."
+                "{url} requires credentials. Set --token-file (CAIRN_ADMIN_TOKEN_FILE), {TOKEN_VARIABLE}, or --client-cert and \
+                 --client-key."
             )));
         }
         let certificate = means.certificate.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
@@ -122,17 +123,17 @@ impl Endpoint {
         })
     }
 
-    /// As it was given.
+    /// The URL as it was given.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// The header `Host`.
+    /// The `Host` header.
     pub fn host(&self) -> HeaderValue {
         self.host.clone()
     }
 
-    /// The header `Authorization`, where there is a token.
+    /// The `Authorization` header, if there is a token.
     pub fn authorization(&self) -> Option<HeaderValue> {
         let token = self.token.as_ref()?;
         let mut value = HeaderValue::from_str(&Zeroizing::new(format!("Bearer {}", token.as_str()))).ok()?;
@@ -140,7 +141,7 @@ impl Endpoint {
         Some(value)
     }
 
-    /// Connects, and makes sure who is there.
+    /// Connects and verifies the gateway's certificate.
     pub(crate) async fn connect(&self) -> ClientResult<Box<dyn Connection>> {
         let connecting = async {
             let stream = TcpStream::connect((self.name.as_str(), self.port)).await.map_err(|error| self.unreachable(&error))?;
@@ -156,13 +157,13 @@ impl Endpoint {
 
     fn unreachable(&self, error: &io::Error) -> Failure {
         let message = format!(
-            "{} cannot be reached: {error}. Nothing was asked. Is the service running, with --admin-api-listen, and is this its address?",
+            "Cannot connect to {}: {error}. Check that the gateway is running and that this is its --admin-api-listen address.",
             self.url
         );
         Failure { code: FailureCode::Unavailable, message }
     }
 
-    /// Why a handshake failed.
+    /// Describes a failed handshake.
     fn not_trusted(&self, error: &io::Error) -> Failure {
         if let Some(refused) = self.refused(error) {
             return refused;
@@ -171,41 +172,40 @@ impl Endpoint {
         let words = match cause(error) {
             Some(rustls::Error::InvalidCertificate(why)) => match why {
                 CertificateError::UnknownIssuer if self.has_own_authority => {
-                    "its certificate was not issued by an authority of --ca-cert: another service is there, or the file is the wrong one".to_owned()
+                    "its certificate was not issued by a CA in --ca-cert; check the address and the file".to_owned()
                 }
                 CertificateError::UnknownIssuer => {
-                    "its certificate was not issued by an authority that this machine trusts. Give that authority's certificate with --ca-cert"
+                    "its certificate was not issued by a CA that this machine trusts. Pass the CA certificate with --ca-cert"
                         .to_owned()
                 }
                 CertificateError::Expired | CertificateError::ExpiredContext { .. } => "its certificate has expired".to_owned(),
                 CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-                    "its certificate is not valid yet: is a clock wrong?".to_owned()
+                    "its certificate is not valid yet; check the clocks".to_owned()
                 }
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-                    format!("its certificate is not for {:?} ({why})", self.name)
+                    format!("its certificate is not valid for {:?} ({why})", self.name)
                 }
-                // It has no name outside of the verifier; `openssl req -x509` makes certificates like that.
+                // rustls has no variant for this error. `openssl req -x509` creates such certificates by default.
                 CertificateError::Other(other) if other.to_string().contains("CaUsedAsEndEntity") => {
-                    "its certificate is that of an authority (basicConstraints CA:TRUE), and a service needs one of its own; one that is made by \
-                     hand takes -addext basicConstraints=critical,CA:FALSE"
+                    "its certificate is a CA certificate (basicConstraints CA:TRUE), not a server certificate. With openssl \
+                     req, use -addext basicConstraints=critical,CA:FALSE"
                         .to_owned()
                 }
-                why => format!("its certificate is not good ({why})"),
+                CertificateError::BadSignature => "its certificate has an invalid signature; check --ca-cert".to_owned(),
+                why => format!("its certificate is invalid ({why})"),
             },
-            Some(rustls::Error::InvalidMessage(_)) => "it does not speak TLS".to_owned(),
+            Some(rustls::Error::InvalidMessage(_)) => "it does not use TLS".to_owned(),
             _ => return self.unreachable(error),
         };
-        Failure { code: FailureCode::Forbidden, message: format!("{url} is not trusted: {words}. Nothing was asked of it.") }
+        Failure { code: FailureCode::Forbidden, message: format!("{url} is not trusted: {words}. No request was sent.") }
     }
 
-    /// The words for a client certificate that the service has refused, if that is what happened. With TLS 1.3 that is learnt only when an answer
-    /// is awaited.
+    /// Describes a TLS alert from the gateway, if `error` is one. With TLS 1.3, a rejected client certificate is reported only
+    /// when the client reads the response.
     pub fn refused(&self, error: &(dyn Error + 'static)) -> Option<Failure> {
         let Some(rustls::Error::AlertReceived(alert)) = cause(error) else { return None };
         let words = match alert {
-            AlertDescription::UnknownCA => {
-                "it was not issued by the authority that the service was given (--admin-api-client-ca)"
-            }
+            AlertDescription::UnknownCA => "it was not issued by the CA in the gateway's --admin-api-client-ca",
             AlertDescription::CertificateExpired => "it has expired, or is not valid yet",
             AlertDescription::CertificateRequired => "it is missing",
             AlertDescription::BadCertificate
@@ -216,7 +216,7 @@ impl Endpoint {
             | AlertDescription::DecryptError
                 if self.has_certificate =>
             {
-                "it is not one for clients, or not good"
+                "it is invalid, or not meant for client authentication"
             }
             other => {
                 let message =
@@ -224,19 +224,19 @@ impl Endpoint {
                 return Some(Failure { code: FailureCode::Unavailable, message });
             }
         };
-        let message = format!("{} does not take the client certificate: {words}. Nothing was changed.", self.url);
+        let message = format!("{} rejected the client certificate: {words}. Nothing was changed.", self.url);
         Some(Failure { code: FailureCode::Unauthenticated, message })
     }
 }
 
-/// What TLS says of an error, however deep it stands.
+/// Finds the TLS error in a chain of errors.
 fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
     let mut error = Some(error);
     while let Some(this) = error {
         if let Some(found) = this.downcast_ref::<rustls::Error>() {
             return Some(found);
         }
-        // An `io::Error` does not give what it holds as its source, but that one's source.
+        // `io::Error::source` skips the error that it wraps.
         let held = this.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
         if let Some(found) = held.and_then(|held| held.downcast_ref::<rustls::Error>()) {
             return Some(found);
@@ -246,7 +246,7 @@ fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
     None
 }
 
-/// The token: the first of a file, else the one that was given.
+/// Returns the first token of the file, or else of the variable.
 fn token(file: Option<&Path>, given: Option<String>) -> ClientResult<Option<Zeroizing<String>>> {
     const OPTION: &str = "--token-file (CAIRN_ADMIN_TOKEN_FILE)";
     let (text, place) = match (file, given) {

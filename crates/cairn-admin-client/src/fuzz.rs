@@ -2,7 +2,7 @@
 
 use crate::endpoint;
 
-/// The address of a service: nothing but HTTPS, and the same when it is written again.
+/// An endpoint URL. Only HTTPS is accepted, and the URL survives a round trip.
 pub fn endpoint(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let Ok((name, port, host)) = endpoint::parse(text) else { return };
@@ -10,5 +10,5 @@ pub fn endpoint(data: &[u8]) {
     assert!(is_tls, "a token would be sent without TLS");
     let host = host.to_str().unwrap_or_else(|error| panic!("{error}"));
     let again = endpoint::parse(&format!("https://{host}")).map(|(again, port, _)| (again, port));
-    assert_eq!(again, Ok((name, port)), "an address is not what it was");
+    assert_eq!(again, Ok((name, port)), "an address changed in a round trip");
 }

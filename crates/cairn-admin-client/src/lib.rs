@@ -1,4 +1,4 @@
-//! A client of the administration API: over the Unix socket of a data directory, or over the network.
+//! A client of the admin API, over a data directory's Unix socket or over the network, and the commands of `cairn admin`.
 
 pub mod commands;
 pub mod endpoint;
@@ -30,17 +30,15 @@ pub use cairn_admin_api::encode;
 use cairn_admin_api::socket::{Address, SOCKET_NAME};
 use cairn_admin_api::{Failure, FailureCode, List};
 
-/// The longest answer that is read, bytes.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// How long an answer may take: somewhat longer than the server gives itself.
+/// Slightly longer than the server's own deadline, so that its error arrives first.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(70);
 
-/// Why there is no answer, or none that is good. In words for people; [`Failure`] is also what programs are shown.
+/// The result of a request. Local errors are reported as a [`Failure`] too, so `--output json` prints one format.
 pub type ClientResult<T> = Result<T, Failure>;
 
-/// How long a connection is kept for the next request: less than the service waits for one.
+/// How long an idle connection is kept. It is shorter than the server's idle timeout.
 const IDLE_MAX: Duration = Duration::from_secs(3);
-/// The most connections that are kept.
 const IDLE_COUNT_MAX: usize = 32;
 
 /// A Unix or TLS stream.
@@ -48,39 +46,39 @@ trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
-/// Speaks with a service.
+/// A client of one gateway.
 pub struct Client {
     service: Service,
-    /// Connections that are there for the next request, and since when: a handshake takes more time than most answers.
+    /// Idle connections and when each was last used. A TLS handshake takes longer than most requests.
     idle: Mutex<Vec<(SendRequest<Full<Bytes>>, Instant)>>,
 }
 
-/// Where it is.
+/// How the gateway is reached.
 enum Service {
-    /// On this machine, serving from a data directory.
+    /// Through the admin socket in this data directory.
     Data(PathBuf),
-    /// On the network.
+    /// Over the network.
     Endpoint(Box<Endpoint>),
 }
 
 impl Client {
-    /// A client for the service of this data directory. Nothing is opened yet.
+    /// Creates a client for the gateway that runs on a data directory. It connects on first use.
     pub fn of_data(data: &Path) -> Self {
         let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
         Self { service: Service::Data(data), idle: Mutex::default() }
     }
 
-    /// A client for a service on the network. Nothing is opened yet.
+    /// Creates a client for a gateway on the network. It connects on first use.
     pub fn of_endpoint(endpoint: Endpoint) -> Self {
         Self { service: Service::Endpoint(Box::new(endpoint)), idle: Mutex::default() }
     }
 
-    /// Asks.
+    /// Sends a `GET` request.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> ClientResult<T> {
         self.call(Method::GET, path, Bytes::new()).await
     }
 
-    /// All pages of a list; `path` holds the filters, or nothing, behind its `?`.
+    /// Fetches all pages of a list. `path` may include a query with filters.
     pub async fn list<T: DeserializeOwned>(&self, path: &str) -> ClientResult<Vec<T>> {
         let mut items = Vec::new();
         let mut after = String::new();
@@ -95,13 +93,13 @@ impl Client {
         }
     }
 
-    /// Has something made.
+    /// Sends a `POST` request with a JSON body.
     pub async fn post<T: DeserializeOwned>(&self, path: &str, request: &impl Serialize) -> ClientResult<T> {
         let body = serde_json::to_vec(request).map_err(|error| internal(&error))?;
         self.call(Method::POST, path, body.into()).await
     }
 
-    /// Has something removed.
+    /// Sends a `DELETE` request.
     pub async fn delete<T: DeserializeOwned>(&self, path: &str) -> ClientResult<T> {
         self.call(Method::DELETE, path, Bytes::new()).await
     }
@@ -111,7 +109,10 @@ impl Client {
             Ok(answer) => answer,
             Err(_) => Err(failure(
                 FailureCode::OutcomeUnknown,
-                format!("The service did not answer within {} s. A change may have been made: look.", ANSWER_TIMEOUT.as_secs()),
+                format!(
+                    "The gateway did not respond within {} s. Check whether the change took effect.",
+                    ANSWER_TIMEOUT.as_secs()
+                ),
             )),
         }
     }
@@ -137,13 +138,13 @@ impl Client {
 }
 
 impl Client {
-    /// By a connection that is there, or by another one.
+    /// Sends the request on an idle connection, or on a new one.
     async fn send(&self, mut request: Request<Full<Bytes>>) -> ClientResult<(SendRequest<Full<Bytes>>, Response<Incoming>)> {
         while let Some(mut sender) = self.kept() {
             match sender.try_send_request(request).await {
                 Ok(answer) => return Ok((sender, answer)),
                 Err(mut error) => match error.take_message() {
-                    // The service has closed it meanwhile, and has seen nothing of this.
+                    // The connection closed before anything was sent, so a retry is safe.
                     Some(unsent) => request = unsent,
                     None => return Err(self.service.broken(&error.into_error())),
                 },
@@ -152,7 +153,7 @@ impl Client {
         let stream = self.service.connect().await?;
         let (mut sender, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|error| self.service.broken(&error))?;
-        // It ends with its sender.
+        // The task ends when the sender is dropped.
         tokio::spawn(connection);
         let answer = sender.send_request(request).await.map_err(|error| self.service.broken(&error))?;
         Ok((sender, answer))
@@ -172,32 +173,32 @@ impl Client {
     }
 }
 
-/// An answer that is none of the API's.
+/// Describes a response that is not in the API's format.
 fn not_understood(service: &Service, headers: &HeaderMap, status: http::StatusCode, error: &dyn std::fmt::Display) -> Failure {
     let message = match (other_version(headers), service) {
         (Some(version), _) => {
             format!(
-                "The service is of version {version}, this command of {OWN_VERSION}, and its answer is not understood: {error}"
+                "Cannot parse the response ({error}). The gateway is version {version}, and this command is version {OWN_VERSION}."
             )
         }
         (None, Service::Endpoint(endpoint)) => format!(
-            "{} answered with status {status} and not as the administration API does ({error}). The API is at the address that the service was given \
-             with --admin-api-listen; S3 and health are at others.",
+            "{} returned status {status}, but not an admin API response ({error}). Use the gateway's --admin-api-listen \
+             address, not its S3 or health address.",
             endpoint.url()
         ),
-        (None, Service::Data(_)) => format!("The service answered with status {status}, and it is not understood: {error}"),
+        (None, Service::Data(_)) => format!("Cannot parse the gateway's response with status {status}: {error}"),
     };
     internal(&message)
 }
 
-/// Says of a service of another version that it is one, where that may be why it does not do what was asked.
+/// Adds the gateway's version to an error that a version mismatch could explain.
 fn with_version(mut failure: Failure, headers: &HeaderMap) -> Failure {
     let may_be_why = matches!(
         failure.code,
         FailureCode::UnknownPath | FailureCode::MethodNotAllowed | FailureCode::Invalid | FailureCode::Other
     );
     if let Some(version) = other_version(headers).filter(|_| may_be_why) {
-        let version = format!(" (The service is of version {version}, this command of {OWN_VERSION}: it may know less.)");
+        let version = format!(" (The gateway is version {version}, and this command is version {OWN_VERSION}.)");
         failure.message.push_str(&version);
     }
     failure
@@ -205,7 +206,7 @@ fn with_version(mut failure: Failure, headers: &HeaderMap) -> Failure {
 
 const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The service's version, where it says one that is not this one's.
+/// The gateway's version, if it differs from this client's.
 fn other_version(headers: &HeaderMap) -> Option<&str> {
     let version = headers.get(SERVER)?.to_str().ok()?.strip_prefix("cairn/")?;
     (version != OWN_VERSION).then_some(version)
@@ -222,7 +223,7 @@ impl Service {
         }
     }
 
-    /// What every request has in its head.
+    /// The headers of every request.
     fn headers(&self) -> HeaderMap {
         match self {
             Self::Data(_) => HeaderMap::from_iter([(HOST, HeaderValue::from_static("localhost"))]),
@@ -233,14 +234,14 @@ impl Service {
         }
     }
 
-    /// Why there is no answer on a connection that was there.
+    /// Describes an error on an established connection.
     fn broken(&self, error: &(dyn Error + 'static)) -> Failure {
         let refused = match self {
             Self::Data(_) => None,
             Self::Endpoint(endpoint) => endpoint.refused(error),
         };
         refused.unwrap_or_else(|| {
-            failure(FailureCode::OutcomeUnknown, format!("The service ended, or broke off, before it answered ({error})."))
+            failure(FailureCode::OutcomeUnknown, format!("The connection closed before the gateway responded ({error})."))
         })
     }
 }
@@ -251,17 +252,17 @@ fn unreachable(data: &Path, error: &io::Error) -> Failure {
     let message = match error.kind() {
         io::ErrorKind::NotFound if !data.exists() => {
             format!(
-                "There is no data directory {shown}. Say with --data where it is. If there is none yet, `cairn serve` makes it."
+                "There is no data directory {shown}. Set its location with --data or --config, or create it with `cairn serve`."
             )
         }
-        io::ErrorKind::NotFound => format!("No service runs on {shown} (there is no {SOCKET_NAME} in it). {start}"),
+        io::ErrorKind::NotFound => format!("No gateway is running on {shown} (it has no {SOCKET_NAME}). {start}"),
         io::ErrorKind::ConnectionRefused => {
-            format!("No service runs on {shown} (its {SOCKET_NAME} is left from one that ended). {start}")
+            format!("No gateway is running on {shown} (its {SOCKET_NAME} is stale). {start}")
         }
         io::ErrorKind::PermissionDenied => {
-            format!("You may not use {shown}/{SOCKET_NAME}: only the user that serves and root may.")
+            format!("Permission denied for {shown}/{SOCKET_NAME}. Run this command as the gateway's user or as root.")
         }
-        _ => format!("The service on {shown} cannot be reached by {SOCKET_NAME}: {error}"),
+        _ => format!("Cannot connect to {shown}/{SOCKET_NAME}: {error}"),
     };
     failure(FailureCode::Unavailable, message)
 }
@@ -288,7 +289,7 @@ mod tests {
         let of = |version: &'static str| HeaderMap::from_iter([(SERVER, HeaderValue::from_static(version))]);
         let unknown = || failure(FailureCode::UnknownPath, "No such path.".to_owned());
         let said = with_version(unknown(), &of("cairn/0.0.1")).message;
-        assert!(said.contains("of version 0.0.1, this command of ") && said.contains(OWN_VERSION), "{said}");
+        assert!(said.contains("is version 0.0.1, and this command is ") && said.contains(OWN_VERSION), "{said}");
         let own = concat!("cairn/", env!("CARGO_PKG_VERSION"));
         for (failure, headers) in [
             (unknown(), of(own)),
@@ -306,7 +307,11 @@ mod tests {
         let client = Client::of_data(root.path());
         let failure = client.get::<()>("/v1/zones").await.unwrap_err();
         let start = format!("cairn serve --data {}", root.path().display());
-        assert!(failure.message.starts_with("No service runs on") && failure.message.ends_with(&start), "{}", failure.message);
+        assert!(
+            failure.message.starts_with("No gateway is running on") && failure.message.ends_with(&start),
+            "{}",
+            failure.message
+        );
 
         let missing = Client::of_data(&root.path().join("missing"));
         let failure = missing.get::<()>("/v1/zones").await.unwrap_err();

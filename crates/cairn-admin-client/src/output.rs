@@ -1,4 +1,4 @@
-//! What `cairn admin` prints: results on standard output, as text for people or JSON for programs; words beside them on standard error.
+//! Prints results to standard output as text or JSON, and progress and errors to standard error.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -8,12 +8,12 @@ use serde::Serialize;
 
 use cairn_admin_api::{Failure, FailureCode};
 
-/// For whom it is printed.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// For people.
+    /// Tables and sentences
     Text,
-    /// For programs: the API's own documents.
+    /// The JSON of the admin API
     Json,
 }
 
@@ -31,7 +31,7 @@ impl Output {
                 json
             }
         };
-        // A reader that has seen enough (`| head`) is no failure.
+        // A closed pipe, as with `| head`, is not an error.
         match io::stdout().lock().write_all(printed.as_bytes()) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
                 Err(Failure { code: FailureCode::Internal, message: format!("the result could not be printed: {error}") })
@@ -40,14 +40,14 @@ impl Output {
         }
     }
 
-    /// Says something beside the result, to people only.
+    /// Prints a note to standard error, in text format only.
     pub fn remark(self, text: &str) {
         if self == Self::Text {
             let _ = writeln!(io::stderr().lock(), "{text}");
         }
     }
 
-    /// Says what failed.
+    /// Prints an error and returns the exit code for it.
     pub fn failure(self, failure: &Failure) -> ExitCode {
         let text = match self {
             Self::Text => format!("cairn: {}", failure.message),

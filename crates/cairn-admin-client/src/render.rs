@@ -1,4 +1,4 @@
-//! What the API answers, as text that is a pleasure to read: tables with aligned columns, whole sentences, numbers for people.
+//! Formats API responses as tables and sentences.
 
 mod next;
 
@@ -8,10 +8,10 @@ use cairn_admin_api::{
     Access, Account, Bucket, Chunks, CreatedKey, Grant, Key, Repair, Scope, StoreStatus, Tenant, Versioning, Zone, ZonePhase,
 };
 
-/// The most grants of a key that a table's line shows.
+/// The number of a key's grants that a table row shows.
 const GRANTS_SHOWN_MAX: usize = 3;
 
-/// Lines of cells, aligned. The last cell of a line makes no column wider: it may be long.
+/// Aligns rows in columns. The last cell of a row can be long, so it does not widen its column.
 pub fn table(rows: &[Vec<String>]) -> String {
     let mut widths: Vec<usize> = Vec::new();
     for row in rows {
@@ -42,7 +42,7 @@ pub fn row<const COUNT: usize>(cells: [&str; COUNT]) -> Vec<String> {
     cells.map(str::to_owned).into()
 }
 
-/// A number with its thousands apart: `1,234`.
+/// Formats a number with thousands separators: `1,234`.
 pub fn number(value: u64) -> String {
     let digits = value.to_string();
     let mut text = String::new();
@@ -55,40 +55,45 @@ pub fn number(value: u64) -> String {
     text
 }
 
-/// So many of something.
+/// Formats a count with a singular or plural noun.
 pub fn count(value: u64, one: &str, more: &str) -> String {
     format!("{} {}", number(value), if value == 1 { one } else { more })
 }
 
-/// A size in binary units: `512 B`, `4.5 MiB`.
+/// Formats a size in binary units: `512 B`, `4.5 MiB`.
 pub fn bytes(value: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if value < 1024 {
         return format!("{value} B");
     }
-    // Tenths, rounded down; u128 because 2^64 tenths are more than 64 bits hold.
+    // Tenths of the unit, rounded down. The multiplication can overflow a u64.
     let tenths = |unit: usize| (u128::from(value) * 10) >> (10 * (unit + 1));
     let unit = (0..UNITS.len()).rev().find(|unit| tenths(*unit) >= 10).unwrap_or(0);
     let tenths = tenths(unit);
     format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
 }
 
-/// A moment to the minute, UTC.
+/// Formats a table cell: `3, 1.0 KiB`, or `none`.
+pub fn count_and_size(items: u64, size: u64) -> String {
+    if items == 0 { "none".to_owned() } else { format!("{}, {}", number(items), bytes(size)) }
+}
+
+/// Shortens an ISO 8601 time to the minute.
 pub fn minute(moment: &str) -> String {
     moment.get(..16).map_or_else(|| moment.to_owned(), |minute| minute.replace('T', " "))
 }
 
 // -- zones -----------------------------------------------------------------------------------------------------------------------
 
-/// The zones, one a line; below them whether the store can be written to, and how copies are kept whole.
+/// One row per zone, then whether writes are accepted, the progress of repair, and what to do next.
 pub fn store_status(status: &StoreStatus) -> String {
     let rows: Vec<_> = status.zones.iter().map(zone).collect();
     let mut text = table(&rows);
     text.push('\n');
     match &status.reason {
-        None => text.push_str("Writes are taken.\n"),
+        None => text.push_str("Writes are accepted.\n"),
         Some(reason) => {
-            let _ = writeln!(text, "Writes are NOT taken: {reason}.");
+            let _ = writeln!(text, "Writes are REJECTED: {reason}.");
         }
     }
     for notice in &status.notices {
@@ -101,17 +106,17 @@ pub fn store_status(status: &StoreStatus) -> String {
             let _ = writeln!(text, "{}: {notice}.", zone.name);
         }
     }
-    text.push_str(&next::steps(status));
     for zone in status.zones.iter().filter(|zone| !zone.kept_aside.is_empty()) {
         let _ = writeln!(
             text,
-            "{}: what it held before it lost its memory is kept until it has all its copies again, or space is short: {} in {}.",
+            "{}: data from before the rebuild is kept in {} under {}. Cairn deletes it when the zone is fully replicated or \
+             low on space.",
             zone.name,
             zone.kept_aside.join(", "),
             zone.path
         );
     }
-    text
+    text + &next::steps(status)
 }
 
 fn zone(zone: &Zone) -> Vec<String> {
@@ -122,22 +127,22 @@ fn zone(zone: &Zone) -> Vec<String> {
             if let Some(chunks) = &zone.chunks {
                 return vec![name, state, incarnation, self::chunks(*chunks, zone), zone.path.clone()];
             }
-            let reason = zone.chunks_reason.as_deref().unwrap_or("it is not said why");
-            let words = format!("its chunks do not answer: {reason} ({})", zone.path);
+            let reason = zone.chunks_reason.as_deref().unwrap_or("no reason given");
+            let words = format!("chunk store unavailable: {reason} ({})", zone.path);
             return vec![name, state, incarnation, words];
         }
-        ZonePhase::Opening => ("opening", format!("reading its log in {}", zone.path)),
+        ZonePhase::Opening => ("opening", zone.path.clone()),
         ZonePhase::CatchingUp { at, of } => {
             let behind = count(of.saturating_sub(*at), "batch", "batches");
-            ("catching up", format!("it has batch {} of {}: {behind} to go", number(*at), number(*of)))
+            ("catching up", format!("at log batch {} of {}, {behind} to go", number(*at), number(*of)))
         }
         ZonePhase::Rebuilding { reason, rows } => {
             ("rebuilding", format!("copying the catalog: {} so far ({reason})", count(*rows, "row", "rows")))
         }
-        ZonePhase::Away { reason } => ("away", reason.clone()),
-        ZonePhase::Refused { reason } => ("left alone", format!("{reason} ({})", zone.path)),
-        ZonePhase::Unreachable { reason } => ("away", format!("{reason} ({})", zone.path)),
-        ZonePhase::Unproven { reason } => ("not written to", format!("{reason} ({})", zone.path)),
+        ZonePhase::Away { reason } => ("offline", reason.clone()),
+        ZonePhase::Refused { reason } => ("rejected", format!("{reason} ({})", zone.path)),
+        ZonePhase::Unreachable { reason } => ("offline", format!("{reason} ({})", zone.path)),
+        ZonePhase::Unproven { reason } => ("unverified", format!("{reason} ({})", zone.path)),
     };
     vec![zone.name.clone(), state.to_owned(), words]
 }
@@ -147,10 +152,10 @@ fn chunks(chunks: Chunks, zone: &Zone) -> String {
     let held = format!("{}, {}{free}", count(chunks.count, "chunk", "chunks"), bytes(chunks.bytes));
     match (zone.takes_writes, zone.takes_reads) {
         (true, true) => held,
-        (false, _) if zone.is_full => format!("{held}, full: writes pass it by"),
-        (false, true) => format!("{held}, slow or failing: writes pass it by"),
-        (true, false) => format!("{held}, slow or failing: reads pass it by"),
-        (false, false) => format!("{held}, slow or failing: passed by"),
+        (false, _) if zone.is_full => format!("{held}, full: skipped for writes"),
+        (false, true) => format!("{held}, slow or failing: skipped for writes"),
+        (true, false) => format!("{held}, slow or failing: skipped for reads"),
+        (false, false) => format!("{held}, slow or failing: skipped for reads and writes"),
     }
 }
 
@@ -158,46 +163,51 @@ fn repair(repair: &Repair, all_there: bool) -> String {
     let mut text = String::new();
     let copied = match repair.copies_made {
         0 => String::new(),
-        made => format!("; {} made since the start, {}", count(made, "copy", "copies"), bytes(repair.copied_bytes)),
+        made => format!("; {} ({}) created since the gateway started", count(made, "copy", "copies"), bytes(repair.copied_bytes)),
     };
     if !repair.known {
         text.push_str(
-            "Chunks: the catalog does not say now whether some lack copies. Do nothing to another zone before it does.\n",
+            "Repair: status unknown, because the catalog is not responding. Do not take a zone offline until it is known.\n",
         );
     } else if repair.rebuilding {
-        let _ = writeln!(text, "Chunks: those that a zone has lost are being copied to it{copied}.");
+        let _ = writeln!(text, "Repair: copying lost chunks back to a rebuilt zone{copied}.");
     } else if repair.incomplete_blobs > 0 {
-        // The count ends at a thousand.
+        // The server stops counting at 1,000.
         let at_least = if repair.incomplete_blobs >= 1000 { "at least " } else { "" };
         let incomplete = count(repair.incomplete_blobs, "blob has", "blobs have");
-        let _ = writeln!(text, "Chunks: {at_least}{incomplete} less than three copies now{copied}.");
+        let _ = writeln!(text, "Repair: {at_least}{incomplete} fewer than three copies{copied}.");
     } else if repair.damage_waiting == 0 {
-        // Of a zone that is not there nobody knows what it will have when it comes back.
-        let where_ = if all_there { "" } else { " in the zones that are there" };
-        let _ = writeln!(text, "Chunks: nothing to repair{where_}{copied}.");
+        // An offline zone may turn out to lack data when it returns.
+        let where_ = if all_there { "" } else { " in the online zones" };
+        let _ = writeln!(text, "Repair: nothing to repair{where_}{copied}.");
     } else {
-        let _ = writeln!(text, "Chunks: all have three copies, of which some may be damaged{copied}.");
+        let _ = writeln!(text, "Repair: all chunks have three copies, but some copies may be corrupt{copied}.");
     }
     if repair.damage_waiting > 0 {
-        let waiting = count(repair.damage_waiting, "copy that was found damaged waits", "copies that were found damaged wait");
-        let _ = writeln!(text, "Chunks: {waiting} to be looked at again and replaced.");
+        let waiting = count(repair.damage_waiting, "corrupt copy is", "corrupt copies are");
+        let _ = writeln!(text, "Repair: {waiting} waiting to be rechecked and replaced.");
     }
     if repair.copies_failed > 0 && repair.is_at_work() {
         let failed = count(repair.copies_failed, "copy", "copies");
-        let _ = writeln!(text, "Chunks: {failed} could not be made at the time; they are tried again.");
+        let _ = writeln!(text, "Repair: {failed} failed and will be retried.");
     }
     if repair.damage_found > 0 {
-        let found = count(repair.damage_found, "damaged copy", "damaged copies");
-        let _ = writeln!(text, "Chunks: {found} found since the start, {} replaced.", number(repair.damage_cleared));
+        let found = count(repair.damage_found, "corrupt copy", "corrupt copies");
+        let _ = writeln!(text, "Repair: {found} found since the gateway started, {} replaced.", number(repair.damage_cleared));
     }
-    if repair.chunks_without_copy > 0 {
-        let lost = count(repair.chunks_without_copy, "chunk has", "chunks have");
-        let _ = writeln!(
-            text,
-            "ATTENTION: {lost} no good copy in any zone that answers. Bring back the zones that are away, or a backup of one; remove nothing."
-        );
+    text + &lost_chunks(repair.chunks_without_copy)
+}
+
+/// A warning about chunks that have no intact copy. Empty if there are none.
+pub fn lost_chunks(chunks: u64) -> String {
+    if chunks == 0 {
+        return String::new();
     }
-    text
+    format!(
+        "ATTENTION: {} no intact copy in any reachable zone.\n\
+         Bring offline zones back, or restore a zone from a backup. Do not delete any zone's files.\n",
+        count(chunks, "chunk has", "chunks have")
+    )
 }
 
 // -- keys ------------------------------------------------------------------------------------------------------------------------
@@ -206,7 +216,7 @@ fn access(access: Access) -> &'static str {
     match access {
         Access::Read => "read only",
         Access::Write => "read and write",
-        Access::Administer => "all rights",
+        Access::Administer => "full access",
     }
 }
 
@@ -215,7 +225,7 @@ fn grant(grant: &Grant) -> String {
         (Scope::Store, _) => "everything (root)".to_owned(),
         (Scope::Tenant, _) => format!("every bucket ({})", access(grant.access)),
         (Scope::Bucket, Some(name)) => format!("{name} ({})", access(grant.access)),
-        (Scope::Bucket, None) => "a bucket that is gone".to_owned(),
+        (Scope::Bucket, None) => "a deleted bucket".to_owned(),
     }
 }
 
@@ -230,26 +240,26 @@ fn opens(key: &Key) -> String {
     if shown.is_empty() { "nothing".to_owned() } else { shown.join(", ") }
 }
 
-/// A sentence on what a key opens.
+/// Describes a key's access in one sentence.
 pub fn key_sentence(key: &Key) -> String {
     let things: Vec<_> = key.grants.iter().map(grant).collect();
-    format!("The key {} opens {} in the tenant {}, and nothing else.", key.access_key_id, things.join(", "), key.tenant)
+    format!("The key {} has access to {} in the tenant {}.", key.access_key_id, things.join(", "), key.tenant)
 }
 
-/// Both halves, as lines of a credentials file.
+/// Formats a key as lines of an AWS credentials file.
 pub fn credentials(made: &CreatedKey) -> String {
     let secret = made.secret_access_key.as_ref().map(|secret| secret.0.as_str()).unwrap_or_default();
     format!("aws_access_key_id = {}\naws_secret_access_key = {secret}\n", made.key.access_key_id)
 }
 
-/// Keys, one a line.
+/// A table of keys.
 pub fn keys(keys: &[Key]) -> String {
     if keys.is_empty() {
         return "No keys.\n".to_owned();
     }
-    let mut rows = vec![row(["ACCESS KEY ID", "OPENS", "TENANT", "ACCOUNT", "MADE (UTC)", "NOTE"])];
+    let mut rows = vec![row(["ACCESS KEY ID", "ACCESS", "TENANT", "ACCOUNT", "CREATED (UTC)", "NOTE"])];
     rows.extend(keys.iter().map(|key| {
-        let ends = key.expires.as_deref().map(|ends| format!("ends {}; ", minute(ends))).unwrap_or_default();
+        let ends = key.expires.as_deref().map(|ends| format!("expires {}; ", minute(ends))).unwrap_or_default();
         let note = format!("{ends}{}", key.description);
         row([&key.access_key_id, &opens(key), &key.tenant, &key.account, &minute(&key.created), &note])
     }));
@@ -258,12 +268,12 @@ pub fn keys(keys: &[Key]) -> String {
 
 // -- tenants, accounts, buckets --------------------------------------------------------------------------------------------------
 
-/// Tenants, one a line.
+/// A table of tenants.
 pub fn tenants(tenants: &[Tenant]) -> String {
     if tenants.is_empty() {
         return "No tenants.\n".to_owned();
     }
-    let mut rows = vec![row(["TENANT", "MADE (UTC)", "BUCKETS AT MOST", "IDENTITY"])];
+    let mut rows = vec![row(["TENANT", "CREATED (UTC)", "MAX BUCKETS", "UID"])];
     rows.extend(tenants.iter().map(|tenant| {
         let buckets = tenant.buckets_max.map_or_else(|| "-".to_owned(), number);
         row([&tenant.name, &minute(&tenant.created), &buckets, tenant.uid.as_deref().unwrap_or_default()])
@@ -271,22 +281,22 @@ pub fn tenants(tenants: &[Tenant]) -> String {
     table(&rows)
 }
 
-/// Accounts, one a line.
+/// A table of accounts.
 pub fn accounts(accounts: &[Account]) -> String {
     if accounts.is_empty() {
         return "No accounts.\n".to_owned();
     }
-    let mut rows = vec![row(["ACCOUNT", "TENANT", "MADE (UTC)", "ID"])];
+    let mut rows = vec![row(["ACCOUNT", "TENANT", "CREATED (UTC)", "ID"])];
     rows.extend(accounts.iter().map(|account| row([&account.name, &account.tenant, &minute(&account.created), &account.id])));
     table(&rows)
 }
 
-/// Buckets, one a line.
+/// A table of buckets.
 pub fn buckets(buckets: &[Bucket]) -> String {
     if buckets.is_empty() {
         return "No buckets.\n".to_owned();
     }
-    let mut rows = vec![row(["BUCKET", "OBJECTS", "SIZE", "OTHER VERSIONS", "VERSIONING", "OWNER", "MADE (UTC)"])];
+    let mut rows = vec![row(["BUCKET", "OBJECTS", "SIZE", "NONCURRENT", "VERSIONING", "OWNER", "CREATED (UTC)"])];
     rows.extend(buckets.iter().map(|bucket| {
         let usage = &bucket.usage;
         let versioning = match bucket.versioning {
@@ -294,13 +304,10 @@ pub fn buckets(buckets: &[Bucket]) -> String {
             Versioning::Enabled => "on",
             Versioning::Suspended => "suspended",
         };
-        let others = match usage.noncurrent_versions {
-            0 => "none".to_owned(),
-            versions => format!("{}, {}", number(versions), bytes(usage.noncurrent_bytes)),
-        };
+        let others = count_and_size(usage.noncurrent_versions, usage.noncurrent_bytes);
         let of = |held: String, most: Option<String>| most.map_or(held.clone(), |most| format!("{held} of {most}"));
         let objects = of(number(usage.objects), bucket.quota.objects.map(number));
-        // A quota counts all of it.
+        // A quota also counts noncurrent versions and incomplete uploads.
         let size = match bucket.quota.bytes {
             None => bytes(usage.object_bytes),
             most => of(bytes(usage.total_bytes), most.map(bytes)),
@@ -310,12 +317,12 @@ pub fn buckets(buckets: &[Bucket]) -> String {
     table(&rows) + &unknown(buckets)
 }
 
-/// Buckets of which nothing is known now, a sentence each.
+/// One sentence for each bucket whose usage is unavailable.
 pub fn unknown<'a>(buckets: impl IntoIterator<Item = &'a Bucket>) -> String {
     let mut text = String::new();
     for bucket in buckets {
         if let Some(problem) = &bucket.problem {
-            let _ = writeln!(text, "What {} holds is not known now: {problem}.", bucket.name);
+            let _ = writeln!(text, "The usage of {} is unavailable: {problem}.", bucket.name);
         }
     }
     text

@@ -1,4 +1,4 @@
-//! What a store stands on, as administration sees it: directories of this machine, or a database and clusters.
+//! What the admin server needs from the storage engines. The binary implements the traits.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -57,31 +57,31 @@ pub trait DestinationEngines: Send + Sync {
     fn close(self: Box<Self>) -> BoxFuture<'static, ()>;
 }
 
-/// The engines below a store.
+/// The storage engines of one catalog database.
 pub struct Below {
-    /// The zones' chunks.
+    /// Each zone's chunk store.
     pub slots: [Arc<dyn ZoneHandle>; ZONE_COUNT],
-    /// The rest.
+    /// The engines that depend on the deployment mode.
     pub form: Form,
 }
 
-/// The two forms of a store.
+/// The deployment mode and its engines.
 pub enum Form {
-    /// Three directories, each with a log of the catalog.
+    /// Embedded: three directories, each with a copy of the catalog log.
     Directories(Arc<Replicated<CatalogMachine>>),
-    /// A catalog in PostgreSQL, and three SeaweedFS clusters.
+    /// Clustered: a PostgreSQL catalog and three SeaweedFS clusters.
     Clusters {
-        /// Whose store it is.
+        /// The store's ID.
         store: StoreId,
         /// The catalog.
         catalog: Arc<PostgresCatalog>,
-        /// How the clusters are.
+        /// Each zone's cluster.
         states: [Arc<dyn Cluster>; ZONE_COUNT],
     },
 }
 
 impl Below {
-    /// Whose store it is.
+    /// The store's ID.
     pub fn store(&self) -> StoreId {
         match &self.form {
             Form::Directories(log) => log.store(),
@@ -89,7 +89,7 @@ impl Below {
         }
     }
 
-    /// The logs of the catalog, where there are any.
+    /// The catalog log, in embedded mode.
     pub fn log(&self) -> Option<&Replicated<CatalogMachine>> {
         match &self.form {
             Form::Directories(log) => Some(log),
@@ -97,7 +97,7 @@ impl Below {
         }
     }
 
-    /// A zone's present life.
+    /// A zone's current incarnation.
     pub fn incarnation(&self, zone: ZoneIndex) -> u64 {
         match self.log() {
             Some(log) => log.incarnation(zone).0,
@@ -105,7 +105,7 @@ impl Below {
         }
     }
 
-    /// What a zone is doing.
+    /// A zone's state.
     pub fn phase(&self, zone: ZoneIndex) -> api::ZonePhase {
         match &self.form {
             Form::Directories(log) => match &log.zones()[zone.get()].borrow().phase {
@@ -122,7 +122,8 @@ impl Below {
         }
     }
 
-    /// Whether as many zones may be written to as have to be, as far as is known of their clusters. What is known of directories shows in the store itself.
+    /// Whether at least two clusters are writable. Always true in embedded mode, where the store's own readiness covers the
+    /// zones.
     pub fn has_two_zones(&self) -> bool {
         match &self.form {
             Form::Directories(_) => true,
@@ -130,7 +131,7 @@ impl Below {
         }
     }
 
-    /// What is to be known of a zone's cluster, a sentence each.
+    /// Problems with a zone's SeaweedFS volumes, one sentence each.
     pub fn notices(&self, zone: ZoneIndex) -> Vec<String> {
         match &self.form {
             Form::Directories(_) => Vec::new(),

@@ -1,37 +1,27 @@
-//! Who asks for something: what the log of changes says of it.
+//! The identity of an authenticated caller, as the audit log records it.
 
 use std::net::SocketAddr;
 
-/// Somebody who may administer.
+/// An authenticated administrator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Caller {
-    /// At the other end of the Unix socket, by the word of the kernel.
-    Local {
-        /// The user.
-        uid: u32,
-        /// The process, where the kernel says.
-        pid: Option<i32>,
-    },
-    /// Over the network.
-    Network {
-        /// From where.
-        from: SocketAddr,
-        /// By what it is known.
-        credential: Credential,
-    },
+    /// A peer of the Unix socket, identified by the kernel.
+    Local { uid: u32, pid: Option<i32> },
+    /// A client of the network listener.
+    Network { from: SocketAddr, credential: Credential },
 }
 
-/// By what somebody on the network is known. Nothing of it is secret.
+/// Identifies a network caller's credential without revealing it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Credential {
     /// The name of the token.
     Token(String),
-    /// The SHA-256 fingerprint of the client certificate, in hexadecimal digits.
+    /// The SHA-256 fingerprint of the client certificate, in hexadecimal.
     Certificate(String),
 }
 
 impl Caller {
-    /// The user, where it is on this machine.
+    /// The user ID of a local caller.
     pub fn uid(&self) -> Option<u32> {
         match self {
             Self::Local { uid, .. } => Some(*uid),
@@ -39,7 +29,7 @@ impl Caller {
         }
     }
 
-    /// The process, where it is on this machine.
+    /// The process ID of a local caller.
     pub fn pid(&self) -> Option<i32> {
         match self {
             Self::Local { pid, .. } => *pid,
@@ -47,7 +37,7 @@ impl Caller {
         }
     }
 
-    /// From where, where it is on the network.
+    /// The address of a network caller.
     pub fn from(&self) -> Option<String> {
         match self {
             Self::Local { .. } => None,
@@ -55,7 +45,7 @@ impl Caller {
         }
     }
 
-    /// The name of the token that it has.
+    /// The name of a network caller's token.
     pub fn token(&self) -> Option<&str> {
         match self {
             Self::Network { credential: Credential::Token(name), .. } => Some(name),
@@ -63,7 +53,7 @@ impl Caller {
         }
     }
 
-    /// The fingerprint of the certificate that it has.
+    /// The fingerprint of a network caller's certificate.
     pub fn certificate(&self) -> Option<&str> {
         match self {
             Self::Network { credential: Credential::Certificate(fingerprint), .. } => Some(fingerprint),

@@ -1,4 +1,5 @@
-//! HTTP/1.1 for administration: few connections, small requests, everything bounded in bytes and time, in both directions.
+//! HTTP/1.1 connection handling for the admin, health and metrics listeners. Connection counts, request sizes and all waits are
+//! limited.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -23,33 +24,32 @@ use super::error::ApiError;
 use super::write_timeout::Unstalled;
 use cairn_admin_api::FailureCode;
 
-/// The most bytes of a request's head.
+/// The size limit of the request line and headers.
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// The most headers.
 const HEADERS_MAX: usize = 64;
-/// The most bytes of a request's body.
+/// The size limit of a request body.
 pub const BODY_BYTES_MAX: usize = 64 << 10;
-/// How long the head of a request may take, which is also how long a connection may be idle.
+/// The deadline for a request's headers. It is also the idle timeout.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the body of a request may take.
+/// The deadline for a request's body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the other side may take nothing of an answer that is being sent.
+/// How long a write may wait for a client that is not reading.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a connection may take for its last answer once the service stops: as long as a body may, and a little.
+/// How long a connection has for its last response during shutdown: slightly more than [`BODY_TIMEOUT`].
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// How long a listener rests after it could not take a connection.
+/// The backoff after `accept` fails.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// What administration answers with.
+/// The response type of these listeners.
 pub type Answer = Response<Body>;
 
-/// Bounds the connections of one listener. What is over it waits in the kernel's queue.
+/// Limits the connections of one listener. Excess connections wait in the kernel's backlog.
 pub fn slots(count: usize) -> Arc<Semaphore> {
     Arc::new(Semaphore::new(count))
 }
 
-/// A listener's next connection, and the slot that it holds while it is open; `None` once `stop` holds true.
+/// Accepts the next connection with a permit to hold while it is open. Returns `None` once `stop` is true.
 pub async fn next<Connection, Accepting>(
     slots: &Arc<Semaphore>,
     accept: impl Fn() -> Accepting,
@@ -67,25 +67,25 @@ where
         if let (Ok(slot), Ok(connection)) = accepted {
             return Some((slot, connection));
         }
-        // Out of descriptors, or a connection that died in the queue.
+        // The process is out of file descriptors, or the connection was reset in the backlog.
         tokio::time::sleep(ACCEPT_PAUSE).await;
     }
 }
 
-/// Waits until all of a listener's connections are closed, for as long as their last answers may take.
+/// Waits a limited time for all of a listener's connections to close.
 pub async fn all_closed(slots: &Semaphore, count: usize) {
     let count = u32::try_from(count).unwrap_or(u32::MAX);
     if tokio::time::timeout(CLOSE_TIMEOUT, slots.acquire_many(count)).await.is_err() {
-        tracing::warn!("stopped with administration connections still open");
+        tracing::warn!("shut down with admin connections still open");
     }
 }
 
-/// Waits until `stop` holds true, or nobody is left to say so.
+/// Waits until `stop` is true or its sender is dropped.
 pub async fn stopped(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-/// Serves one connection until it is closed, or `stop` holds true or it has become so old and the running request is answered.
+/// Serves one connection until it closes. Once `stop` is true or `age_max` has passed, the running request is the last.
 pub async fn serve<Handler, Answering>(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     age_max: Option<Duration>,
@@ -110,7 +110,7 @@ pub async fn serve<Handler, Answering>(
         }
     };
     let mut is_stopping = false;
-    // In this order, so that an answer that is given after the stop says that it is the last.
+    // `stop` is checked first, so that a response sent after it has `Connection: close`.
     let outcome = tokio::select! {
         biased;
         () = stopped(&mut stop) => {
@@ -136,34 +136,34 @@ pub async fn serve<Handler, Answering>(
         }
     };
     if let Err(error) = outcome {
-        tracing::debug!(%error, "an administration connection ended early");
+        tracing::debug!(%error, "an admin connection ended with an error");
     }
 }
 
-/// The body of a request, within its bounds.
+/// Reads a request body within the size and time limits.
 pub(crate) async fn read_body(body: Body) -> Result<Bytes, ApiError> {
     match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            Err(ApiError::new(FailureCode::TooLarge, format!("a request has at most {BODY_BYTES_MAX} bytes")))
+            Err(ApiError::new(FailureCode::TooLarge, format!("the request body must be at most {BODY_BYTES_MAX} bytes")))
         }
         Ok(Err(error)) => Err(ApiError::invalid(format!("the request could not be read: {error}"))),
         Err(_) => Err(ApiError::invalid("the request took too long to arrive")),
     }
 }
 
-/// An answer in JSON.
+/// Builds a JSON response.
 pub fn json(status: StatusCode, value: &impl Serialize) -> Answer {
     match serde_json::to_vec(value) {
         Ok(mut body) => {
             body.push(b'\n');
             answer(status, "application/json", body.into())
         }
-        Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, format!("the answer could not be written: {error}\n")),
+        Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, format!("cannot serialize the response: {error}\n")),
     }
 }
 
-/// An answer for people.
+/// Builds a plain text response.
 pub fn text(status: StatusCode, body: impl Into<String>) -> Answer {
     answer(status, "text/plain; charset=utf-8", Bytes::from(body.into()))
 }
@@ -172,7 +172,7 @@ fn answer(status: StatusCode, content_type: &'static str, body: Bytes) -> Answer
     let mut answer = Response::new(Body::from(body));
     *answer.status_mut() = status;
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    // Health is about now, and an answer may hold a secret.
+    // A health check must be current, and an API response can contain a secret.
     answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     answer
 }

@@ -1,4 +1,4 @@
-//! What the administration API answers when it does not do what was asked.
+//! The errors of the admin API, their HTTP statuses, and conversions from the store's errors.
 
 use axum::response::{IntoResponse, Response};
 use cairn_store::administration::AdministrationError;
@@ -7,17 +7,17 @@ use http::StatusCode;
 
 use cairn_admin_api::{Failure, FailureCode};
 
-/// A request that failed.
+/// A failed request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
-    /// For programs.
+    /// The cause, for programs.
     pub code: FailureCode,
-    /// For people.
+    /// What happened and what to do, for people.
     pub message: String,
 }
 
-/// What the API answers.
+/// The result of a handler.
 pub type ApiResult<T> = Result<T, ApiError>;
 
 impl ApiError {
@@ -41,7 +41,7 @@ impl ApiError {
         Self::new(FailureCode::MethodNotAllowed, "this path does not support this method")
     }
 
-    /// The status that goes with the code.
+    /// The HTTP status for the error's code.
     pub fn status(&self) -> StatusCode {
         match self.code {
             FailureCode::Invalid => StatusCode::BAD_REQUEST,
@@ -71,7 +71,7 @@ impl From<AdministrationError> for ApiError {
     fn from(error: AdministrationError) -> Self {
         match error {
             AdministrationError::NotFound(what) => Self::not_found(format!("there is no such {what}")),
-            AdministrationError::Exists(what) => Self::new(FailureCode::Exists, format!("that {what} exists already")),
+            AdministrationError::Exists(what) => Self::new(FailureCode::Exists, format!("the {what} already exists")),
             AdministrationError::InUse(what) => Self::new(FailureCode::InUse, format!("the {what} is still in use")),
             AdministrationError::Invalid(why) => Self::invalid(why),
             AdministrationError::Secret(error) => Self::new(FailureCode::Internal, error.to_string()),
@@ -85,13 +85,13 @@ impl From<StoreError> for ApiError {
         match error {
             StoreError::NoSuchBucket => Self::not_found("there is no such bucket"),
             StoreError::Busy(_) | StoreError::Unavailable(_) => {
-                Self::unavailable(format!("not now: {error}. Nothing was changed."))
+                Self::unavailable(format!("{error}. Nothing was changed; try again later."))
             }
             StoreError::OutcomeUnknown(why) => Self::new(
                 FailureCode::OutcomeUnknown,
-                format!("It may or may not have been done ({why}). Look before you repeat it."),
+                format!("The change may or may not have taken effect ({why}). Check before you retry."),
             ),
-            StoreError::BucketState(why) => Self::invalid(format!("{why}: nothing was changed")),
+            StoreError::BucketState(why) => Self::invalid(format!("{why}. Nothing was changed.")),
             other => Self::new(FailureCode::Internal, other.to_string()),
         }
     }

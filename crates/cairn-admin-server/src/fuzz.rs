@@ -1,4 +1,4 @@
-//! What must hold for requests, tokens and addresses of the administration, whatever they are.
+//! Fuzz entry points. They panic when a property that callers rely on does not hold.
 
 use cairn_admin_api::tokens::{self, TOKEN_LENGTH_MAX, Token};
 use cairn_admin_api::{self as api, LIST_LIMIT_MAX, encode};
@@ -60,7 +60,7 @@ fn round_trip<T: Input + PartialEq>(body: &str) {
     assert!(again.is_ok_and(|again| again == parsed), "a request body changed in a round trip");
 }
 
-/// A file of tokens: each opens under its own name, none is short, and they are the same when they are written again.
+/// A token file. Each token is long enough and is found under its name, and the file survives a round trip.
 pub fn tokens(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let (Ok(read), Ok(known)) = (tokens::parse(text), Tokens::parse(text)) else {
@@ -70,16 +70,16 @@ pub fn tokens(data: &[u8]) {
     let mut again = String::new();
     for token in &read {
         assert!(token.secret.len() >= 43 && !token.secret.contains(char::is_whitespace), "not a token");
-        let name = known.find(token.secret.as_bytes()).unwrap_or_else(|| panic!("a token does not open"));
+        let name = known.find(token.secret.as_bytes()).unwrap_or_else(|| panic!("a listed token is not accepted"));
         assert!(token.name.as_deref().is_none_or(|own| own == name), "another token's name");
         again.extend([token.name.as_deref().unwrap_or_default(), " ", token.secret.as_str(), "\n"]);
     }
     let again = tokens::parse(&again).unwrap_or_else(|words| panic!("{words}"));
     let same = |(one, other): (&Token, &Token)| one.name == other.name && one.secret == other.secret;
-    assert!(again.len() == read.len() && again.iter().zip(&read).all(same), "tokens change when they are written again");
+    assert!(again.len() == read.len() && again.iter().zip(&read).all(same), "tokens changed in a round trip");
 }
 
-/// One or two `Authorization` headers, one a line: at most one token comes out, and it stands in the header as it was sent.
+/// One or two `Authorization` headers, one per line. A token is extracted only from a single header, and unchanged.
 pub fn bearer_token(data: &[u8]) {
     let mut headers = HeaderMap::new();
     for line in data.split(|byte| *byte == b'\n').take(2) {
@@ -87,7 +87,7 @@ pub fn bearer_token(data: &[u8]) {
         headers.append(AUTHORIZATION, value);
     }
     if let Presented::Token(token) = presented(&headers) {
-        assert!(headers.get_all(AUTHORIZATION).iter().count() == 1, "one of two credentials was passed over");
+        assert!(headers.get_all(AUTHORIZATION).iter().count() == 1, "one of two credentials was ignored");
         assert!(
             (1..=TOKEN_LENGTH_MAX).contains(&token.len()) && data.ends_with(token.trim_ascii_end())
                 || data.trim_ascii_end().ends_with(token)

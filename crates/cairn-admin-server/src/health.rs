@@ -1,7 +1,7 @@
-//! `/healthz` and `/readyz`, over plain HTTP on the address of `--admin-listen`. Nothing else is there: administration is done over the
-//! Unix socket, or over TLS on an address of its own (K2).
+//! The health checks, over plain HTTP. The admin API is never served on this address (K2).
 //!
-//! `/healthz` says that the process lives and answers; `/readyz` that objects can be written now, or in words why not.
+//! `/healthz` succeeds while the process responds. `/readyz` succeeds while the gateway accepts writes, and otherwise gives the
+//! reason.
 
 use std::sync::Arc;
 
@@ -12,10 +12,9 @@ use tokio::sync::watch;
 use super::Admin;
 use super::connections::{self, Answer};
 
-/// The most connections at a time.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Serves health until `stop` holds true.
+/// Serves health checks until `stop` is true.
 pub async fn run(admin: Arc<Admin>, listener: TcpListener, mut stop: watch::Receiver<bool>) {
     let slots = connections::slots(CONNECTIONS_MAX);
     while let Some((slot, (stream, _))) = connections::next(&slots, || listener.accept(), &mut stop).await {
@@ -35,10 +34,10 @@ pub async fn run(admin: Arc<Admin>, listener: TcpListener, mut stop: watch::Rece
 
 fn answer(admin: &Admin, method: &Method, path: &str) -> Answer {
     if !matches!(path, "/healthz" | "/readyz") {
-        return connections::text(StatusCode::NOT_FOUND, "There is /healthz and /readyz here, and nothing else.\n");
+        return connections::text(StatusCode::NOT_FOUND, "This address serves only /healthz and /readyz.\n");
     }
     if method != Method::GET && method != Method::HEAD {
-        return connections::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET and HEAD.\n");
+        return connections::text(StatusCode::METHOD_NOT_ALLOWED, "Use GET or HEAD.\n");
     }
     match (path, admin.readiness()) {
         ("/healthz", _) => connections::text(StatusCode::OK, "alive\n"),

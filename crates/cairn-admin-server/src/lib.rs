@@ -1,9 +1,10 @@
-//! Administration: health over TCP, the versioned API over a Unix socket and, where it is asked for, over the network (K2), and `cairn admin`,
-//! which speaks it.
+//! The server of the admin API, and the health checks.
 //!
-//! They are there from the moment the data directory is locked, before the store is open, so that a start that takes long, or cannot be
-//! finished, can be looked at. What changes something is done one at a time, to its end whether or not whoever asked still listens, and is
-//! logged with who asked; secrets never are.
+//! The API is served on a Unix socket and, if configured, over TLS (K2). The listeners start as soon as the data directory is
+//! locked, before the store is open, so that a slow or stuck start can be inspected.
+//!
+//! `routes.rs` declares the operations, `handlers/` implements them, and `router.rs` connects them to HTTP. The binary supplies
+//! the running store as an [`Open`], and implements the traits in `backend.rs`.
 
 mod audit_log;
 mod backend;
@@ -44,54 +45,54 @@ pub use self::handlers::directory::TenantNames;
 pub use self::handlers::zones::status as zone_status;
 use self::handlers::{migration, zones};
 
-/// What is administered, once it is open.
+/// Handles to one open catalog database and the store on it.
 pub struct Open {
-    /// The objects, accounts and keys.
+    /// Objects, accounts and keys.
     pub store: Arc<Store>,
-    /// All metadata.
+    /// The database's catalog.
     pub catalog: Arc<dyn Catalog>,
-    /// The engines.
+    /// The storage engines.
     pub below: Below,
-    /// For new credentials.
+    /// The source of new credentials.
     pub random: Arc<dyn Random>,
-    /// What clients see: this store, or all databases behind one front.
+    /// The store as S3 clients see it, across all databases.
     pub front: Arc<dyn ObjectStore>,
-    /// Of the first database: the others, in the order of their numbers (ADR 16).
+    /// The additional databases in numerical order (ADR 16). Only the first database has any.
     pub further: Vec<Self>,
 }
 
 impl Open {
-    /// Whether objects of this database can be written now.
+    /// Whether this database accepts writes.
     fn is_ready(&self) -> bool {
         self.store.is_ready() && self.below.has_two_zones()
     }
 
-    /// All databases, in the order of their numbers.
+    /// This database, then the additional ones.
     pub fn databases(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(&self.further)
     }
 
-    /// Whose bucket this is.
+    /// The database that holds a bucket.
     pub fn database_of(&self, bucket: BucketId) -> &Self {
         self.databases().nth(bucket.database()).unwrap_or(self)
     }
 }
 
-/// What administration knows of the service.
+/// The gateway's state, as the admin server sees it.
 pub struct Admin {
-    /// The zones' names, and where they are, in the order of their indices.
+    /// Each zone's name and location, in index order.
     places: Vec<(ZoneName, String)>,
     open: OnceLock<Open>,
     stopping: AtomicBool,
-    /// The store's move to other engines, if there was one since the start.
+    /// The most recent migration since the gateway started.
     migration: parking_lot::Mutex<Option<Arc<migration::Migration>>>,
     load_destination: LoadDestination,
-    /// Held by each change: what it looked up first still holds when it is made.
+    /// Held during each mutation, so that what it has read is still true when it writes.
     changing: tokio::sync::Mutex<()>,
 }
 
 impl Admin {
-    /// Of a service that starts.
+    /// Creates the state of a gateway that is starting.
     pub fn new(places: impl IntoIterator<Item = (ZoneName, String)>, load_destination: LoadDestination) -> Arc<Self> {
         Arc::new(Self {
             places: places.into_iter().collect(),
@@ -109,40 +110,40 @@ impl Admin {
         Self::new([], |_| Err("this gateway has no store".to_owned()))
     }
 
-    /// The store is open.
+    /// Records that the store is open.
     pub fn opened(&self, open: Open) {
         let _ = self.open.set(open);
     }
 
-    /// The service stops: it is not ready any more.
+    /// Records that the gateway is shutting down, which fails the readiness check.
     pub fn stopping(&self) {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
-    /// What is open; an error while it is not.
+    /// Returns the first database, or `Unavailable` while the store is being opened.
     pub fn open(&self) -> ApiResult<&Open> {
-        self.open.get().ok_or_else(|| ApiError::unavailable(format!("the service is not open yet: {STARTING}")))
+        self.open.get().ok_or_else(|| ApiError::unavailable(STARTING))
     }
 
-    /// Whether objects can be written now; else why not, in words.
+    /// Succeeds if the gateway accepts writes, and otherwise explains why not.
     pub fn readiness(&self) -> Result<(), String> {
         if self.stopping.load(Ordering::Relaxed) {
-            return Err("the service is stopping".to_owned());
+            return Err("the gateway is shutting down".to_owned());
         }
         let open = self.open.get().ok_or(STARTING)?;
         if open.is_ready() { Ok(()) } else { Err(zones::why_not_ready(self, open)) }
     }
 }
 
-/// How long a change that is being made may go on when the service stops.
+/// How long shutdown waits for a running mutation.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-const STARTING: &str = "it is starting, and reads the catalog";
+const STARTING: &str = "the gateway is starting and has not opened the catalog yet";
 
-/// The listeners of administration.
+/// The running listeners: health checks, the admin socket and the network API.
 pub struct Listeners {
-    /// Where health is served.
+    /// The bound address of the health checks.
     pub health: Option<SocketAddr>,
-    /// Where the API is.
+    /// The bound address of the network API.
     pub network: Option<SocketAddr>,
     admin: Arc<Admin>,
     stop: watch::Sender<bool>,
@@ -150,7 +151,7 @@ pub struct Listeners {
 }
 
 impl Listeners {
-    /// Listens in the data directory, which must be locked, and on these addresses.
+    /// Starts the listeners. The caller must hold the lock of the data directory.
     pub fn start(
         admin: &Arc<Admin>,
         data: &Path,
@@ -159,7 +160,7 @@ impl Listeners {
     ) -> Result<Self, String> {
         let stop = watch::Sender::new(false);
         let socket = socket::Listener::bind(data)
-            .map_err(|error| format!("the administration socket {} cannot be made: {error}", data.join(SOCKET_NAME).display()))?;
+            .map_err(|error| format!("cannot create the admin socket {}: {error}", data.join(SOCKET_NAME).display()))?;
         let mut listeners = Self { health: None, network: None, admin: admin.clone(), running: Vec::new(), stop };
         if let Some(listener) = health {
             listeners.health = listener.local_addr().ok();
@@ -173,14 +174,14 @@ impl Listeners {
         Ok(listeners)
     }
 
-    /// Stops listening, removes the socket, and waits for the answers and the change that are under way, within bounds.
+    /// Stops listening, removes the socket, and waits a limited time for running requests and mutations.
     pub async fn stop(self) {
         self.stop.send_replace(true);
         for running in self.running {
             let _ = running.await;
         }
         if tokio::time::timeout(CHANGE_TIMEOUT, self.admin.changing.lock()).await.is_err() {
-            tracing::warn!("stopped while a change was being made: look whether it was");
+            tracing::warn!("shut down during an admin change; check whether it took effect");
         }
     }
 }

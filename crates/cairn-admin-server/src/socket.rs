@@ -1,7 +1,7 @@
-//! The Unix socket `DIR/admin.sock`: who may use it, and how it is reached however long the path is.
+//! Serves the API on the Unix socket `DIR/admin.sock`.
 //!
-//! Three things keep others out (K2): the data directory, which is made with mode 0700; the socket's own mode, 0600; and the kernel's word
-//! on who is at the other end, which must be the user that serves, or root. So no token has to be kept on any disk.
+//! Three checks keep other users out (K2): the data directory has mode 0700, the socket has mode 0600, and the peer's user ID
+//! must be the gateway's or root's. So no token needs to be stored on disk.
 
 use std::fs::Permissions;
 use std::io;
@@ -20,10 +20,9 @@ use super::error::ApiError;
 use super::{Admin, router};
 use cairn_admin_api::FailureCode;
 
-/// The most connections at a time.
 const CONNECTIONS_MAX: usize = 32;
 
-/// Whether a user may administer a service that runs as `own_uid`.
+/// Whether a user may administer a gateway that runs as `own_uid`.
 fn is_allowed(uid: u32, own_uid: u32) -> bool {
     uid == own_uid || uid == 0
 }
@@ -35,8 +34,8 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Listens in a data directory, whose lock must be held: whatever has the socket's name there is left over from a process that ended, and
-    /// is replaced.
+    /// Binds the socket in a data directory. The caller holds the directory's lock, so an existing socket is stale and is
+    /// replaced.
     pub fn bind(directory: &Path) -> io::Result<Self> {
         let path = directory.join(SOCKET_NAME);
         match std::fs::remove_file(&path) {
@@ -48,7 +47,7 @@ impl Listener {
         Ok(Self { listener, path })
     }
 
-    /// Serves until `stop` holds true, and removes the socket. The data directory's lock must be held until then.
+    /// Serves until `stop` is true, then removes the socket. The data directory must stay locked until this returns.
     pub async fn run(self, admin: Arc<Admin>, mut stop: watch::Receiver<bool>) {
         let own_uid = rustix::process::geteuid().as_raw();
         let slots = connections::slots(CONNECTIONS_MAX);
@@ -68,13 +67,13 @@ async fn serve(admin: Arc<Admin>, stream: UnixStream, own_uid: u32, stop: watch:
     let (uid, pid) = match stream.peer_cred() {
         Ok(credentials) => (credentials.uid(), credentials.pid()),
         Err(error) => {
-            tracing::warn!(%error, "a connection to the administration socket is refused: the kernel does not say whose it is");
+            tracing::warn!(%error, "admin socket connection refused: cannot read the peer's credentials");
             return;
         }
     };
     let is_allowed = is_allowed(uid, own_uid);
     if !is_allowed {
-        tracing::warn!(uid, pid, "a connection to the administration socket is refused");
+        tracing::warn!(uid, pid, "admin socket connection refused");
     }
     let handler = |request| {
         let admin = admin.clone();
@@ -82,7 +81,7 @@ async fn serve(admin: Arc<Admin>, stream: UnixStream, own_uid: u32, stop: watch:
             if is_allowed {
                 return router::respond(&admin, Caller::Local { uid, pid }, request).await;
             }
-            let message = format!("user {uid} may not administer this service: only user {own_uid} and root may");
+            let message = format!("user {uid} may not administer this gateway: only user {own_uid} and root may");
             ApiError::new(FailureCode::Forbidden, message).into_response()
         }
     };
@@ -104,7 +103,7 @@ mod tests {
         assert!(is_allowed(0, 1000));
         assert!(!is_allowed(1001, 1000));
         assert!(!is_allowed(65534, 1000));
-        assert!(!is_allowed(1000, 0), "nobody but root administers root's service");
+        assert!(!is_allowed(1000, 0), "only root administers a gateway that runs as root");
     }
 
     #[tokio::test]
@@ -112,7 +111,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let directory = root.path().join("d".repeat(120));
         std::fs::create_dir(&directory).unwrap();
-        // What a process that was killed leaves behind.
+        // A killed process leaves a stale socket.
         drop(std::os::unix::net::UnixListener::bind(Address::of(&directory).unwrap().path).unwrap());
         assert_eq!(connect(&directory).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
 

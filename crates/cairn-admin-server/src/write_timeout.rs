@@ -1,7 +1,7 @@
-//! A connection whose other side has to take what is sent to it: one that takes nothing for too long is an error.
+//! A write timeout for a stream.
 //!
-//! HTTP bounds how long a request may take to arrive; nothing else bounds how long an answer may take to leave, and a connection whose
-//! answers nobody reads would be held for ever.
+//! hyper limits how long a request may take to arrive, but not how long a response may take to leave. Without this, a client that
+//! never reads would hold its connection forever.
 
 use std::future::Future;
 use std::io;
@@ -12,22 +12,22 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-/// The connection.
+/// A stream whose writes fail if the peer stops reading.
 pub struct Unstalled<Stream> {
     stream: Stream,
     timeout: Duration,
-    /// Runs out when the other side has taken nothing for `timeout`. It counts while something waits to be taken.
+    /// Runs only while a write is pending.
     deadline: Pin<Box<Sleep>>,
     is_waiting: bool,
 }
 
 impl<Stream> Unstalled<Stream> {
-    /// Bounds how long something that is sent may wait.
+    /// Wraps a stream. A write fails after `timeout` without progress.
     pub fn new(stream: Stream, timeout: Duration) -> Self {
         Self { stream, timeout, deadline: Box::pin(tokio::time::sleep(timeout)), is_waiting: false }
     }
 
-    /// What came of sending: an error where it has waited for too long.
+    /// Passes on the result of a write, or fails it if it has been pending for too long.
     fn bounded<T>(&mut self, context: &mut Context<'_>, outcome: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if outcome.is_ready() {
             self.is_waiting = false;
@@ -39,7 +39,7 @@ impl<Stream> Unstalled<Stream> {
             self.deadline.as_mut().reset(deadline);
         }
         ready!(self.deadline.as_mut().poll(context));
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the other side does not take what is sent to it")))
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client is not reading the response")))
     }
 }
 
@@ -81,7 +81,7 @@ mod tests {
             let outcome = server.write_all(&[7; 64 * 10]).await;
             (outcome.map_err(|error| error.kind()), server)
         });
-        // Something every 20 s, which takes longer than 30 s in sum.
+        // The client reads every 20 s, and takes longer than the timeout in total.
         for _ in 0..10 {
             tokio::time::sleep(Duration::from_secs(20)).await;
             client.read_exact(&mut [0; 64]).await.unwrap();
@@ -90,7 +90,7 @@ mod tests {
         assert_eq!(outcome, Ok(()));
         assert!(started.elapsed() > Duration::from_secs(100));
 
-        // A pause in which nothing waits does not count.
+        // Idle time does not count.
         tokio::time::sleep(Duration::from_secs(1000)).await;
         let started = Instant::now();
         assert_eq!(server.write_all(&[7; 65]).await.map_err(|error| error.kind()), Err(io::ErrorKind::TimedOut));

@@ -164,7 +164,7 @@ fn administration_over_the_network_is_not_served_openly() {
     );
     refused(&with_file, &[], 1, &["--admin-api-token-file: ", "tokens cannot be read"]);
     write("secret\n", 0o600);
-    refused(&with_file, &[], 1, &["tokens: line 1: a token is made of at least 32 random bytes", "openssl rand"]);
+    refused(&with_file, &[], 1, &["tokens: line 1: a token needs at least 32 random bytes", "openssl rand"]);
     write("", 0o600);
     refused(&with_file, &[], 1, &["there is no token"]);
     write(token, 0o644);
@@ -172,7 +172,7 @@ fn administration_over_the_network_is_not_served_openly() {
     write(token, 0o600);
     refused(&with_file, &[], 1, &["the TLS file", "chain.pem cannot be read"]);
     refused(&with_file, &[("CAIRN_ADMIN_API_TOKEN", token)], 1, &["either --admin-api-token-file or CAIRN_ADMIN_API_TOKEN"]);
-    refused(&tls, &[("CAIRN_ADMIN_API_TOKEN", "guess-me")], 1, &["CAIRN_ADMIN_API_TOKEN: line 1: a token is made of"]);
+    refused(&tls, &[("CAIRN_ADMIN_API_TOKEN", "guess-me")], 1, &["CAIRN_ADMIN_API_TOKEN: line 1: a token needs"]);
     refused(&["--admin-api-tls-cert", "chain.pem"], &[], 2, &["--admin-api-tls-key"]);
     let nowhere = serve(root.path(), &["--admin-api-token-file", "tokens"], &[]);
     assert_says(&nowhere, 2, &["--admin-api-listen"]);

@@ -7,26 +7,26 @@ use super::filters;
 use crate::output::Output;
 use crate::{Client, ClientResult, encode, render};
 
-/// About accounts.
+/// The subcommands of `cairn admin account`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum AccountCommand {
-    /// Make an account.
+    /// Create an account
     Create {
-        /// Its name.
+        /// The account's name
         name: String,
-        /// Its tenant; the default one if not given.
+        /// The tenant [default: the default tenant]
         #[arg(long)]
         tenant: Option<String>,
     },
-    /// Show the accounts.
+    /// List accounts
     List {
-        /// Of this tenant only.
+        /// List only this tenant's accounts
         #[arg(long)]
         tenant: Option<String>,
     },
-    /// Remove an account that has no buckets and no keys.
+    /// Delete an account that has no buckets and no keys
     Delete {
-        /// Its id, as `account list` shows it.
+        /// The account's ID, from `cairn admin account list`
         id: String,
     },
 }
@@ -37,7 +37,7 @@ pub async fn run(client: &Client, output: Output, command: AccountCommand) -> Cl
         AccountCommand::Create { name, tenant } => {
             let made: Account = client.post("/v1/accounts", &NewAccount { name, tenant }).await?;
             output.result(&made, || {
-                format!("Made the account {} in the tenant {}. Its id is\n{}\n", made.name, made.tenant, made.id)
+                format!("Created the account {} in the tenant {}. Its ID is\n{}\n", made.name, made.tenant, made.id)
             })
         }
         AccountCommand::List { tenant } => {
@@ -46,7 +46,7 @@ pub async fn run(client: &Client, output: Output, command: AccountCommand) -> Cl
         }
         AccountCommand::Delete { id } => {
             let done: Empty = client.delete(&format!("/v1/accounts/{}", encode(&id))).await?;
-            output.result(&done, || format!("Removed the account {id}.\n"))
+            output.result(&done, || format!("Deleted the account {id}.\n"))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `cairn admin audit`: starts an audit, tells how it is going, and says at the end whether everything is whole.
+//! `cairn admin audit`: starts an audit, reports its progress, and prints the result.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -7,16 +7,14 @@ use cairn_config::value;
 use clap::Args;
 
 use crate::output::Output;
-use crate::render::{bytes, count, number, row, table};
+use crate::render::{bytes, count, count_and_size, lost_chunks, number, row, table};
 use crate::{Client, ClientResult};
 use cairn_admin_api::{Audit, AuditState, AuditedZone, Failure, FailureCode, NewAudit};
 
-/// How often it is asked how the audit is going.
 const ASK_EVERY: Duration = Duration::from_millis(500);
-/// How often people are told.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// How the audit is made.
+/// The options of `cairn admin audit`.
 #[derive(Debug, Clone, Args)]
 pub struct AuditOptions {
     /// Read rate limit per second for all zones together, such as 200MB or 1GiB; a bare number is MiB [default: 64MiB]
@@ -26,13 +24,13 @@ pub struct AuditOptions {
     /// as problems [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = parse_settle)]
     pub settle_seconds: Option<u64>,
-    /// Start it and return; it goes on in the service.
+    /// Start the audit and exit; it continues in the gateway
     #[arg(long)]
     pub no_wait: bool,
-    /// Start none: show the one that runs, or the last one.
+    /// Show the running or most recent audit instead of starting one
     #[arg(long, conflicts_with_all = ["no_wait", "bytes_per_second", "settle_seconds"])]
     pub show: bool,
-    /// Stop the one that runs.
+    /// Stop the running audit
     #[arg(long, conflicts_with_all = ["no_wait", "bytes_per_second", "settle_seconds", "show"])]
     pub stop: bool,
 }
@@ -53,7 +51,7 @@ fn parse_settle(text: &str) -> Result<u64, String> {
     }
 }
 
-/// Does what the options say. An audit that ends, and has not found everything whole, is a failure.
+/// Runs the command. Fails if the audit ends without finding all data intact.
 pub async fn run(client: &Client, output: Output, options: AuditOptions) -> ClientResult<()> {
     if options.stop {
         let audit: Audit = client.delete("/v1/audit").await?;
@@ -65,14 +63,14 @@ pub async fn run(client: &Client, output: Output, options: AuditOptions) -> Clie
         let request = NewAudit { bytes_per_second: options.bytes_per_second, settle_seconds: options.settle_seconds };
         match client.post("/v1/audit", &request).await {
             Err(failure) if failure.code == FailureCode::Exists => {
-                output.remark("An audit runs already; this is the one that is shown. (`--stop` stops it.)");
+                output.remark("An audit is already running, so that one is shown. Use --stop to stop it.");
                 client.get("/v1/audit").await?
             }
             answer => answer?,
         }
     };
     if !options.show && !options.no_wait {
-        output.remark("Everything is read once; Ctrl-C leaves the audit running, and `cairn admin audit --show` shows it.");
+        output.remark("Reading all data. The audit continues after Ctrl-C; `cairn admin audit --show` shows its progress.");
         let mut told = tokio::time::Instant::now();
         while is_running(audit.state) {
             tokio::time::sleep(ASK_EVERY).await;
@@ -85,9 +83,9 @@ pub async fn run(client: &Client, output: Output, options: AuditOptions) -> Clie
     }
     output.result(&audit, || text(&audit))?;
     match audit.state {
-        AuditState::Done if !audit.whole => Err(not_whole("Not everything is whole: see above. Nothing was removed.")),
-        AuditState::Failed => Err(not_whole("The audit could not look at everything: see above.")),
-        AuditState::Stopped if !options.show => Err(not_whole("The audit was stopped before it had looked at everything.")),
+        AuditState::Done if !audit.whole => Err(not_whole("The audit found problems; see above. Nothing was deleted.")),
+        AuditState::Failed => Err(not_whole("The audit could not check all data; see above.")),
+        AuditState::Stopped if !options.show => Err(not_whole("The audit was stopped before it finished.")),
         _ => Ok(()),
     }
 }
@@ -100,58 +98,57 @@ fn is_running(state: AuditState) -> bool {
     !matches!(state, AuditState::Done | AuditState::Stopped | AuditState::Failed)
 }
 
-/// A line for whoever waits.
+/// One line of progress.
 fn progress(audit: &Audit) -> String {
     let read: u64 = audit.zones.iter().map(|zone| zone.good_bytes).sum();
     let versions = count(audit.objects.versions, "object", "objects");
     match audit.state {
-        AuditState::Objects => format!("Looking for the places of objects: {versions} so far."),
+        AuditState::Objects => format!("Checking objects: {versions} so far."),
         AuditState::Copies => {
-            format!("Reading copies: {} of {} so far.", bytes(read), count(audit.chunks, "chunk", "chunks"))
+            format!("Reading copies: {} read, {} so far.", bytes(read), count(audit.chunks, "chunk", "chunks"))
         }
-        AuditState::Zones => "Asking for the name of each copy that the zones list.".to_owned(),
-        _ => "Waiting for changes under way to end, before it looks again at what looked wrong.".to_owned(),
+        AuditState::Zones => "Searching the zones for orphaned copies.".to_owned(),
+        _ => "Waiting for writes in progress to finish before rechecking the findings.".to_owned(),
     }
 }
 
 fn zone(zone: &AuditedZone) -> Vec<String> {
-    let of = |many: u64, size: u64| if many == 0 { "none".to_owned() } else { format!("{}, {}", number(many), bytes(size)) };
     let damaged = match zone.replaced {
         0 => number(zone.damaged),
         replaced => format!("{} ({} replaced)", number(zone.damaged), number(replaced)),
     };
     let listed = match zone.listed {
-        Some(_) => of(zone.left_over, zone.left_over_bytes),
+        Some(_) => count_and_size(zone.left_over, zone.left_over_bytes),
         None => "not listed".to_owned(),
     };
     row([
         &zone.name,
-        &of(zone.good, zone.good_bytes),
+        &count_and_size(zone.good, zone.good_bytes),
         &number(zone.absent),
         &damaged,
         &number(zone.unread),
-        &of(zone.waiting, zone.waiting_bytes),
+        &count_and_size(zone.waiting, zone.waiting_bytes),
         &listed,
     ])
 }
 
-/// For people: the verdict, what was looked at, each zone, and what is wrong.
+/// The verdict, the totals, a row per zone, and the findings.
 pub fn text(audit: &Audit) -> String {
     let mut text = match audit.state {
         AuditState::Done if audit.whole => {
-            "Whole: every object's bytes are there, and each of its chunks was read and is whole in all three zones.\n".to_owned()
+            "Healthy: all objects are complete, and every chunk is intact in all three zones.\n".to_owned()
         }
-        AuditState::Done => "NOT WHOLE.\n".to_owned(),
-        AuditState::Stopped => "Stopped before everything was looked at.\n".to_owned(),
+        AuditState::Done => "PROBLEMS FOUND.\n".to_owned(),
+        AuditState::Stopped => "The audit was stopped before it finished.\n".to_owned(),
         AuditState::Failed => {
-            format!("Not everything could be looked at: {}.\n", audit.reason.as_deref().unwrap_or("it is not said why"))
+            format!("The audit failed: {}.\n", audit.reason.as_deref().unwrap_or("no reason given"))
         }
-        _ => format!("It runs. {} Nothing of this is settled before the end.\n", progress(audit)),
+        _ => format!("The audit is running. {} These results are provisional.\n", progress(audit)),
     };
     let objects = &audit.objects;
     let _ = writeln!(
         text,
-        "{} in {}, other versions included, {}; {}; {} s.",
+        "Checked {} in {} ({}, including noncurrent versions) and {} in {} s.",
         count(objects.versions, "object", "objects"),
         count(objects.buckets, "bucket", "buckets"),
         bytes(objects.bytes),
@@ -159,18 +156,12 @@ pub fn text(audit: &Audit) -> String {
         number(audit.seconds)
     );
     if objects.broken > 0 {
-        let broken = count(objects.broken, "object has", "objects have");
-        let _ = writeln!(text, "ATTENTION: {broken} bytes that are in no place.");
+        let broken = count(objects.broken, "object refers", "objects refer");
+        let _ = writeln!(text, "ATTENTION: {broken} to missing data.");
     }
-    if audit.chunks_without_copy > 0 {
-        let lost = count(audit.chunks_without_copy, "chunk has", "chunks have");
-        let _ = writeln!(
-            text,
-            "ATTENTION: {lost} no good copy in any zone that answers. Bring back the zones that are away, or a backup of one; remove nothing."
-        );
-    }
+    text += &lost_chunks(audit.chunks_without_copy);
     text.push('\n');
-    let mut rows = vec![row(["ZONE", "WHOLE COPIES", "ABSENT", "DAMAGED", "NOT READ", "WAITING", "LEFT OVER"])];
+    let mut rows = vec![row(["ZONE", "INTACT", "MISSING", "CORRUPT", "NOT READ", "UNCOMMITTED", "ORPHANED"])];
     rows.extend(audit.zones.iter().map(zone));
     text += &table(&rows);
     if !audit.findings.is_empty() {

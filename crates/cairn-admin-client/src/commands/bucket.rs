@@ -8,50 +8,54 @@ use crate::render::{self, bytes, count, minute, number, row, table};
 use crate::{Client, ClientResult, encode};
 use cairn_admin_api::{Bucket, Empty, Failure, FailureCode, List, Quota, RestoreBucket, TrashedBucket};
 
-/// About buckets.
+/// The subcommands of `cairn admin bucket`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum BucketCommand {
-    /// Show a tenant's buckets.
+    /// List a tenant's buckets
     List {
-        /// The tenant; the default one if not given.
+        /// The tenant [default: the default tenant]
         #[arg(long)]
         tenant: Option<String>,
     },
-    /// Delete a bucket. One that holds something goes into the trash, from which it can be had back for a while (`cairn serve --trash-days`); its name is free at once.
+    /// Delete a bucket; one that is not empty goes to the trash
+    ///
+    /// The name can be reused at once. A bucket in the trash can be restored until the gateway's --trash-retention has passed.
     Delete {
-        /// Its name.
+        /// The bucket's name
         name: String,
-        /// Its tenant; the default one if not given.
+        /// The tenant [default: the default tenant]
         #[arg(long)]
         tenant: Option<String>,
     },
-    /// Show deleted buckets that can be had back.
+    /// List the buckets in the trash
     Trash,
-    /// Have a deleted bucket back, with all that it held.
+    /// Restore a bucket and its contents from the trash
     Restore {
-        /// The name that it had, or what `cairn admin bucket trash` calls it where several had that name.
+        /// The bucket's former name, or its ID from `cairn admin bucket trash`
         name: String,
-        /// Its name from now on; the one that it had if not given.
+        /// Restore it under this name
         #[arg(long = "as", value_name = "NAME")]
         new_name: Option<String>,
     },
-    /// Set what a bucket may hold. What is not given has no bound any more; what the bucket holds already stays.
+    /// Set a bucket's quota; an omitted limit is removed
+    ///
+    /// Data above a new limit is kept.
     SetQuota {
-        /// Its name.
+        /// The bucket's name
         name: String,
-        /// Its tenant; the default one if not given.
+        /// The tenant [default: the default tenant]
         #[arg(long)]
         tenant: Option<String>,
-        /// So many objects.
+        /// Maximum number of objects
         #[arg(long)]
         objects: Option<u64>,
-        /// So many bytes, all versions and open uploads with them: `10Gi`, `500M`, `1000000`.
+        /// Maximum size of all versions and incomplete uploads, such as 10GiB or 500MB; a bare number is bytes
         #[arg(long, value_parser = cairn_config::value::size)]
         size: Option<u64>,
     },
 }
 
-/// Does it.
+/// Runs the command.
 pub async fn run(client: &Client, output: Output, command: BucketCommand) -> ClientResult<()> {
     let path = |name: &str, rest: &str, tenant| format!("/v1/buckets/{}{rest}?{}", encode(name), filters(&[("tenant", tenant)]));
     match command {
@@ -65,11 +69,11 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
                 output.result(&trashed, || {
                     let (objects, size) = (count(trashed.objects, "object", "objects"), bytes(trashed.total_bytes));
                     format!(
-                        "{name} is in the trash with {objects}, {size}. `cairn admin bucket restore {name}` brings it back.\n"
+                        "Moved {name} to the trash ({objects}, {size}). To undo this, run `cairn admin bucket restore {name}`.\n"
                     )
                 })
             }
-            outcome => output.result(&outcome?, || format!("{name} is deleted; it was empty.\n")),
+            outcome => output.result(&outcome?, || format!("Deleted the empty bucket {name}.\n")),
         },
         BucketCommand::Trash => {
             let items: Vec<TrashedBucket> = client.list("/v1/trash").await?;
@@ -81,12 +85,15 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
                 items.iter().filter(|item| item.name == name || item.id == name).map(|item| item.id.as_str()).collect();
             let id = match had_it.as_slice() {
                 [one] => *one,
-                // The service has words for what is not there.
+                // The gateway reports the unknown name.
                 [] => name.as_str(),
                 several => {
                     return Err(Failure {
                         code: FailureCode::Invalid,
-                        message: format!("several deleted buckets had that name: restore one of {}", several.join(", ")),
+                        message: format!(
+                            "several buckets in the trash have that name; restore one by its ID: {}",
+                            several.join(", ")
+                        ),
                     });
                 }
             };
@@ -103,7 +110,7 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
 
 fn trash(items: &[TrashedBucket]) -> String {
     if items.is_empty() {
-        return "Nothing is in the trash.\n".to_owned();
+        return "The trash is empty.\n".to_owned();
     }
     let mut rows = vec![row(["BUCKET", "TENANT", "OBJECTS", "SIZE", "DELETED (UTC)", "ID"])];
     rows.extend(items.iter().map(|item| {

@@ -1,4 +1,4 @@
-//! `cairn admin catalog`, and `cairn admin zone replace`: for a store on several machines.
+//! `cairn admin catalog`: recovery after a PostgreSQL catalog has lost acknowledged writes (P5).
 
 use std::fmt::Write;
 
@@ -8,31 +8,36 @@ use crate::output::Output;
 use crate::{Client, ClientResult};
 use cairn_admin_api::{CatalogStatus, RestoredCatalog, ReviewedCatalog};
 
-/// About the catalog.
+/// The subcommands of `cairn admin catalog`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum CatalogCommand {
-    /// Show which database server counts, and whether the catalog may have forgotten something.
+    /// Show the PostgreSQL primary, and whether the catalog may have lost acknowledged writes
     Status,
-    /// Say that the database was restored from a backup, right after that: until somebody has looked, nothing that nobody names is removed.
+    /// Record that the database was restored from a backup; run this right after the restore
+    ///
+    /// Garbage collection of orphaned chunks is paused until you run `cairn admin catalog reviewed`. This keeps the data of
+    /// objects that were written after the backup.
     Restored {
-        /// Which of the store's databases, where it has several; 0 is the first.
+        /// The catalog database, numbered from 0; required if the store has several
         #[arg(long)]
         database: Option<usize>,
     },
-    /// Say that you have looked at what the catalog may lack, as `status` has shown it: what nobody names may be removed again.
+    /// Confirm that you have checked for lost objects, and resume garbage collection
+    ///
+    /// Chunks that the catalog does not reference will then be deleted. `cairn admin catalog status` prints the arguments to use.
     Reviewed {
-        /// The generation that `status` has shown.
+        /// The generation that `status` printed
         generation: i64,
-        /// The timeline that `status` has shown, if it has.
+        /// The timeline that `status` printed, if it printed one
         #[arg(long)]
         timeline: Option<i64>,
-        /// Which of the store's databases, where it has several; 0 is the first.
+        /// The catalog database, numbered from 0; required if the store has several
         #[arg(long)]
         database: Option<usize>,
     },
 }
 
-/// Does it.
+/// Runs the command.
 pub async fn run(client: &Client, output: Output, command: CatalogCommand) -> ClientResult<()> {
     let status: CatalogStatus = match command {
         CatalogCommand::Status => client.get("/v1/catalog").await?,
@@ -58,22 +63,24 @@ fn text(status: &CatalogStatus) -> String {
 fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
     let mut text = String::new();
     if let Some(problem) = &status.problem {
-        return format!("It does not answer: {problem}.\n");
+        return format!("The database is unavailable: {problem}.\n");
     }
     if let Some(primary) = &status.primary {
-        let _ = writeln!(text, "PostgreSQL's primary: {}:{}, timeline {}", primary.host, primary.port, primary.timeline);
+        let _ = writeln!(text, "PostgreSQL primary: {}:{}, timeline {}", primary.host, primary.port, primary.timeline);
     }
     if !status.may_lack {
-        text.push_str("The catalog has forgotten nothing that nobody has looked at.\n");
+        text.push_str("The catalog needs no review.\n");
         return text;
     }
     let timeline = status.unattested.map_or_else(String::new, |timeline| format!(" --timeline {timeline}"));
     let database = number.map_or_else(String::new, |number| format!(" --database {number}"));
     let _ = write!(
         text,
-        "ATTENTION: the catalog may lack something that was acknowledged: it was restored, or a server was promoted that lacked some of it.\n\
-         Until you have looked, nothing that nobody names is removed from the zones, so that it can still be found; they may grow meanwhile.\n\
-         Look whether objects are missing (docs/getting-started/three-datacentres.md), and whether another gateway serves from an earlier copy of this database. Then:\n\
+        "ATTENTION: the catalog may have lost acknowledged writes. It was restored from a backup, or a lagging standby was \
+         promoted.\n\
+         Garbage collection of orphaned chunks is paused so that their data can still be recovered. Disk usage may grow.\n\
+         Check whether objects are missing, and that no gateway still uses another copy of this database\n\
+         (docs/operations/backup-and-restore.md). Then resume garbage collection:\n\
          \n  cairn admin catalog reviewed {}{timeline}{database}\n",
         status.generation
     );
@@ -99,8 +106,8 @@ mod tests {
         let well = CatalogStatus { may_lack: false, unattested: None, ..status.clone() };
         let several = CatalogStatus { further: vec![status], ..well.clone() };
         let said = text(&several);
-        assert!(said.starts_with("Catalog database 0. The catalog has forgotten nothing"), "{said}");
+        assert!(said.starts_with("Catalog database 0. The catalog needs no review."), "{said}");
         assert!(said.ends_with("\n  cairn admin catalog reviewed 3 --timeline 7 --database 1\n"), "{said}");
-        assert_eq!(text(&well), "The catalog has forgotten nothing that nobody has looked at.\n");
+        assert_eq!(text(&well), "The catalog needs no review.\n");
     }
 }

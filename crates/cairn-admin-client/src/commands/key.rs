@@ -10,78 +10,80 @@ use super::filters;
 use crate::output::Output;
 use crate::{Client, ClientResult, encode, render};
 
-/// The longest secret that is read from standard input, bytes.
+/// The size limit of a secret on standard input.
 const SECRET_BYTES_MAX: u64 = 4096;
 
-/// About access keys.
+/// The subcommands of `cairn admin key`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum KeyCommand {
-    /// Make a key, and print both halves: this once, they cannot be had again.
+    /// Create an access key and print its secret, which cannot be shown again
     #[command(group = ArgGroup::new("opens").required(true).args(["buckets", "whole_tenant", "root"]))]
     Create {
         /// What the key may access.
         #[command(flatten)]
         rights: Rights,
-        /// A root key: it opens everything in the default tenant.
+        /// Create a root key, which has full access to the default tenant
         #[arg(long, conflicts_with_all = ["readonly", "tenant", "whole_tenant", "buckets"])]
         root: bool,
     },
-    /// Take a key that exists elsewhere, so that its users need not change anything. Without --bucket it opens every bucket of its tenant.
+    /// Import an existing access key, so that its users can keep their credentials
+    ///
+    /// Without --bucket, the key has access to every bucket of its tenant.
     Import {
         /// What the key may access.
         #[command(flatten)]
         rights: Rights,
-        /// The public half.
+        /// The access key ID
         #[arg(long, env = "CAIRN_ACCESS_KEY_ID", value_name = "ID")]
         access_key_id: String,
-        /// The secret half; "-" reads it from standard input. Other users see command lines: better give it so, or by the variable.
+        /// The secret, or "-" to read it from standard input. Prefer "-" or the variable: other users can see command lines
         #[arg(long, env = "CAIRN_SECRET_ACCESS_KEY", hide_env_values = true, value_name = "SECRET")]
         secret_access_key: HiddenText,
     },
-    /// Show the keys, and what each opens. Secrets are never shown.
+    /// List access keys and their permissions, without secrets
     List {
-        /// Of this tenant only.
+        /// List only this tenant's keys
         #[arg(long)]
         tenant: Option<String>,
-        /// Of this account only (id or name), in --tenant or the default one.
+        /// List only the keys of this account (ID or name), in --tenant or the default tenant
         #[arg(long)]
         account: Option<String>,
-        /// Those that were given this bucket, in --tenant or the default one.
+        /// List only keys with a grant on this bucket, in --tenant or the default tenant
         #[arg(long)]
         bucket: Option<String>,
     },
-    /// Revoke a key: within a second it opens nothing.
+    /// Revoke an access key; it stops working within a second
     Revoke {
-        /// Its public half.
+        /// The access key ID
         #[arg(value_name = "ID")]
         access_key_id: String,
     },
 }
 
-/// What a key is to open, and who it acts for.
+/// A key's permissions and owner.
 #[derive(Debug, Clone, Args)]
 pub struct Rights {
-    /// A bucket that it opens, and nothing else; may be given more than once.
+    /// Grant access to this bucket only; repeat it for several buckets
     #[arg(long = "bucket", value_name = "BUCKET")]
     pub buckets: Vec<String>,
-    /// It opens every bucket of its tenant, those to come included, and may make and remove buckets.
+    /// Grant access to all current and future buckets of the tenant, and allow creating and deleting buckets
     #[arg(long, conflicts_with = "buckets")]
     pub whole_tenant: bool,
-    /// It reads and lists, and can change nothing.
+    /// Allow only reading and listing
     #[arg(long)]
     pub readonly: bool,
-    /// The tenant in which it finds buckets; the default one if not given.
+    /// The tenant in which the key resolves bucket names [default: the default tenant]
     #[arg(long)]
     pub tenant: Option<String>,
-    /// Who it acts for (id or name). If not given: the owner of the first bucket, else the tenant's account "root".
+    /// The key's account, by ID or name [default: the owner of the first bucket, or the tenant's account "root"]
     #[arg(long)]
     pub account: Option<String>,
-    /// A note for people, shown in the list.
+    /// A note that `cairn admin key list` shows
     #[arg(long)]
     pub description: Option<String>,
 }
 
-/// A text from the command line that is not shown.
+/// An argument that is redacted in debug output.
 #[derive(Clone)]
 pub struct HiddenText(String);
 
@@ -100,7 +102,7 @@ impl fmt::Debug for HiddenText {
 }
 
 impl HiddenText {
-    /// The text, or what standard input begins with.
+    /// Returns the argument, or the first line of `input` if the argument is `-`.
     fn read(self, input: impl Read) -> ClientResult<Secret> {
         if self.0 != "-" {
             return Ok(Secret(self.0));
@@ -138,7 +140,7 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
     match command {
         KeyCommand::Create { rights, root } => {
             let made: CreatedKey = client.post("/v1/keys", &rights.key(root, None)).await?;
-            output.remark(&format!("{} The secret is shown this once:", render::key_sentence(&made.key)));
+            output.remark(&format!("{} Its secret is shown only this once:", render::key_sentence(&made.key)));
             output.result(&made, || render::credentials(&made))
         }
         KeyCommand::Import { rights, access_key_id, secret_access_key } => {
@@ -154,7 +156,7 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
         }
         KeyCommand::Revoke { access_key_id } => {
             let done: Empty = client.delete(&format!("/v1/keys/{}", encode(&access_key_id))).await?;
-            output.result(&done, || format!("Revoked {access_key_id}: it opens nothing any more.\n"))
+            output.result(&done, || format!("Revoked the key {access_key_id}.\n"))
         }
     }
 }

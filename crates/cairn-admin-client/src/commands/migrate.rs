@@ -11,34 +11,35 @@ use crate::render::{bytes, count, number};
 use crate::{Client, ClientResult};
 use cairn_admin_api::{Empty, Failure, FailureCode, Migration, MigrationState, NewMigration};
 
-/// How often it is asked how the move is going.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
-/// About moving the store to other engines.
+/// The subcommands of `cairn admin migrate`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum MigrateCommand {
-    /// Begin to copy everything into the store that a configuration file describes, while this one serves; or go on where that was interrupted.
+    /// Start or resume copying this store to another one, while it keeps serving
     Start {
-        /// The other store's configuration file, on the machine where this one is served.
+        /// The destination's configuration file, on the gateway's machine
         #[arg(long, value_name = "FILE")]
         to: PathBuf,
     },
-    /// Show how it is going.
+    /// Show the migration's progress
     Status,
-    /// Copy what is left while nothing changes, compare all, and change nothing here any more. Returns when it is done: then clients go to the other store.
+    /// Freeze writes, copy and verify the rest, and leave this store read-only
+    ///
+    /// The command returns when the migration is complete. Then point clients to the destination.
     Finish,
-    /// Stop it. What was copied stays there, and `start` goes on from it.
+    /// Stop the migration; the destination keeps its data, so `start` can resume
     Stop,
 }
 
-/// Does it.
+/// Runs the command.
 pub async fn run(client: &Client, output: Output, command: MigrateCommand) -> ClientResult<()> {
     const PATH: &str = "/v1/migration";
     let migration: Migration = match command {
         MigrateCommand::Start { to } => {
             let path = std::path::absolute(&to).unwrap_or(to);
             let Some(configuration) = path.to_str().map(str::to_owned) else {
-                let message = "the path of the configuration is no text".to_owned();
+                let message = "the path of --to is not valid UTF-8".to_owned();
                 return Err(Failure { code: FailureCode::Invalid, message });
             };
             client.post(PATH, &NewMigration { configuration }).await?
@@ -47,14 +48,17 @@ pub async fn run(client: &Client, output: Output, command: MigrateCommand) -> Cl
         MigrateCommand::Stop => client.delete(PATH).await?,
         MigrateCommand::Finish => {
             let mut migration: Migration = client.post(&format!("{PATH}/finish"), &Empty {}).await?;
-            output.remark("What is left is copied; requests that change something wait at the end. Ctrl-C does not stop it.");
+            output.remark("Copying the remaining changes. Writes will be frozen at the end. Ctrl-C does not stop the migration.");
             let before = migration.problem.clone();
             while !has_ended(migration.state) {
                 tokio::time::sleep(ASK_EVERY).await;
                 migration = client.get(PATH).await?;
                 if migration.state == MigrationState::Following && migration.problem.is_some() && migration.problem != before {
                     output.result(&migration, || text(&migration))?;
-                    let message = "The move could not be finished: see above. Clients go on here; finish it again.".to_owned();
+                    let message =
+                        "The migration could not finish; see above. This store still serves clients. Fix the problem and run \
+                        `cairn admin migrate finish` again."
+                            .to_owned();
                     return Err(Failure { code: FailureCode::InUse, message });
                 }
             }
@@ -63,9 +67,7 @@ pub async fn run(client: &Client, output: Output, command: MigrateCommand) -> Cl
     };
     output.result(&migration, || text(&migration))?;
     match migration.state {
-        MigrationState::Failed => {
-            Err(Failure { code: FailureCode::Internal, message: "The store was not moved. It serves as before.".to_owned() })
-        }
+        MigrationState::Failed => Err(Failure { code: FailureCode::Internal, message: "The store was not migrated.".to_owned() }),
         _ => Ok(()),
     }
 }
@@ -74,29 +76,28 @@ fn has_ended(state: MigrationState) -> bool {
     matches!(state, MigrationState::Done | MigrationState::Stopped | MigrationState::Failed)
 }
 
-/// For people.
+/// The state, the next step and the totals.
 pub fn text(migration: &Migration) -> String {
     let to = &migration.configuration;
     let mut text = match migration.state {
-        MigrationState::Opening => format!("The store of {to} is being opened.\n"),
-        MigrationState::Copying => format!("Everything is being copied into the store of {to}.\n"),
+        MigrationState::Opening => format!("Opening the destination ({to}).\n"),
+        MigrationState::Copying => format!("Copying all data to the destination ({to}).\n"),
         MigrationState::Following => format!(
-            "All was copied into the store of {to}, and changes follow. When clients may go there: `cairn admin migrate finish`.\n"
+            "The initial copy to {to} is complete, and new changes are being copied.\n\
+             When you are ready to switch clients, run `cairn admin migrate finish`.\n"
         ),
-        MigrationState::Finishing => "The rest is being copied; requests that change something wait.\n".to_owned(),
+        MigrationState::Finishing => "Copying the remaining changes. Writes are frozen.\n".to_owned(),
         MigrationState::Done => format!(
-            "Moved: every row of both stores is the same. Start gateways with {to}, and send clients there.\n\
-             This service answers questions until you stop it, and changes nothing any more. Changes waited for {} s at most.\n",
+            "The migration is complete: both catalogs are identical. Start gateways with {to} and point clients to them.\n\
+             This store is now read-only and serves reads until you stop it. Writes were frozen for {} s at most.\n",
             seconds(migration.stood_still_ms)
         ),
-        MigrationState::Stopped => {
-            "Stopped. What was copied stays there, and `cairn admin migrate start` goes on from it.\n".to_owned()
-        }
-        MigrationState::Failed => "The move has failed. This store serves as before.\n".to_owned(),
+        MigrationState::Stopped => "The migration is stopped. Run `cairn admin migrate start` to resume it.\n".to_owned(),
+        MigrationState::Failed => "The migration failed. This store serves as before.\n".to_owned(),
     };
     let _ = writeln!(
         text,
-        "{}, {} in {}, {} s; in this round {} compared.",
+        "{}, {} copied in {}, {} s elapsed; {} compared in this pass.",
         count(migration.rows_changed, "row written", "rows written"),
         bytes(migration.bytes_copied),
         count(migration.blobs_copied, "blob", "blobs"),
@@ -134,7 +135,10 @@ mod tests {
         };
         let done = text(&migration(MigrationState::Done, None));
         assert!(done.contains("Start gateways with /etc/cairn/new.toml") && done.contains("1.2 s at most"), "{done}");
-        assert!(done.ends_with("2 rows written, 1.0 MiB in 1 blob, 61 s; in this round 12,345 rows compared.\n"), "{done}");
+        assert!(
+            done.ends_with("2 rows written, 1.0 MiB copied in 1 blob, 61 s elapsed; 12,345 rows compared in this pass.\n"),
+            "{done}"
+        );
         let following = text(&migration(MigrationState::Following, Some("why")));
         assert!(following.contains("`cairn admin migrate finish`") && following.ends_with("ATTENTION: why\n"), "{following}");
     }

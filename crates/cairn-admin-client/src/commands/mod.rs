@@ -12,7 +12,7 @@ pub mod zone;
 
 use crate::encode;
 
-/// A query of those parameters that have a value.
+/// Builds a query string from the parameters that have a value.
 fn filters(parameters: &[(&str, Option<String>)]) -> String {
     let given = parameters.iter().filter_map(|(name, value)| Some((name, value.as_deref()?)));
     given.map(|(name, value)| format!("{name}={}", encode(value))).collect::<Vec<_>>().join("&")

@@ -6,38 +6,38 @@ use clap::Subcommand;
 use crate::output::Output;
 use crate::{Client, ClientResult, encode, render};
 
-/// About tenants.
+/// The subcommands of `cairn admin tenant`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum TenantCommand {
-    /// Make a tenant.
+    /// Create a tenant
     Create {
-        /// Its name: a-z, 0-9, '-' and '.'.
+        /// The tenant's name: a-z, 0-9, '-' and '.'
         name: String,
-        /// The identity behind the name, such as a namespace's UID.
+        /// The UID of the tenant's owner, such as a Kubernetes namespace
         #[arg(long)]
         uid: Option<String>,
     },
-    /// Give a tenant to another identity, such as a namespace that was made again, which inherits all that it has.
+    /// Transfer a tenant and all it owns to another UID, such as that of a recreated namespace
     Adopt {
-        /// Its name.
+        /// The tenant's name
         name: String,
-        /// The identity: kubectl get namespace NAME -o jsonpath={.metadata.uid}
+        /// The new UID. For a namespace: kubectl get namespace NAME -o jsonpath={.metadata.uid}
         #[arg(long)]
         uid: String,
     },
-    /// Say how many buckets a tenant may have. Those that it has stay.
+    /// Limit the number of a tenant's buckets; existing buckets are kept
     SetQuota {
-        /// Its name.
+        /// The tenant's name
         name: String,
-        /// How many; as many as it likes when not given.
+        /// Maximum number of buckets; omit it to remove the limit
         #[arg(long)]
         buckets: Option<u64>,
     },
-    /// Show the tenants.
+    /// List tenants
     List,
-    /// Remove a tenant that has no buckets and no accounts.
+    /// Delete a tenant that has no buckets and no accounts
     Delete {
-        /// Its name.
+        /// The tenant's name
         name: String,
     },
 }
@@ -47,24 +47,24 @@ pub async fn run(client: &Client, output: Output, command: TenantCommand) -> Cli
     match command {
         TenantCommand::Create { name, uid } => {
             let made: Tenant = client.post("/v1/tenants", &NewTenant { name, uid }).await?;
-            output.result(&made, || format!("Made the tenant {}.\n", made.name))
+            output.result(&made, || format!("Created the tenant {}.\n", made.name))
         }
         TenantCommand::Adopt { name, uid } => {
             let adopted: Tenant = client.post(&format!("/v1/tenants/{}/adopt", encode(&name)), &AdoptTenant { uid }).await?;
             output.result(&adopted, || {
                 let (name, uid) = (&adopted.name, adopted.uid.as_deref().unwrap_or_default());
                 let operator = name.split_once('.').map(|(namespace, cluster)| {
-                    format!(" If that is a Kubernetes namespace, {namespace}, the operator has to be called {cluster} (--cluster-name).\n")
+                    format!(" If that is the Kubernetes namespace {namespace}, run the operator with --cluster-name {cluster}.\n")
                 });
-                format!("The tenant {name} is of {uid} now.{}", operator.unwrap_or_else(|| "\n".to_owned()))
+                format!("The tenant {name} now belongs to the UID {uid}.{}", operator.unwrap_or_else(|| "\n".to_owned()))
             })
         }
         TenantCommand::SetQuota { name, buckets } => {
             let path = format!("/v1/tenants/{}/quota", encode(&name));
             let tenant: Tenant = client.post(&path, &TenantQuota { buckets }).await?;
             output.result(&tenant, || match tenant.buckets_max {
-                Some(buckets) => format!("The tenant {} may have {buckets} buckets now.\n", tenant.name),
-                None => format!("The tenant {} may have any number of buckets now.\n", tenant.name),
+                Some(buckets) => format!("The tenant {} can now have up to {buckets} buckets.\n", tenant.name),
+                None => format!("The tenant {} can now have any number of buckets.\n", tenant.name),
             })
         }
         TenantCommand::List => {
@@ -73,7 +73,7 @@ pub async fn run(client: &Client, output: Output, command: TenantCommand) -> Cli
         }
         TenantCommand::Delete { name } => {
             let done: Empty = client.delete(&format!("/v1/tenants/{}", encode(&name))).await?;
-            output.result(&done, || format!("Removed the tenant {name}.\n"))
+            output.result(&done, || format!("Deleted the tenant {name}.\n"))
         }
     }
 }

@@ -1,33 +1,33 @@
-//! `cairn admin usage`: what tenants and their buckets take, from the same numbers that `GET /v1/buckets` gives.
+//! `cairn admin usage`: sums the usage that `GET /v1/buckets` reports, per tenant and in total.
 
 use serde::Serialize;
 
 use crate::output::Output;
-use crate::render::{bytes, count, number, row, table, unknown};
+use crate::render::{bytes, count, count_and_size, number, row, table, unknown};
 use crate::{Client, ClientResult, encode};
 use cairn_admin_api::{Bucket, Tenant, TrashedBucket, Usage};
 
-/// What one tenant's buckets take.
+/// The usage of one tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TenantUsage {
-    /// Its name.
+    /// The tenant's name.
     pub tenant: String,
-    /// All its buckets together.
+    /// The sum over its buckets.
     pub usage: Usage,
-    /// Each bucket, in the order of their names.
+    /// Its buckets, ordered by name.
     pub buckets: Vec<Bucket>,
 }
 
-/// What everything takes.
+/// The output of the command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct UsageReport {
-    /// All tenants together.
+    /// The sum over all tenants.
     pub usage: Usage,
-    /// Each tenant.
+    /// The usage of each tenant.
     pub tenants: Vec<TenantUsage>,
-    /// Buckets in the trash: they take space, and are in none of the sums.
+    /// Buckets in the trash. They use space but are not included in the sums.
     pub trash: Vec<TrashedBucket>,
 }
 
@@ -37,7 +37,6 @@ pub async fn run(client: &Client, output: Output, tenant: Option<String>) -> Cli
     output.result(&report, || text(&report))
 }
 
-/// Asks the service for the usage of one tenant, or of all.
 async fn ask(client: &Client, tenant: Option<String>) -> ClientResult<UsageReport> {
     let mut trash: Vec<TrashedBucket> = client.list("/v1/trash").await?;
     trash.retain(|bucket| tenant.as_ref().is_none_or(|name| *name == bucket.tenant));
@@ -67,16 +66,15 @@ fn sum<'a>(all: impl Iterator<Item = &'a Usage>) -> Usage {
 }
 
 fn line(tenant: &str, bucket: &str, usage: &Usage) -> Vec<String> {
-    let of = |many: u64, size: u64| if many == 0 { "none".to_owned() } else { format!("{}, {}", number(many), bytes(size)) };
-    let versions = of(usage.noncurrent_versions, usage.noncurrent_bytes);
-    let uploads = of(usage.uploads, usage.part_bytes);
+    let versions = count_and_size(usage.noncurrent_versions, usage.noncurrent_bytes);
+    let uploads = count_and_size(usage.uploads, usage.part_bytes);
     let (objects, size, total) = (number(usage.objects), bytes(usage.object_bytes), bytes(usage.total_bytes));
     row([tenant, bucket, &objects, &size, &versions, &uploads, &total])
 }
 
-/// For people: a line for each bucket, one for each tenant that has several, and what the total is.
+/// A row per bucket, a subtotal for each tenant that does not have exactly one, and the total.
 pub fn text(report: &UsageReport) -> String {
-    let mut rows = vec![row(["TENANT", "BUCKET", "OBJECTS", "SIZE", "OTHER VERSIONS", "UPLOADS UNDER WAY", "TOTAL"])];
+    let mut rows = vec![row(["TENANT", "BUCKET", "OBJECTS", "SIZE", "NONCURRENT", "INCOMPLETE UPLOADS", "TOTAL"])];
     for tenant in &report.tenants {
         rows.extend(tenant.buckets.iter().map(|bucket| line(&tenant.tenant, &bucket.name, &bucket.usage)));
         if tenant.buckets.len() != 1 {
@@ -97,7 +95,7 @@ pub fn text(report: &UsageReport) -> String {
         ),
     };
     format!(
-        "{}{unknown}\n{} in all: every version, and the parts of uploads that are not completed, each byte counted once although it stands in \
+        "{}{unknown}\n{} in total, including noncurrent versions and incomplete uploads, before replication to \
          three zones.\n{trash}",
         table(&rows),
         bytes(report.usage.total_bytes)
@@ -147,13 +145,13 @@ mod tests {
         assert_eq!(
             text(&UsageReport { usage: both, tenants, trash: Vec::new() }),
             "\
-TENANT   BUCKET       OBJECTS  SIZE     OTHER VERSIONS  UPLOADS UNDER WAY  TOTAL
-acme     (0 buckets)  0        0 B      none            none               0 B
-default  films        1        1.0 KiB  none            none               1.0 KiB
-default  photos       1,200    3.0 KiB  3, 1.0 KiB      2, 512 B           4.5 KiB
-default  (2 buckets)  1,201    4.0 KiB  3, 1.0 KiB      2, 512 B           5.5 KiB
+TENANT   BUCKET       OBJECTS  SIZE     NONCURRENT  INCOMPLETE UPLOADS  TOTAL
+acme     (0 buckets)  0        0 B      none        none                0 B
+default  films        1        1.0 KiB  none        none                1.0 KiB
+default  photos       1,200    3.0 KiB  3, 1.0 KiB  2, 512 B            4.5 KiB
+default  (2 buckets)  1,201    4.0 KiB  3, 1.0 KiB  2, 512 B            5.5 KiB
 
-5.5 KiB in all: every version, and the parts of uploads that are not completed, each byte counted once although it stands in three zones.
+5.5 KiB in total, including noncurrent versions and incomplete uploads, before replication to three zones.
 "
         );
     }

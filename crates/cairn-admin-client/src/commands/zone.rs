@@ -6,25 +6,27 @@ use clap::Subcommand;
 use crate::output::Output;
 use crate::{Client, ClientResult, encode, render};
 
-/// About zones.
+/// The subcommands of `cairn admin zone` that use the API.
 #[derive(Debug, Clone, Subcommand)]
 pub enum ZoneCommand {
-    /// Show what each zone is doing, and how repair is going.
+    /// Show the state of each zone, the progress of repair, and what to do next
     Status,
-    /// Give up a zone whose SeaweedFS cluster is lost for good: everything is copied anew from the other two. Says whether it can be done; does it with
-    /// --confirm.
+    /// Rebuild a zone whose SeaweedFS cluster is permanently lost
+    ///
+    /// Cairn discards its record of the zone's contents and copies all data from the other two zones, which must be healthy.
+    /// Without --confirm, this is a dry run.
     Replace {
-        /// The zone.
+        /// The zone's name
         name: String,
-        /// Do it.
+        /// Replace the zone instead of doing a dry run
         #[arg(long)]
         confirm: bool,
     },
-    /// Give up volumes of a zone's SeaweedFS cluster that are lost for good, as `status` names them: what they held is made anew from the other zones.
+    /// Declare SeaweedFS volumes permanently lost, so that Cairn restores their chunks from the other zones
     GiveUpVolume {
-        /// The zone.
+        /// The zone's name
         name: String,
-        /// The volumes' numbers.
+        /// The IDs of volumes that `cairn admin zone status` reports as missing
         #[arg(required = true, value_name = "VOLUME")]
         volumes: Vec<u32>,
     },
@@ -42,10 +44,9 @@ pub async fn run(client: &Client, output: Output, command: ZoneCommand) -> Clien
     }
 }
 
-/// Ends the life of a zone.
 async fn replace(client: &Client, output: Output, name: &str, confirm: bool) -> ClientResult<()> {
     let path = format!("/v1/zones/{}/replace", encode(name));
-    // First which life it would be: then an answer that is lost does no harm.
+    // The dry run returns the current incarnation. Sending it back makes the real request safe to retry.
     let mut replacement: ZoneReplacement = client.post(&path, &ReplaceZone::default()).await?;
     if confirm {
         replacement = client.post(&path, &ReplaceZone { life: Some(replacement.before), confirm }).await?;
@@ -54,23 +55,23 @@ async fn replace(client: &Client, output: Output, name: &str, confirm: bool) -> 
         let ZoneReplacement { name, before, next, done } = &replacement;
         if *done {
             format!(
-                "{name} begins its life {next}: what it held in life {before} is given up, and everything is copied to its cluster from the other two.\n\
-                 `cairn admin zone status` shows how far that is. Do nothing to another zone before it is done.\n"
+                "Replacing zone {name}: incarnation {before} is discarded, and Cairn is copying all data to incarnation {next}.\n\
+                 Follow the progress with `cairn admin zone status`. Do not take another zone offline until it has finished.\n"
             )
         } else {
             format!(
-                "The other two zones are whole, so {name} can be given up: its life {before} would end, and everything be copied to its cluster anew.\n\
-                 Nothing was changed. If its cluster is lost for good, do it with --confirm; if it may come back, wait for it.\n"
+                "Dry run: zone {name} can be replaced, because the other two zones are healthy. Nothing was changed.\n\
+                 With --confirm, Cairn discards the zone's contents (incarnation {before}) and copies all data to it again.\n\
+                 Do this only if its SeaweedFS cluster is permanently lost. If the cluster can come back, wait for it.\n"
             )
         }
     })
 }
 
-/// Gives volumes up.
 async fn give_up(client: &Client, output: Output, name: &str, volumes: Vec<u32>) -> ClientResult<()> {
     let path = format!("/v1/zones/{}/give-up-volumes", encode(name));
     let done: Empty = client.post(&path, &GiveUpVolumes { volumes }).await?;
     output.result(&done, || {
-        format!("What they held is looked for and made anew: `cairn admin zone status` shows how {name} is doing.\n")
+        format!("The volumes of {name} are marked as lost, and Cairn is restoring their chunks. See `cairn admin zone status`.\n")
     })
 }

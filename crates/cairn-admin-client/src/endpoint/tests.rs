@@ -21,14 +21,14 @@ fn an_endpoint_is_a_host_and_a_port_with_tls() {
         ("cairn.example:9443", "https://"),
         ("cairn.example", "https://"),
         ("ftp://cairn.example", "https://"),
-        ("https://", "no URL"),
+        ("https://", "not a URL"),
         ("https://cairn.example:9443/v1", "a path"),
         ("https://cairn.example/?a=b", "a path"),
         ("https://me:secret@cairn.example", "password"),
         ("https://cairn.example:99999", "port"),
         ("https://cairn.example:", "port"),
-        ("https://cairn example", "no URL"),
-        ("", "no URL"),
+        ("https://cairn example", "not a URL"),
+        ("", "not a URL"),
     ] {
         let error = parse(url).unwrap_err();
         assert!(error.contains(words), "{url}: {error}");
@@ -44,7 +44,7 @@ fn what_cannot_be_used_is_said_before_anyone_is_asked() {
     let none = Means::default();
     assert!(fails(&none, None).contains("--token-file"), "{}", fails(&none, None));
     let short = fails(&none, Some("short-secret"));
-    assert!(short.contains("CAIRN_ADMIN_TOKEN: line 1: a token is made of") && !short.contains("short-secret"), "{short}");
+    assert!(short.contains("CAIRN_ADMIN_TOKEN: line 1: a token needs") && !short.contains("short-secret"), "{short}");
 
     let root = tempfile::tempdir().unwrap();
     let empty = root.path().join("empty.pem");
@@ -74,7 +74,7 @@ fn a_token_is_sent_and_does_not_show_itself() {
     assert!(!format!("{header:?}").contains(TOKEN));
 }
 
-/// What `openssl req -x509` makes was once refused with the verifier's own words.
+/// `openssl req -x509` creates a CA certificate by default, and the verifier's own message does not explain that.
 #[tokio::test]
 async fn an_authoritys_certificate_is_not_taken_for_a_services_and_it_is_said_how_to_make_one() {
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};

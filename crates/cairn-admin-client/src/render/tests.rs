@@ -34,13 +34,15 @@ geneva   voting      incarnation 1  123 chunks, 4.5 MiB  /srv/geneva
 gland    rebuilding  copying the catalog: 1,234 rows so far (its directory was empty)
 lucerne  voting      incarnation 1  1 chunk, 12 B        /srv/lucerne
 
-Writes are taken.
-Chunks: nothing to repair in the zones that are there.
-Next, gland: once it has the catalog it votes, and its chunks are copied from the other zones; wait.
-Do nothing to another zone before this one is well and nothing is left to repair: the others hold the only copies.
+Writes are accepted.
+Repair: nothing to repair in the online zones.
+
+Zone gland is being rebuilt from the other zones: first its catalog, then its chunks. No action is needed.
+
+Do not take another zone offline until all three are healthy and repair has finished.
 "
     );
-    assert!(store_status(&status(vec![voting("geneva", 1, 2)])).ends_with("Chunks: nothing to repair.\n"));
+    assert!(store_status(&status(vec![voting("geneva", 1, 2)])).ends_with("Repair: nothing to repair.\n"));
 }
 
 #[test]
@@ -48,26 +50,26 @@ fn every_phase_has_its_words() {
     let line = |phase| zone(&Zone { phase, chunks: None, ..voting("z", 0, 0) }).join("|");
     assert_eq!(
         line(ZonePhase::CatchingUp { at: 1200, of: 5000 }),
-        "z|catching up|it has batch 1,200 of 5,000: 3,800 batches to go"
+        "z|catching up|at log batch 1,200 of 5,000, 3,800 batches to go"
     );
-    assert_eq!(line(ZonePhase::Away { reason: "its directory is gone".to_owned() }), "z|away|its directory is gone");
+    assert_eq!(line(ZonePhase::Away { reason: "its directory is gone".to_owned() }), "z|offline|its directory is gone");
     let refused = ZonePhase::Refused { reason: "it is of another store".to_owned() };
-    assert_eq!(line(refused), "z|left alone|it is of another store (/srv/z)");
-    assert_eq!(line(ZonePhase::Opening), "z|opening|reading its log in /srv/z");
-    assert_eq!(line(ZonePhase::Voting), "z|voting|incarnation 1|its chunks do not answer: it is not said why (/srv/z)");
+    assert_eq!(line(refused), "z|rejected|it is of another store (/srv/z)");
+    assert_eq!(line(ZonePhase::Opening), "z|opening|/srv/z");
+    assert_eq!(line(ZonePhase::Voting), "z|voting|incarnation 1|chunk store unavailable: no reason given (/srv/z)");
     let roomy = Zone { chunks: Some(Chunks { count: 2, bytes: 2048, free_bytes: Some(3 << 40) }), ..voting("z", 0, 0) };
     assert_eq!(zone(&roomy)[3], "2 chunks, 2.0 KiB, 3.0 TiB free");
     let slow = Zone { takes_writes: false, ..voting("z", 2, 2048) };
-    assert_eq!(zone(&slow)[3], "2 chunks, 2.0 KiB, slow or failing: writes pass it by");
-    assert_eq!(zone(&Zone { is_full: true, ..slow })[3], "2 chunks, 2.0 KiB, full: writes pass it by");
+    assert_eq!(zone(&slow)[3], "2 chunks, 2.0 KiB, slow or failing: skipped for writes");
+    assert_eq!(zone(&Zone { is_full: true, ..slow })[3], "2 chunks, 2.0 KiB, full: skipped for writes");
 }
 
 #[test]
 fn contents_that_are_kept_aside_are_named() {
     let kept = Zone { kept_aside: vec!["retired-1-0".to_owned(), "retired-2-0".to_owned()], ..voting("gland", 0, 0) };
     let text = store_status(&status(vec![voting("geneva", 0, 0), kept]));
-    let words = "gland: what it held before it lost its memory is kept until it has all its copies again, or space is short: \
-                 retired-1-0, retired-2-0 in /srv/gland.\n";
+    let words = "gland: data from before the rebuild is kept in retired-1-0, retired-2-0 under /srv/gland. Cairn deletes it when \
+                 the zone is fully replicated or low on space.\n";
     assert!(text.ends_with(words), "{text}");
     assert!(!text.contains("geneva:"), "{text}");
 }
@@ -75,7 +77,7 @@ fn contents_that_are_kept_aside_are_named() {
 #[test]
 fn trouble_is_said_plainly() {
     let mut bad = status(Vec::new());
-    bad.reason = Some("1 of three zones take writes, two are needed: gland is away".to_owned());
+    bad.reason = Some("1 of 3 zones can be written".to_owned());
     bad.repair = Repair {
         known: true,
         rebuilding: true,
@@ -87,10 +89,10 @@ fn trouble_is_said_plainly() {
         ..Repair::default()
     };
     let text = store_status(&bad);
-    assert!(text.contains("Writes are NOT taken: 1 of three zones take writes, two are needed: gland is away.\n"), "{text}");
-    assert!(text.contains("being copied to it; 2,000 copies made since the start, 3.0 GiB.\n"), "{text}");
-    assert!(text.contains("1 damaged copy found since the start, 1 replaced.\n"), "{text}");
-    assert!(text.contains("ATTENTION: 2 chunks have no good copy"), "{text}");
+    assert!(text.contains("Writes are REJECTED: 1 of 3 zones can be written.\n"), "{text}");
+    assert!(text.contains("to a rebuilt zone; 2,000 copies (3.0 GiB) created since the gateway started.\n"), "{text}");
+    assert!(text.contains("1 corrupt copy found since the gateway started, 1 replaced.\n"), "{text}");
+    assert!(text.contains("ATTENTION: 2 chunks have no intact copy"), "{text}");
 }
 
 #[test]
@@ -99,17 +101,14 @@ fn damage_that_waits_for_repair_is_something_to_repair() {
     waiting.repair = Repair { damage_found: 13, damage_waiting: 13, ..waiting.repair };
     let text = store_status(&waiting);
     assert!(!text.contains("nothing to repair"), "{text}");
-    assert!(text.contains("\nChunks: all have three copies, of which some may be damaged.\n"), "{text}");
-    assert!(text.contains("\nChunks: 13 copies that were found damaged wait to be looked at again and replaced.\n"), "{text}");
-    assert!(text.contains("\nChunks: 13 damaged copies found since the start, 0 replaced.\n"), "{text}");
+    assert!(text.contains("\nRepair: all chunks have three copies, but some copies may be corrupt.\n"), "{text}");
+    assert!(text.contains("\nRepair: 13 corrupt copies are waiting to be rechecked and replaced.\n"), "{text}");
+    assert!(text.contains("\nRepair: 13 corrupt copies found since the gateway started, 0 replaced.\n"), "{text}");
     waiting.repair = Repair { damage_waiting: 1, incomplete_blobs: 2, ..waiting.repair };
     let text = store_status(&waiting);
-    assert!(
-        text.contains("Chunks: 2 blobs have less than three copies now.\nChunks: 1 copy that was found damaged waits to"),
-        "{text}"
-    );
+    assert!(text.contains("Repair: 2 blobs have fewer than three copies.\nRepair: 1 corrupt copy is waiting to"), "{text}");
     waiting.repair.damage_waiting = 0;
-    assert!(!store_status(&waiting).contains("looked at again"));
+    assert!(!store_status(&waiting).contains("rechecked"));
 }
 
 #[test]
@@ -145,7 +144,7 @@ fn a_list_of_keys_says_what_each_opens() {
     assert_eq!(
         keys(&[root, reader, gone]),
         "\
-ACCESS KEY ID  OPENS               TENANT   ACCOUNT  MADE (UTC)        NOTE
+ACCESS KEY ID  ACCESS              TENANT   ACCOUNT  CREATED (UTC)     NOTE
 CAIRNX         everything (root)   default  root     2026-03-01 09:08
 CAIRNX         photos (read only)  default  root     2026-03-01 09:08  for the web site
 CAIRNX         nothing (disabled)  default  root     2026-03-01 09:08
@@ -153,7 +152,7 @@ CAIRNX         nothing (disabled)  default  root     2026-03-01 09:08
     );
     let many = key((0..5).map(|index| in_bucket(Some(&format!("b{index}")), Access::Write)).collect());
     assert_eq!(opens(&many), "b0 (read and write), b1 (read and write), b2 (read and write), and 2 more");
-    assert_eq!(opens(&key(vec![in_bucket(None, Access::Write)])), "a bucket that is gone");
+    assert_eq!(opens(&key(vec![in_bucket(None, Access::Write)])), "a deleted bucket");
     assert_eq!(keys(&[]), "No keys.\n");
 }
 
@@ -162,7 +161,7 @@ fn a_new_key_can_be_pasted_into_a_credentials_file() {
     let made =
         CreatedKey { key: key(vec![in_bucket(Some("photos"), Access::Write)]), secret_access_key: Some(Secret("s3".to_owned())) };
     assert_eq!(credentials(&made), "aws_access_key_id = CAIRNX\naws_secret_access_key = s3\n");
-    assert_eq!(key_sentence(&made.key), "The key CAIRNX opens photos (read and write) in the tenant default, and nothing else.");
+    assert_eq!(key_sentence(&made.key), "The key CAIRNX has access to photos (read and write) in the tenant default.");
     let json = serde_json::to_value(&made).unwrap();
     assert_eq!((&json["accessKeyId"], &json["secretAccessKey"]), (&"CAIRNX".into(), &"s3".into()));
 }
@@ -185,8 +184,8 @@ fn a_list_of_buckets_shows_what_each_holds() {
     assert_eq!(
         buckets(&[bucket]),
         "\
-BUCKET  OBJECTS  SIZE     OTHER VERSIONS  VERSIONING  OWNER  MADE (UTC)
-photos  1,200    1.5 KiB  3, 10 B         on          root   2026-03-01 09:08
+BUCKET  OBJECTS  SIZE     NONCURRENT  VERSIONING  OWNER  CREATED (UTC)
+photos  1,200    1.5 KiB  3, 10 B     on          root   2026-03-01 09:08
 "
     );
 }

@@ -1,4 +1,4 @@
-//! `/v1/audit`, and `cairn admin audit`: a full look at everything that is stored ([`cairn_store::audit`]).
+//! `/v1/audit`: verifies all stored data ([`cairn_store::audit`]).
 
 use std::time::Duration;
 
@@ -8,27 +8,27 @@ use crate::error::{ApiError, ApiResult};
 use crate::{Admin, Open};
 use cairn_admin_api::{self as api, AuditState, FailureCode, NewAudit};
 
-/// The longest pause before the second look.
+/// The longest wait before findings are rechecked.
 const SETTLE_SECONDS_MAX: u64 = 3600;
 
 /// `POST /v1/audit`.
 pub fn start(admin: &Admin, open: &Open, request: &NewAudit) -> ApiResult<api::Audit> {
     let mut config = AuditConfig::default();
     match request.bytes_per_second {
-        Some(0) => return Err(ApiError::invalid("bytesPerSecond is at least 1")),
+        Some(0) => return Err(ApiError::invalid("bytesPerSecond must be at least 1")),
         Some(bytes) => config.bytes_per_second = bytes,
         None => {}
     }
     match request.settle_seconds {
         Some(seconds) if seconds > SETTLE_SECONDS_MAX => {
-            return Err(ApiError::invalid(format!("settleSeconds is at most {SETTLE_SECONDS_MAX}")));
+            return Err(ApiError::invalid(format!("settleSeconds must be at most {SETTLE_SECONDS_MAX}")));
         }
         Some(seconds) => config.settle = Duration::from_secs(seconds),
         None => {}
     }
     config.bytes_per_second = (config.bytes_per_second / (1 + open.further.len() as u64)).max(1);
     if open.databases().any(|database| database.store.audit().is_some_and(|report| report.end.is_none())) {
-        return Err(ApiError::new(FailureCode::Exists, "an audit runs already: look at it, or stop it"));
+        return Err(ApiError::new(FailureCode::Exists, "an audit is already running; wait for it or stop it"));
     }
     for database in open.databases() {
         database.store.start_audit(config.clone());
@@ -38,7 +38,7 @@ pub fn start(admin: &Admin, open: &Open, request: &NewAudit) -> ApiResult<api::A
 
 /// `GET /v1/audit`.
 pub fn get(admin: &Admin, open: &Open) -> ApiResult<api::Audit> {
-    let none = || ApiError::new(FailureCode::NotFound, "there was no audit since the service started");
+    let none = || ApiError::new(FailureCode::NotFound, "no audit has run since the gateway started");
     let names: Vec<String> = admin.places.iter().map(|(name, _)| name.to_string()).collect();
     let mut reports = open.databases().filter_map(|database| database.store.audit()).map(|report| shown(&report, &names));
     let mut all = reports.next().ok_or_else(none)?;
@@ -46,7 +46,7 @@ pub fn get(admin: &Admin, open: &Open) -> ApiResult<api::Audit> {
     Ok(all)
 }
 
-/// Adds what was found of a further database: the whole is as far as the one that is behind.
+/// Adds the report of an additional database. The combined audit is done only when every database's audit is done.
 fn together(all: &mut api::Audit, further: api::Audit) {
     let is_over = |state| matches!(state, AuditState::Done | AuditState::Stopped | AuditState::Failed);
     if further.state == AuditState::Failed

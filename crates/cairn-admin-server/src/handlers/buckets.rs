@@ -1,4 +1,4 @@
-//! Buckets and what they hold.
+//! Buckets, their settings and their usage.
 
 use cairn_store::Store;
 use cairn_store::administration as administered;
@@ -15,10 +15,10 @@ use cairn_admin_api::{
     Versioning,
 };
 
-/// The most buckets in one answer: the usage of each is a read of its own.
+/// The largest page of buckets. It is small because each bucket's usage takes a separate read.
 const PAGE_MAX: u32 = 200;
 
-/// The bucket of this name in a tenant.
+/// Finds a tenant's bucket by name.
 pub async fn find_bucket(store: &Store, tenant: &administered::Tenant, name: &str) -> ApiResult<stored::Bucket> {
     let parsed: BucketName =
         name.parse().map_err(|error: cairn_types::object::InvalidBucketName| ApiError::invalid(error.to_string()))?;
@@ -26,7 +26,7 @@ pub async fn find_bucket(store: &Store, tenant: &administered::Tenant, name: &st
     found.ok_or_else(|| ApiError::not_found(format!("the tenant {} has no bucket {name:?}", tenant.name)))
 }
 
-/// `GET /v1/buckets`, in the order of their names.
+/// `GET /v1/buckets`.
 pub async fn list(open: &Open, tenant: Option<&str>, after: Option<&str>, limit: u32) -> ApiResult<List<Bucket>> {
     let tenant = find_tenant(&open.store, tenant).await?;
     let after = after.map(str::to_owned);
@@ -35,7 +35,7 @@ pub async fn list(open: &Open, tenant: Option<&str>, after: Option<&str>, limit:
     let next = if page.is_truncated { page.entries.last().map(|last| last.name.to_string()) } else { None };
     let mut items = Vec::new();
     for found in page.entries {
-        // One that has gone since is not listed.
+        // A bucket that was deleted in the meantime is skipped.
         items.extend(view(open, &tenant, &found).await?);
     }
     Ok(List { items, next })
@@ -50,9 +50,10 @@ pub async fn get(open: &Open, tenant: Option<&str>, name: &str) -> ApiResult<Buc
 
 /// `POST /v1/buckets`.
 pub async fn create(open: &Open, request: NewBucket) -> ApiResult<Bucket> {
-    // A restored catalog may lack a bucket whose objects are there: one of its name would hide them for good.
+    // A restored catalog may lack a bucket whose objects still exist. A new bucket with that name would hide them permanently.
     if open.catalog.generations().await.map_err(administered::AdministrationError::from)?.may_lack() {
-        let words = "the catalog may lack something since it was restored: no bucket is made before an administrator has looked (`cairn admin catalog status`). Nothing was changed.";
+        let words = "buckets cannot be created until the restored catalog is reviewed; see `cairn admin catalog status`. \
+            Nothing was changed.";
         return Err(ApiError::new(FailureCode::Unavailable, words));
     }
     let tenant = find_tenant(&open.store, request.tenant.as_deref()).await?;
@@ -72,12 +73,12 @@ pub async fn create(open: &Open, request: NewBucket) -> ApiResult<Bucket> {
     };
     let made = open.front.create_bucket(request).await.map_err(|error| match error {
         StoreError::BucketExists { .. } => {
-            ApiError::new(FailureCode::Exists, "the tenant has a bucket of that name already. Nothing was changed.")
+            ApiError::new(FailureCode::Exists, "the tenant already has a bucket with that name. Nothing was changed.")
         }
         StoreError::QuotaExceeded => ApiError::new(
             FailureCode::TooManyBuckets,
             format!(
-                "the tenant {} has as many buckets as it may have. Nothing was changed. `cairn admin tenant set-quota` allows more.",
+                "the tenant {} has reached its bucket quota. Nothing was changed. Raise it with `cairn admin tenant set-quota`.",
                 tenant.name
             ),
         ),
@@ -107,7 +108,7 @@ pub async fn set_object_lock(open: &Open, tenant: Option<&str>, name: &str, requ
     let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
     let default_retention = request.default_retention.map(|DefaultRetention { mode, days }| {
         if !(1..=stored::RetentionPeriod::DAYS_MAX).contains(&days) {
-            let words = format!("a retention has 1 to {} days, and not {days}", stored::RetentionPeriod::DAYS_MAX);
+            let words = format!("the retention period must be 1 to {} days, got {days}", stored::RetentionPeriod::DAYS_MAX);
             return Err(ApiError::invalid(words));
         }
         let mode = match mode {
@@ -121,13 +122,13 @@ pub async fn set_object_lock(open: &Open, tenant: Option<&str>, name: &str, requ
     get(open, tenant, name).await
 }
 
-/// The bucket that is meant, where its name may be another's by now.
+/// Finds the bucket to delete. If the request has a creation time, a newer bucket with the same name does not match.
 pub async fn find_named(open: &Open, name: &str, removal: &BucketRemoval) -> ApiResult<stored::Bucket> {
     let BucketRemoval { tenant, created } = removal;
     let found = find_bucket(&open.store, &find_tenant(&open.store, tenant.as_deref()).await?, name).await?;
     match created {
         Some(created) if *created != moment(found.created_ms) => Err(ApiError::not_found(format!(
-            "the bucket {name} that was made at {created} is gone; there is another one of its name"
+            "the bucket {name} that was created at {created} no longer exists; another bucket now has its name"
         ))),
         _ => Ok(found),
     }
@@ -138,14 +139,15 @@ pub async fn delete(open: &Open, name: &str, removal: &BucketRemoval) -> ApiResu
     let found = find_named(open, name, removal).await?;
     match open.front.delete_bucket(found.id).await {
         Err(StoreError::BucketNotEmpty) => {
-            let words = "the bucket holds objects, versions or delete markers; remove those first. Nothing was changed.";
+            let words = "the bucket has objects, versions or delete markers; delete those first. Nothing was changed.";
             Err(ApiError::new(FailureCode::InUse, words))
         }
         outcome => Ok(outcome.map(|()| Empty {})?),
     }
 }
 
-/// What a bucket is and holds, as its own database says: the first one knows the name of those of others, and their owner.
+/// Describes a bucket from the database that holds it. For a bucket in an additional database, the first database has only the
+/// name and the owner. Returns `None` if the bucket was deleted.
 async fn view(open: &Open, tenant: &administered::Tenant, named: &stored::Bucket) -> ApiResult<Option<Bucket>> {
     let looked = async {
         if named.id.database() == 0 {
@@ -159,7 +161,7 @@ async fn view(open: &Open, tenant: &administered::Tenant, named: &stored::Bucket
     let (found, usage, problem) = match looked.await {
         Ok(Some((found, usage))) => (found, usage, None),
         Ok(None) | Err(StoreError::NoSuchBucket) => return Ok(None),
-        // It takes only its own buckets with it.
+        // An unavailable additional database affects only its own buckets.
         Err(error) if named.id.database() != 0 => (named.clone(), UsageRecord::default(), Some(error.to_string())),
         Err(error) => return Err(error.into()),
     };

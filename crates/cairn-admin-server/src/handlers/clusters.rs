@@ -1,4 +1,5 @@
-//! What only a store on several machines has: a catalog that may have forgotten something (P5), and clusters that are lost for good (L7).
+//! Disaster recovery in clustered mode: a catalog that may have lost acknowledged writes (P5), and SeaweedFS clusters or volumes
+//! that are permanently lost (L7).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use cairn_admin_api::{
     ZoneReplacement,
 };
 
-/// `GET /v1/catalog`: of all databases. One beside the first that does not answer is told as such.
+/// `GET /v1/catalog`, for all databases. An unavailable additional database is reported in its `problem` field.
 pub async fn catalog(open: &Open) -> ApiResult<CatalogStatus> {
     let mut status = catalog_of(open).await?;
     for further in &open.further {
@@ -54,16 +55,17 @@ async fn catalog_of(open: &Open) -> ApiResult<CatalogStatus> {
     })
 }
 
-/// The database that is meant. Where there are several, it has to be said: the wrong one would go on collecting.
+/// Selects a catalog database. With several there is no default: if the wrong one were marked as restored, garbage collection
+/// would continue on the right one.
 fn database(open: &Open, number: Option<usize>) -> ApiResult<&Open> {
     let last = open.further.len();
     match number {
-        None if last > 0 => {
-            Err(ApiError::invalid(format!("the store has several catalog databases: say which one is meant, 0 to {last}")))
-        }
+        None if last > 0 => Err(ApiError::invalid(format!(
+            "the store has several catalog databases; choose one from 0 to {last} with --database"
+        ))),
         number => {
             let number = number.unwrap_or_default();
-            let none = || ApiError::invalid(format!("the store has no catalog database {number}: the last one is {last}"));
+            let none = || ApiError::invalid(format!("the store has no catalog database {number}; the last one is {last}"));
             open.databases().nth(number).ok_or_else(none)
         }
     }
@@ -75,7 +77,7 @@ pub async fn restored(open: &Open, request: RestoredCatalog) -> ApiResult<Catalo
     catalog(open).await
 }
 
-/// `POST /v1/catalog/reviewed`: of what was seen, and of nothing later.
+/// `POST /v1/catalog/reviewed`. The review covers only the given generation and timeline, not later ones.
 pub async fn reviewed(open: &Open, request: ReviewedCatalog) -> ApiResult<CatalogStatus> {
     let ReviewedCatalog { generation, unattested, database: number } = request;
     let seen = Generations { now: generation, reviewed: 0, unattested };
@@ -91,10 +93,10 @@ fn failed(error: cairn_catalog::CatalogError) -> ApiError {
     }
 }
 
-/// For so long a cluster must have been away before its zone is given up: a moment is no loss.
+/// How long a cluster must be unavailable before its zone can be replaced, so that a brief outage is not taken for a loss.
 const AWAY_MIN: Duration = Duration::from_secs(60);
 
-/// The zone of this name, and what is known of its cluster.
+/// Finds a zone and its cluster by name.
 fn find<'a>(admin: &Admin, open: &'a Open, name: &str) -> ApiResult<(ZoneIndex, &'a Arc<dyn Cluster>)> {
     let place = admin.places.iter().position(|(zone, _)| zone.as_str() == name);
     let zone = place.and_then(|place| ZoneIndex::ALL.get(place).copied());
@@ -102,7 +104,7 @@ fn find<'a>(admin: &Admin, open: &'a Open, name: &str) -> ApiResult<(ZoneIndex, 
     match &open.below.form {
         Form::Clusters { states, .. } => Ok((zone, &states[zone.get()])),
         Form::Directories(_) => Err(ApiError::invalid(
-            "a zone in a directory begins a new life by itself when its directory is empty, and has no volumes: there is nothing to say",
+            "this command is for SeaweedFS zones. An embedded zone is rebuilt automatically when its directory is empty",
         )),
     }
 }
@@ -111,7 +113,8 @@ fn refused<T>(words: &str) -> ApiResult<T> {
     Err(ApiError::new(FailureCode::InUse, format!("{words}. Nothing was changed.")))
 }
 
-/// `POST /v1/zones/{name}/replace`: ends the life of a zone whose cluster is lost, in all databases. Refused where anything might lose its last copy by that.
+/// `POST /v1/zones/{name}/replace`: starts a new incarnation of the zone in all databases. Fails if any chunk could lose its last
+/// copy.
 pub async fn replace(admin: &Admin, open: &Open, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
     if open.further.is_empty() {
         return replace_in(admin, open, name, request).await;
@@ -121,7 +124,7 @@ pub async fn replace(admin: &Admin, open: &Open, name: &str, request: ReplaceZon
     for database in open.databases() {
         lives.push(database.catalog.zones().await.map_err(failed)?.zones[zone.get()].incarnation.0);
     }
-    // One that was left behind, by an interruption or a restore, follows the others.
+    // An interruption or a restore can leave a database on an older incarnation. Only such databases advance.
     let before = request.life.or_else(|| lives.iter().min().copied());
     let of = |confirm| ReplaceZone { life: before, confirm };
     let behind = || open.databases().zip(&lives).filter(|(_, life)| Some(**life) <= before).map(|(database, _)| database);
@@ -146,47 +149,50 @@ async fn replace_in(admin: &Admin, open: &Open, name: &str, request: ReplaceZone
     let next = Incarnation(before.0 + 1);
     let answer = |done| ZoneReplacement { name: name.to_owned(), done, before: before.0, next: next.0 };
     if present == next && request.confirm {
-        // Asked again, because the answer was lost.
+        // This is a retry of a request that succeeded.
         return Ok(answer(true));
     }
     if present != before {
-        return refused(&format!("{name} lives its life {}, and not {}", present.0, before.0));
+        return refused(&format!("zone {name} is at incarnation {}, not {}", present.0, before.0));
     }
     match state.phase() {
         ZonePhase::Unreachable { .. } | ZonePhase::Unproven { .. } if state.phase_duration() >= AWAY_MIN => {}
         ZonePhase::Serving => {
             return refused(&format!(
-                "the cluster of {name} answers, and is its own. Volumes that are lost for good are given up by themselves: `cairn admin zone give-up-volume`"
+                "zone {name} is online, so it cannot be replaced. If only some of its volumes are lost, use \
+                 `cairn admin zone give-up-volume`"
             ));
         }
         _ => {
             let least = AWAY_MIN.as_secs();
             return refused(&format!(
-                "the cluster of {name} was there less than {least} s ago, or this gateway has just begun: a moment is no loss"
+                "zone {name} has been unavailable for less than {least} s, or this gateway has only just started. Try again later"
             ));
         }
     }
     for other in ZoneIndex::ALL.into_iter().filter(|other| *other != zone) {
         if open.below.phase(other) != ZonePhase::Serving || !open.below.notices(other).is_empty() {
             let (other, _) = &admin.places[other.get()];
-            return refused(&format!("{other} is not whole, and would hold the only copies: see `cairn admin zone status`"));
+            return refused(&format!(
+                "zone {other} is not healthy and would hold the only copies; see `cairn admin zone status`"
+            ));
         }
     }
     if open.catalog.generations().await.map_err(failed)?.may_lack() {
-        return refused("the catalog may have forgotten something, and nobody has looked: see `cairn admin catalog status`");
+        return refused("the catalog may have lost writes and must be reviewed first; see `cairn admin catalog status`");
     }
     if request.confirm {
-        // What other gateways commit meanwhile is judged in the commit itself.
+        // The commit itself checks for last copies, so it covers concurrent writes through other gateways.
         let retire = RetireIncarnation { zone, incarnation: next, spares_last_copies: true };
         open.catalog.retire_incarnation(retire).await.map_err(failed)?;
     }
     Ok(answer(request.confirm))
 }
 
-/// `POST /v1/zones/{name}/give-up-volumes`: what they held is made anew from other zones. Each volume belongs to one database.
+/// `POST /v1/zones/{name}/give-up-volumes`. Each volume belongs to one database.
 pub async fn give_up(admin: &Admin, open: &Open, name: &str, request: GiveUpVolumes) -> ApiResult<Empty> {
     if request.volumes.is_empty() {
-        return Err(ApiError::invalid("no volume is named"));
+        return Err(ApiError::invalid("at least one volume is required"));
     }
     let mut volumes: BTreeSet<u32> = request.volumes.into_iter().collect();
     let mut of_each = Vec::new();
@@ -198,7 +204,7 @@ pub async fn give_up(admin: &Admin, open: &Open, name: &str, request: GiveUpVolu
         of_each.push((state, its_own));
     }
     if let Some(there) = volumes.first() {
-        return refused(&format!("volume {there} is not among those that no server has"));
+        return refused(&format!("volume {there} is not missing; `cairn admin zone status` lists the missing volumes"));
     }
     let mut done = Vec::new();
     for (state, volumes) in of_each.into_iter().filter(|(_, volumes)| !volumes.is_empty()) {

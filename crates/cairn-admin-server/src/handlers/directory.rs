@@ -12,20 +12,19 @@ use cairn_admin_api::{
     Account, AdoptTenant, DEFAULT_ACCOUNT, Empty, FailureCode, LIST_LIMIT_MAX, List, NewAccount, NewTenant, Tenant, TenantQuota,
 };
 
-/// The longest name of an account, characters.
 const ACCOUNT_NAME_LENGTH_MAX: usize = 128;
 
-/// Names of tenants by id, asked once each.
+/// Caches tenant names by ID for the duration of a request.
 #[derive(Default)]
 pub struct TenantNames(BTreeMap<TenantId, String>);
 
 impl TenantNames {
-    /// With this tenant's already.
+    /// Starts with one known tenant.
     pub fn of(tenant: &administered::Tenant) -> Self {
         Self(BTreeMap::from([(tenant.id, tenant.name.to_string())]))
     }
 
-    /// A tenant's name; its number where it is gone.
+    /// Returns a tenant's name, or `#ID` if the tenant was deleted.
     pub async fn name(&mut self, store: &Store, id: TenantId) -> ApiResult<String> {
         if let Some(name) = self.0.get(&id) {
             return Ok(name.clone());
@@ -36,20 +35,20 @@ impl TenantNames {
     }
 }
 
-/// A moment as ISO 8601.
+/// Formats milliseconds since the Unix epoch as ISO 8601.
 pub fn moment(milliseconds: u64) -> String {
     String::from_utf8_lossy(&cairn_s3::text::date::iso8601(milliseconds)).into_owned()
 }
 
-/// A text for people that may stand in one line of a table or log.
+/// Checks that a text fits on one line of a table or log.
 pub fn check_line(what: &str, text: &str, length_max: usize) -> ApiResult<()> {
     if text.chars().any(char::is_control) || text.chars().count() > length_max {
-        return Err(ApiError::invalid(format!("{what} has at most {length_max} characters, in one line")));
+        return Err(ApiError::invalid(format!("{what} must be one line of at most {length_max} characters")));
     }
     Ok(())
 }
 
-/// A page of a list, with where the next one starts.
+/// Converts a page of the store to a page of the API.
 pub fn list<T, U>(page: Page<T>, position: impl Fn(&T) -> String, view: impl FnMut(T) -> U) -> List<U> {
     let next = if page.is_truncated { page.entries.last().map(position) } else { None };
     List { items: page.entries.into_iter().map(view).collect(), next }
@@ -57,7 +56,7 @@ pub fn list<T, U>(page: Page<T>, position: impl Fn(&T) -> String, view: impl FnM
 
 // -- tenants ---------------------------------------------------------------------------------------------------------------------
 
-/// The tenant of this name; the default one where none is given.
+/// Finds a tenant by name. `None` means the default tenant.
 pub async fn find_tenant(store: &Store, name: Option<&str>) -> ApiResult<administered::Tenant> {
     let found = match name {
         None => store.tenant(TenantId::DEFAULT).await?,
@@ -65,9 +64,7 @@ pub async fn find_tenant(store: &Store, name: Option<&str>) -> ApiResult<adminis
     };
     found.ok_or_else(|| match name {
         None => ApiError::unavailable("the store has no default tenant yet"),
-        Some(name) => {
-            ApiError::not_found(format!("there is no tenant {name:?}; `cairn admin tenant list` shows which there are"))
-        }
+        Some(name) => ApiError::not_found(format!("there is no tenant {name:?}; see `cairn admin tenant list`")),
     })
 }
 
@@ -75,12 +72,12 @@ fn tenant(found: administered::Tenant) -> Tenant {
     Tenant { name: found.name.to_string(), uid: found.uid, created: moment(found.created_ms), buckets_max: found.buckets_max }
 }
 
-/// `GET /v1/tenants`, in the order of their making.
+/// `GET /v1/tenants`.
 pub async fn list_tenants(store: &Store, after: Option<&str>, limit: u32) -> ApiResult<List<Tenant>> {
     let after = match after {
         None => None,
         Some(text) => {
-            Some(TenantId(text.parse().map_err(|_| ApiError::invalid("that is not a position in the list of tenants"))?))
+            Some(TenantId(text.parse().map_err(|_| ApiError::invalid("`after` must be the `next` value of a page of tenants"))?))
         }
     };
     let page = store.list_tenants(after, limit).await?;
@@ -99,7 +96,7 @@ pub async fn create_tenant(store: &Store, request: NewTenant) -> ApiResult<Tenan
     check_line("a tenant's uid", request.uid.as_deref().unwrap_or_default(), 256)?;
     match store.create_tenant(name, request.uid).await {
         Err(administered::AdministrationError::Exists(_)) => {
-            Err(ApiError::new(FailureCode::Exists, format!("there is a tenant {:?} already", request.name)))
+            Err(ApiError::new(FailureCode::Exists, format!("the tenant {:?} already exists", request.name)))
         }
         outcome => Ok(tenant(outcome?)),
     }
@@ -116,9 +113,10 @@ pub async fn adopt_tenant(store: &Store, name: &str, request: AdoptTenant) -> Ap
     check_line("a tenant's uid", &request.uid, 256)?;
     let found = find_tenant(store, Some(name)).await?;
     if found.id == TenantId::DEFAULT || request.uid.is_empty() {
-        return Err(ApiError::invalid("the default tenant has no identity, and an identity is not empty"));
+        return Err(ApiError::invalid("the default tenant cannot be adopted, and the UID must not be empty"));
     }
-    // Whoever has two tenants would find his buckets now in the one and now in the other. A namespace has one for each name that operators go by.
+    // With two tenants for one UID, bucket lookups would be ambiguous. A namespace has one tenant per operator, and the
+    // operator's cluster name is the suffix of the tenant's name.
     let operator = |tenant: &administered::Tenant| tenant.name.as_str().split_once('.').map(|(_, operator)| operator.to_owned());
     let mut after = None;
     loop {
@@ -129,7 +127,8 @@ pub async fn adopt_tenant(store: &Store, name: &str, request: AdoptTenant) -> Ap
             .find(|other| other.uid.as_ref() == Some(&request.uid) && other.id != found.id && operator(other) == operator(&found))
         {
             let words = format!(
-                "{:?} has the tenant {} already. Nothing was changed: remove that one first, with its buckets and accounts, if nobody needs it.",
+                "the UID {:?} already owns the tenant {}. Nothing was changed. If that tenant is unused, delete its buckets, its \
+                 accounts and the tenant first.",
                 request.uid, other.name
             );
             return Err(ApiError::new(FailureCode::InUse, words));
@@ -146,12 +145,12 @@ pub async fn adopt_tenant(store: &Store, name: &str, request: AdoptTenant) -> Ap
 pub async fn delete_tenant(store: &Store, name: &str) -> ApiResult<Empty> {
     let found = find_tenant(store, Some(name)).await?;
     if found.id == TenantId::DEFAULT {
-        return Err(ApiError::new(FailureCode::InUse, "the default tenant stays for as long as the store does"));
+        return Err(ApiError::new(FailureCode::InUse, "the default tenant cannot be deleted"));
     }
     match store.delete_tenant(found.id).await {
         Err(administered::AdministrationError::InUse(_)) => Err(ApiError::new(
             FailureCode::InUse,
-            format!("the tenant {name:?} has buckets or accounts; remove those first. Nothing was changed."),
+            format!("the tenant {name:?} has buckets or accounts; delete those first. Nothing was changed."),
         )),
         outcome => Ok(outcome.map(|()| Empty {})?),
     }
@@ -163,13 +162,13 @@ fn account(found: administered::Account, tenant: String) -> Account {
     Account { id: found.id.to_string(), name: found.name, tenant, created: moment(found.created_ms) }
 }
 
-/// `GET /v1/accounts`, in the order of their ids.
+/// `GET /v1/accounts`.
 pub async fn list_accounts(store: &Store, tenant: Option<&str>, after: Option<&str>, limit: u32) -> ApiResult<List<Account>> {
     let after = match after {
         None => None,
-        Some(text) => {
-            Some(AccountId::parse(text).ok_or_else(|| ApiError::invalid("that is not a position in the list of accounts"))?)
-        }
+        Some(text) => Some(
+            AccountId::parse(text).ok_or_else(|| ApiError::invalid("`after` must be the `next` value of a page of accounts"))?,
+        ),
     };
     let only = match tenant {
         None => None,
@@ -186,8 +185,8 @@ pub async fn list_accounts(store: &Store, tenant: Option<&str>, after: Option<&s
     Ok(List { items, next })
 }
 
-/// The accounts of a tenant that have this name. Nothing keeps two from having the same but the administration, which makes none of a name
-/// that is there.
+/// Returns a tenant's accounts with this name. There can be several, because only [`create_account`] checks for duplicates, not
+/// the catalog.
 async fn accounts_named(store: &Store, tenant: TenantId, name: &str) -> ApiResult<Vec<administered::Account>> {
     let mut found = Vec::new();
     let mut after = None;
@@ -201,13 +200,11 @@ async fn accounts_named(store: &Store, tenant: TenantId, name: &str) -> ApiResul
     }
 }
 
-/// The account of this id or name in a tenant.
+/// Finds a tenant's account by ID or name.
 pub async fn find_account(store: &Store, tenant: &administered::Tenant, text: &str) -> ApiResult<administered::Account> {
     let missing = || {
         let place = &tenant.name;
-        ApiError::not_found(format!(
-            "the tenant {place} has no account {text:?}; `cairn admin account list` shows which there are"
-        ))
+        ApiError::not_found(format!("the tenant {place} has no account {text:?}; see `cairn admin account list`"))
     };
     if let Some(id) = AccountId::parse(text) {
         return store.account(id).await?.filter(|found| found.tenant == tenant.id).ok_or_else(missing);
@@ -219,12 +216,13 @@ pub async fn find_account(store: &Store, tenant: &administered::Tenant, text: &s
     }
     let mut named = accounts_named(store, tenant.id, text).await?;
     if named.len() > 1 {
-        return Err(ApiError::invalid(format!("{} accounts have the name {text:?}; give the id of one", named.len())));
+        return Err(ApiError::invalid(format!("{} accounts are named {text:?}; use the ID of one", named.len())));
     }
     named.pop().ok_or_else(missing)
 }
 
-/// The tenant's account for keys of which nothing else is said, made where it is missing. Whichever gateways are asked for it at one time, it is one.
+/// Returns the tenant's default account, and creates it if needed. Concurrent calls on different gateways return the same
+/// account.
 pub async fn default_account(store: &Store, tenant: &administered::Tenant) -> ApiResult<administered::Account> {
     match existing_default_account(store, tenant).await? {
         Some(found) => Ok(found),
@@ -235,7 +233,7 @@ pub async fn default_account(store: &Store, tenant: &administered::Tenant) -> Ap
 async fn existing_default_account(store: &Store, tenant: &administered::Tenant) -> ApiResult<Option<administered::Account>> {
     match store.own_account(tenant, DEFAULT_ACCOUNT).await? {
         Some(found) => Ok(Some(found)),
-        // An administrator may have made one of that name first.
+        // An administrator may have created an account with that name first.
         None => Ok(accounts_named(store, tenant.id, DEFAULT_ACCOUNT).await?.into_iter().next()),
     }
 }
@@ -244,11 +242,11 @@ async fn existing_default_account(store: &Store, tenant: &administered::Tenant) 
 pub async fn create_account(store: &Store, request: NewAccount) -> ApiResult<Account> {
     check_line("an account's name", &request.name, ACCOUNT_NAME_LENGTH_MAX)?;
     if request.name.is_empty() || AccountId::parse(&request.name).is_some() {
-        return Err(ApiError::invalid("an account's name is not empty, and not like an id"));
+        return Err(ApiError::invalid("an account's name must not be empty or have the form of an account ID"));
     }
     let tenant = find_tenant(store, request.tenant.as_deref()).await?;
     if !accounts_named(store, tenant.id, &request.name).await?.is_empty() {
-        let message = format!("the tenant {} has an account {:?} already", tenant.name, request.name);
+        let message = format!("the tenant {} already has an account {:?}", tenant.name, request.name);
         return Err(ApiError::new(FailureCode::Exists, message));
     }
     let made = store.create_account(tenant.id, &request.name).await?;
@@ -257,10 +255,10 @@ pub async fn create_account(store: &Store, request: NewAccount) -> ApiResult<Acc
 
 /// `DELETE /v1/accounts/{id}`.
 pub async fn delete_account(store: &Store, id: &str) -> ApiResult<Empty> {
-    let parsed = AccountId::parse(id).ok_or_else(|| ApiError::invalid("an account's id has 64 hexadecimal digits"))?;
+    let parsed = AccountId::parse(id).ok_or_else(|| ApiError::invalid("an account ID must be 64 hexadecimal digits"))?;
     match store.delete_account(parsed).await {
         Err(administered::AdministrationError::InUse(_)) => {
-            Err(ApiError::new(FailureCode::InUse, "the account has keys or buckets; remove those first. Nothing was changed."))
+            Err(ApiError::new(FailureCode::InUse, "the account has keys or buckets; delete those first. Nothing was changed."))
         }
         outcome => Ok(outcome.map(|()| Empty {})?),
     }

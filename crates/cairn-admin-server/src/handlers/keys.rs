@@ -1,4 +1,4 @@
-//! Access keys: made, imported, shown without their secrets, revoked.
+//! Creates, imports, lists, expires and revokes access keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,14 +18,12 @@ use cairn_admin_api::{
     self as api, Access, CreatedKey, DEFAULT_ACCOUNT, Empty, ExpireKey, FailureCode, Grant, Key, List, NewKey, Scope, Secret,
 };
 
-/// The most things that one key opens.
 const GRANTS_MAX: usize = 100;
-/// The longest that a key may have until it ends: a year.
+/// One year.
 const EXPIRY_SECONDS_MAX: u64 = 31_536_000;
-/// The longest description, characters.
 const DESCRIPTION_LENGTH_MAX: usize = 256;
 
-/// Names of tenants and buckets by id, asked once each.
+/// Caches tenant and bucket names by ID for the duration of a request.
 #[derive(Default)]
 struct Names {
     tenants: TenantNames,
@@ -76,7 +74,7 @@ impl Names {
     }
 }
 
-/// `GET /v1/keys`, in the order of their ids.
+/// `GET /v1/keys`.
 pub async fn list(open: &Open, filter: &KeyFilter) -> ApiResult<List<Key>> {
     let store = &open.store;
     let tenant = match filter {
@@ -114,7 +112,7 @@ pub async fn create(open: &Open, request: NewKey) -> ApiResult<CreatedKey> {
     let description = description.unwrap_or_default();
     check_line("a key's description", &description, DESCRIPTION_LENGTH_MAX)?;
     if grants.is_empty() || grants.len() > GRANTS_MAX {
-        return Err(ApiError::invalid(format!("a key opens 1 to {GRANTS_MAX} things, got {}", grants.len())));
+        return Err(ApiError::invalid(format!("a key must have 1 to {GRANTS_MAX} grants, got {}", grants.len())));
     }
     let tenant = find_tenant(store, tenant.as_deref()).await?;
     let mut names = Names::of_tenant(&tenant);
@@ -129,17 +127,17 @@ pub async fn create(open: &Open, request: NewKey) -> ApiResult<CreatedKey> {
                 names.buckets.insert(bucket.id, Some(name.clone()));
                 records::GrantScope::Bucket(bucket.id)
             }
-            (Scope::Bucket, None) => return Err(ApiError::invalid("a grant in a bucket names the bucket")),
-            (_, Some(_)) => return Err(ApiError::invalid("a grant names a bucket only where it holds in that bucket alone")),
+            (Scope::Bucket, None) => return Err(ApiError::invalid("a grant with the scope `bucket` must name a bucket")),
+            (_, Some(_)) => return Err(ApiError::invalid("only a grant with the scope `bucket` can name a bucket")),
             (Scope::Tenant, None) => records::GrantScope::Tenant,
             (Scope::Store, None) => store_scope(grant, tenant.id)?,
         };
         if !scopes.insert((grant.scope as u8, &grant.bucket)) {
-            return Err(ApiError::invalid("a key is given each thing once"));
+            return Err(ApiError::invalid("two grants apply to the same bucket or scope"));
         }
         rights.push(records::Grant { scope, access: stored_access(grant.access) });
     }
-    // Before an account is made for it: what cannot be changes nothing.
+    // Validate before the default account is created, so that an invalid request changes nothing.
     let credentials = credentials.map(|given| existing(&given)).transpose()?;
     if let Some(credentials) = &credentials {
         refuse_taken(store, credentials).await?;
@@ -150,14 +148,14 @@ pub async fn create(open: &Open, request: NewKey) -> ApiResult<CreatedKey> {
         _ => default_account(store, &tenant).await?.id,
     };
     let is_new = credentials.is_none();
-    // Made here, so that the answer needs no further question that might fail: the secret cannot be had again.
+    // The key is generated here so that no read can fail after the commit and lose the only copy of the secret.
     let credentials = credentials.unwrap_or_else(|| Credentials::generate(&*open.random));
     let new = NewAccessKey { account, grants: rights, expires: None, description };
     let made = store.import_access_key(new, &credentials).await.map_err(|error| match error {
         AdministrationError::Store(StoreError::OutcomeUnknown(why)) => ApiError::new(
             FailureCode::OutcomeUnknown,
             format!(
-                "The key {} may or may not have been made ({why}). Look, and revoke it if it is there.",
+                "The key {} may or may not have been created ({why}). Check `cairn admin key list`, and revoke it if it exists.",
                 credentials.access_key_id
             ),
         ),
@@ -170,7 +168,7 @@ pub async fn create(open: &Open, request: NewKey) -> ApiResult<CreatedKey> {
 
 fn store_scope(grant: &Grant, tenant: TenantId) -> ApiResult<records::GrantScope> {
     if grant.access != Access::Administer || tenant != TenantId::DEFAULT {
-        return Err(ApiError::invalid("a root key is of the default tenant and administers; it cannot be less"));
+        return Err(ApiError::invalid("a root key must be in the default tenant and have `administer` access"));
     }
     Ok(records::GrantScope::Store)
 }
@@ -186,11 +184,11 @@ fn stored_access(access: Access) -> records::Access {
 fn existing(given: &api::Credentials) -> ApiResult<Credentials> {
     let secret = &given.secret_access_key.0;
     if secret.chars().any(|character| character.is_control() || character.is_whitespace()) {
-        return Err(ApiError::invalid("a secret access key has no spaces and no line ends"));
+        return Err(ApiError::invalid("a secret access key must not contain white space or control characters"));
     }
     if given.access_key_id.contains(['/', ',']) {
-        // They separate the parts of a request's signature (SigV4).
-        return Err(ApiError::invalid("an access key's id has no '/' and no ',': no request could be signed with it"));
+        // These are separators in a SigV4 `Authorization` header.
+        return Err(ApiError::invalid("an access key ID must not contain '/' or ',', because it could not sign requests"));
     }
     Ok(Credentials::existing(&given.access_key_id, secret)?)
 }
@@ -200,21 +198,17 @@ async fn refuse_taken(store: &Store, credentials: &Credentials) -> ApiResult<()>
         None => Ok(()),
         Some(_) => Err(ApiError::new(
             FailureCode::Exists,
-            format!(
-                "there is a key {} already; revoke it first, or leave it as it is. Nothing was changed.",
-                credentials.access_key_id
-            ),
+            format!("the key {} already exists; to replace it, revoke it first. Nothing was changed.", credentials.access_key_id),
         )),
     }
 }
 
-/// `POST /v1/keys/{access key id}/expiry`. One that is to end earlier does.
+/// `POST /v1/keys/{accessKeyId}/expiry`. An earlier expiry stays in effect.
 pub async fn expire(open: &Open, access_key_id: &str, request: ExpireKey) -> ApiResult<Key> {
     if request.seconds > EXPIRY_SECONDS_MAX {
-        return Err(ApiError::invalid(format!("a key ends within {EXPIRY_SECONDS_MAX} seconds, or is left as it is")));
+        return Err(ApiError::invalid(format!("seconds must be at most {EXPIRY_SECONDS_MAX} (one year)")));
     }
-    let missing =
-        || ApiError::not_found(format!("there is no key {access_key_id:?}; `cairn admin key list` shows which there are"));
+    let missing = || ApiError::not_found(format!("there is no key {access_key_id:?}; see `cairn admin key list`"));
     let found = open.store.access_key_info(access_key_id).await?.ok_or_else(missing)?;
     let now = open.catalog.time().await.map_err(AdministrationError::from)?;
     let ends = now.after(Duration::from_secs(request.seconds));
@@ -226,11 +220,11 @@ pub async fn expire(open: &Open, access_key_id: &str, request: ExpireKey) -> Api
     }
 }
 
-/// `DELETE /v1/keys/{access key id}`.
+/// `DELETE /v1/keys/{accessKeyId}`.
 pub async fn revoke(open: &Open, access_key_id: &str) -> ApiResult<Empty> {
     match open.store.revoke_access_key(access_key_id).await {
         Err(AdministrationError::NotFound(_)) => {
-            Err(ApiError::not_found(format!("there is no key {access_key_id:?}; `cairn admin key list` shows which there are")))
+            Err(ApiError::not_found(format!("there is no key {access_key_id:?}; see `cairn admin key list`")))
         }
         outcome => Ok(outcome.map(|()| Empty {})?),
     }

@@ -1,4 +1,4 @@
-//! `/v1/migration`, and `cairn admin migrate`: the store moves to other engines while it serves ([`cairn_store::migration`]).
+//! `/v1/migration`: copies the store to another one while it keeps serving ([`cairn_store::migration`]).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,18 +15,17 @@ use crate::error::{ApiError, ApiResult};
 use crate::{Admin, Destination, Open};
 use cairn_admin_api::{self as api, FailureCode, MigrationState, NewMigration};
 
-/// How long the other store's uploads and session may take to end.
+/// How long the destination store may take to finish its uploads and close its session.
 const STOP_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// A move, from the opening of the other store on.
+/// One migration, from opening the destination to closing it.
 pub struct Migration {
     configuration: PathBuf,
     began: Instant,
-    /// There while the other store is open: it holds its directories.
+    /// Set while the destination is open. It keeps the destination's directories locked.
     running: Mutex<Option<Arc<Move>>>,
-    /// What it came to.
+    /// The final report.
     last: Mutex<Option<MoveReport>>,
-    /// How it ended.
     ended: Mutex<Option<Ended>>,
     ending: watch::Sender<bool>,
     stop: watch::Sender<bool>,
@@ -39,7 +38,7 @@ struct Ended {
     seconds: u64,
 }
 
-/// `POST /v1/migration`. The configuration is read here, so only who is on this machine may name it.
+/// `POST /v1/migration`. The gateway reads the configuration file, so the route accepts only local callers.
 pub fn start(admin: &Admin, open: &Open, request: NewMigration) -> ApiResult<api::Migration> {
     let mut slot = admin.migration.lock();
     if let Some(present) = slot.as_ref()
@@ -48,17 +47,15 @@ pub fn start(admin: &Admin, open: &Open, request: NewMigration) -> ApiResult<api
     {
         return Err(ApiError::new(
             FailureCode::Exists,
-            "the store is being moved already, or was: see `cairn admin migrate status`",
+            "a migration is already running or complete; see `cairn admin migrate status`",
         ));
     }
     if !open.further.is_empty() {
-        return Err(ApiError::invalid(
-            "a store with several catalog databases is not moved yet: only one that has a single one is",
-        ));
+        return Err(ApiError::invalid("a store with several catalog databases cannot be migrated"));
     }
     let configuration = PathBuf::from(request.configuration);
     if !configuration.is_absolute() {
-        return Err(ApiError::invalid("the configuration's path has to be absolute: it is read where the service runs"));
+        return Err(ApiError::invalid("the configuration path must be absolute, because the gateway reads the file"));
     }
     let destination = (admin.load_destination)(&configuration).map_err(ApiError::invalid)?;
     let migration = Arc::new(Migration {
@@ -77,7 +74,7 @@ pub fn start(admin: &Admin, open: &Open, request: NewMigration) -> ApiResult<api
 }
 
 fn present(admin: &Admin) -> ApiResult<Arc<Migration>> {
-    let none = || ApiError::not_found("the store is not being moved, and was not since the service started");
+    let none = || ApiError::not_found("no migration has run since the gateway started");
     admin.migration.lock().clone().ok_or_else(none)
 }
 
@@ -90,7 +87,7 @@ pub fn get(admin: &Admin) -> ApiResult<api::Migration> {
 pub fn finish(admin: &Admin) -> ApiResult<api::Migration> {
     let migration = present(admin)?;
     if matches!(migration.state(), MigrationState::Stopped | MigrationState::Failed) {
-        return Err(ApiError::new(FailureCode::InUse, "the move has ended before it was done: start it again"));
+        return Err(ApiError::new(FailureCode::InUse, "the migration was stopped or has failed; start it again"));
     }
     migration.ending.send_replace(true);
     if let Some(running) = &*migration.running.lock() {
@@ -103,7 +100,7 @@ pub fn finish(admin: &Admin) -> ApiResult<api::Migration> {
 pub fn stop(admin: &Admin) -> ApiResult<api::Migration> {
     let migration = present(admin)?;
     if migration.state() == MigrationState::Done {
-        return Err(ApiError::new(FailureCode::InUse, "the store was moved already: there is nothing left to stop"));
+        return Err(ApiError::new(FailureCode::InUse, "the migration is already complete"));
     }
     migration.stop.send_replace(true);
     Ok(migration.shown())
@@ -159,7 +156,7 @@ impl Migration {
 
     async fn move_into(&self, from: Arc<Store>, name: &str, destination: Box<dyn Destination>) -> Result<MigrationState, String> {
         let mut stop = self.stop.subscribe();
-        // Engines that do not answer are waited for.
+        // `open` waits for unreachable engines, so it must be cancellable.
         let engines = tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => return Ok(MigrationState::Stopped),
@@ -188,7 +185,7 @@ impl Migration {
             }
             Err(error) => Err(error),
         };
-        // Only whoever lets go of everything lets another process open it.
+        // Another process can open the destination only after every handle is dropped.
         *self.last.lock() = Some(moving.report());
         *self.running.lock() = None;
         drop(moving);
@@ -199,14 +196,14 @@ impl Migration {
     }
 }
 
-/// The other store's time goes on from what its catalog says, and never back (T1): one that is ahead would end locks and graces before their time.
+/// Catalog time never goes back (T1). A destination whose clock is ahead would end retention and grace periods early.
 async fn check_clock(catalog: &dyn Catalog) -> Result<(), String> {
     const AHEAD_MAX: std::time::Duration = std::time::Duration::from_secs(60);
-    let there = catalog.time().await.map_err(|error| format!("the other store's catalog: {error}"))?;
+    let there = catalog.time().await.map_err(|error| format!("cannot read the destination's catalog: {error}"))?;
     let ahead = std::time::Duration::from_millis(there.0).saturating_sub(Environment::real().clock.wall());
     if ahead > AHEAD_MAX {
         return Err(format!(
-            "the other store's clock is {} s ahead of this machine's: set them right. Nothing was moved.",
+            "the destination's clock is {} s ahead of this machine's; synchronize the clocks. Nothing was copied.",
             ahead.as_secs()
         ));
     }

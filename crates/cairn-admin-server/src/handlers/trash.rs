@@ -1,4 +1,4 @@
-//! Buckets that were deleted with what they held, and can be had back.
+//! The trash: deleted buckets that can be restored with their contents.
 
 use cairn_store::Store;
 use cairn_store::administration::{AdministrationError, TrashedBucket as Found};
@@ -12,7 +12,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::parameters::BucketRemoval;
 use cairn_admin_api::{Bucket, FailureCode, List, RestoreBucket, TrashedBucket};
 
-/// `GET /v1/trash`, in the order in which they were made.
+/// `GET /v1/trash`, in the order in which the buckets were created.
 pub async fn list(open: &Open, after: Option<&str>, limit: u32) -> ApiResult<List<TrashedBucket>> {
     let page = open.store.trash(after.map(str::to_owned), limit).await?;
     let next = if page.is_truncated { page.entries.last().map(|last| id_text(last.id)) } else { None };
@@ -47,11 +47,9 @@ pub async fn restore(open: &Open, id: &str, request: &RestoreBucket) -> ApiResul
     let name = name.map_err(|error| ApiError::invalid(error.to_string()))?;
     let restored = open.store.restore_bucket(bucket, name).await.map_err(|error| match error {
         AdministrationError::NotFound("bucket") => unknown(),
-        AdministrationError::NotFound(_) => {
-            ApiError::not_found("the tenant that the bucket was of is gone, and it cannot be had back")
-        }
+        AdministrationError::NotFound(_) => ApiError::not_found("the bucket cannot be restored, because its tenant was deleted"),
         AdministrationError::Store(StoreError::BucketExists { .. }) => {
-            ApiError::new(FailureCode::Exists, "its name was taken meanwhile: give it another one. Nothing was changed.")
+            ApiError::new(FailureCode::Exists, "another bucket has that name; choose a new one with --as. Nothing was changed.")
         }
         other => other.into(),
     })?;
@@ -59,14 +57,13 @@ pub async fn restore(open: &Open, id: &str, request: &RestoreBucket) -> ApiResul
     buckets::get(open, tenant.as_deref(), restored.name.as_str()).await
 }
 
-/// Why a bucket has to stay.
+/// Explains why Object Lock prevents the deletion of a bucket.
 fn retained(name: &str, refusal: LockRefusal) -> String {
     match refusal {
-        LockRefusal::Locked { until: Some(until) } => format!(
-            "the bucket {name} holds versions that Object Lock may retain until {}. Nothing was changed.",
-            moment(until.0)
-        ),
-        _ => format!("the bucket {name} holds versions, and a legal hold was put on one: empty it first. Nothing was changed."),
+        LockRefusal::Locked { until: Some(until) } => {
+            format!("the bucket {name} has versions that Object Lock may retain until {}. Nothing was changed.", moment(until.0))
+        }
+        _ => format!("the bucket {name} has versions that may be under a legal hold; empty it first. Nothing was changed."),
     }
 }
 
@@ -87,7 +84,7 @@ async fn view(store: &Store, found: Found) -> ApiResult<TrashedBucket> {
     })
 }
 
-/// Empty where it is gone.
+/// Returns an empty name if the tenant was deleted.
 async fn tenant_name(store: &Store, id: TenantId) -> ApiResult<String> {
     Ok(store.tenant(id).await?.map(|tenant| tenant.name.to_string()).unwrap_or_default())
 }

@@ -1,4 +1,4 @@
-//! How the zones are doing.
+//! The status of the zones and of repair.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,15 +11,15 @@ use crate::error::ApiResult;
 use crate::{Admin, Open};
 use cairn_admin_api::{self as api, ZonePhase};
 
-/// How long a zone is given to count its chunks.
+/// The deadline for a zone to report its usage.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long the catalog is given to say what lacks copies.
+/// The deadline for the catalog to list under-replicated blobs.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
-/// Blobs that lack copies are counted up to so many.
+/// Under-replicated blobs are counted up to this number.
 const INCOMPLETE_COUNTED_MAX: u32 = 1000;
 
-/// `GET /v1/zones`: all catalog databases together.
+/// `GET /v1/zones`, combined over all catalog databases.
 pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
     let open = admin.open()?;
     let reason = admin.readiness().err();
@@ -31,10 +31,10 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
     Ok(status)
 }
 
-/// Adds what a further database has in the clusters to what is said of the first.
+/// Adds the status of an additional database to that of the first.
 fn together(all: &mut api::StoreStatus, number: usize, further: api::StoreStatus) {
     let of_it = |words: &str| format!("catalog database {number}: {words}");
-    all.notices.extend(further.reason.iter().map(|reason| of_it(&format!("its buckets cannot be written to: {reason}"))));
+    all.notices.extend(further.reason.iter().map(|reason| of_it(&format!("its buckets do not accept writes: {reason}"))));
     for (zone, other) in all.zones.iter_mut().zip(further.zones) {
         if zone.phase == ZonePhase::Serving {
             zone.phase = other.phase;
@@ -74,7 +74,7 @@ async fn status_of(admin: &Admin, open: &Open, reason: Option<String>) -> api::S
         let health = &status.zones[index.get()];
         let is_open = health.incarnation.is_some();
         let phase = open.below.phase(index);
-        // Nobody may have tried yet.
+        // The circuit breaker does not show this until a write has been attempted.
         let is_kept_from_writes = matches!(phase, api::ZonePhase::Unproven { .. } | api::ZonePhase::Unreachable { .. });
         zones.push(api::Zone {
             name: name.to_string(),
@@ -100,12 +100,14 @@ async fn chunks(open: &Open, zone: ZoneIndex) -> Result<api::Chunks, String> {
         Ok(Ok(usage)) => Ok(api::Chunks { count: usage.chunks, bytes: usage.bytes, free_bytes: usage.free_bytes }),
         Ok(Err(cairn_zone::ZoneError::Away(reason))) => Err(reason),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("it does not answer".to_owned()),
+        Err(_) => Err("timed out".to_owned()),
     }
 }
 
-/// What is incomplete is asked of the catalog in this moment (B2): repair's own count is as old as its last walk, and before the first one,
-/// or after a zone has just lost its memory, it would tell an administrator that nothing is to be repaired who then takes the next zone away.
+/// Queries the catalog for a rebuild in progress and for under-replicated blobs (B2).
+///
+/// Repair's own count is only as fresh as its last scan. Before the first scan, or just after a zone has lost its data, it would
+/// report nothing to repair, and an administrator might take the next zone offline.
 async fn incomplete(open: &Open) -> Option<(bool, u64)> {
     let zones = ZoneIndex::ALL.into_iter().collect();
     let asking = async {
@@ -135,7 +137,7 @@ async fn repair(open: &Open, status: &StoreStatus) -> api::Repair {
     }
 }
 
-/// Why a store that is not ready is not. Anybody who reaches the health address may read it: no paths.
+/// Explains why the store does not accept writes. `/readyz` serves this without authentication, so it must not contain paths.
 pub fn why_not_ready(admin: &Admin, open: &Open) -> String {
     let status = open.store.status();
     let is_there = |index| matches!(open.below.phase(index), ZonePhase::Voting | ZonePhase::Serving);
@@ -151,18 +153,18 @@ pub fn why_not_ready(admin: &Admin, open: &Open) -> String {
     for (index, (name, _)) in ZoneIndex::ALL.into_iter().zip(&admin.places) {
         let health = &status.zones[index.get()];
         let reason = match open.below.phase(index) {
-            ZonePhase::Opening => "being opened",
+            ZonePhase::Opening => "opening",
             ZonePhase::CatchingUp { .. } => "catching up",
-            ZonePhase::Rebuilding { .. } => "being rebuilt",
-            ZonePhase::Away { .. } | ZonePhase::Unreachable { .. } => "away",
-            ZonePhase::Refused { .. } => "left alone",
-            ZonePhase::Unproven { .. } => "not known to be this store's",
-            ZonePhase::Voting | ZonePhase::Serving if health.incarnation.is_none() => "without its chunks",
+            ZonePhase::Rebuilding { .. } => "rebuilding",
+            ZonePhase::Away { .. } | ZonePhase::Unreachable { .. } => "offline",
+            ZonePhase::Refused { .. } => "rejected",
+            ZonePhase::Unproven { .. } => "unverified",
+            ZonePhase::Voting | ZonePhase::Serving if health.incarnation.is_none() => "unable to open its chunk store",
             ZonePhase::Voting | ZonePhase::Serving if !health.writes_pass && health.is_full => "full",
-            ZonePhase::Voting | ZonePhase::Serving if !health.writes_pass => "too slow or failing",
+            ZonePhase::Voting | ZonePhase::Serving if !health.writes_pass => "slow or failing",
             ZonePhase::Voting | ZonePhase::Serving => continue,
         };
         reasons.push(format!("{name} is {reason}"));
     }
-    format!("{taking} of three zones take writes, two are needed: {}", reasons.join(", "))
+    format!("{taking} of 3 zones can be written and 2 are needed ({})", reasons.join(", "))
 }

@@ -1,9 +1,10 @@
-//! Attempts that fail: how often one source may fail in words and in the log.
+//! A per-source rate limit on authentication failures.
 //!
-//! A token cannot be guessed whatever the rate: it has 256 bits. What is bounded is what guessing costs others. A source that fails too often is
-//! told so, its connection is closed, and the log has a line now and then that counts the rest. **A right credential opens all the same**:
-//! sources are addresses, and behind one there may be many (a proxy, the nodes of a cluster), so that whoever guesses, or has forgotten to
-//! renew a token, must not keep an administrator out.
+//! Tokens have 256 bits, so they cannot be guessed at any rate. The limit only bounds the cost of the attempts: over it, a
+//! failure gets status 429, the connection is closed, and the log counts it in a later line.
+//!
+//! **A valid credential is always accepted.** Many clients can share an address behind a proxy or NAT, and one with an outdated
+//! token must not lock an administrator out.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,31 +13,31 @@ use cairn_s3::Source;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How often a source may fail in a row.
+/// The size of each source's token bucket.
 const BURST: u32 = 10;
-/// How long it takes until it may fail once more.
+/// The time to regain one attempt.
 const REFILL: Duration = Duration::from_secs(6);
-/// The most sources that are told apart; the others share what one has.
+/// The number of sources tracked separately. The rest share one bucket.
 const SOURCES_MAX: usize = 1024;
 
-/// What becomes of an attempt that failed.
+/// How to handle a failed attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is answered and logged.
+    /// Within the limit: explain the failure and log it.
     Told {
-        /// Attempts of this source before it that were not.
+        /// The source's earlier failures that were not logged.
         unlogged: u64,
     },
-    /// It is one too many.
+    /// Over the limit.
     TooMany {
-        /// When the next one is answered again.
+        /// The time until the source regains an attempt.
         retry_after: Duration,
     },
 }
 
 struct Failures {
     left: u32,
-    /// When `left` was right.
+    /// When `left` was last updated.
     at: Instant,
     unlogged: u64,
 }
@@ -50,12 +51,12 @@ impl Failures {
     }
 }
 
-/// Who failed lately.
+/// The recent failures of each source.
 #[derive(Default)]
 pub struct Attempts(Mutex<BTreeMap<Source, Failures>>);
 
 impl Attempts {
-    /// An attempt of this source failed.
+    /// Records a failure.
     pub fn failed(&self, source: Source, now: Instant) -> Verdict {
         let mut sources = self.0.lock();
         let mut source = source;
@@ -63,7 +64,7 @@ impl Attempts {
             for failures in sources.values_mut() {
                 failures.refill(now);
             }
-            // The others' is kept: it would begin anew with each of them.
+            // The shared bucket is kept, or each new source would reset it.
             sources.retain(|source, failures| failures.left < BURST || *source == Source::others());
             if sources.len() >= SOURCES_MAX {
                 source = Source::others();
@@ -98,9 +99,9 @@ mod tests {
         assert_eq!(fail("192.0.2.1"), Verdict::TooMany { retry_after: REFILL });
         tokio::time::advance(Duration::from_secs(5)).await;
         assert_eq!(fail("::ffff:192.0.2.1"), Verdict::TooMany { retry_after: Duration::from_secs(1) });
-        assert_eq!(fail("192.0.2.2"), Verdict::Told { unlogged: 0 }, "another source has nothing to do with it");
+        assert_eq!(fail("192.0.2.2"), Verdict::Told { unlogged: 0 }, "sources are independent");
 
-        // Failing on and on puts nothing off.
+        // Failures over the limit do not delay the refill.
         tokio::time::advance(Duration::from_secs(1)).await;
         assert_eq!(fail("192.0.2.1"), Verdict::Told { unlogged: 2 });
         assert_eq!(fail("192.0.2.1"), Verdict::TooMany { retry_after: REFILL });
@@ -125,10 +126,10 @@ mod tests {
             fail(&format!("2001:db8:{:x}:{:x}::1", number / 100 + 1, number % 100));
         }
         assert!(attempts.0.lock().len() <= SOURCES_MAX + 1);
-        assert!(matches!(fail("203.0.113.1"), Verdict::TooMany { .. }), "those without room share one source's failures");
-        assert!(matches!(fail("2001:db8::1"), Verdict::TooMany { .. }), "one that fails on is not forgotten for others");
+        assert!(matches!(fail("203.0.113.1"), Verdict::TooMany { .. }), "untracked sources share one bucket");
+        assert!(matches!(fail("2001:db8::1"), Verdict::TooMany { .. }), "a failing source is not evicted");
         tokio::time::advance(REFILL * BURST).await;
         assert!(matches!(fail("203.0.113.1"), Verdict::Told { .. }));
-        assert!(attempts.0.lock().len() <= 2, "those who have not failed for long are forgotten");
+        assert!(attempts.0.lock().len() <= 2, "idle sources are evicted");
     }
 }

@@ -1,5 +1,6 @@
-//! Who may administer over the network: whoever has one of the tokens, or a certificate of the authority (K2). Nobody else, for whatever
-//! path and method, and nothing tells how near an attempt came.
+//! Authenticates network requests by bearer token or client certificate (K2).
+//!
+//! This applies to every path and method. A rejection does not reveal how close a guess was.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -20,16 +21,16 @@ use crate::connections::Answer;
 use crate::error::ApiError;
 use cairn_admin_api::FailureCode;
 
-/// Where the tokens are.
+/// The source of the accepted tokens.
 pub enum TokenSource {
-    /// In a file, which is read for every request that has a token: what is taken out of it opens nothing from then on.
+    /// A file. It is read for every request with a token, so removing a token takes effect at once.
     File(PathBuf),
-    /// Given once.
+    /// A fixed set.
     Given(Tokens),
 }
 
 impl TokenSource {
-    /// The name of a token that was sent, if it opens. It blocks on the disk. Where the file cannot be used, nothing opens.
+    /// Returns the name of the token if it is accepted. Fails if the file is unusable. Blocks on the disk.
     fn find(&self, sent: &[u8]) -> Result<Option<String>, String> {
         match self {
             Self::Given(tokens) => Ok(tokens.find(sent).map(str::to_owned)),
@@ -41,41 +42,37 @@ impl TokenSource {
         }
     }
 
-    /// In words why it cannot be used. It blocks on the disk.
+    /// Checks that the tokens can be read. Blocks on the disk.
     pub fn check(&self) -> Result<(), String> {
         self.find(b"").map(drop)
     }
 }
 
-/// Whoever is at the other end of a connection.
+/// The client of a connection.
 #[derive(Debug, Clone)]
 pub struct Peer {
-    /// Its address.
     pub address: SocketAddr,
-    /// The fingerprint of the certificate that it has shown, of an authority that is in force.
+    /// The fingerprint of its client certificate, which the handshake has verified.
     pub certificate: Option<String>,
 }
 
-/// Says who may.
+/// Decides which requests are let in.
 pub struct Gate {
-    /// The tokens, where there are any.
     pub tokens: Option<TokenSource>,
-    /// Whether certificates open.
     pub takes_certificates: bool,
-    /// Who failed lately.
     pub attempts: Attempts,
 }
 
-/// What a request brings.
+/// The content of a request's `Authorization` headers.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Presented<'a> {
     Nothing,
     Token(&'a [u8]),
-    /// Something that is no token.
+    /// Anything other than exactly one bearer token.
     Other,
 }
 
-/// The token in a request's head (RFC 6750, section 2.1; the scheme's case does not matter, RFC 9110, section 11.1).
+/// Extracts the bearer token (RFC 6750, section 2.1). The scheme is case-insensitive (RFC 9110, section 11.1).
 pub(crate) fn presented(headers: &HeaderMap) -> Presented<'_> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
     let (value, rest) = (values.next(), values.next());
@@ -90,37 +87,35 @@ pub(crate) fn presented(headers: &HeaderMap) -> Presented<'_> {
 }
 
 impl Gate {
-    /// Who this is; else what it is answered. Call it where it may block on the disk.
+    /// Returns the caller, or the response that rejects the request. May block on the disk.
     pub fn admit(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Box<Answer>> {
         let known = |credential| Caller::Network { from: peer.address, credential };
         let by_certificate = || peer.certificate.clone().map(|fingerprint| known(Credential::Certificate(fingerprint)));
         let Some(tokens) = &self.tokens else {
-            return by_certificate().ok_or_else(|| self.refuse(peer, "no client certificate was shown").into());
+            return by_certificate().ok_or_else(|| self.refuse(peer, "no client certificate was presented").into());
         };
         match presented(headers) {
             Presented::Nothing => {
-                by_certificate().ok_or_else(|| self.refuse(peer, "neither a token nor a client certificate was shown").into())
+                by_certificate().ok_or_else(|| self.refuse(peer, "no token or client certificate was presented").into())
             }
-            // What is wrong is refused, also beside a certificate that is right: whoever sends it believes in it.
-            Presented::Other => {
-                Err(self.refuse(peer, "what was sent in the header `Authorization` is not one bearer token").into())
-            }
+            // A bad token is rejected even with a valid certificate, so that the client learns of its mistake.
+            Presented::Other => Err(self.refuse(peer, "the Authorization header must hold exactly one bearer token").into()),
             Presented::Token(sent) => match tokens.find(sent) {
                 Ok(Some(name)) => Ok(known(Credential::Token(name))),
-                Ok(None) => Err(self.refuse(peer, "the token is not one of this service's").into()),
+                Ok(None) => Err(self.refuse(peer, "the token is not valid").into()),
                 Err(words) => {
-                    tracing::warn!(words, "administration: no token opens, because the tokens cannot be read");
-                    let message = "The tokens of this service cannot be read now, so that none opens; its log says why.";
+                    tracing::warn!(error = words, "administration: cannot read the token file; rejecting all tokens");
+                    let message = "The gateway cannot read its token file, so it rejects all tokens. Its log has the cause.";
                     Err(Box::new(answer(ApiError::unavailable(message))))
                 }
             },
         }
     }
 
-    /// A handshake failed because of the client's certificate.
+    /// Records a handshake that failed because of the client certificate.
     pub fn refuse_handshake(&self, peer: SocketAddr, error: &dyn std::fmt::Display) {
         if let Verdict::Told { unlogged } = self.attempts.failed(Source::of(peer.ip()), Instant::now()) {
-            tracing::warn!(from = %peer, unlogged, %error, "administration: refused: the client certificate is not taken");
+            tracing::warn!(from = %peer, unlogged, %error, "administration: refused: invalid client certificate");
         }
     }
 
@@ -128,7 +123,7 @@ impl Gate {
         match self.attempts.failed(Source::of(peer.address.ip()), Instant::now()) {
             Verdict::Told { unlogged } => {
                 tracing::warn!(from = %peer.address, unlogged, why, "administration: refused");
-                let message = format!("You may not administer: {why}. {}", self.what_opens());
+                let message = format!("Authentication failed: {why}. {}", self.what_opens());
                 let mut answer = answer(ApiError::new(FailureCode::Unauthenticated, message));
                 answer.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"cairn administration\""));
                 answer
@@ -139,10 +134,11 @@ impl Gate {
 
     fn what_opens(&self) -> &'static str {
         match (&self.tokens, self.takes_certificates) {
-            (Some(_), false) => "It takes a token (`Authorization: Bearer …`; cairn admin --token-file).",
-            (None, _) => "It takes a client certificate (cairn admin --client-cert and --client-key).",
+            (Some(_), false) => "Send a token (`Authorization: Bearer …`; cairn admin --token-file).",
+            (None, _) => "Send a client certificate (cairn admin --client-cert and --client-key).",
             (Some(_), true) => {
-                "It takes a token (`Authorization: Bearer …`; cairn admin --token-file) or a client certificate (--client-cert and --client-key)."
+                "Send a token (`Authorization: Bearer …`; cairn admin --token-file) or a client certificate (--client-cert and \
+                 --client-key)."
             }
         }
     }
@@ -150,14 +146,13 @@ impl Gate {
 
 fn too_many(retry_after: Duration) -> Answer {
     let seconds = retry_after.as_secs() + 1;
-    let message =
-        format!("Too many attempts from your address have failed. Wait {seconds} s, and use a credential that is right.");
+    let message = format!("Too many authentication failures from your address. Wait {seconds} s, or use a valid credential.");
     let mut answer = answer(ApiError::new(FailureCode::TooManyAttempts, message));
     answer.headers_mut().insert(RETRY_AFTER, seconds.into());
     answer
 }
 
-/// A refusal, after which the connection is closed: whatever else was sent on it is not read.
+/// Builds a rejection that closes the connection, so that nothing more is read from it.
 pub fn answer(error: ApiError) -> Answer {
     let mut answer = error.into_response();
     answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

@@ -1,8 +1,7 @@
-//! The API over the network (K2): on an address of its own, by TLS alone, for whoever has a token or a client certificate.
+//! Serves the API over the network: on a separate address, over TLS only, to callers with a token or a client certificate (K2).
 //!
-//! Nothing of it is there unless it is asked for, and nothing is anonymous: what a request is for is not looked at before its sender is known.
-//! Connections are bounded in number (for one source, too), in time and in bytes; what they carry goes to the same handlers as what comes by the
-//! Unix socket.
+//! The listener is off unless it is configured. A request is authenticated before it is routed, so an anonymous client cannot
+//! even learn which paths exist. Connections are limited in total and per source.
 
 mod attempts;
 pub(super) mod authenticate;
@@ -34,25 +33,24 @@ use super::error::ApiError;
 use super::{Admin, router};
 use cairn_admin_api::FailureCode;
 
-/// The most connections at a time. What is over it waits in the kernel's queue.
+/// Excess connections wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 128;
-/// The most connections of one source at a time. What is over it is closed.
+/// Excess connections are closed.
 const CONNECTIONS_PER_SOURCE_MAX: usize = 32;
-/// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a connection lives. Who goes on connects again: so a client certificate that has expired is noticed.
+/// Clients must reconnect after this time, so that an expired client certificate is noticed.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(600);
-/// How long somebody who is refused may still send, so that the refusal reaches them before the connection is closed.
+/// The time limit of [`linger`].
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How much they may send, bytes.
+/// The size limit of [`linger`].
 const LINGER_BYTES_MAX: u64 = 64 << 10;
-/// The first byte of a TLS connection: a record of the handshake (RFC 8446, section 5.1).
+/// The first byte of a TLS connection (RFC 8446, section 5.1).
 const TLS_HANDSHAKE_RECORD: u8 = 22;
 const PLAIN_HTTP_ANSWER: &[u8] =
-    b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain; charset=utf-8\r\nconnection: close\r\ncontent-length: 122\r\n\r\n\
-This address speaks TLS only: use https://. If you have just sent a token, others may have read it: replace it by another\n";
+    b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain; charset=utf-8\r\nconnection: close\r\ncontent-length: 103\r\n\r\n\
+This address requires TLS: use https://. If this request had a token, rotate it: it was not encrypted.\n";
 
-/// How the API is served over the network.
+/// The settings of the network listener.
 pub struct Settings {
     /// The TLS configuration.
     pub tls: CurrentTls,
@@ -65,7 +63,7 @@ pub struct Settings {
 /// Returns the current TLS configuration: the same `Arc` until the certificate files change. May block on the disk.
 pub type CurrentTls = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 
-/// Serves the API until `stop` holds true and those that are being answered are, within bounds.
+/// Serves the API until `stop` is true, then waits a limited time for running requests.
 pub(crate) async fn run(admin: Arc<Admin>, settings: Settings, listener: TcpListener, mut stop: watch::Receiver<bool>) {
     let Settings { tls, tokens, takes_certificates } = settings;
     let server = Arc::new(Server { admin, tls, gate: Gate { tokens, takes_certificates, attempts: Attempts::default() } });
@@ -73,7 +71,7 @@ pub(crate) async fn run(admin: Arc<Admin>, settings: Settings, listener: TcpList
     let slots = connections::slots(CONNECTIONS_MAX);
     while let Some((slot, (stream, address))) = connections::next(&slots, || listener.accept(), &mut stop).await {
         let Some(held) = sources.hold(address.ip()) else {
-            tracing::debug!(from = %address, "administration: a connection too many");
+            tracing::debug!(from = %address, "administration: too many connections from one source");
             continue;
         };
         let _ = stream.set_nodelay(true);
@@ -97,7 +95,7 @@ impl Server {
     async fn connection(self: Arc<Self>, stream: TcpStream, address: SocketAddr, mut stop: watch::Receiver<bool>) {
         let shaken = tokio::select! {
             shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.handshake(stream, address)) => shaken,
-            // Nobody who has not even come in is waited for.
+            // Shutdown does not wait for handshakes.
             () = connections::stopped(&mut stop) => return,
         };
         let Ok(Some((stream, config))) = shaken else { return };
@@ -114,7 +112,7 @@ impl Server {
     ) -> Option<(TlsStream<TcpStream>, Arc<ServerConfig>)> {
         let mut first = [0];
         if stream.peek(&mut first).await.ok()? == 1 && first != [TLS_HANDSHAKE_RECORD] {
-            tracing::debug!(from = %address, "administration: a connection without TLS is refused");
+            tracing::debug!(from = %address, "administration: rejected a connection without TLS");
             let _ = stream.write_all(PLAIN_HTTP_ANSWER).await;
             linger(stream).await;
             return None;
@@ -127,7 +125,7 @@ impl Server {
                 if is_about_certificate(&error) {
                     self.gate.refuse_handshake(address, &error);
                 } else {
-                    tracing::debug!(from = %address, %error, "administration: a handshake failed");
+                    tracing::debug!(from = %address, %error, "administration: TLS handshake failed");
                 }
                 linger(stream).await;
                 None
@@ -139,8 +137,8 @@ impl Server {
         let (server, headers) = (self.clone(), request.headers().clone());
         let admitting = tokio::task::spawn_blocking(move || {
             if peer.certificate.is_some() && !Arc::ptr_eq(&config, &(server.tls)()) {
-                // Its certificate was looked at by an authority that may be another now.
-                let message = "The certificates of this service have been replaced. Nothing was changed: connect again.";
+                // The CA that verified the client certificate may have been replaced since the handshake.
+                let message = "The gateway has reloaded its certificates. Nothing was changed; connect again.";
                 return Err(Box::new(authenticate::answer(ApiError::unavailable(message))));
             }
             server.gate.admit(&peer, &headers)
@@ -148,13 +146,13 @@ impl Server {
         match admitting.await {
             Ok(Ok(caller)) => router::respond(&self.admin, caller, request).await,
             Ok(Err(refusal)) => *refusal,
-            Err(_) => authenticate::answer(ApiError::new(FailureCode::Internal, "it could not be found out who you are")),
+            Err(_) => authenticate::answer(ApiError::new(FailureCode::Internal, "internal error during authentication")),
         }
     }
 }
 
-/// Reads on for a moment after the last words, and closes: what the other side has sent, and nobody has read, would make the kernel take back
-/// the words that are on their way to it.
+/// Discards input briefly before closing. Closing a socket with unread input sends a reset, which can destroy the rejection
+/// before the client reads it.
 async fn linger(mut stream: TcpStream) {
     let reading = async {
         let _ = stream.shutdown().await;
@@ -169,7 +167,7 @@ fn is_about_certificate(error: &io::Error) -> bool {
     matches!(cause, Some(tokio_rustls::rustls::Error::InvalidCertificate(_)))
 }
 
-/// The SHA-256 of a certificate, as `openssl x509 -fingerprint -sha256` has it, without the colons and in small letters.
+/// The SHA-256 fingerprint, as `openssl x509 -fingerprint -sha256` prints it, but in lower case and without colons.
 fn fingerprint(certificate: &CertificateDer<'_>) -> String {
     hexadecimal(&Sha256::digest(certificate))
 }

@@ -6,7 +6,7 @@ use cairn_admin_api::tokens::parse;
 use sha2::{Digest, Sha256};
 use subtle::{Choice, ConditionallySelectable, ConstantTimeEq};
 
-/// Tokens that open, as hashes.
+/// The hashes of the accepted tokens.
 pub struct Tokens(Vec<Known>);
 
 struct Known {
@@ -15,7 +15,7 @@ struct Known {
 }
 
 impl Tokens {
-    /// Those of a file's text.
+    /// Parses the contents of a token file. An unnamed token is named after a prefix of its hash.
     pub fn parse(text: &str) -> Result<Self, String> {
         let known = parse(text)?.into_iter().map(|token| {
             let hash = hash(token.secret.as_bytes());
@@ -25,8 +25,7 @@ impl Tokens {
         Ok(Self(known.collect()))
     }
 
-    /// The name of the token that was sent, if it is one of these. How long it takes does not tell how near it came: hashes are compared, each
-    /// of them, and to their ends.
+    /// Returns the name of the token if it is accepted. Every hash is compared in constant time.
     pub fn find(&self, sent: &[u8]) -> Option<&str> {
         let sent = hash(sent);
         let mut found = 0u64;
@@ -42,7 +41,7 @@ fn hash(token: &[u8]) -> [u8; 32] {
     Sha256::digest(token).into()
 }
 
-/// Bytes in hexadecimal digits.
+/// Formats bytes in lower-case hexadecimal.
 pub fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |text, byte| text + &format!("{byte:02x}"))
 }

@@ -4,7 +4,7 @@ use super::*;
 
 const GOLDEN: &str = include_str!("../../../../docs/reference/openapi.json");
 
-/// Every `$ref` in a document.
+/// Collects every `$ref` in a document.
 fn references(value: &Value, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(fields) => {
@@ -18,14 +18,9 @@ fn references(value: &Value, found: &mut BTreeSet<String>) {
     }
 }
 
-/// A change of the API is seen in the change of this file.
 #[test]
 fn the_document_that_is_published_is_this_one() {
-    assert_eq!(
-        text(),
-        GOLDEN,
-        "the API is another than docs/reference/openapi.json says: `cairn admin openapi > docs/reference/openapi.json`"
-    );
+    assert_eq!(text(), GOLDEN, "the API has changed; run `cairn admin openapi > docs/reference/openapi.json`");
 }
 
 #[test]
@@ -36,10 +31,10 @@ fn the_document_is_whole() {
     assert!(found.len() > 10, "{found:?}");
     for reference in &found {
         let pointer = reference.strip_prefix('#').unwrap();
-        assert!(document.pointer(pointer).is_some(), "{reference} leads nowhere");
+        assert!(document.pointer(pointer).is_some(), "{reference} does not resolve");
     }
     for name in document["components"]["schemas"].as_object().unwrap().keys() {
-        assert!(found.contains(&format!("#/components/schemas/{name}")), "{name} is used nowhere");
+        assert!(found.contains(&format!("#/components/schemas/{name}")), "{name} is unused");
     }
 
     let operations: Vec<&Value> =
@@ -65,7 +60,7 @@ fn the_document_is_whole() {
     }
 }
 
-/// What a request may hold is refused where it is not known; what an answer holds may grow.
+/// Requests reject unknown fields. Responses may gain fields.
 #[test]
 fn requests_are_closed_and_answers_open() {
     let document = Value::from(document());

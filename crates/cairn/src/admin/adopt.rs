@@ -1,4 +1,5 @@
-//! `cairn admin zone adopt-directory`: lets a zone in again that has left its mount for good. Nothing may serve meanwhile (L10).
+//! `cairn admin zone adopt-directory`: accepts a zone directory that is no longer a mount point. It works on the directories
+//! directly, so the gateway must be stopped (L10).
 
 use std::path::PathBuf;
 
@@ -14,21 +15,21 @@ use cairn_admin_api::{Failure, FailureCode};
 use cairn_admin_client::ClientResult;
 use cairn_admin_client::output::Output;
 
-/// Which zones, and where all of them are.
+/// The options of `cairn admin zone adopt-directory`.
 #[derive(Debug, Clone, Args)]
 pub struct AdoptOptions {
-    /// A zone whose directory was a mount point, and is to be used although it is none any more; all that moved, in one command.
+    /// The zones to adopt; name all moved zones in one command
     #[arg(required = true, value_name = "ZONE")]
     pub names: Vec<ZoneName>,
-    /// A zone's directory, as the service is given it; three times, or never.
+    /// A zone's directory, as given to `cairn serve`; set all three or none
     #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone)]
     pub zones: Vec<(ZoneName, PathBuf)>,
-    /// Do it. Without this, only what would be done is said.
+    /// Make the change instead of doing a dry run
     #[arg(long)]
     pub confirm: bool,
 }
 
-/// What is printed.
+/// The output of the command.
 #[derive(Debug, Serialize)]
 struct Result {
     done: bool,
@@ -51,7 +52,7 @@ fn failed(message: String) -> Failure {
     Failure { code: FailureCode::InUse, message }
 }
 
-/// Looks, says what would be done, and does it where that is confirmed.
+/// Validates the directories, adopts them if `--confirm` is set, and prints the outcome.
 pub async fn run(data: &std::path::Path, options: AdoptOptions, output: Output) -> ClientResult<()> {
     let AdoptOptions { names, zones, confirm } = options;
     if !data.is_dir() {
@@ -73,7 +74,9 @@ pub async fn run(data: &std::path::Path, options: AdoptOptions, output: Output) 
         .collect();
     if confirm {
         adoption.carry_out().await.map_err(|error| {
-            failed(format!("{error}. Some identities may have been changed: the zones are kept out still. Do it again."))
+            failed(format!(
+                "{error}. Some identity files may have been updated, but the zones are still rejected. Run the command again."
+            ))
         })?;
     }
     let result = Result { done: confirm, zones };
@@ -85,22 +88,22 @@ fn text(result: &Result) -> String {
     for Zone { name, path, batch, incarnation, .. } in &result.zones {
         let line = match (batch, incarnation) {
             (Some(batch), Some(incarnation)) => format!(
-                "{name}: {path} holds this zone's log up to batch {batch}, in life {incarnation}, which is all that the other zones know of. The \
-                 zone goes on from there, and all that the directory holds is kept.\n"
+                "{name}: {path} has this zone's log up to batch {batch} (incarnation {incarnation}), which matches the other \
+                 zones' records. The zone resumes from there and keeps its data.\n"
             ),
             _ => format!(
-                "{name}: {path} is empty. The zone begins a new life there, and is rebuilt from the other two. If its disk is only not mounted, \
+                "{name}: {path} is empty, so the zone will be rebuilt from the other two. If its disk is just not mounted, \
                  mount it instead.\n"
             ),
         };
         text.push_str(&line);
     }
     text += if result.done {
-        "Done: it is not asked for its mount any more. Start the service, and look at `zone status`.\n"
+        "Done: the directory no longer has to be a mount point. Start the gateway and check `cairn admin zone status`.\n"
     } else {
-        "All that would be changed is the note, in each zone's identity, that this was a mount point. What the disk holds that used to be mounted \
-         there is not used any more: should it come back, it is an old copy, and is set aside.\n\
-         Nothing was changed. To do it, give the same command with --confirm.\n"
+        "This would only clear the mount point flag in each zone's identity file. The disk that was mounted there would no \
+         longer be used; if it is mounted again, Cairn sets its contents aside as outdated.\n\
+         Nothing was changed. To proceed, repeat the command with --confirm.\n"
     };
     text
 }

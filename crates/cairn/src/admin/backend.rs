@@ -67,7 +67,11 @@ pub fn load_destination(configuration: &Path) -> Result<Box<dyn Destination>, St
     let options = crate::config::of_file(configuration)?;
     let foundation = Foundation::of(&options.data, &options).map_err(|error| error.0)?;
     if !options.file_databases.is_empty() {
-        return Err("all that is moved comes into one catalog database: leave [[additional_databases]] out, and add them once the store was moved".to_owned());
+        return Err(
+            "the destination must have a single catalog database: remove [[additional_databases]], and add them after the \
+                migration"
+                .to_owned(),
+        );
     }
     Ok(Box::new(ConfiguredDestination { data: options.data, foundation }))
 }

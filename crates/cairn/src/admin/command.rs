@@ -1,6 +1,6 @@
-//! `cairn admin`: its options, and what it asks of the service.
+//! Parses `cairn admin` and dispatches to the commands in `cairn-admin-client`.
 //!
-//! Exit codes: 0 done, 1 not done (said in words on standard error), 2 the command line is wrong.
+//! Exit codes: 0 for success, 1 for a failure (explained on standard error), 2 for an invalid command line.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
 
 use super::adopt::{self, AdoptOptions};
 
-/// Whom to ask, and what.
+/// The options of `cairn admin`.
 #[derive(Debug, Clone, Args)]
 pub struct AdminOptions {
     /// The gateway's configuration file, which supplies the data directory and the zones
@@ -24,78 +24,80 @@ pub struct AdminOptions {
     /// The zones of that file.
     #[arg(skip)]
     pub file_zones: Vec<crate::config::ZoneSettings>,
-    /// The data directory of the running service, where its administration socket is. Not looked at with --admin-endpoint.
+    /// Data directory of the local gateway, which holds its admin socket; ignored with --admin-endpoint
     #[arg(long, env = "CAIRN_DATA", value_name = "DIR", default_value = "cairn-data", global = true)]
     pub data: PathBuf,
-    /// A service on the network, such as https://cairn.example:9443 (its --admin-api-listen), in place of one on this machine.
+    /// URL of a remote gateway's --admin-api-listen address, such as https://cairn.example:9443
     #[arg(long, env = "CAIRN_ADMIN_ENDPOINT", value_name = "URL", global = true)]
     pub admin_endpoint: Option<String>,
-    /// The token for it; CAIRN_ADMIN_TOKEN gives it without a file.
+    /// File with the token for the remote gateway; or set CAIRN_ADMIN_TOKEN to the token itself
     #[arg(long, env = "CAIRN_ADMIN_TOKEN_FILE", value_name = "FILE", global = true)]
     pub token_file: Option<PathBuf>,
-    /// Whom to trust that it is the one, PEM; those that this machine trusts when not given.
+    /// CA certificate (PEM) used to verify the remote gateway [default: the system's CAs]
     #[arg(long, env = "CAIRN_ADMIN_CA_CERT", value_name = "FILE", global = true)]
     pub ca_cert: Option<PathBuf>,
-    /// The client certificate for it, PEM.
+    /// Client certificate (PEM) for the remote gateway
     #[arg(long, env = "CAIRN_ADMIN_CLIENT_CERT", value_name = "FILE", global = true)]
     pub client_cert: Option<PathBuf>,
-    /// The client certificate's private key, PEM.
+    /// Private key (PEM) of the client certificate
     #[arg(long, env = "CAIRN_ADMIN_CLIENT_KEY", value_name = "FILE", global = true)]
     pub client_key: Option<PathBuf>,
-    /// How results are printed: for people, or for programs.
+    /// Output format
     #[arg(long, value_parser = cairn_config::value::choice::<Output>(), value_name = "FORMAT", default_value = "text", global = true)]
     pub output: Output,
-    /// The same as --output json.
+    /// Same as --output json
     #[arg(long, global = true, conflicts_with = "output")]
     pub json: bool,
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: AdminCommand,
 }
 
-/// What can be administered.
+/// The subcommands of `cairn admin`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum AdminCommand {
-    /// The three zones.
+    /// Show the status of the zones, and recover lost ones
     #[command(subcommand)]
     Zone(ZoneCommand),
-    /// The catalog of a store on several machines: what it may have forgotten.
+    /// Check the PostgreSQL catalog, and record a restore or its review
     #[command(subcommand)]
     Catalog(catalog::CatalogCommand),
-    /// Access keys: what opens buckets.
+    /// Manage access keys
     #[command(subcommand)]
     Key(key::KeyCommand),
-    /// Tenants: scopes of bucket names, which know nothing of each other.
+    /// Manage tenants, which are isolated namespaces of buckets and keys
     #[command(subcommand)]
     Tenant(tenant::TenantCommand),
-    /// Accounts: owners of buckets and keys.
+    /// Manage accounts, which own buckets and keys
     #[command(subcommand)]
     Account(account::AccountCommand),
-    /// Buckets, and what they hold. (They are made over S3.)
+    /// List, delete and restore buckets, and set quotas (create buckets through S3)
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
-    /// What tenants and buckets take: objects, other versions, uploads that are not completed.
+    /// Show the space that each tenant and bucket uses
     Usage {
-        /// Of this tenant only.
+        /// Show only this tenant
         #[arg(long)]
         tenant: Option<String>,
     },
-    /// Look at every object, and read every copy of every chunk in every zone. Changes nothing; exit code 0: everything is whole.
+    /// Verify every object and every copy of its data; exits with 1 if it finds problems
     Audit(audit::AuditOptions),
-    /// Move the store to other engines while it serves: from directories of one machine to SeaweedFS and PostgreSQL, or back.
+    /// Migrate a running store between embedded and clustered mode
     #[command(subcommand)]
     Migrate(migrate::MigrateCommand),
-    /// Print the API's description, an OpenAPI document. No service is asked.
+    /// Print the OpenAPI document of the admin API; needs no running gateway
     Openapi,
 }
 
-/// About zones.
+/// The subcommands of `cairn admin zone`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum ZoneCommand {
     #[command(flatten)]
     Online(zone::ZoneCommand),
-    /// Let a zone in again whose directory was a mount point and is none any more, for good. The service must not run. Says what would be done;
-    /// does it with --confirm.
+    /// Accept a zone directory that is no longer a mount point
+    ///
+    /// Cairn rejects such a directory, because the usual cause is a failed mount. Use this command if you moved the zone on
+    /// purpose. Stop the gateway first. Without --confirm, this is a dry run.
     AdoptDirectory(AdoptOptions),
 }
 
@@ -116,21 +118,21 @@ pub fn run(mut options: AdminOptions) -> ExitCode {
     }
 }
 
-/// Whom to ask. Whoever names another machine never changes this one.
+/// Builds the client. Any option for a remote gateway rules out the local one, so a command cannot change the wrong store.
 fn client(options: &AdminOptions) -> ClientResult<Client> {
     let AdminOptions { admin_endpoint, token_file, ca_cert, client_cert, client_key, .. } = options;
     let invalid = |message: &str| Failure { code: FailureCode::Invalid, message: message.to_owned() };
     let certificate = match (client_cert.clone(), client_key.clone()) {
         (Some(certificate), Some(key)) => Some((certificate, key)),
         (None, None) => None,
-        _ => return Err(invalid("Give both --client-cert and --client-key, or neither. Nothing was asked of anyone.")),
+        _ => return Err(invalid("Set both --client-cert and --client-key, or neither. No request was sent.")),
     };
     let means = Means { token_file: token_file.clone(), authority: ca_cert.clone(), certificate };
     match admin_endpoint {
         Some(url) => Ok(Client::of_endpoint(Endpoint::new(url, &means, cairn_config::variable(TOKEN_VARIABLE))?)),
-        None if means.token_file.is_some() || means.authority.is_some() || means.certificate.is_some() => Err(invalid(
-            "--token-file, --ca-cert and --client-cert are for a service on the network: give --admin-endpoint URL as well. Nothing was asked of anyone.",
-        )),
+        None if means.token_file.is_some() || means.authority.is_some() || means.certificate.is_some() => {
+            Err(invalid("--token-file, --ca-cert and --client-cert require --admin-endpoint. No request was sent."))
+        }
         None => Ok(Client::of_data(&options.data)),
     }
 }
@@ -143,11 +145,10 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
     let AdminOptions { output, command, data, admin_endpoint, file_zones, .. } = options;
     match command {
         AdminCommand::Zone(ZoneCommand::Online(command)) => zone::run(&client, output, command).await,
-        // Whoever names another machine never changes this one.
+        // A command aimed at another machine must not change this one.
         AdminCommand::Zone(ZoneCommand::AdoptDirectory(_)) if admin_endpoint.is_some() => Err(Failure {
             code: FailureCode::Invalid,
-            message: "A zone's directory is adopted on its own machine, while nothing serves: leave out --admin-endpoint. Nothing was changed."
-                .to_owned(),
+            message: "adopt-directory works only on local directories; remove --admin-endpoint. Nothing was changed.".to_owned(),
         }),
         AdminCommand::Zone(ZoneCommand::AdoptDirectory(mut options)) => {
             if options.zones.is_empty() {

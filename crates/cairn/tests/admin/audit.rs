@@ -1,4 +1,4 @@
-//! `cairn admin audit` of the real binary: what is whole, what is not, and what it says of either.
+//! `cairn admin audit` with the real binary, on intact and corrupt data.
 
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use crate::operations::Scene;
 use crate::service::{Service, status};
 
-/// Objects of one chunk each.
+/// The number of objects. Each has one chunk.
 const OBJECTS: u64 = 3;
 
-/// A body that stands nowhere else, and compresses to nothing.
+/// A unique, incompressible body.
 fn body(object: u64) -> Vec<u8> {
     (0..20_000_u64).flat_map(|at| (object << 32 | at).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes()).collect()
 }
@@ -35,7 +35,7 @@ fn damage(zone: &Path, object: u64) {
 
 async fn filled() -> Service {
     let service = Service::start();
-    // `one`, `two`, a deleted `gone`, and an open upload: all of them in the catalog's log.
+    // These objects are small enough to be stored in the catalog.
     Scene::make(&service.root, "photos").await;
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("films", ""))).await, 200);
     for object in 0..OBJECTS {
@@ -47,7 +47,7 @@ async fn filled() -> Service {
     service
 }
 
-/// Runs an audit that ends with this exit code; its document.
+/// Runs an audit, asserts its exit code, and returns its JSON report.
 fn audit(service: &Service, code: i32) -> Value {
     let ran = service.run("audit --json --settle-seconds 1");
     assert_eq!(ran.code, code, "{ran:?}");
@@ -58,14 +58,14 @@ fn audit(service: &Service, code: i32) -> Value {
 async fn a_store_that_is_whole_is_found_so() {
     let service = filled().await;
     let none = service.run("audit --show");
-    assert!(none.code == 1 && none.error.contains("there was no audit since the service started"), "{none:?}");
+    assert!(none.code == 1 && none.error.contains("no audit has run since the gateway started"), "{none:?}");
     let found = audit(&service, 0);
     assert_eq!(
         (&found["whole"], &found["state"], &found["chunks"]),
         (&json!(true), &json!("done"), &json!(OBJECTS)),
         "{found:#}"
     );
-    // Of `photos` the object and the two versions behind it.
+    // `photos` adds one current and two noncurrent versions.
     let bytes = OBJECTS * 160_000 + 160_000 + 3 + 7;
     assert_eq!(found["objects"], json!({ "buckets": 2, "versions": OBJECTS + 1 + 3, "bytes": bytes, "broken": 0 }));
     for zone in found["zones"].as_array().unwrap() {
@@ -76,7 +76,7 @@ async fn a_store_that_is_whole_is_found_so() {
         assert_eq!([&zone["absent"], &zone["damaged"], &zone["unread"], &zone["waiting"], &zone["leftOver"]], [&json!(0); 5]);
     }
     let shown = service.text("audit --show");
-    assert!(shown.starts_with("Whole: every object's bytes are there, and each of its chunks was read"), "{shown}");
+    assert!(shown.starts_with("Healthy: all objects are complete, and every chunk is intact"), "{shown}");
     assert!(shown.contains("geneva   3, "), "{shown}");
     assert_eq!(found["findings"], json!([]));
 }
@@ -85,15 +85,15 @@ async fn a_store_that_is_whole_is_found_so() {
 async fn damage_is_found_told_and_replaced_and_one_audit_runs_at_a_time() {
     let service = filled().await;
     damage(&service.data.join("gland"), 1);
-    // So slow that it goes on for half a minute, would nobody stop it.
+    // This audit would run for half a minute if it were not stopped.
     let started = service.json("audit --no-wait --mebibytes-per-second 1 --settle-seconds 30");
     assert_ne!(started["state"], "done", "{started:#}");
     let again = service.run("audit --no-wait");
-    assert!(again.code == 0 && again.error.contains("An audit runs already"), "{again:?}");
+    assert!(again.code == 0 && again.error.contains("An audit is already running"), "{again:?}");
     assert_eq!(service.json("audit --stop")["state"], "stopped");
-    assert!(service.log().contains("start an audit"), "it is logged who asked for it");
+    assert!(service.log().contains("start an audit"), "the audit log has the request");
 
-    // The first one may have found it; then repair has replaced it, as after any read.
+    // If the first audit found the corruption, repair has already replaced the copy.
     let ran = service.run("audit --settle-seconds 20");
     assert_eq!(ran.code, 0, "{ran:?}");
     damage(&service.data.join("gland"), 2);
@@ -102,13 +102,13 @@ async fn damage_is_found_told_and_replaced_and_one_audit_runs_at_a_time() {
     let found = service.json("audit --show");
     assert_eq!((&found["zones"][1]["replaced"], &found["zones"][1]["good"]), (&json!(1), &json!(OBJECTS)), "{found:#}");
     assert!(ran.output.contains("0 (1 replaced)"), "{}", ran.output);
-    assert_eq!(audit(&service, 0)["zones"][1]["replaced"], 0, "it was replaced for good");
+    assert_eq!(audit(&service, 0)["zones"][1]["replaced"], 0, "the replacement is durable");
 }
 
 #[tokio::test]
 async fn what_is_not_whole_is_told_and_the_exit_code_says_so() {
     let service = filled().await;
-    // In all three zones: nothing is left to replace it from.
+    // With all three copies corrupt, repair has no source.
     for zone in ["geneva", "gland", "lucerne"] {
         damage(&service.data.join(zone), 1);
     }
@@ -122,6 +122,10 @@ async fn what_is_not_whole_is_told_and_the_exit_code_says_so() {
         assert_eq!((&zone["good"], &zone["damaged"]), (&json!(OBJECTS - 1), &json!(1)), "{found:#}");
     }
     let ran = service.run("audit --settle-seconds 1");
-    assert!(ran.output.starts_with("NOT WHOLE.") && ran.output.contains("ATTENTION: 1 chunk has no good copy"), "{}", ran.output);
-    assert!(ran.output.contains("NO GOOD COPY") && ran.error.contains("Not everything is whole"), "{ran:?}");
+    assert!(
+        ran.output.starts_with("PROBLEMS FOUND.") && ran.output.contains("ATTENTION: 1 chunk has no intact copy"),
+        "{}",
+        ran.output
+    );
+    assert!(ran.output.contains("NO GOOD COPY") && ran.error.contains("The audit found problems"), "{ran:?}");
 }

@@ -1,4 +1,4 @@
-//! Authorities, and certificates good and bad, as files.
+//! Writes CAs and valid and invalid certificates to files.
 
 use std::path::{Path, PathBuf};
 
@@ -7,12 +7,12 @@ use rcgen::{
     date_time_ymd,
 };
 
-/// An authority whose certificates are kept in a directory.
+/// A CA that writes its certificates to a directory.
 pub struct Authority {
     directory: PathBuf,
     name: String,
     issuer: CertifiedIssuer<'static, KeyPair>,
-    /// Its own certificate.
+    /// The CA certificate.
     pub file: PathBuf,
 }
 
@@ -22,7 +22,7 @@ pub struct Files {
     pub key: PathBuf,
 }
 
-/// What a certificate is like.
+/// The purpose and validity of a certificate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Service,
@@ -70,7 +70,7 @@ impl Authority {
     }
 }
 
-/// A client certificate that nobody has signed but its own key.
+/// A self-signed client certificate.
 pub fn self_signed_client(directory: &Path) -> Files {
     let key = KeyPair::generate().unwrap();
     let certificate = params("self-signed", Kind::Client).self_signed(&key).unwrap();

@@ -1,4 +1,4 @@
-//! Administration of the real binary: what a key opens and what not, who may administer, and what is said where something cannot be done.
+//! Tests of the real binary: the permissions of access keys, who may administer, and the errors of the admin API.
 
 mod audit;
 mod audit_log;
@@ -30,7 +30,7 @@ async fn names_of_buckets(client: &S3Client) -> Vec<String> {
     answer.elements("Name")
 }
 
-/// Sends requests that must all be denied, in the same words whether or not what they name exists.
+/// Asserts that every request is denied with the same error, whether or not its target exists.
 async fn all_denied(client: &S3Client, requests: Vec<S3Request>, who: &str) {
     for request in requests {
         let answer = client.send(&request).await.unwrap();
@@ -55,7 +55,7 @@ async fn a_bucket_key_opens_its_bucket_and_nothing_else() {
     let upload = key.send(&S3Request::new("POST", path("mine", "upload")).query("uploads", "")).await.unwrap();
     let upload_id = upload.element("UploadId").unwrap();
 
-    // Every operation of S3 on another's bucket.
+    // Every S3 operation on another bucket.
     let before = theirs.state(&service.root).await;
     all_denied(&key, theirs.reads(), "another bucket's key").await;
     all_denied(&key, theirs.writes("mine"), "another bucket's key").await;
@@ -68,25 +68,26 @@ async fn a_bucket_key_opens_its_bucket_and_nothing_else() {
     }
     assert_eq!(status(&key, &S3Request::new("GET", path("mine", "stolen"))).await, 404);
 
-    // Its own bucket stays as it was configured.
+    // The key cannot reconfigure its own bucket.
     all_denied(&key, vec![S3Request::new("DELETE", path("mine", ""))], "a bucket's own key").await;
     let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     all_denied(&key, vec![S3Request::new("PUT", path("mine", "")).query("versioning", "").body(enabled)], "a bucket's own key")
         .await;
 
-    // Nobody, a wrong secret, a key that never was.
+    // An anonymous client, a wrong secret, and an unknown key.
     for request in theirs.reads().into_iter().chain(theirs.writes("mine")).chain(theirs.bucket_changes()) {
         let is_head = request.method == "HEAD";
         let anonymous = key.send_raw(&key.anonymous(&request), is_head).await.unwrap();
         assert_eq!(anonymous.status, 403, "anonymous: {request:?}");
-        for forged in [key.with_key(&service.root.access_key_id, &key.secret_access_key), key.with_key("CAIRNNOBODY", "whatever")]
+        for forged in
+            [key.with_key(&service.root.access_key_id, &key.secret_access_key), key.with_key("CAIRNUNKNOWN", "whatever")]
         {
             assert_eq!(status(&forged, &request).await, 403, "forged: {request:?}");
         }
     }
     assert_eq!(theirs.state(&service.root).await, before);
 
-    // The bucket's name in other hands: the old key does not open the new bucket.
+    // The key has no access to a new bucket with the same name.
     let again = [
         S3Request::new("DELETE", path("mine", "upload")).query("uploadId", &upload_id),
         S3Request::new("DELETE", path("mine", "source")),
@@ -98,7 +99,7 @@ async fn a_bucket_key_opens_its_bucket_and_nothing_else() {
     }
     all_denied(&key, vec![S3Request::new("GET", path("mine", ""))], "a former bucket's key").await;
     assert_eq!(names_of_buckets(&key).await, Vec::<String>::new());
-    assert!(service.text("key list").contains("a bucket that is gone"));
+    assert!(service.text("key list").contains("a deleted bucket"));
 }
 
 #[tokio::test]
@@ -113,7 +114,7 @@ async fn a_readonly_key_reads_everything_of_its_bucket_and_writes_nothing() {
     for (key, who) in [(&key, "a readonly key"), (&whole, "a readonly key of the tenant")] {
         assert_eq!(key.send(&S3Request::new("GET", path("photos", "object"))).await.unwrap().text(), "two");
         for request in scene.reads() {
-            // What is not there answers 404, what is not implemented 501; nothing is denied.
+            // A request may get 404 or 501, but is never denied.
             assert_ne!(status(key, &request).await, 403, "{who}: {request:?}");
         }
         all_denied(key, scene.writes("photos"), who).await;
@@ -126,7 +127,7 @@ async fn a_readonly_key_reads_everything_of_its_bucket_and_writes_nothing() {
     assert_eq!(scene.state(&service.root).await, before);
 }
 
-// R3: a revocation counts within a second.
+// R3: a revocation takes effect within a second.
 #[tokio::test]
 async fn a_revoked_key_opens_nothing_within_a_second_and_after_a_crash() {
     let service = Service::start();
@@ -135,7 +136,7 @@ async fn a_revoked_key_opens_nothing_within_a_second_and_after_a_crash() {
     assert_eq!(status(&key, &S3Request::new("PUT", path("mine", "a")).body("a")).await, 200);
 
     let said = service.text(&format!("key revoke {}", key.access_key_id));
-    assert_eq!(said, format!("Revoked {}: it opens nothing any more.\n", key.access_key_id));
+    assert_eq!(said, format!("Revoked the key {}.\n", key.access_key_id));
     let revoked = tokio::time::Instant::now();
     while status(&key, &S3Request::new("GET", path("mine", "a"))).await != 403 {
         assert!(revoked.elapsed() < Duration::from_secs(1));
@@ -157,14 +158,14 @@ async fn a_revoked_key_opens_nothing_within_a_second_and_after_a_crash() {
 async fn tenants_know_nothing_of_each_other() {
     let service = Service::start();
     let scene = Scene::make(&service.root, "photos").await;
-    assert_eq!(service.text("tenant create acme --uid 1f2e"), "Made the tenant acme.\n");
+    assert_eq!(service.text("tenant create acme --uid 1f2e"), "Created the tenant acme.\n");
     let theirs = service.key("--whole-tenant --tenant acme");
 
     let before = scene.state(&service.root).await;
     assert_eq!(names_of_buckets(&theirs).await, Vec::<String>::new());
     for requests in [scene.reads(), scene.writes("photos"), scene.bucket_changes()] {
         for request in requests {
-            // In their tenant there is no such bucket, and who may make buckets is told so.
+            // Their tenant has no such bucket, and a key that can create buckets may learn that.
             assert_eq!(status(&theirs, &request).await, 404, "{request:?}");
         }
     }
@@ -173,7 +174,7 @@ async fn tenants_know_nothing_of_each_other() {
     assert_eq!(scene.state(&service.root).await, before);
     assert_eq!(names_of_buckets(&theirs).await, ["photos"]);
 
-    // Their key of the like-named bucket opens theirs.
+    // Their key for the same bucket name reaches their bucket.
     let key = service.key("--bucket photos --tenant acme");
     assert_eq!(key.send(&S3Request::new("GET", path("photos", "object"))).await.unwrap().text(), "theirs");
     assert_eq!(service.json("bucket list --tenant acme")["items"][0]["usage"]["objectBytes"], 6);
@@ -188,7 +189,7 @@ async fn tenants_know_nothing_of_each_other() {
     assert_eq!(service.run("tenant delete default").code, 1);
     assert_eq!(service.run("tenant create acme").code, 1);
     assert_eq!(service.run("tenant create Acme!").code, 1);
-    assert_eq!(service.run("key create --bucket photos --tenant nobody").code, 1);
+    assert_eq!(service.run("key create --bucket photos --tenant unknown").code, 1);
     assert_eq!(service.run("key create --bucket missing").code, 1);
 }
 
@@ -200,10 +201,7 @@ async fn keys_are_imported_shown_and_logged_without_their_secrets() {
     let by_variable =
         Ran::of(service.command("key import").env("CAIRN_ACCESS_KEY_ID", "OLD2").env("CAIRN_SECRET_ACCESS_KEY", SECRETS[1]));
     assert_eq!(by_variable.code, 0, "{}", by_variable.error);
-    assert_eq!(
-        by_variable.output,
-        "Imported. The key OLD2 opens every bucket (all rights) in the tenant default, and nothing else.\n"
-    );
+    assert_eq!(by_variable.output, "Imported. The key OLD2 has access to every bucket (full access) in the tenant default.\n");
     let mut command = service.command("key import --bucket mine --readonly --access-key-id OLD3 --secret-access-key -");
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     writeln!(child.stdin.take().unwrap(), "{}", SECRETS[2]).unwrap();
@@ -216,7 +214,7 @@ async fn keys_are_imported_shown_and_logged_without_their_secrets() {
     assert_eq!(status(&service.root.with_key("OLD3", SECRETS[2]), &S3Request::new("GET", path("mine", "a"))).await, 200);
 
     let taken = service.run("key import --access-key-id OLD2 --secret-access-key another-secret");
-    assert!(taken.code == 1 && taken.error.contains("there is a key OLD2 already"), "{taken:?}");
+    assert!(taken.code == 1 && taken.error.contains("the key OLD2 already exists"), "{taken:?}");
     assert_eq!(status(&service.root.with_key("OLD2", SECRETS[1]), &put).await, 200);
     assert_eq!(service.run("key import --access-key-id OLD4 --secret-access-key short").code, 1);
     assert_eq!(service.run("key import --access-key-id OLD/5 --secret-access-key long-enough").code, 1);
@@ -246,10 +244,10 @@ async fn only_the_serving_user_and_root_reach_the_socket() {
     assert_eq!((mode(&service.data), mode(&socket)), (0o700, 0o600));
 
     if rustix::process::geteuid().is_root() {
-        // Another user, with every permission of the file system that somebody might have given away.
+        // Another user is rejected even if the file permissions let everyone in.
         let outside = tempfile::tempdir().unwrap();
         let binary = outside.path().join("cairn");
-        // By a process of its own: a file that this one writes could not be run while another thread starts a process.
+        // `cp` does the copy. A file that this process writes cannot be executed while another thread forks (ETXTBSY).
         copy(Path::new(CAIRN), &binary);
         for open in [outside.path(), service.data.parent().unwrap(), &service.data, &socket] {
             std::fs::set_permissions(open, std::fs::Permissions::from_mode(0o777)).unwrap();
@@ -258,12 +256,12 @@ async fn only_the_serving_user_and_root_reach_the_socket() {
         command.args(["admin", "key", "create", "--root", "--data"]).arg(&service.data).uid(65534).gid(65534);
         let ran = Ran::of(&mut command);
         assert_eq!((ran.code, ran.output.as_str()), (1, ""));
-        assert_eq!(ran.error, "cairn: user 65534 may not administer this service: only user 0 and root may\n");
+        assert_eq!(ran.error, "cairn: user 65534 may not administer this gateway: only user 0 and root may\n");
         assert_eq!(service.json("key list")["items"].as_array().unwrap().len(), 1);
         assert!(service.log().contains("refused uid=65534"));
     }
 
-    // A socket that a killed process left behind is replaced; one that is stopped takes its own along.
+    // A stale socket is replaced, and a clean shutdown removes the socket.
     let service = service.kill_and_restart();
     assert!(service.text("zone status").contains("voting"));
     let (socket, data) = (service.data.join("admin.sock"), service.data.clone());
@@ -273,8 +271,8 @@ async fn only_the_serving_user_and_root_reach_the_socket() {
     assert!(well && said.contains("Stopped."), "{said}");
     assert!(!socket.exists());
 
-    // Without a service: words, and how to start one.
-    for (data, words) in [(data.as_path(), "There is no data directory"), (copy.path(), "is left from one that ended")] {
+    // Without a gateway, the error says how to start one.
+    for (data, words) in [(data.as_path(), "There is no data directory"), (copy.path(), "admin.sock is stale")] {
         let ran = Ran::of(cairn(copy.path()).args(["admin", "zone", "status", "--data"]).arg(data));
         assert_eq!((ran.code, ran.output.as_str()), (1, ""));
         assert!(ran.error.contains(words) && ran.error.contains("cairn serve"), "{}", ran.error);
@@ -285,7 +283,7 @@ async fn only_the_serving_user_and_root_reach_the_socket() {
     assert_eq!(Ran::of(cairn(copy.path()).args(["admin", "key", "create"])).code, 2);
 }
 
-/// The zones in which the master key has its shares.
+/// Each zone holds a share of the master key.
 const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
 
 fn copy(from: &Path, to: &Path) {
@@ -293,7 +291,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(ran.success());
 }
 
-// K1: any two shares make the master key; without it nothing is changed. As docs/operations/administration.md says.
+// K1: any two shares recover the master key, and without it nothing is changed.
 #[tokio::test]
 async fn the_master_key_is_had_from_two_shares_and_the_store_from_a_backup() {
     let service = Service::start();
@@ -306,12 +304,12 @@ async fn the_master_key_is_had_from_two_shares_and_the_store_from_a_backup() {
     };
     opens(&service, 404, "first").await;
 
-    // Every secret that a zone holds: no file has the key's in clear.
+    // No file holds the secret in plaintext.
     let holding =
         std::process::Command::new("grep").args(["-r", "-l", "-F", &key.secret_access_key]).arg(&service.data).output().unwrap();
     assert!(holding.stdout.is_empty(), "{holding:?}");
 
-    // Two of the three shares are lost: it does not start, and says so. One of them put back: it starts.
+    // With two shares lost, the gateway refuses to start. With one of them restored, it starts.
     let kept = tempfile::tempdir().unwrap();
     let share = |data: &Path, zone: &str| data.join(zone).join("key-share-1");
     let refused = service.stop_and_restart(|data| {
@@ -327,13 +325,13 @@ async fn the_master_key_is_had_from_two_shares_and_the_store_from_a_backup() {
     let service = service.unwrap_or_else(|(said, _)| panic!("{said}"));
     opens(&service, 200, "first").await;
     opens(&service, 404, "second").await;
-    // The lost share is made up for by new ones.
+    // New shares replace the lost one.
     eventually("three new shares", async || {
         ZONES.iter().all(|zone| service.data.join(zone).join("key-share-2").exists()).then_some(())
     })
     .await;
 
-    // The backup, put back as a whole: the store is what it was.
+    // Restoring the whole backup rolls the store back.
     let service = service.stop_and_restart(|data| {
         std::fs::remove_dir_all(data).unwrap();
         copy(&backup, data);
@@ -342,7 +340,7 @@ async fn the_master_key_is_had_from_two_shares_and_the_store_from_a_backup() {
     opens(&service, 200, "first").await;
     opens(&service, 404, "second").await;
 
-    // Another root key: the old one lives until it is revoked.
+    // After the root key is replaced, the old one exists until it is revoked.
     let old = service.root.access_key_id.clone();
     let service = service.stop_and_restart(|data| std::fs::remove_file(data.join("root-credentials")).unwrap());
     let service = service.unwrap_or_else(|(said, _)| panic!("{said}"));
@@ -353,7 +351,7 @@ async fn the_master_key_is_had_from_two_shares_and_the_store_from_a_backup() {
     assert!(!service.text("key list").contains(&old));
 }
 
-/// Removes a directory in which the service may just make a file.
+/// Removes a directory in which the gateway may be creating files.
 fn remove(directory: &Path) {
     while let Err(error) = std::fs::remove_dir_all(directory) {
         assert_eq!(error.kind(), std::io::ErrorKind::DirectoryNotEmpty);
@@ -367,7 +365,7 @@ async fn zones_and_health_are_told_in_words() {
     assert_eq!((healthy.status, healthy.text().as_str()), (200, "alive\n"));
     let ready = eventually("ready", async || Some(service.health("/readyz").await).filter(|answer| answer.status == 200)).await;
     assert_eq!(ready.text(), "ready\n");
-    // The API is not there.
+    // The health address does not serve the API.
     for path in ["/", "/v1/zones", "/v1/keys", "/metrics", "/healthz/x"] {
         assert_eq!(service.health(path).await.status, 404, "{path}");
     }
@@ -376,9 +374,9 @@ async fn zones_and_health_are_told_in_words() {
     let line = text.lines().next().unwrap();
     assert!(line.starts_with("geneva   voting  incarnation 1  0 chunks, 0 B"), "{text}");
     assert!(line.ends_with(&service.data.join("geneva").display().to_string()), "{text}");
-    assert!(text.contains("\nWrites are taken.\nChunks: nothing to repair.\n"), "{text}");
+    assert!(text.contains("\nWrites are accepted.\nRepair: nothing to repair.\n"), "{text}");
 
-    // A zone's directory is removed while the service runs: it begins a new life by itself, and its chunks come back (L7, B2).
+    // A zone whose directory is removed starts a new incarnation, and its chunks are restored (L7, B2).
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("mine", ""))).await, 200);
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("mine", "a")).body(vec![7; 1 << 20])).await, 200);
     remove(&service.data.join("gland"));
@@ -395,7 +393,7 @@ async fn zones_and_health_are_told_in_words() {
         service.text("zone status")
     );
 
-    // Two zones gone and unusable: not ready, in words.
+    // With two zones unusable, the readiness check fails and names them.
     for zone in ["gland", "lucerne"] {
         remove(&service.data.join(zone));
         std::fs::write(service.data.join(zone), "in the way").unwrap();
@@ -407,16 +405,16 @@ async fn zones_and_health_are_told_in_words() {
     assert!(!words.contains(&*service.data.display().to_string()), "{words}");
     assert_eq!(service.health("/healthz").await.status, 200);
     let text = service.text("zone status");
-    assert!(text.contains("Writes are NOT taken: "), "{text}");
+    assert!(text.contains("Writes are REJECTED: "), "{text}");
 }
 
-/// Secrets that exist already, each given in another way.
+/// Secrets to import, one for each way of passing them.
 const SECRETS: [&str; 3] = ["on-the-line-of-commands", "in/the+environment", "from-standard-input"];
 
-/// Sends a request over the socket; the answer's status and body.
+/// Sends a raw request to the admin socket, and returns the status and the body.
 fn exchange(service: &Service, request: &str) -> (u16, String) {
     let mut stream = UnixStream::connect(service.data.join("admin.sock")).unwrap();
-    // The server may have answered, and closed, before it has read all.
+    // The server may respond and close before it has read everything.
     let _ = stream.write_all(request.as_bytes());
     let mut answer = String::new();
     let _ = stream.read_to_string(&mut answer);
@@ -466,10 +464,10 @@ async fn requests_to_the_api_are_bounded_and_checked() {
         let (status, answer) = post("/v1/keys", &format!(r#"{{"grants":{grants}}}"#));
         assert_eq!(status, 400, "{grants}: {answer}");
     }
-    assert_eq!(service.json("tenant list")["items"].as_array().unwrap().len(), 1, "nothing was made");
-    assert_eq!(service.json("key list")["items"].as_array().unwrap().len(), 1, "nothing was made");
+    assert_eq!(service.json("tenant list")["items"].as_array().unwrap().len(), 1, "nothing was created");
+    assert_eq!(service.json("key list")["items"].as_array().unwrap().len(), 1, "nothing was created");
 
-    // Pages: the client follows them to the end.
+    // Pagination.
     for index in 0..5 {
         service.text(&format!("account create team-{index}"));
     }

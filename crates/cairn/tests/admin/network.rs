@@ -1,5 +1,4 @@
-//! Administration over the network, of the real binary: who gets nothing, that the rest is as over the socket, what is bounded, and what is
-//! said (K2).
+//! The network API of the real binary: authentication, parity with the socket, limits and error messages (K2).
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,7 +25,7 @@ use crate::service::{Ran, Service, cairn, eventually, status};
 const TOKEN: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
 const OTHER_TOKEN: &str = "1f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
 
-/// A service with its API on the network, for a token and for client certificates.
+/// A gateway whose network API accepts a token and client certificates.
 struct Scene {
     service: Service,
     authority: Authority,
@@ -72,7 +71,7 @@ impl Scene {
         self.service.network.unwrap()
     }
 
-    /// A `cairn admin` for this service over the network, with nothing to be known by.
+    /// A `cairn admin` command for the network API, without credentials.
     fn bare(&self, line: &str) -> Command {
         let mut command = cairn(self.directory.path());
         command.args(["admin", "--admin-endpoint", &format!("https://{}", self.address()), "--ca-cert"]);
@@ -80,7 +79,7 @@ impl Scene {
         command
     }
 
-    /// The same with the token.
+    /// Runs a command with the token.
     fn run(&self, line: &str) -> Ran {
         Ran::of(self.bare(line).arg("--token-file").arg(&self.tokens))
     }
@@ -101,14 +100,14 @@ impl Scene {
             }
         };
         let stream = TcpStream::connect(self.address()).await?;
-        // Else what follows the handshake may wait in this kernel until the service's has acknowledged the handshake, some 40 ms later.
+        // Otherwise Nagle's algorithm can delay the request until the handshake is acknowledged, about 40 ms later.
         stream.set_nodelay(true)?;
         TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), stream).await
     }
 
     async fn send(&self, client: Option<&Files>, request: &str) -> io::Result<Answer> {
         let mut stream = BufReader::new(self.connect(client).await?);
-        // The server may have answered, and closed, before it has read all.
+        // The server may respond and close before it has read everything.
         let _ = stream.write_all(request.as_bytes()).await;
         let _ = stream.flush().await;
         read_answer(&mut stream, false).await
@@ -123,14 +122,14 @@ fn bearer(token: &str) -> String {
     format!("authorization: Bearer {token}\r\n")
 }
 
-/// Every request that the API's document tells of, with a body that would be taken, and some that it does not.
+/// Every documented operation with a plausible body, and some unknown paths and methods.
 fn all_routes(document: &Value) -> Vec<(String, String, &'static str)> {
     let mut routes = Vec::new();
     for (path, operations) in document["paths"].as_object().unwrap() {
         for method in operations.as_object().unwrap().keys() {
             let body = match (method.as_str(), path.as_str()) {
                 ("post", "/v1/keys") => r#"{"grants":[{"scope":"store","access":"administer"}]}"#,
-                ("post", _) => r#"{"name":"made-by-nobody"}"#,
+                ("post", _) => r#"{"name":"anonymous"}"#,
                 _ => "",
             };
             routes.push((method.to_uppercase(), path.replace("{name}", "default").replace(['{', '}'], ""), body));
@@ -151,7 +150,7 @@ fn state(scene: &Scene) -> String {
         .concat()
 }
 
-// K2: over the network it takes a token or a client certificate, and TLS.
+// K2: the network API requires TLS, and a token or a client certificate.
 #[tokio::test]
 async fn without_a_credential_nothing_is_reached_by_any_route() {
     let scene = Scene::start();
@@ -171,67 +170,63 @@ async fn without_a_credential_nothing_is_reached_by_any_route() {
     for (method, path, body) in all_routes(&document) {
         for headers in &bad_headers {
             let answer = scene.send(None, &request(&method, &path, headers, body)).await.unwrap();
-            // So many failures are too many at some point; not one is let through.
+            // The rate limit sets in at some point, but no request gets through.
             assert!(matches!(answer.status, 401 | 429), "{method} {path} {headers:?}: {}", answer.text());
             assert_eq!(answer.header("connection"), Some("close"), "{method} {path}");
             assert!(answer.header("server").is_none() && !answer.text().contains(&TOKEN[..8]), "{}", answer.text());
             statuses.push(answer.status);
         }
-        // Without TLS nobody is anybody.
+        // Even a valid token is rejected without TLS.
         let mut stream = BufReader::new(TcpStream::connect(scene.address()).await.unwrap());
         stream.write_all(request(&method, &path, &bearer(TOKEN), body).as_bytes()).await.unwrap();
         let answer = read_answer(&mut stream, false).await.unwrap();
         assert_eq!(answer.status, 400, "{method} {path}");
-        assert!(answer.text().contains("TLS only: use https://"), "{}", answer.text());
+        assert!(answer.text().contains("requires TLS: use https://"), "{}", answer.text());
     }
     assert!(statuses[..10].iter().all(|status| *status == 401), "{statuses:?}");
-    assert!(statuses.contains(&429), "{} failures in a row were none too many", statuses.len());
+    assert!(statuses.contains(&429), "{} failures in a row were not rate limited", statuses.len());
 
-    // Certificates that do not open: of another authority, of no one, of the past, for a service, and of the authority itself.
+    // Invalid certificates: from another CA, self-signed, expired, for a server, and from the server's CA.
     let others = Authority::new(scene.directory.path(), "others");
     let bad = [
-        ("another authority's", others.issue("operator", Kind::Client), "was not issued by the authority"),
-        ("self-signed", self_signed_client(scene.directory.path()), "was not issued by the authority"),
+        ("another authority's", others.issue("operator", Kind::Client), "was not issued by the CA"),
+        ("self-signed", self_signed_client(scene.directory.path()), "was not issued by the CA"),
         ("expired", scene.clients.issue("former", Kind::ExpiredClient), "has expired"),
-        ("a service's", scene.clients.issue("server", Kind::Service), "it is not one for clients"),
-        ("the service's own", scene.authority.issue("client", Kind::Client), "was not issued by the authority"),
+        ("a service's", scene.clients.issue("server", Kind::Service), "not meant for client authentication"),
+        ("the service's own", scene.authority.issue("client", Kind::Client), "was not issued by the CA"),
     ];
     for (which, files, words) in &bad {
         for (method, path, body) in all_routes(&document) {
-            // Also beside a token that is right.
+            // A valid token does not make up for the certificate.
             let answer = scene.send(Some(files), &request(&method, &path, &bearer(TOKEN), body)).await;
             assert!(answer.is_err(), "{which}: {method} {path}: {}", answer.unwrap().text());
         }
         let ran = scene.run_with_certificate("zone status", files);
         assert_eq!((ran.code, ran.output.as_str()), (1, ""), "{which}");
-        assert!(
-            ran.error.contains("does not take the client certificate") && ran.error.contains(words),
-            "{which}: {}",
-            ran.error
-        );
+        assert!(ran.error.contains("rejected the client certificate") && ran.error.contains(words), "{which}: {}", ran.error);
     }
 
-    // Whoever is right is let in all the while, and nothing has changed.
+    // Valid credentials still work, and nothing was changed.
     assert_eq!(scene.run("zone status").code, 0, "{}", scene.run("zone status").error);
     assert_eq!(scene.run_with_certificate("zone status", &scene.client).code, 0);
     assert_eq!(state(&scene), before);
     let log = scene.service.log();
     let refused = log.matches("administration: refused").count();
     assert!((10..statuses.len()).contains(&refused), "{refused} of {} failures are in the log", statuses.len());
-    assert!(log.contains("from=127.0.0.1:") && log.contains("the token is not one of this service's"), "{log}");
+    assert!(log.contains("from=127.0.0.1:") && log.contains("the token is not valid"), "{log}");
     for secret in [&TOKEN[..16], &OTHER_TOKEN[..16]] {
         assert!(!log.contains(secret), "{log}");
     }
 }
 
-/// That an answer is as the document says that this operation answers.
+/// Asserts that a response matches the operation's schema.
 fn assert_answers(document: &Value, operation: &Value, answer: &Answer) {
     let body: Value = serde_json::from_str(&answer.text()).unwrap();
     let said = &operation["responses"][answer.status.to_string()];
     let said = said["$ref"].as_str().map_or(said, |reference| document.pointer(&reference[1..]).unwrap());
     let schema = &said["content"]["application/json"]["schema"];
     schema::check(document, schema, &body)
-        .unwrap_or_else(|error| panic!("{} answers {}: {error}: {body}", operation["operationId"], answer.status));
+        .unwrap_or_else(|error| panic!("{} returned {}: {error}: {body}", operation["operationId"], answer.status));
 }
 
 #[tokio::test]
@@ -241,10 +236,10 @@ async fn every_command_over_the_network_is_as_over_the_socket() {
     let by_token = |line: &str| scene.run(line);
     let by_certificate = |line: &str| scene.run_with_certificate(line, &scene.client);
     let by_socket = |line: &str| scene.service.run(line);
-    // What differs between two that are made one after the other.
+    // Masks the values that differ between runs.
     let plain = |text: &str, values: &[String]| values.iter().fold(text.to_owned(), |text, value| text.replace(value, "…"));
 
-    // Each way makes and removes the same, under names of its own.
+    // Each transport runs the same commands with different names.
     let mut said = Vec::new();
     for (way, run) in [("s", &by_socket as &dyn Fn(&str) -> Ran), ("t", &by_token), ("c", &by_certificate)] {
         let mut ran = Vec::new();
@@ -296,7 +291,7 @@ async fn every_command_over_the_network_is_as_over_the_socket() {
     assert_eq!(store(by_token("zone status --output json")), store(by_socket("zone status --output json")));
     assert!(by_certificate("zone status").output.contains("voting"));
 
-    // The document tells the truth of what is answered.
+    // Responses match the OpenAPI document.
     let document: Value = serde_json::from_str(&by_socket("openapi").output).unwrap();
     for (path, operations) in document["paths"].as_object().unwrap() {
         let Some(operation) = operations.get("get") else { continue };
@@ -320,7 +315,7 @@ async fn every_command_over_the_network_is_as_over_the_socket() {
         }
     }
 
-    // What is printed is what is served, and who asked stands in the log.
+    // The served document is the printed one, and the audit log names each caller.
     let served = scene.send(None, &request("GET", "/v1/openapi.json", &bearer(TOKEN), "")).await.unwrap();
     assert_eq!((served.status, served.header("content-type")), (200, Some("application/json")));
     assert_eq!(serde_json::from_str::<Value>(&served.text()).unwrap(), document);
@@ -336,7 +331,7 @@ async fn what_cannot_be_asked_is_said_in_words() {
     let authority = Authority::new(directory.path(), "authority");
     let others = Authority::new(directory.path(), "others");
     let own = authority.issue("service", Kind::Service);
-    // The certificate is that of S3; the tokens come from the environment.
+    // The API uses the S3 certificate, and the tokens come from the environment.
     let arguments = ["--tls-cert", text(&own.certificate), "--tls-key", text(&own.key), "--admin-api-listen", "0.0.0.0:0"];
     let service = Service::start_with(&arguments, &[("CAIRN_ADMIN_API_TOKEN", &format!("first {TOKEN}\n{OTHER_TOKEN}"))]);
     let network = SocketAddr::from(([127, 0, 0, 1], service.network.unwrap().port()));
@@ -354,36 +349,31 @@ async fn what_cannot_be_asked_is_said_in_words() {
     let wrong_token = TOKEN.replace('0', "5");
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     for (endpoint, authority, token, words) in [
-        (&endpoint, Some(&authority.file), wrong_token.as_str(), "the token is not one of this service's. It takes a token"),
-        (&endpoint, Some(&others.file), TOKEN, "is not trusted: its certificate was not issued by an authority of --ca-cert"),
-        (
-            &endpoint,
-            None,
-            TOKEN,
-            "not issued by an authority that this machine trusts. Give that authority's certificate with --ca-cert",
-        ),
+        (&endpoint, Some(&authority.file), wrong_token.as_str(), "the token is not valid. Send a token"),
+        (&endpoint, Some(&others.file), TOKEN, "is not trusted: its certificate was not issued by a CA in --ca-cert"),
+        (&endpoint, None, TOKEN, "not issued by a CA that this machine trusts. Pass the CA certificate with --ca-cert"),
         (
             &format!("https://127.0.0.2:{}", network.port()),
             Some(&authority.file),
             TOKEN,
-            "its certificate is not for \"127.0.0.2\"",
+            "its certificate is not valid for \"127.0.0.2\"",
         ),
-        (&format!("https://{free}"), Some(&authority.file), TOKEN, "Is the service running, with --admin-api-listen"),
-        (&format!("https://{}", service.health), Some(&authority.file), TOKEN, "it does not speak TLS"),
-        (&format!("https://{}", service.address), Some(&authority.file), TOKEN, "not as the administration API does"),
+        (&format!("https://{free}"), Some(&authority.file), TOKEN, "this is its --admin-api-listen address"),
+        (&format!("https://{}", service.health), Some(&authority.file), TOKEN, "it does not use TLS"),
+        (&format!("https://{}", service.address), Some(&authority.file), TOKEN, "not an admin API response"),
         (&format!("http://{network}"), Some(&authority.file), TOKEN, "must not be sent without TLS"),
-        (&endpoint, Some(&authority.file), "short-secret", "a token is made of at least 32 random bytes"),
+        (&endpoint, Some(&authority.file), "short-secret", "a token needs at least 32 random bytes"),
     ] {
         let ran = ask(endpoint, authority.map(PathBuf::as_path), token);
         assert_eq!((ran.code, ran.output.as_str()), (1, ""), "{endpoint} {words}");
         assert!(ran.error.starts_with("cairn: ") && ran.error.contains(words), "{words}: {}", ran.error);
         assert!(!ran.error.contains(&token[..12]), "{}", ran.error);
     }
-    // By its name, which the certificate has, too.
+    // The certificate is valid for the host name too.
     let named = ask(&format!("https://localhost:{}", network.port()), Some(&authority.file), TOKEN);
     assert_eq!(named.code, 0, "{}", named.error);
 
-    // A token in a file that others can read is not sent.
+    // A token file that others can read is rejected.
     let file = directory.path().join("token");
     std::fs::write(&file, TOKEN).unwrap();
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
@@ -400,7 +390,7 @@ async fn tokens_and_certificates_are_replaced_while_it_serves() {
     assert_eq!((status(TOKEN).await, status(OTHER_TOKEN).await), (200, 401));
     write_tokens(&scene.tokens, &format!("old {TOKEN}\nnew {OTHER_TOKEN}\n"));
     assert_eq!((status(TOKEN).await, status(OTHER_TOKEN).await), (200, 200));
-    // On one connection: the very next request is refused.
+    // A removed token is rejected at once, even on an open connection.
     let mut stream = BufReader::new(scene.connect(None).await.unwrap());
     let ask = request("GET", "/v1/tenants", &bearer(TOKEN), "");
     stream.write_all(ask.as_bytes()).await.unwrap();
@@ -410,7 +400,7 @@ async fn tokens_and_certificates_are_replaced_while_it_serves() {
     assert_eq!(read_answer(&mut stream, false).await.unwrap().status, 401);
     assert_eq!((status(TOKEN).await, status(OTHER_TOKEN).await), (401, 200));
 
-    // A file that cannot be used opens nothing, rather than what was in it before; certificates do.
+    // An unusable file rejects all tokens instead of keeping the old ones. Certificates still work.
     std::fs::set_permissions(&scene.tokens, std::fs::Permissions::from_mode(0o644)).unwrap();
     assert_eq!((status(TOKEN).await, status(OTHER_TOKEN).await), (503, 503));
     assert!(scene.service.log().contains("chmod 600"), "{}", scene.service.log());
@@ -418,7 +408,7 @@ async fn tokens_and_certificates_are_replaced_while_it_serves() {
     write_tokens(&scene.tokens, &format!("{TOKEN}\n"));
     assert_eq!(status(TOKEN).await, 200);
 
-    // Another authority: certificates of the old one open nothing, not even on a connection that is there.
+    // After the CA is replaced, its certificates are rejected, even on an open connection.
     let mut stream = BufReader::new(scene.connect(Some(&scene.client)).await.unwrap());
     let ask = request("GET", "/v1/tenants", "", "");
     stream.write_all(ask.as_bytes()).await.unwrap();
@@ -433,7 +423,7 @@ async fn tokens_and_certificates_are_replaced_while_it_serves() {
     assert_eq!(scene.run_with_certificate("tenant list", &scene.client).code, 1);
     assert_eq!(scene.run_with_certificate("tenant list", &other_client).code, 0);
 
-    // What cannot be used leaves what was in force.
+    // An unusable CA file leaves the previous CA in effect.
     std::fs::write(&scene.clients.file, "no certificate").unwrap();
     assert_eq!(scene.run_with_certificate("tenant list", &other_client).code, 0);
     assert!(scene.service.log().contains("cannot reload the TLS certificates"), "{}", scene.service.log());
@@ -487,8 +477,8 @@ fn an_unusable_credential_is_reported_with_its_flag_and_variable() {
     }
 }
 
-/// Many silent connections, and whether one more is closed before it is listened to. Held connections end after 10 s by themselves, so that a
-/// machine that is slower than that is given another chance.
+/// Opens the maximum number of idle connections, and returns them with whether one more was closed unanswered. Idle connections
+/// time out after 10 s, so a slow machine gets several attempts.
 async fn one_too_many(scene: &Scene) -> (Vec<TcpStream>, bool) {
     let mut many = Vec::new();
     for _ in 0..5 {
@@ -517,12 +507,12 @@ async fn large_requests_and_slow_clients_are_bounded() {
         let answer = scene.send(None, &request("GET", "/v1/zones", &(bearer(TOKEN) + &headers), "")).await.unwrap();
         assert_eq!(answer.status, 431, "{}", answer.text());
     }
-    // Nobody is read from who has not said who they are: the answer is there before the body.
+    // An unauthenticated request is rejected before its body is read.
     let mut stream = BufReader::new(scene.connect(None).await.unwrap());
     stream.write_all(b"POST /v1/tenants HTTP/1.1\r\nhost: x\r\ncontent-length: 60000\r\n\r\n").await.unwrap();
     assert_eq!(read_answer(&mut stream, false).await.unwrap().status, 401);
 
-    // One that says nothing, one that stops in the handshake, one in the head, one in the body: all are ended by the service.
+    // The gateway closes connections that stall before or in the handshake, the headers or the body.
     let mut silent = TcpStream::connect(scene.address()).await.unwrap();
     let mut halting = TcpStream::connect(scene.address()).await.unwrap();
     halting.write_all(&[22, 3, 1, 2, 0, 1]).await.unwrap();
@@ -532,7 +522,7 @@ async fn large_requests_and_slow_clients_are_bounded() {
     let mut in_body = scene.connect(None).await.unwrap();
     let head = format!("POST /v1/tenants HTTP/1.1\r\nhost: x\r\ncontent-length: 100\r\n{}\r\n{{\"name\":", bearer(TOKEN));
     in_body.write_all(head.as_bytes()).await.unwrap();
-    // Others are served meanwhile, up to so many of one source.
+    // Other clients are served meanwhile, up to the limit per source.
     assert_eq!(scene.run("tenant list").code, 0);
     let (many, was_closed) = one_too_many(&scene).await;
     assert!(was_closed, "more than 32 connections of one source are held");
@@ -551,8 +541,8 @@ async fn large_requests_and_slow_clients_are_bounded() {
         }
     };
     tokio::time::timeout(Duration::from_secs(120), ended).await.expect("slow connections are held for ever");
-    eventually("there is room again", async || (scene.run("tenant list").code == 0).then_some(())).await;
-    assert_eq!(scene.service.json("tenant list")["items"].as_array().unwrap().len(), 1, "nothing was made");
+    eventually("connections are accepted again", async || (scene.run("tenant list").code == 0).then_some(())).await;
+    assert_eq!(scene.service.json("tenant list")["items"].as_array().unwrap().len(), 1, "nothing was created");
 }
 
 #[tokio::test]
@@ -565,10 +555,10 @@ async fn a_change_that_is_being_asked_for_is_made_before_it_stops() {
     stream.write_all(head.as_bytes()).await.unwrap();
     let mut idle = scene.connect(None).await.unwrap();
     let mut silent = TcpStream::connect(scene.address()).await.unwrap();
-    // So that the service has the head: it answers others that came later.
+    // Once a later request is served, the gateway has read the headers of the first.
     assert_eq!(scene.run("tenant list").code, 0);
     scene.service.begin_to_stop();
-    // It has heard of it once it closes what is idle.
+    // Idle connections close when the listener has seen the shutdown.
     let mut nothing = Vec::new();
     let _ = idle.read_to_end(&mut nothing).await;
     stream.write_all(rest.as_bytes()).await.unwrap();

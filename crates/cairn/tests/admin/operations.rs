@@ -1,19 +1,19 @@
-//! Every operation of S3 as a request, to be denied.
+//! A request for every S3 operation, for tests of what a key is denied.
 
 use cairn_testkit::s3_client::{Checksum, S3Client, S3Request, path};
 
 const CRC32: Checksum = Checksum::Crc32;
 
-/// A bucket with something of everything in it.
+/// A bucket with versions, a delete marker and an incomplete upload.
 pub struct Scene {
     pub bucket: String,
-    /// An open upload of the key `upload`.
+    /// An incomplete upload to the key `upload`.
     pub upload_id: String,
-    /// A version of the key `object` that is not the current one.
+    /// A noncurrent version of the key `object`.
     pub version_id: String,
 }
 
-/// Requests that only ask.
+/// Subresources of a bucket.
 const QUESTIONS: &[&str] = &[
     "acl",
     "abac",
@@ -43,7 +43,7 @@ const QUESTIONS: &[&str] = &[
 const OBJECT_QUESTIONS: &[&str] = &["acl", "attributes", "legal-hold", "retention", "tagging", "torrent"];
 
 impl Scene {
-    /// Makes the bucket, with versioning on, two versions of `object`, a delete marker on `deleted`, and an open upload with a part.
+    /// Creates a versioned bucket with two versions of `object`, a delete marker on `deleted`, and an upload with one part.
     pub async fn make(owner: &S3Client, bucket: &str) -> Self {
         let send = async |request: S3Request| {
             let answer = owner.send(&request).await.unwrap();
@@ -96,7 +96,7 @@ impl Scene {
         all
     }
 
-    /// Every operation that changes objects or uploads. `own` is a bucket with a key `source` that whoever asks may read.
+    /// Every operation that changes objects or uploads. The caller can read the key `source` in the bucket `own`.
     pub fn writes(&self, own: &str) -> Vec<S3Request> {
         let delete = "<Delete><Object><Key>object</Key></Object></Delete>";
         let version = format!("<Delete><Object><Key>object</Key><VersionId>{}</VersionId></Object></Delete>", self.version_id);
@@ -120,7 +120,7 @@ impl Scene {
         ]
     }
 
-    /// Every operation that changes the bucket, of those that exist.
+    /// The implemented operations that change the bucket.
     pub fn bucket_changes(&self) -> Vec<S3Request> {
         let suspended = "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>";
         let mut all = vec![self.on_bucket("DELETE"), self.on_bucket("PUT").query("versioning", "").body(suspended)];
@@ -129,7 +129,7 @@ impl Scene {
         all
     }
 
-    /// Changes that S3 has and Cairn has not: whoever may not read the bucket is not even told so.
+    /// Changes that Cairn may not implement. A caller without read access must not even learn that.
     pub fn missing_changes(&self) -> Vec<S3Request> {
         let mut all: Vec<_> = QUESTIONS.iter().map(|name| self.on_bucket("PUT").query(name, "")).collect();
         all.extend(OBJECT_QUESTIONS.iter().map(|name| self.on("PUT", "object").query(name, "")));
@@ -138,7 +138,7 @@ impl Scene {
         all
     }
 
-    /// Copies out of the bucket into `own`, which whoever asks may write to.
+    /// Copies from the bucket to `own`, which the caller can write.
     pub fn copies_out(&self, own: &str, own_upload_id: &str) -> Vec<S3Request> {
         let source = format!("/{}/object", self.bucket);
         vec![
@@ -152,7 +152,7 @@ impl Scene {
         ]
     }
 
-    /// All that the bucket's owner can see of it.
+    /// Everything that the owner can see of the bucket.
     pub async fn state(&self, owner: &S3Client) -> Vec<String> {
         let mut state = Vec::new();
         for request in [

@@ -1,30 +1,32 @@
-//! A small judge of JSON against a schema of the API's document: of JSON Schema it knows what stands there, and fails at anything else. It is
-//! stricter in one thing: a field that the schema does not name is wrong, so that no answer holds what the document is silent about.
+//! A small validator for the subset of JSON Schema that the OpenAPI document uses. It fails on any other keyword.
+//!
+//! It is stricter than JSON Schema in one way: a field that the schema does not list is an error, so responses cannot have
+//! undocumented fields.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-/// What is wrong with a value.
+/// Validates a value.
 pub fn check(document: &Value, schema: &Value, value: &Value) -> Result<(), String> {
     let mut named = BTreeSet::new();
     check_value(document, schema, value, &mut named)?;
     let unnamed = value.as_object().into_iter().flatten().map(|(name, _)| name).find(|name| !named.contains(*name));
     match unnamed {
-        // What has no fields in its schema is any object.
+        // A schema without properties accepts any object.
         Some(name) if !named.is_empty() => Err(format!("the field {name:?} is not in the schema")),
         _ => Ok(()),
     }
 }
 
-/// Judges a value, and adds the fields that the schema names.
+/// Validates a value, and adds the schema's properties to `named`.
 fn check_value(document: &Value, schema: &Value, value: &Value, named: &mut BTreeSet<String>) -> Result<(), String> {
     for (keyword, operand) in schema.as_object().ok_or("there is no schema")? {
         match keyword.as_str() {
             "description" | "format" | "default" | "additionalProperties" => {}
             "$ref" => {
                 let target = operand.as_str().and_then(|reference| document.pointer(reference.strip_prefix('#')?));
-                check_value(document, target.ok_or("a reference leads nowhere")?, value, named)?;
+                check_value(document, target.ok_or("a reference does not resolve")?, value, named)?;
             }
             "type" => {
                 let is = |name: &Value| match name.as_str() {
@@ -80,7 +82,7 @@ fn check_value(document: &Value, schema: &Value, value: &Value, named: &mut BTre
                 }
                 named.extend(fitting.into_iter().flatten());
             }
-            other => return Err(format!("the keyword {other:?} is not known to this judge")),
+            other => return Err(format!("the keyword {other:?} is not supported")),
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The real binary on a directory of its own, and its command line.
+//! Runs the real binary as a gateway in a temporary directory, and runs `cairn admin` against it.
 
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Read};
@@ -16,30 +16,30 @@ use serde_json::Value;
 /// The binary under test.
 pub const CAIRN: &str = env!("CARGO_BIN_EXE_cairn");
 
-/// A service that runs. It is killed when dropped.
+/// A running gateway. It is killed when dropped.
 pub struct Service {
     pub data: PathBuf,
     pub health: SocketAddr,
-    /// Where the API is on the network, if it is.
+    /// The address of the network API, if it is enabled.
     pub network: Option<SocketAddr>,
-    /// Where S3 is.
+    /// The S3 address.
     pub address: SocketAddr,
     pub metrics: SocketAddr,
     /// The root key.
     pub root: S3Client,
     child: Child,
-    /// Kept open: a service whose output nobody takes would fail at its last words.
+    /// Kept open, or the gateway would fail when it prints its shutdown messages.
     output: BufReader<ChildStdout>,
     directory: tempfile::TempDir,
 }
 
 impl Service {
-    /// Starts on an empty directory, and waits until it takes requests.
+    /// Starts a gateway in an empty directory and waits until it serves.
     pub fn start() -> Self {
         Self::start_in(tempfile::tempdir().unwrap())
     }
 
-    /// The same with further arguments, and variables.
+    /// Like [`Service::start`], with additional arguments and environment variables.
     pub fn start_with<A: AsRef<OsStr>>(arguments: &[A], variables: &[(&str, &str)]) -> Self {
         let started = Self::try_start(tempfile::tempdir().unwrap(), arguments, variables);
         started.unwrap_or_else(|(said, _)| panic!("it ended: {said}"))
@@ -109,7 +109,7 @@ impl Service {
         Ok(Self { data, health, network, address, metrics, root, child, output, directory })
     }
 
-    /// Ends the process as a power cut would, and starts it again.
+    /// Kills the gateway and starts it again.
     pub fn kill_and_restart(mut self) -> Self {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
@@ -118,7 +118,7 @@ impl Service {
         Self::start_in(directory)
     }
 
-    /// Stops it, lets its files be changed, and starts it again; `Err` is what it says where it does not start.
+    /// Stops the gateway, lets `change` modify its files, and starts it again. The error has the log of a failed start.
     pub fn stop_and_restart(mut self, change: impl FnOnce(&Path)) -> Result<Self, (String, Stopped)> {
         let directory = std::mem::replace(&mut self.directory, tempfile::tempdir().unwrap());
         let (well, said) = self.stop();
@@ -126,7 +126,7 @@ impl Service {
         Stopped(directory).restart(change)
     }
 
-    /// Asks it to stop; returns when it has begun to.
+    /// Sends SIGTERM and waits until the shutdown has begun.
     pub fn begin_to_stop(&mut self) {
         let pid = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
@@ -136,30 +136,29 @@ impl Service {
         }
     }
 
-    /// Asks it to stop; whether it ended well, and its last words.
+    /// Sends SIGTERM, and returns whether the gateway exited successfully and its remaining output.
     pub fn stop(mut self) -> (bool, String) {
         let pid = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
         let mut said = String::new();
         self.output.read_to_string(&mut said).unwrap();
         let well = self.child.wait().unwrap().success();
-        // Where the directory was taken away before, there is no log.
+        // There is no log if the directory was handed over for a restart.
         let log = std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default();
         assert!(!log.contains("panicked"), "{log}");
         (well, said)
     }
 
-    /// Sends it a signal.
     pub fn signal(&self, signal: rustix::process::Signal) {
         rustix::process::kill_process(rustix::process::Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// All that it has logged.
+    /// The gateway's log so far.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.directory.path().join("log")).unwrap()
     }
 
-    /// A `cairn admin` for this service, words separated by spaces.
+    /// Builds a `cairn admin` command for this gateway from arguments separated by spaces.
     pub fn command(&self, line: &str) -> Command {
         let mut command = cairn(&self.data);
         command.args(["admin", "--data"]).arg(&self.data).args(line.split(' '));
@@ -171,25 +170,25 @@ impl Service {
         Ran::of(&mut self.command(line))
     }
 
-    /// Runs `cairn admin`, which must do well; what it prints.
+    /// Runs `cairn admin`, asserts success, and returns its output.
     pub fn text(&self, line: &str) -> String {
         let ran = self.run(line);
         assert_eq!(ran.code, 0, "{line}: {}", ran.error);
         ran.output
     }
 
-    /// Runs `cairn admin --output json`, which must do well; what it prints.
+    /// Like [`Service::text`], with `--output json`.
     pub fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.text(&format!("{line} --output json"))).unwrap()
     }
 
-    /// Makes a key; what may be said of it stands behind `key create`.
+    /// Runs `key create` with these arguments, and returns a client that uses the key.
     pub fn key(&self, rights: &str) -> S3Client {
         let made = self.json(&format!("key create {rights}"));
         self.root.with_key(made["accessKeyId"].as_str().unwrap(), made["secretAccessKey"].as_str().unwrap())
     }
 
-    /// What the metrics address answers, which must be well-formed.
+    /// Scrapes the metrics and asserts that they are well-formed.
     pub async fn metrics(&self) -> (String, Exposed) {
         let request = b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
         let answer = cairn_testkit::s3_client::exchange(self.metrics, request, false).await.unwrap();
@@ -198,18 +197,18 @@ impl Service {
         (answer.text(), exposed)
     }
 
-    /// What the health address answers.
+    /// Sends a `GET` request to the health address.
     pub async fn health(&self, path: &str) -> Answer {
         let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
         cairn_testkit::s3_client::exchange(self.health, request.as_bytes(), false).await.unwrap()
     }
 }
 
-/// A service that does not run.
+/// The directory of a stopped gateway.
 pub struct Stopped(tempfile::TempDir);
 
 impl Stopped {
-    /// Lets its files be changed, and starts it.
+    /// Lets `change` modify the files, and starts the gateway.
     pub fn restart(self, change: impl FnOnce(&Path)) -> Result<Service, (String, Stopped)> {
         change(&self.0.path().join("data"));
         Service::try_start_in(self.0)
@@ -223,7 +222,7 @@ impl Drop for Service {
     }
 }
 
-/// The binary, with nothing from the environment of the tests.
+/// The binary, without the `CAIRN_*` variables of the test's environment.
 pub fn cairn(home: &Path) -> Command {
     let mut command = Command::new(CAIRN);
     command.stdin(Stdio::null()).env("HOME", home);
@@ -233,7 +232,7 @@ pub fn cairn(home: &Path) -> Command {
     command
 }
 
-/// A command that has ended.
+/// The result of a command.
 #[derive(Debug)]
 pub struct Ran {
     pub code: i32,
@@ -249,12 +248,12 @@ impl Ran {
     }
 }
 
-/// Sends a request; its status.
+/// Sends a request and returns its status.
 pub async fn status(client: &S3Client, request: &S3Request) -> u16 {
     client.send(request).await.unwrap().status
 }
 
-/// Waits until something holds.
+/// Polls for up to 30 s until the probe returns a value.
 pub async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let end = tokio::time::Instant::now() + Duration::from_secs(30);
     loop {

@@ -1,4 +1,4 @@
-//! `cairn admin usage` of the real binary: one number, whatever a bucket holds.
+//! `cairn admin usage` and bucket quotas, with the real binary.
 
 use cairn_testkit::s3_client::{S3Request, path};
 use serde_json::{Value, json};
@@ -30,12 +30,12 @@ async fn usage_counts_versions_and_open_uploads() {
     let text = service.text("usage --tenant default");
     let line = |name: &str| text.lines().find(|line| line.contains(name)).unwrap().split("  ").map(str::trim).collect::<String>();
     assert!(line("photos").ends_with("14 B") && line("(2 buckets)").ends_with("1014 B"), "{text}");
-    assert!(!text.contains("acme") && text.contains("1014 B in all"), "{text}");
-    assert_ne!(service.run("usage --tenant nobody").code, 0);
+    assert!(!text.contains("acme") && text.contains("1014 B in total"), "{text}");
+    assert_ne!(service.run("usage --tenant unknown").code, 0);
 
     service.text("bucket delete films");
     let text = service.text("usage");
-    assert!(text.contains("\n14 B in all") && text.contains("1000 B more in the trash, in 1 bucket:"), "{text}");
+    assert!(text.contains("\n14 B in total") && text.contains("1000 B more in the trash, in 1 bucket:"), "{text}");
     assert!(!service.text("usage --tenant acme").contains("trash"));
 }
 

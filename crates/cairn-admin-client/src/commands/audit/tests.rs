@@ -27,13 +27,13 @@ fn what_is_whole_is_said_to_be_so() {
     assert_eq!(
         text(&audit),
         "\
-Whole: every object's bytes are there, and each of its chunks was read and is whole in all three zones.
-1,500 objects in 2 buckets, other versions included, 3.0 MiB; 1,200 chunks; 61 s.
+Healthy: all objects are complete, and every chunk is intact in all three zones.
+Checked 1,500 objects in 2 buckets (3.0 MiB, including noncurrent versions) and 1,200 chunks in 61 s.
 
-ZONE     WHOLE COPIES    ABSENT  DAMAGED  NOT READ  WAITING     LEFT OVER
-geneva   1,200, 4.0 MiB  0       0        0         none        none
-gland    1,200, 4.0 MiB  0       0        0         none        none
-lucerne  1,200, 4.0 MiB  0       0        0         1, 1.0 MiB  none
+ZONE     INTACT          MISSING  CORRUPT  NOT READ  UNCOMMITTED  ORPHANED
+geneva   1,200, 4.0 MiB  0        0        0         none         none
+gland    1,200, 4.0 MiB  0        0        0         none         none
+lucerne  1,200, 4.0 MiB  0        0        0         1, 1.0 MiB   none
 "
     );
 }
@@ -44,22 +44,23 @@ fn what_is_wrong_is_told() {
     audit.objects.broken = 2;
     (audit.zones[0].damaged, audit.zones[0].replaced, audit.zones[1].absent) = (1, 3, 1);
     (audit.zones[1].left_over, audit.zones[1].left_over_bytes, audit.zones[2].listed) = (1, 512, None);
-    audit.findings = vec!["geneva: chunk 1.2.0 is damaged here".to_owned()];
+    audit.findings = vec!["geneva: chunk 1.2.0 is corrupt".to_owned()];
     let text = text(&audit);
     for line in [
-        "NOT WHOLE.",
-        "ATTENTION: 2 objects have bytes that are in no place.",
-        "ATTENTION: 1 chunk has no good copy in any zone that answers. Bring back the zones that are away, or a backup of one; remove nothing.",
-        "geneva   1,200, 4.0 MiB  0       1 (3 replaced)  0         none     none",
-        "gland    1,200, 4.0 MiB  1       0               0         none     1, 512 B",
-        "lucerne  1,200, 4.0 MiB  0       0               0         none     not listed",
-        "geneva: chunk 1.2.0 is damaged here",
+        "PROBLEMS FOUND.",
+        "ATTENTION: 2 objects refer to missing data.",
+        "ATTENTION: 1 chunk has no intact copy in any reachable zone.",
+        "Bring offline zones back, or restore a zone from a backup. Do not delete any zone's files.",
+        "geneva   1,200, 4.0 MiB  0        1 (3 replaced)  0         none         none",
+        "gland    1,200, 4.0 MiB  1        0               0         none         1, 512 B",
+        "lucerne  1,200, 4.0 MiB  0        0               0         none         not listed",
+        "geneva: chunk 1.2.0 is corrupt",
     ] {
         assert!(text.lines().any(|own| own == line), "{line}\n{text}");
     }
     let running = Audit { state: AuditState::Copies, whole: false, ..audit };
     assert!(
-        super::text(&running).starts_with("It runs. Reading copies: 12.0 MiB of 1,200 chunks so far."),
+        super::text(&running).starts_with("The audit is running. Reading copies: 12.0 MiB read, 1,200 chunks so far."),
         "{}",
         super::text(&running)
     );

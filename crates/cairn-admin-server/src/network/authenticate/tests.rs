@@ -19,7 +19,7 @@ fn headers(values: &[&str]) -> HeaderMap {
     values.iter().map(|value| (AUTHORIZATION, HeaderValue::from_str(value).unwrap())).collect()
 }
 
-/// The credential that opened, or the status and body of the refusal.
+/// Returns the accepted credential, or the status and body of the rejection.
 async fn admit(gate: &Gate, certificate: Option<&str>, values: &[&str]) -> Result<Credential, (StatusCode, String)> {
     match gate.admit(&peer(certificate), &headers(values)) {
         Ok(Caller::Network { credential, .. }) => Ok(credential),
@@ -63,7 +63,7 @@ async fn a_token_opens_where_it_is_the_one() {
         assert_eq!(status, expected, "{values:?}");
         assert!(!body.contains(&ONE[..8]) && body.ends_with("}\n"), "{body}");
     }
-    // Whoever shares an address with that one is not kept out.
+    // A valid token from the same address is still accepted.
     assert_eq!(admit(&gate, None, &[&format!("Bearer {ONE}")]).await, open);
 }
 
@@ -81,10 +81,10 @@ async fn a_certificate_opens_where_nothing_wrong_is_beside_it() {
     assert_eq!(admit(&alone, Some("c0ffee"), &[]).await, open);
     let (status, body) = admit(&alone, None, &[&format!("Bearer {ONE}")]).await.unwrap_err();
     assert_eq!(status, StatusCode::UNAUTHORIZED);
-    assert!(body.contains("It takes a client certificate") && !body.contains("--token-file"), "{body}");
+    assert!(body.contains("Send a client certificate") && !body.contains("--token-file"), "{body}");
 }
 
-/// What was taken out of the file opens nothing from then on, and a file that cannot be used opens nothing at all.
+/// A removed token is rejected at once, and an unusable file rejects all tokens.
 #[tokio::test]
 async fn the_file_as_it_is_now_says_what_opens() {
     use std::os::unix::fs::PermissionsExt;

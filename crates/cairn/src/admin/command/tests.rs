@@ -11,20 +11,20 @@ fn parse(line: &str) -> Result<AdminOptions, clap::Error> {
     }
 }
 
-/// Taken for the local service, it would change the wrong one.
+/// Falling back to the local gateway would change the wrong store.
 #[test]
 fn another_machine_is_not_taken_for_this_one() {
     for (line, words) in [
         ("zone status --admin-endpoint http://other:9443 --token-file t", "without TLS"),
         ("zone status --admin-endpoint other --token-file t", "https://HOST:PORT"),
-        ("zone status --admin-endpoint https://other:9443", "asks who you are"),
+        ("zone status --admin-endpoint https://other:9443", "requires credentials"),
         ("zone status --admin-endpoint https://other:9443 --client-cert c", "both --client-cert and --client-key"),
-        ("zone status --token-file t", "give --admin-endpoint URL"),
-        ("zone status --ca-cert c", "give --admin-endpoint URL"),
-        ("--client-key k --client-cert c zone status", "give --admin-endpoint URL"),
+        ("zone status --token-file t", "require --admin-endpoint"),
+        ("zone status --ca-cert c", "require --admin-endpoint"),
+        ("--client-key k --client-cert c zone status", "require --admin-endpoint"),
     ] {
         let options = parse(line).unwrap();
-        let failure = client(&options).err().unwrap_or_else(|| panic!("{line}: somebody is asked"));
+        let failure = client(&options).err().unwrap_or_else(|| panic!("{line}: accepted"));
         assert!(failure.message.contains(words), "{line}: {}", failure.message);
         assert_eq!(run(options), ExitCode::FAILURE, "{line}");
     }

@@ -42,10 +42,10 @@ fn is_refused(home: &Home, line: &str, words: &str) {
 fn is_done(home: &Home, line: &str, words: &str) {
     let before = contents(&home.data());
     let said = home.admin(&format!("zone adopt-directory {line}"));
-    assert!(said.contains(words) && said.contains("Nothing was changed. To do it"), "{said}");
+    assert!(said.contains(words) && said.contains("Nothing was changed. To proceed"), "{said}");
     assert!(contents(&home.data()) == before, "the dry run changed something");
     let said = home.admin(&format!("zone adopt-directory {line} --confirm"));
-    assert!(said.contains(words) && said.contains("Done: it is not asked for its mount any more."), "{said}");
+    assert!(said.contains(words) && said.contains("Done: the directory no longer has to be a mount point."), "{said}");
     let after = contents(&home.data());
     let differs = |path: &&std::path::PathBuf| before.get(*path) != after.get(*path);
     let changed: Vec<_> = before.keys().chain(after.keys()).filter(differs).collect();
@@ -64,11 +64,11 @@ async fn a_zone_that_left_its_mount_is_let_in_again() {
     note_everywhere(&scene.home, &[gland]);
     let service = Service::start(&scene.home).await;
     scene.write(&service, "meanwhile", &LENGTHS).await;
-    let status = scene.until_status("gland    left alone").await;
+    let status = scene.until_status("gland    rejected").await;
     assert!(status.contains(OFF_ITS_MOUNT), "{status}");
     is_refused_while_it_serves(&scene.home);
     service.stop().await;
-    is_done(&scene.home, "gland", "which is all that the other zones know of. The zone goes on from there");
+    is_done(&scene.home, "gland", "which matches the other zones' records. The zone resumes from there");
     let service = Service::start(&scene.home).await;
     scene.until_status("gland    voting  incarnation 1").await;
     scene.whole_in_three(service, gland).await;
@@ -149,7 +149,7 @@ async fn only_a_zones_own_and_newest_directory_is_let_in() {
 
     // A missing directory is reported as data loss, and the zone is rebuilt.
     remove(&place);
-    is_done(&scene.home, "gland", "is empty. The zone begins a new life there, and is rebuilt from the other two.");
+    is_done(&scene.home, "gland", "is empty, so the zone will be rebuilt from the other two.");
     assert!(!place.exists());
     let service = Service::start(&scene.home).await;
     scene.lives[gland] = 2;

@@ -99,10 +99,10 @@ async fn is_left_alone(mut scene: Scene, place: usize, words: &str) {
     let service = Service::start(&scene.home).await;
     scene.write(&service, "meanwhile", &LENGTHS).await;
     scene.read(&service).await;
-    let status = scene.until_status("left alone").await;
+    let status = scene.until_status("rejected").await;
     assert!(status.contains(words), "{words:?} is missing in:\n{status}");
-    assert!(status.contains("Writes are taken."), "{status}");
-    assert!(status.contains("less than three copies now"), "{status}");
+    assert!(status.contains("Writes are accepted."), "{status}");
+    assert!(status.contains("fewer than three copies"), "{status}");
     assert!(contents(&scene.home.zone(place)) == before, "what is not this zone's was changed");
     remove(&scene.home.zone(place));
     scene.lives[place] = 2;

@@ -197,9 +197,9 @@ async fn two_zones_go_while_it_serves_and_come_back() {
     take_away(&gone);
     let went = Instant::now();
     let status = scene
-        .until_status("Writes are NOT taken: 1 of three zones take writes, two are needed: geneva is away, gland is away.")
+        .until_status("Writes are REJECTED: 1 of 3 zones can be written and 2 are needed (geneva is offline, gland is offline).")
         .await;
-    assert!(status.contains("lucerne  voting  incarnation 1"), "{status}");
+    assert!(status.contains("lucerne  voting   incarnation 1"), "{status}");
     let known = Instant::now();
     writes_are_refused(&service, "soon").await;
     // The remaining zone still serves everything that was fully replicated.
@@ -207,7 +207,7 @@ async fn two_zones_go_while_it_serves_and_come_back() {
     tokio::time::sleep(LONGER_THAN_ANY_GRACE.saturating_sub(went.elapsed())).await;
     writes_are_refused(&service, "late").await;
     let status = scene.home.admin("zone status");
-    assert!(status.contains("geneva   away") && status.contains("gland    away"), "{status}");
+    assert!(status.contains("geneva   offline") && status.contains("gland    offline"), "{status}");
     assert!(!status.contains("nothing to repair.") && !status.contains("rebuil"), "{status}");
     assert!(gone.iter().all(|(place, _)| !place.exists()), "a zone was made anew although only one was left");
     let back = Instant::now();
@@ -237,7 +237,7 @@ async fn two_zones_go_while_it_serves_and_it_is_killed() {
     let load = Load::start(seed::of_run("two-gone load"), &service.root).await;
     load.until_acknowledged(Instant::now(), 20).await;
     take_away(&gone);
-    scene.until_status("geneva is away, gland is away").await;
+    scene.until_status("geneva is offline, gland is offline").await;
     tokio::time::sleep(LONGER_THAN_ANY_GRACE).await;
     load.over.store(true, Ordering::SeqCst);
     service.kill();
