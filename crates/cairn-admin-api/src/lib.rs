@@ -98,7 +98,7 @@ pub struct List<T> {
     pub next: Option<String>,
 }
 
-// -- zones -----------------------------------------------------------------------------------------------------------------------
+// -- zones ----------------------------------------------------------------------------------------------------------------------
 
 /// The status of the store and its zones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -281,7 +281,7 @@ pub struct ZoneReplacement {
     pub next: u64,
 }
 
-// -- the catalog -----------------------------------------------------------------------------------------------------------------
+// -- the catalog ----------------------------------------------------------------------------------------------------------------
 
 /// Whether the catalog may have lost acknowledged writes, through a restore or the promotion of a lagging standby.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -342,7 +342,7 @@ pub struct ReviewedCatalog {
     pub database: Option<usize>,
 }
 
-// -- the audit -------------------------------------------------------------------------------------------------------------------
+// -- the audit ------------------------------------------------------------------------------------------------------------------
 
 /// A request to start an audit, which verifies every object and every copy of every chunk.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -450,7 +450,7 @@ pub struct AuditedZone {
     pub left_over_bytes: u64,
 }
 
-// -- tenants, accounts -----------------------------------------------------------------------------------------------------------
+// -- tenants, accounts ----------------------------------------------------------------------------------------------------------
 
 /// A request to create a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -578,7 +578,7 @@ pub struct Account {
     pub created: String,
 }
 
-// -- access keys -----------------------------------------------------------------------------------------------------------------
+// -- access keys ----------------------------------------------------------------------------------------------------------------
 
 /// The resources that a grant applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -30,7 +30,7 @@ pub struct Token {
 pub fn parse(text: &str) -> Result<Vec<Token>, String> {
     let mut tokens: Vec<Token> = Vec::new();
     for (index, line) in text.lines().enumerate() {
-        let wrong = |words: &str| format!("line {}: {words}", index + 1);
+        let wrong = |message: &str| format!("line {}: {message}", index + 1);
         // A variable that was filled from a file, or concatenated files, can have a byte order mark on any line.
         let line = line.trim_start_matches('\u{feff}').trim();
         if line.is_empty() || line.starts_with('#') {
@@ -46,7 +46,7 @@ pub fn parse(text: &str) -> Result<Vec<Token>, String> {
         if name.as_deref().is_some_and(|name| !is_name(name)) {
             return Err(wrong("a token's name must be at most 64 characters from a-z, A-Z, 0-9, '-', '.' and '_'"));
         }
-        check(secret).map_err(|words| wrong(&words))?;
+        check(secret).map_err(|message| wrong(&message))?;
         if tokens.iter().any(|token| *token.secret == secret) {
             return Err(wrong("this token is listed twice"));
         }
@@ -101,7 +101,7 @@ mod tests {
     const BASE64: &str = "q83vEjRWeJCrze8SNFZ4kKvN7xI0VniQq83vEjRWeJA=";
 
     #[test]
-    fn a_token_that_could_be_guessed_is_refused() {
+    fn weak_tokens_are_rejected() {
         for good in [HEX, BASE64, &HEX.to_uppercase(), &BASE64[..43], &HEX.repeat(16)] {
             assert!(check(good).is_ok(), "{good}");
         }
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_has_tokens_with_names_and_without() {
+    fn token_names_are_optional() {
         let text = format!("# those in force\n\noperator {HEX}\r\n\t{BASE64}  \n");
         let tokens = parse(&text).unwrap();
         let read: Vec<_> = tokens.iter().map(|token| (token.name.as_deref(), token.secret.as_str())).collect();
@@ -125,8 +125,8 @@ mod tests {
     }
 
     #[test]
-    fn why_a_file_cannot_be_used_is_said_without_its_secrets() {
-        for (text, words) in [
+    fn parse_errors_do_not_quote_secrets() {
+        for (text, message) in [
             (String::new(), "there is no token"),
             ("# nothing\n".to_owned(), "openssl rand -hex 32"),
             (format!("{HEX}\nshort-secret"), "line 2: a token needs at least 32 random bytes"),
@@ -138,7 +138,7 @@ mod tests {
             ((0..65).fold(String::new(), |text, number| text + &format!("{HEX}{number}\n")), "line 65: there are more than 64"),
         ] {
             let error = parse(&text).err().unwrap_or_else(|| panic!("{text}"));
-            assert!(error.contains(words), "{error}");
+            assert!(error.contains(message), "{error}");
             assert!(!error.contains("short-secret") && !error.contains(HEX), "{error}");
         }
     }

@@ -48,7 +48,7 @@ pub struct Endpoint {
     connector: TlsConnector,
     token: Option<Zeroizing<String>>,
     has_certificate: bool,
-    has_own_authority: bool,
+    has_custom_ca: bool,
 }
 
 fn invalid(message: String) -> Failure {
@@ -85,9 +85,9 @@ pub(crate) fn parse(url: &str) -> Result<(String, u16, HeaderValue), String> {
 impl Endpoint {
     /// Validates the URL and reads the credential files. Does not connect.
     pub fn new(url: &str, means: &Means, given_token: Option<String>) -> ClientResult<Self> {
-        let wrong = |words: String| {
+        let wrong = |message: String| {
             invalid(format!(
-                "--admin-endpoint (CAIRN_ADMIN_ENDPOINT) is invalid: {words}. Use https://HOST:PORT. No request was sent."
+                "--admin-endpoint (CAIRN_ADMIN_ENDPOINT) is invalid: {message}. Use https://HOST:PORT. No request was sent."
             ))
         };
         let (name, port, host) = parse(url).map_err(wrong)?;
@@ -119,7 +119,7 @@ impl Endpoint {
             connector: TlsConnector::from(Arc::new(config)),
             token,
             has_certificate: means.certificate.is_some(),
-            has_own_authority: means.authority.is_some(),
+            has_custom_ca: means.authority.is_some(),
         })
     }
 
@@ -151,8 +151,8 @@ impl Endpoint {
         if let Ok(stream) = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
             return Ok(Box::new(stream?));
         }
-        let words = format!("no connection within {} s", CONNECT_TIMEOUT.as_secs());
-        Err(self.unreachable(&io::Error::new(io::ErrorKind::TimedOut, words)))
+        let message = format!("no connection within {} s", CONNECT_TIMEOUT.as_secs());
+        Err(self.unreachable(&io::Error::new(io::ErrorKind::TimedOut, message)))
     }
 
     fn unreachable(&self, error: &io::Error) -> Failure {
@@ -169,9 +169,9 @@ impl Endpoint {
             return refused;
         }
         let url = &self.url;
-        let words = match cause(error) {
+        let message = match cause(error) {
             Some(rustls::Error::InvalidCertificate(why)) => match why {
-                CertificateError::UnknownIssuer if self.has_own_authority => {
+                CertificateError::UnknownIssuer if self.has_custom_ca => {
                     "its certificate was not issued by a CA in --ca-cert; check the address and the file".to_owned()
                 }
                 CertificateError::UnknownIssuer => {
@@ -197,14 +197,14 @@ impl Endpoint {
             Some(rustls::Error::InvalidMessage(_)) => "it does not use TLS".to_owned(),
             _ => return self.unreachable(error),
         };
-        Failure { code: FailureCode::Forbidden, message: format!("{url} is not trusted: {words}. No request was sent.") }
+        Failure { code: FailureCode::Forbidden, message: format!("{url} is not trusted: {message}. No request was sent.") }
     }
 
     /// Describes a TLS alert from the gateway, if `error` is one. With TLS 1.3, a rejected client certificate is reported only
     /// when the client reads the response.
     pub fn refused(&self, error: &(dyn Error + 'static)) -> Option<Failure> {
         let Some(rustls::Error::AlertReceived(alert)) = cause(error) else { return None };
-        let words = match alert {
+        let message = match alert {
             AlertDescription::UnknownCA => "it was not issued by the CA in the gateway's --admin-api-client-ca",
             AlertDescription::CertificateExpired => "it has expired, or is not valid yet",
             AlertDescription::CertificateRequired => "it is missing",
@@ -224,7 +224,7 @@ impl Endpoint {
                 return Some(Failure { code: FailureCode::Unavailable, message });
             }
         };
-        let message = format!("{} rejected the client certificate: {words}. Nothing was changed.", self.url);
+        let message = format!("{} rejected the client certificate: {message}. Nothing was changed.", self.url);
         Some(Failure { code: FailureCode::Unauthenticated, message })
     }
 }
@@ -257,7 +257,7 @@ fn token(file: Option<&Path>, given: Option<String>) -> ClientResult<Option<Zero
         (None, Some(text)) => (Zeroizing::new(text), TOKEN_VARIABLE.to_owned()),
         (None, None) => return Ok(None),
     };
-    let found = tokens::parse(&text).map_err(|words| invalid(format!("{place}: {words}.")))?;
+    let found = tokens::parse(&text).map_err(|message| invalid(format!("{place}: {message}.")))?;
     Ok(found.into_iter().next().map(|token| token.secret))
 }
 

@@ -30,9 +30,9 @@ pub use cairn_admin_api::encode;
 use cairn_admin_api::socket::{Address, SOCKET_NAME};
 use cairn_admin_api::{Failure, FailureCode, List};
 
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// Slightly longer than the server's own deadline, so that its error arrives first.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(70);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// The result of a request. Local errors are reported as a [`Failure`] too, so `--output json` prints one format.
 pub type ClientResult<T> = Result<T, Failure>;
@@ -105,13 +105,13 @@ impl Client {
     }
 
     async fn call<T: DeserializeOwned>(&self, method: Method, path: &str, body: Bytes) -> ClientResult<T> {
-        match tokio::time::timeout(ANSWER_TIMEOUT, self.exchange(method, path, body)).await {
-            Ok(answer) => answer,
+        match tokio::time::timeout(RESPONSE_TIMEOUT, self.exchange(method, path, body)).await {
+            Ok(response) => response,
             Err(_) => Err(failure(
                 FailureCode::OutcomeUnknown,
                 format!(
                     "The gateway did not respond within {} s. Check whether the change took effect.",
-                    ANSWER_TIMEOUT.as_secs()
+                    RESPONSE_TIMEOUT.as_secs()
                 ),
             )),
         }
@@ -121,12 +121,12 @@ impl Client {
         let request = Request::builder().method(method).uri(path).header(CONTENT_TYPE, "application/json");
         let mut request = request.body(Full::new(body)).map_err(|error| internal(&error))?;
         request.headers_mut().extend(self.service.headers());
-        let (sender, answer) = self.send(request).await?;
-        let (head, body) = answer.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(|error| self.service.broken(&*error))?;
+        let (sender, response) = self.send(request).await?;
+        let (head, body) = response.into_parts();
+        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|error| self.service.broken(&*error))?;
         self.keep(sender);
         let body = body.to_bytes();
-        let is_other = |error: &dyn std::fmt::Display| not_understood(&self.service, &head.headers, head.status, error);
+        let is_other = |error: &dyn std::fmt::Display| unexpected_response(&self.service, &head.headers, head.status, error);
         if head.status.is_success() {
             return serde_json::from_slice(&body).map_err(|error| is_other(&error));
         }
@@ -142,7 +142,7 @@ impl Client {
     async fn send(&self, mut request: Request<Full<Bytes>>) -> ClientResult<(SendRequest<Full<Bytes>>, Response<Incoming>)> {
         while let Some(mut sender) = self.kept() {
             match sender.try_send_request(request).await {
-                Ok(answer) => return Ok((sender, answer)),
+                Ok(response) => return Ok((sender, response)),
                 Err(mut error) => match error.take_message() {
                     // The connection closed before anything was sent, so a retry is safe.
                     Some(unsent) => request = unsent,
@@ -155,8 +155,8 @@ impl Client {
             http1::handshake(TokioIo::new(stream)).await.map_err(|error| self.service.broken(&error))?;
         // The task ends when the sender is dropped.
         tokio::spawn(connection);
-        let answer = sender.send_request(request).await.map_err(|error| self.service.broken(&error))?;
-        Ok((sender, answer))
+        let response = sender.send_request(request).await.map_err(|error| self.service.broken(&error))?;
+        Ok((sender, response))
     }
 
     fn kept(&self) -> Option<SendRequest<Full<Bytes>>> {
@@ -174,7 +174,12 @@ impl Client {
 }
 
 /// Describes a response that is not in the API's format.
-fn not_understood(service: &Service, headers: &HeaderMap, status: http::StatusCode, error: &dyn std::fmt::Display) -> Failure {
+fn unexpected_response(
+    service: &Service,
+    headers: &HeaderMap,
+    status: http::StatusCode,
+    error: &dyn std::fmt::Display,
+) -> Failure {
     let message = match (other_version(headers), service) {
         (Some(version), _) => {
             format!(
@@ -193,11 +198,11 @@ fn not_understood(service: &Service, headers: &HeaderMap, status: http::StatusCo
 
 /// Adds the gateway's version to an error that a version mismatch could explain.
 fn with_version(mut failure: Failure, headers: &HeaderMap) -> Failure {
-    let may_be_why = matches!(
+    let may_be_the_cause = matches!(
         failure.code,
         FailureCode::UnknownPath | FailureCode::MethodNotAllowed | FailureCode::Invalid | FailureCode::Other
     );
-    if let Some(version) = other_version(headers).filter(|_| may_be_why) {
+    if let Some(version) = other_version(headers).filter(|_| may_be_the_cause) {
         let version = format!(" (The gateway is version {version}, and this command is version {OWN_VERSION}.)");
         failure.message.push_str(&version);
     }
@@ -280,16 +285,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_a_name_holds_it_stays_one_part() {
+    fn reserved_characters_are_encoded() {
         assert_eq!(encode("a/b?c&d=e f%+é~"), "a%2Fb%3Fc%26d%3De%20f%25%2B%C3%A9~");
     }
 
     #[test]
-    fn a_service_of_another_version_is_named_where_that_may_be_why() {
+    fn a_version_mismatch_is_reported_if_it_could_be_the_cause() {
         let of = |version: &'static str| HeaderMap::from_iter([(SERVER, HeaderValue::from_static(version))]);
         let unknown = || failure(FailureCode::UnknownPath, "No such path.".to_owned());
-        let said = with_version(unknown(), &of("cairn/0.0.1")).message;
-        assert!(said.contains("is version 0.0.1, and this command is ") && said.contains(OWN_VERSION), "{said}");
+        let output = with_version(unknown(), &of("cairn/0.0.1")).message;
+        assert!(output.contains("is version 0.0.1, and this command is ") && output.contains(OWN_VERSION), "{output}");
         let own = concat!("cairn/", env!("CARGO_PKG_VERSION"));
         for (failure, headers) in [
             (unknown(), of(own)),
@@ -302,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_a_service_it_is_said_how_to_start_one() {
+    async fn without_a_gateway_the_error_says_how_to_start_one() {
         let root = tempfile::tempdir().unwrap();
         let client = Client::of_data(root.path());
         let failure = client.get::<()>("/v1/zones").await.unwrap_err();

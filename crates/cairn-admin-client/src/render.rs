@@ -79,11 +79,11 @@ pub fn count_and_size(items: u64, size: u64) -> String {
 }
 
 /// Shortens an ISO 8601 time to the minute.
-pub fn minute(moment: &str) -> String {
-    moment.get(..16).map_or_else(|| moment.to_owned(), |minute| minute.replace('T', " "))
+pub fn minute(iso8601: &str) -> String {
+    iso8601.get(..16).map_or_else(|| iso8601.to_owned(), |minute| minute.replace('T', " "))
 }
 
-// -- zones -----------------------------------------------------------------------------------------------------------------------
+// -- zones ----------------------------------------------------------------------------------------------------------------------
 
 /// One row per zone, then whether writes are accepted, the progress of repair, and what to do next.
 pub fn store_status(status: &StoreStatus) -> String {
@@ -99,8 +99,8 @@ pub fn store_status(status: &StoreStatus) -> String {
     for notice in &status.notices {
         let _ = writeln!(text, "{notice}.");
     }
-    let is_there = |zone: &Zone| matches!(zone.phase, ZonePhase::Voting | ZonePhase::Serving) && zone.chunks.is_some();
-    text.push_str(&repair(&status.repair, status.zones.iter().all(is_there)));
+    let is_online = |zone: &Zone| matches!(zone.phase, ZonePhase::Voting | ZonePhase::Serving) && zone.chunks.is_some();
+    text.push_str(&repair(&status.repair, status.zones.iter().all(is_online)));
     for zone in &status.zones {
         for notice in &zone.notices {
             let _ = writeln!(text, "{}: {notice}.", zone.name);
@@ -120,7 +120,7 @@ pub fn store_status(status: &StoreStatus) -> String {
 }
 
 fn zone(zone: &Zone) -> Vec<String> {
-    let (state, words) = match &zone.phase {
+    let (state, message) = match &zone.phase {
         ZonePhase::Voting | ZonePhase::Serving => {
             let (name, incarnation) = (zone.name.clone(), format!("incarnation {}", zone.incarnation));
             let state = if zone.phase == ZonePhase::Voting { "voting" } else { "serving" }.to_owned();
@@ -128,8 +128,8 @@ fn zone(zone: &Zone) -> Vec<String> {
                 return vec![name, state, incarnation, self::chunks(*chunks, zone), zone.path.clone()];
             }
             let reason = zone.chunks_reason.as_deref().unwrap_or("no reason given");
-            let words = format!("chunk store unavailable: {reason} ({})", zone.path);
-            return vec![name, state, incarnation, words];
+            let message = format!("chunk store unavailable: {reason} ({})", zone.path);
+            return vec![name, state, incarnation, message];
         }
         ZonePhase::Opening => ("opening", zone.path.clone()),
         ZonePhase::CatchingUp { at, of } => {
@@ -144,7 +144,7 @@ fn zone(zone: &Zone) -> Vec<String> {
         ZonePhase::Unreachable { reason } => ("offline", format!("{reason} ({})", zone.path)),
         ZonePhase::Unproven { reason } => ("unverified", format!("{reason} ({})", zone.path)),
     };
-    vec![zone.name.clone(), state.to_owned(), words]
+    vec![zone.name.clone(), state.to_owned(), message]
 }
 
 fn chunks(chunks: Chunks, zone: &Zone) -> String {
@@ -159,7 +159,7 @@ fn chunks(chunks: Chunks, zone: &Zone) -> String {
     }
 }
 
-fn repair(repair: &Repair, all_there: bool) -> String {
+fn repair(repair: &Repair, all_online: bool) -> String {
     let mut text = String::new();
     let copied = match repair.copies_made {
         0 => String::new(),
@@ -178,7 +178,7 @@ fn repair(repair: &Repair, all_there: bool) -> String {
         let _ = writeln!(text, "Repair: {at_least}{incomplete} fewer than three copies{copied}.");
     } else if repair.damage_waiting == 0 {
         // An offline zone may turn out to lack data when it returns.
-        let where_ = if all_there { "" } else { " in the online zones" };
+        let where_ = if all_online { "" } else { " in the online zones" };
         let _ = writeln!(text, "Repair: nothing to repair{where_}{copied}.");
     } else {
         let _ = writeln!(text, "Repair: all chunks have three copies, but some copies may be corrupt{copied}.");
@@ -210,7 +210,7 @@ pub fn lost_chunks(chunks: u64) -> String {
     )
 }
 
-// -- keys ------------------------------------------------------------------------------------------------------------------------
+// -- keys -----------------------------------------------------------------------------------------------------------------------
 
 fn access(access: Access) -> &'static str {
     match access {
@@ -266,7 +266,7 @@ pub fn keys(keys: &[Key]) -> String {
     table(&rows)
 }
 
-// -- tenants, accounts, buckets --------------------------------------------------------------------------------------------------
+// -- tenants, accounts, buckets -------------------------------------------------------------------------------------------------
 
 /// A table of tenants.
 pub fn tenants(tenants: &[Tenant]) -> String {

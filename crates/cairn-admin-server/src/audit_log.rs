@@ -1,7 +1,7 @@
 //! The audit log: one event per mutation, with the caller, each input and the outcome as separate fields.
 //!
-//! Only the inputs listed here are logged, so a secret in a request cannot reach the log (invariant 7). Text is logged as a string
-//! value, which both log formats escape, so a name cannot forge a line.
+//! Only the inputs listed here are logged, so a secret in a request cannot reach the log (invariant 7). Text is logged as a
+//! string value, which both log formats escape, so a name cannot forge a line.
 
 use serde::Serialize;
 use serde_json::{Map, Value};

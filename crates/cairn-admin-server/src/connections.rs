@@ -21,16 +21,16 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::error::ApiError;
-use super::write_timeout::Unstalled;
+use super::write_timeout::WriteTimeout;
 use cairn_admin_api::FailureCode;
 
 /// The size limit of the request line and headers.
-const HEAD_BYTES_MAX: usize = 16 << 10;
+const HEADER_BYTES_MAX: usize = 16 << 10;
 const HEADERS_MAX: usize = 64;
 /// The size limit of a request body.
 pub const BODY_BYTES_MAX: usize = 64 << 10;
 /// The deadline for a request's headers. It is also the idle timeout.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The deadline for a request's body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a write may wait for a client that is not reading.
@@ -39,7 +39,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The backoff after `accept` fails.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The response type of these listeners.
 pub type Answer = Response<Body>;
@@ -68,7 +68,7 @@ where
             return Some((slot, connection));
         }
         // The process is out of file descriptors, or the connection was reset in the backlog.
-        tokio::time::sleep(ACCEPT_PAUSE).await;
+        tokio::time::sleep(ACCEPT_BACKOFF).await;
     }
 }
 
@@ -86,22 +86,22 @@ pub async fn stopped(stop: &mut watch::Receiver<bool>) {
 }
 
 /// Serves one connection until it closes. Once `stop` is true or `age_max` has passed, the running request is the last.
-pub async fn serve<Handler, Answering>(
+pub async fn serve<Handler, Responding>(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     age_max: Option<Duration>,
     mut stop: watch::Receiver<bool>,
     handler: Handler,
 ) where
-    Handler: Fn(Request<Incoming>) -> Answering,
-    Answering: Future<Output = Answer>,
+    Handler: Fn(Request<Incoming>) -> Responding,
+    Responding: Future<Output = Answer>,
 {
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_headers(HEADERS_MAX).max_buf_size(HEAD_BYTES_MAX);
+    builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_headers(HEADERS_MAX).max_buf_size(HEADER_BYTES_MAX);
     let service = service_fn(|request| {
-        let answering = handler(request);
-        async move { Ok::<_, Infallible>(answering.await) }
+        let responding = handler(request);
+        async move { Ok::<_, Infallible>(responding.await) }
     });
-    let stream = TokioIo::new(Unstalled::new(stream, SEND_TIMEOUT));
+    let stream = TokioIo::new(WriteTimeout::new(stream, SEND_TIMEOUT));
     let mut connection = std::pin::pin!(builder.serve_connection(stream, service));
     let aged = async {
         match age_max {
@@ -157,7 +157,7 @@ pub fn json(status: StatusCode, value: &impl Serialize) -> Answer {
     match serde_json::to_vec(value) {
         Ok(mut body) => {
             body.push(b'\n');
-            answer(status, "application/json", body.into())
+            response(status, "application/json", body.into())
         }
         Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, format!("cannot serialize the response: {error}\n")),
     }
@@ -165,14 +165,14 @@ pub fn json(status: StatusCode, value: &impl Serialize) -> Answer {
 
 /// Builds a plain text response.
 pub fn text(status: StatusCode, body: impl Into<String>) -> Answer {
-    answer(status, "text/plain; charset=utf-8", Bytes::from(body.into()))
+    response(status, "text/plain; charset=utf-8", Bytes::from(body.into()))
 }
 
-fn answer(status: StatusCode, content_type: &'static str, body: Bytes) -> Answer {
-    let mut answer = Response::new(Body::from(body));
-    *answer.status_mut() = status;
-    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+fn response(status: StatusCode, content_type: &'static str, body: Bytes) -> Answer {
+    let mut response = Response::new(Body::from(body));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     // A health check must be current, and an API response can contain a secret.
-    answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    answer
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
 }

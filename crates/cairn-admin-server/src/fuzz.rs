@@ -74,7 +74,7 @@ pub fn tokens(data: &[u8]) {
         assert!(token.name.as_deref().is_none_or(|own| own == name), "another token's name");
         again.extend([token.name.as_deref().unwrap_or_default(), " ", token.secret.as_str(), "\n"]);
     }
-    let again = tokens::parse(&again).unwrap_or_else(|words| panic!("{words}"));
+    let again = tokens::parse(&again).unwrap_or_else(|message| panic!("{message}"));
     let same = |(one, other): (&Token, &Token)| one.name == other.name && one.secret == other.secret;
     assert!(again.len() == read.len() && again.iter().zip(&read).all(same), "tokens changed in a round trip");
 }

@@ -21,8 +21,8 @@ pub async fn run(admin: Arc<Admin>, listener: TcpListener, mut stop: watch::Rece
         let (admin, stop) = (admin.clone(), stop.clone());
         tokio::spawn(async move {
             let handler = |request: http::Request<_>| {
-                let answer = answer(&admin, request.method(), request.uri().path());
-                async move { answer }
+                let response = respond(&admin, request.method(), request.uri().path());
+                async move { response }
             };
             connections::serve(stream, None, stop, handler).await;
             drop(slot);
@@ -32,7 +32,7 @@ pub async fn run(admin: Arc<Admin>, listener: TcpListener, mut stop: watch::Rece
     connections::all_closed(&slots, CONNECTIONS_MAX).await;
 }
 
-fn answer(admin: &Admin, method: &Method, path: &str) -> Answer {
+fn respond(admin: &Admin, method: &Method, path: &str) -> Answer {
     if !matches!(path, "/healthz" | "/readyz") {
         return connections::text(StatusCode::NOT_FOUND, "This address serves only /healthz and /readyz.\n");
     }

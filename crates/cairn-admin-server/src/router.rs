@@ -160,7 +160,7 @@ impl Routes {
     }
 }
 
-/// Runs a mutation in a task of its own, after earlier mutations, and logs its outcome.
+/// Runs a mutation in a separate task, after earlier mutations, and logs its outcome.
 fn mutate<P: Input, Q: Input, B: Input, H: Handler<Call<P, Q, B>>>(
     path: &'static str,
     operation: Operation,
@@ -176,10 +176,10 @@ fn mutate<P: Input, Q: Input, B: Input, H: Handler<Call<P, Q, B>>>(
         let admin = call.admin.clone();
         let open = admin.open()?;
         let entry = Entry::new(path, operation.id, action, &call);
-        let one_at_a_time = admin.changing.lock().await;
+        let mutation_guard = admin.changing.lock().await;
         let outcome = handler(call).await;
         entry.log(&outcome);
-        drop(one_at_a_time);
+        drop(mutation_guard);
         if operation.removes_bucket {
             open.front.until_deletions_are_known().await;
         }

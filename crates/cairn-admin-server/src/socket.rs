@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_is_reached_however_long_its_path_is_and_an_old_one_is_replaced() {
+    async fn long_paths_work_and_a_stale_socket_is_replaced() {
         let root = tempfile::tempdir().unwrap();
         let directory = root.path().join("d".repeat(120));
         std::fs::create_dir(&directory).unwrap();

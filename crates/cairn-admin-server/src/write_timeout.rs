@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
 /// A stream whose writes fail if the peer stops reading.
-pub struct Unstalled<Stream> {
+pub struct WriteTimeout<Stream> {
     stream: Stream,
     timeout: Duration,
     /// Runs only while a write is pending.
@@ -21,7 +21,7 @@ pub struct Unstalled<Stream> {
     is_waiting: bool,
 }
 
-impl<Stream> Unstalled<Stream> {
+impl<Stream> WriteTimeout<Stream> {
     /// Wraps a stream. A write fails after `timeout` without progress.
     pub fn new(stream: Stream, timeout: Duration) -> Self {
         Self { stream, timeout, deadline: Box::pin(tokio::time::sleep(timeout)), is_waiting: false }
@@ -43,13 +43,13 @@ impl<Stream> Unstalled<Stream> {
     }
 }
 
-impl<Stream: AsyncRead + Unpin> AsyncRead for Unstalled<Stream> {
+impl<Stream: AsyncRead + Unpin> AsyncRead for WriteTimeout<Stream> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
-impl<Stream: AsyncWrite + Unpin> AsyncWrite for Unstalled<Stream> {
+impl<Stream: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<Stream> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let outcome = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.bounded(context, outcome)
@@ -73,9 +73,9 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn who_takes_nothing_is_given_up_and_who_is_slow_is_not() {
+    async fn a_stalled_reader_times_out_and_a_slow_one_does_not() {
         let (mut client, server) = tokio::io::duplex(64);
-        let mut server = Unstalled::new(server, Duration::from_secs(30));
+        let mut server = WriteTimeout::new(server, Duration::from_secs(30));
         let started = Instant::now();
         let sending = tokio::spawn(async move {
             let outcome = server.write_all(&[7; 64 * 10]).await;

@@ -11,8 +11,8 @@ use crate::render::{bytes, count, count_and_size, lost_chunks, number, row, tabl
 use crate::{Client, ClientResult};
 use cairn_admin_api::{Audit, AuditState, AuditedZone, Failure, FailureCode, NewAudit};
 
-const ASK_EVERY: Duration = Duration::from_millis(500);
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The options of `cairn admin audit`.
 #[derive(Debug, Clone, Args)]
@@ -20,8 +20,8 @@ pub struct AuditOptions {
     /// Read rate limit per second for all zones together, such as 200MB or 1GiB; a bare number is MiB [default: 64MiB]
     #[arg(long = "mebibytes-per-second", value_name = "SIZE", value_parser = parse_rate)]
     pub bytes_per_second: Option<u64>,
-    /// Wait before findings are rechecked, such as 90s or 5m; a bare number is seconds. A short wait can report writes in progress
-    /// as problems [default: 60s]
+    /// Wait before findings are rechecked, such as 90s or 5m; a bare number is seconds. A short wait can report writes in
+    /// progress as problems [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = parse_settle)]
     pub settle_seconds: Option<u64>,
     /// Start the audit and exit; it continues in the gateway
@@ -66,31 +66,31 @@ pub async fn run(client: &Client, output: Output, options: AuditOptions) -> Clie
                 output.remark("An audit is already running, so that one is shown. Use --stop to stop it.");
                 client.get("/v1/audit").await?
             }
-            answer => answer?,
+            response => response?,
         }
     };
     if !options.show && !options.no_wait {
         output.remark("Reading all data. The audit continues after Ctrl-C; `cairn admin audit --show` shows its progress.");
-        let mut told = tokio::time::Instant::now();
+        let mut last_report = tokio::time::Instant::now();
         while is_running(audit.state) {
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             audit = client.get("/v1/audit").await?;
-            if told.elapsed() >= TELL_EVERY && is_running(audit.state) {
-                told = tokio::time::Instant::now();
+            if last_report.elapsed() >= PROGRESS_INTERVAL && is_running(audit.state) {
+                last_report = tokio::time::Instant::now();
                 output.remark(&progress(&audit));
             }
         }
     }
     output.result(&audit, || text(&audit))?;
     match audit.state {
-        AuditState::Done if !audit.whole => Err(not_whole("The audit found problems; see above. Nothing was deleted.")),
-        AuditState::Failed => Err(not_whole("The audit could not check all data; see above.")),
-        AuditState::Stopped if !options.show => Err(not_whole("The audit was stopped before it finished.")),
+        AuditState::Done if !audit.whole => Err(audit_failure("The audit found problems; see above. Nothing was deleted.")),
+        AuditState::Failed => Err(audit_failure("The audit could not check all data; see above.")),
+        AuditState::Stopped if !options.show => Err(audit_failure("The audit was stopped before it finished.")),
         _ => Ok(()),
     }
 }
 
-fn not_whole(message: &str) -> Failure {
+fn audit_failure(message: &str) -> Failure {
     Failure { code: FailureCode::Internal, message: message.to_owned() }
 }
 

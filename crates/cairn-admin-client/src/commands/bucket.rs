@@ -81,9 +81,9 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
         }
         BucketCommand::Restore { name, new_name } => {
             let items: Vec<TrashedBucket> = client.list("/v1/trash").await?;
-            let had_it: Vec<&str> =
+            let matching: Vec<&str> =
                 items.iter().filter(|item| item.name == name || item.id == name).map(|item| item.id.as_str()).collect();
-            let id = match had_it.as_slice() {
+            let id = match matching.as_slice() {
                 [one] => *one,
                 // The gateway reports the unknown name.
                 [] => name.as_str(),

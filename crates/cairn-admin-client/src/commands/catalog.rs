@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_be_missing_is_said_with_the_command_that_settles_it() {
+    fn a_pending_review_prints_the_command_that_resolves_it() {
         let status = CatalogStatus {
             primary: None,
             may_lack: true,
@@ -105,9 +105,9 @@ mod tests {
         assert!(text(&status).ends_with("\n  cairn admin catalog reviewed 3 --timeline 7\n"), "{}", text(&status));
         let well = CatalogStatus { may_lack: false, unattested: None, ..status.clone() };
         let several = CatalogStatus { further: vec![status], ..well.clone() };
-        let said = text(&several);
-        assert!(said.starts_with("Catalog database 0. The catalog needs no review."), "{said}");
-        assert!(said.ends_with("\n  cairn admin catalog reviewed 3 --timeline 7 --database 1\n"), "{said}");
+        let output = text(&several);
+        assert!(output.starts_with("Catalog database 0. The catalog needs no review."), "{output}");
+        assert!(output.ends_with("\n  cairn admin catalog reviewed 3 --timeline 7 --database 1\n"), "{output}");
         assert_eq!(text(&well), "The catalog needs no review.\n");
     }
 }

@@ -21,7 +21,7 @@ pub enum KeyCommand {
     Create {
         /// What the key may access.
         #[command(flatten)]
-        rights: Rights,
+        permissions: Permissions,
         /// Create a root key, which has full access to the default tenant
         #[arg(long, conflicts_with_all = ["readonly", "tenant", "whole_tenant", "buckets"])]
         root: bool,
@@ -32,13 +32,13 @@ pub enum KeyCommand {
     Import {
         /// What the key may access.
         #[command(flatten)]
-        rights: Rights,
+        permissions: Permissions,
         /// The access key ID
         #[arg(long, env = "CAIRN_ACCESS_KEY_ID", value_name = "ID")]
         access_key_id: String,
         /// The secret, or "-" to read it from standard input. Prefer "-" or the variable: other users can see command lines
         #[arg(long, env = "CAIRN_SECRET_ACCESS_KEY", hide_env_values = true, value_name = "SECRET")]
-        secret_access_key: HiddenText,
+        secret_access_key: SecretArgument,
     },
     /// List access keys and their permissions, without secrets
     List {
@@ -62,7 +62,7 @@ pub enum KeyCommand {
 
 /// A key's permissions and owner.
 #[derive(Debug, Clone, Args)]
-pub struct Rights {
+pub struct Permissions {
     /// Grant access to this bucket only; repeat it for several buckets
     #[arg(long = "bucket", value_name = "BUCKET")]
     pub buckets: Vec<String>,
@@ -85,9 +85,9 @@ pub struct Rights {
 
 /// An argument that is redacted in debug output.
 #[derive(Clone)]
-pub struct HiddenText(String);
+pub struct SecretArgument(String);
 
-impl std::str::FromStr for HiddenText {
+impl std::str::FromStr for SecretArgument {
     type Err = std::convert::Infallible;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -95,13 +95,13 @@ impl std::str::FromStr for HiddenText {
     }
 }
 
-impl fmt::Debug for HiddenText {
+impl fmt::Debug for SecretArgument {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("HiddenText(…)")
     }
 }
 
-impl HiddenText {
+impl SecretArgument {
     /// Returns the argument, or the first line of `input` if the argument is `-`.
     fn read(self, input: impl Read) -> ClientResult<Secret> {
         if self.0 != "-" {
@@ -119,7 +119,7 @@ impl HiddenText {
     }
 }
 
-impl Rights {
+impl Permissions {
     fn key(self, root: bool, credentials: Option<Credentials>) -> NewKey {
         let Self { buckets, whole_tenant: _, readonly, tenant, account, description } = self;
         let access = |full| if readonly { Access::Read } else { full };
@@ -138,15 +138,15 @@ impl Rights {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: KeyCommand) -> ClientResult<()> {
     match command {
-        KeyCommand::Create { rights, root } => {
-            let made: CreatedKey = client.post("/v1/keys", &rights.key(root, None)).await?;
+        KeyCommand::Create { permissions, root } => {
+            let made: CreatedKey = client.post("/v1/keys", &permissions.key(root, None)).await?;
             output.remark(&format!("{} Its secret is shown only this once:", render::key_sentence(&made.key)));
             output.result(&made, || render::credentials(&made))
         }
-        KeyCommand::Import { rights, access_key_id, secret_access_key } => {
+        KeyCommand::Import { permissions, access_key_id, secret_access_key } => {
             let secret_access_key = secret_access_key.read(io::stdin())?;
             let credentials = Credentials { access_key_id, secret_access_key };
-            let made: CreatedKey = client.post("/v1/keys", &rights.key(false, Some(credentials))).await?;
+            let made: CreatedKey = client.post("/v1/keys", &permissions.key(false, Some(credentials))).await?;
             output.result(&made, || format!("Imported. {}\n", render::key_sentence(&made.key)))
         }
         KeyCommand::List { tenant, account, bucket } => {

@@ -11,7 +11,7 @@ use crate::render::{bytes, count, number};
 use crate::{Client, ClientResult};
 use cairn_admin_api::{Empty, Failure, FailureCode, Migration, MigrationState, NewMigration};
 
-const ASK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The subcommands of `cairn admin migrate`.
 #[derive(Debug, Clone, Subcommand)]
@@ -51,7 +51,7 @@ pub async fn run(client: &Client, output: Output, command: MigrateCommand) -> Cl
             output.remark("Copying the remaining changes. Writes will be frozen at the end. Ctrl-C does not stop the migration.");
             let before = migration.problem.clone();
             while !has_ended(migration.state) {
-                tokio::time::sleep(ASK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 migration = client.get(PATH).await?;
                 if migration.state == MigrationState::Following && migration.problem.is_some() && migration.problem != before {
                     output.result(&migration, || text(&migration))?;

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn usage_stands_in_columns_and_adds_up() {
+    fn usage_is_aligned_and_summed() {
         let photos = Usage {
             objects: 1200,
             object_bytes: 3072,

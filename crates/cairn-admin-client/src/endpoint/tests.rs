@@ -16,7 +16,7 @@ fn an_endpoint_is_a_host_and_a_port_with_tls() {
         let (own_name, own_port, own_host) = parse(url).unwrap();
         assert_eq!((own_name.as_str(), own_port, own_host.to_str().unwrap()), (name, port, host), "{url}");
     }
-    for (url, words) in [
+    for (url, message) in [
         ("http://cairn.example:9443", "without TLS"),
         ("cairn.example:9443", "https://"),
         ("cairn.example", "https://"),
@@ -31,12 +31,12 @@ fn an_endpoint_is_a_host_and_a_port_with_tls() {
         ("", "not a URL"),
     ] {
         let error = parse(url).unwrap_err();
-        assert!(error.contains(words), "{url}: {error}");
+        assert!(error.contains(message), "{url}: {error}");
     }
 }
 
 #[test]
-fn what_cannot_be_used_is_said_before_anyone_is_asked() {
+fn bad_credentials_are_reported_before_connecting() {
     let fails = |means: &Means, token: Option<&str>| {
         let made = Endpoint::new("https://cairn.example", means, token.map(str::to_owned));
         made.err().unwrap_or_else(|| panic!("{means:?} can be used")).message
@@ -62,7 +62,7 @@ fn what_cannot_be_used_is_said_before_anyone_is_asked() {
 }
 
 #[test]
-fn a_token_is_sent_and_does_not_show_itself() {
+fn the_token_is_sent_and_redacted() {
     let endpoint = Endpoint::new(
         "https://cairn.example",
         &Means::default(),
@@ -76,13 +76,13 @@ fn a_token_is_sent_and_does_not_show_itself() {
 
 /// `openssl req -x509` creates a CA certificate by default, and the verifier's own message does not explain that.
 #[tokio::test]
-async fn an_authoritys_certificate_is_not_taken_for_a_services_and_it_is_said_how_to_make_one() {
+async fn a_ca_certificate_on_the_server_is_rejected_with_advice() {
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
     use tokio_rustls::TlsAcceptor;
     use tokio_rustls::rustls::ServerConfig;
 
     let root = tempfile::tempdir().unwrap();
-    for (is_ca, words) in
+    for (is_ca, message) in
         [(IsCa::Ca(BasicConstraints::Unconstrained), Some("basicConstraints=critical,CA:FALSE")), (IsCa::ExplicitNoCa, None)]
     {
         let key = KeyPair::generate().unwrap();
@@ -102,10 +102,10 @@ async fn an_authoritys_certificate_is_not_taken_for_a_services_and_it_is_said_ho
         });
         let means = Means { authority: Some(file), ..Means::default() };
         let endpoint = Endpoint::new(&url, &means, Some(TOKEN.to_owned())).unwrap();
-        match (endpoint.connect().await, words) {
-            (Err(failure), Some(words)) => assert!(failure.message.contains(words), "{}", failure.message),
+        match (endpoint.connect().await, message) {
+            (Err(failure), Some(message)) => assert!(failure.message.contains(message), "{}", failure.message),
             (Ok(_), None) => {}
-            (outcome, _) => panic!("{words:?}: {:?}", outcome.err()),
+            (outcome, _) => panic!("{message:?}: {:?}", outcome.err()),
         }
         serving.await.unwrap();
     }

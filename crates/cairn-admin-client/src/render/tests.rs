@@ -23,7 +23,7 @@ pub fn status(zones: Vec<Zone>) -> StoreStatus {
 }
 
 #[test]
-fn zones_stand_in_columns_and_say_in_words_what_they_do() {
+fn zone_status_is_aligned_and_explained() {
     let rebuilding = ZonePhase::Rebuilding { reason: "its directory was empty".to_owned(), rows: 1234 };
     let gland = Zone { phase: rebuilding, chunks: None, ..voting("gland", 0, 0) };
     let text = store_status(&status(vec![voting("geneva", 123, 4_718_592), gland, voting("lucerne", 1, 12)]));
@@ -46,7 +46,7 @@ Do not take another zone offline until all three are healthy and repair has fini
 }
 
 #[test]
-fn every_phase_has_its_words() {
+fn every_phase_is_rendered() {
     let line = |phase| zone(&Zone { phase, chunks: None, ..voting("z", 0, 0) }).join("|");
     assert_eq!(
         line(ZonePhase::CatchingUp { at: 1200, of: 5000 }),
@@ -65,17 +65,17 @@ fn every_phase_has_its_words() {
 }
 
 #[test]
-fn contents_that_are_kept_aside_are_named() {
+fn retired_directories_are_listed() {
     let kept = Zone { kept_aside: vec!["retired-1-0".to_owned(), "retired-2-0".to_owned()], ..voting("gland", 0, 0) };
     let text = store_status(&status(vec![voting("geneva", 0, 0), kept]));
-    let words = "gland: data from before the rebuild is kept in retired-1-0, retired-2-0 under /srv/gland. Cairn deletes it when \
+    let message = "gland: data from before the rebuild is kept in retired-1-0, retired-2-0 under /srv/gland. Cairn deletes it when \
                  the zone is fully replicated or low on space.\n";
-    assert!(text.ends_with(words), "{text}");
+    assert!(text.ends_with(message), "{text}");
     assert!(!text.contains("geneva:"), "{text}");
 }
 
 #[test]
-fn trouble_is_said_plainly() {
+fn rejected_writes_and_lost_chunks_are_reported() {
     let mut bad = status(Vec::new());
     bad.reason = Some("1 of 3 zones can be written".to_owned());
     bad.repair = Repair {
@@ -96,7 +96,7 @@ fn trouble_is_said_plainly() {
 }
 
 #[test]
-fn damage_that_waits_for_repair_is_something_to_repair() {
+fn corrupt_copies_count_as_pending_repair() {
     let mut waiting = status(Vec::new());
     waiting.repair = Repair { damage_found: 13, damage_waiting: 13, ..waiting.repair };
     let text = store_status(&waiting);
@@ -112,7 +112,7 @@ fn damage_that_waits_for_repair_is_something_to_repair() {
 }
 
 #[test]
-fn numbers_and_sizes_are_for_people() {
+fn numbers_and_sizes_are_formatted() {
     assert_eq!([0, 999, 1000, 1_234_567].map(number), ["0", "999", "1,000", "1,234,567"]);
     let sizes = [0, 1023, 1024, 1_048_575, 1 << 20, 5 << 40, u64::MAX];
     assert_eq!(sizes.map(bytes), ["0 B", "1023 B", "1.0 KiB", "1023.9 KiB", "1.0 MiB", "5.0 TiB", "15.9 EiB"]);
@@ -137,7 +137,7 @@ fn in_bucket(name: Option<&str>, access: Access) -> Grant {
 }
 
 #[test]
-fn a_list_of_keys_says_what_each_opens() {
+fn the_key_list_shows_permissions() {
     let root = key(vec![Grant { scope: Scope::Store, bucket: None, access: Access::Administer }]);
     let reader = Key { description: "for the web site".to_owned(), ..key(vec![in_bucket(Some("photos"), Access::Read)]) };
     let gone = Key { enabled: false, ..key(vec![in_bucket(None, Access::Write)]) };

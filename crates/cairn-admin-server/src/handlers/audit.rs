@@ -42,12 +42,12 @@ pub fn get(admin: &Admin, open: &Open) -> ApiResult<api::Audit> {
     let names: Vec<String> = admin.places.iter().map(|(name, _)| name.to_string()).collect();
     let mut reports = open.databases().filter_map(|database| database.store.audit()).map(|report| shown(&report, &names));
     let mut all = reports.next().ok_or_else(none)?;
-    reports.for_each(|further| together(&mut all, further));
+    reports.for_each(|further| merge(&mut all, further));
     Ok(all)
 }
 
 /// Adds the report of an additional database. The combined audit is done only when every database's audit is done.
-fn together(all: &mut api::Audit, further: api::Audit) {
+fn merge(all: &mut api::Audit, further: api::Audit) {
     let is_over = |state| matches!(state, AuditState::Done | AuditState::Stopped | AuditState::Failed);
     if further.state == AuditState::Failed
         || (is_over(all.state) && all.state != AuditState::Failed && further.state != AuditState::Done)

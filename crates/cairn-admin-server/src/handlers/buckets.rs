@@ -6,7 +6,7 @@ use cairn_store::api::{self as stored, CreateBucket, ListBuckets, ObjectOwnershi
 use cairn_types::BucketName;
 use cairn_types::records::UsageRecord;
 
-use super::directory::{default_account, find_account, find_tenant, moment};
+use super::directory::{default_account, find_account, find_tenant, iso8601};
 use crate::Open;
 use crate::error::{ApiError, ApiResult};
 use crate::parameters::BucketRemoval;
@@ -52,9 +52,9 @@ pub async fn get(open: &Open, tenant: Option<&str>, name: &str) -> ApiResult<Buc
 pub async fn create(open: &Open, request: NewBucket) -> ApiResult<Bucket> {
     // A restored catalog may lack a bucket whose objects still exist. A new bucket with that name would hide them permanently.
     if open.catalog.generations().await.map_err(administered::AdministrationError::from)?.may_lack() {
-        let words = "buckets cannot be created until the restored catalog is reviewed; see `cairn admin catalog status`. \
+        let message = "buckets cannot be created until the restored catalog is reviewed; see `cairn admin catalog status`. \
             Nothing was changed.";
-        return Err(ApiError::new(FailureCode::Unavailable, words));
+        return Err(ApiError::new(FailureCode::Unavailable, message));
     }
     let tenant = find_tenant(&open.store, request.tenant.as_deref()).await?;
     let name: BucketName =
@@ -108,8 +108,8 @@ pub async fn set_object_lock(open: &Open, tenant: Option<&str>, name: &str, requ
     let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
     let default_retention = request.default_retention.map(|DefaultRetention { mode, days }| {
         if !(1..=stored::RetentionPeriod::DAYS_MAX).contains(&days) {
-            let words = format!("the retention period must be 1 to {} days, got {days}", stored::RetentionPeriod::DAYS_MAX);
-            return Err(ApiError::invalid(words));
+            let message = format!("the retention period must be 1 to {} days, got {days}", stored::RetentionPeriod::DAYS_MAX);
+            return Err(ApiError::invalid(message));
         }
         let mode = match mode {
             RetentionMode::Governance => stored::RetentionMode::Governance,
@@ -123,11 +123,11 @@ pub async fn set_object_lock(open: &Open, tenant: Option<&str>, name: &str, requ
 }
 
 /// Finds the bucket to delete. If the request has a creation time, a newer bucket with the same name does not match.
-pub async fn find_named(open: &Open, name: &str, removal: &BucketRemoval) -> ApiResult<stored::Bucket> {
+pub async fn find_for_removal(open: &Open, name: &str, removal: &BucketRemoval) -> ApiResult<stored::Bucket> {
     let BucketRemoval { tenant, created } = removal;
     let found = find_bucket(&open.store, &find_tenant(&open.store, tenant.as_deref()).await?, name).await?;
     match created {
-        Some(created) if *created != moment(found.created_ms) => Err(ApiError::not_found(format!(
+        Some(created) if *created != iso8601(found.created_ms) => Err(ApiError::not_found(format!(
             "the bucket {name} that was created at {created} no longer exists; another bucket now has its name"
         ))),
         _ => Ok(found),
@@ -136,11 +136,11 @@ pub async fn find_named(open: &Open, name: &str, removal: &BucketRemoval) -> Api
 
 /// `DELETE /v1/buckets/{name}`.
 pub async fn delete(open: &Open, name: &str, removal: &BucketRemoval) -> ApiResult<Empty> {
-    let found = find_named(open, name, removal).await?;
+    let found = find_for_removal(open, name, removal).await?;
     match open.front.delete_bucket(found.id).await {
         Err(StoreError::BucketNotEmpty) => {
-            let words = "the bucket has objects, versions or delete markers; delete those first. Nothing was changed.";
-            Err(ApiError::new(FailureCode::InUse, words))
+            let message = "the bucket has objects, versions or delete markers; delete those first. Nothing was changed.";
+            Err(ApiError::new(FailureCode::InUse, message))
         }
         outcome => Ok(outcome.map(|()| Empty {})?),
     }
@@ -149,7 +149,7 @@ pub async fn delete(open: &Open, name: &str, removal: &BucketRemoval) -> ApiResu
 /// Describes a bucket from the database that holds it. For a bucket in an additional database, the first database has only the
 /// name and the owner. Returns `None` if the bucket was deleted.
 async fn view(open: &Open, tenant: &administered::Tenant, named: &stored::Bucket) -> ApiResult<Option<Bucket>> {
-    let looked = async {
+    let lookup = async {
         if named.id.database() == 0 {
             return Ok(Some((named.clone(), open.store.usage(named.id).await?)));
         }
@@ -158,7 +158,7 @@ async fn view(open: &Open, tenant: &administered::Tenant, named: &stored::Bucket
         let usage = open.database_of(found.id).store.usage(found.id).await?;
         Ok(Some((stored::Bucket::clone(&found), usage)))
     };
-    let (found, usage, problem) = match looked.await {
+    let (found, usage, problem) = match lookup.await {
         Ok(Some((found, usage))) => (found, usage, None),
         Ok(None) | Err(StoreError::NoSuchBucket) => return Ok(None),
         // An unavailable additional database affects only its own buckets.
@@ -185,7 +185,7 @@ async fn view(open: &Open, tenant: &administered::Tenant, named: &stored::Bucket
             }),
         }),
         quota: Quota { objects: found.quota.objects, bytes: found.quota.bytes },
-        created: moment(found.created_ms),
+        created: iso8601(found.created_ms),
         usage: Usage {
             objects: usage.objects,
             object_bytes: usage.object_bytes,

@@ -19,8 +19,8 @@ use cairn_admin_api::{
 pub async fn catalog(open: &Open) -> ApiResult<CatalogStatus> {
     let mut status = catalog_of(open).await?;
     for further in &open.further {
-        let of_it = catalog_of(further).await;
-        status.further.push(of_it.unwrap_or_else(|error| CatalogStatus {
+        let outcome = catalog_of(further).await;
+        status.further.push(outcome.unwrap_or_else(|error| CatalogStatus {
             primary: None,
             may_lack: true,
             generation: 0,
@@ -94,7 +94,7 @@ fn failed(error: cairn_catalog::CatalogError) -> ApiError {
 }
 
 /// How long a cluster must be unavailable before its zone can be replaced, so that a brief outage is not taken for a loss.
-const AWAY_MIN: Duration = Duration::from_secs(60);
+const OUTAGE_MIN: Duration = Duration::from_secs(60);
 
 /// Finds a zone and its cluster by name.
 fn find<'a>(admin: &Admin, open: &'a Open, name: &str) -> ApiResult<(ZoneIndex, &'a Arc<dyn Cluster>)> {
@@ -109,8 +109,8 @@ fn find<'a>(admin: &Admin, open: &'a Open, name: &str) -> ApiResult<(ZoneIndex, 
     }
 }
 
-fn refused<T>(words: &str) -> ApiResult<T> {
-    Err(ApiError::new(FailureCode::InUse, format!("{words}. Nothing was changed.")))
+fn refused<T>(message: &str) -> ApiResult<T> {
+    Err(ApiError::new(FailureCode::InUse, format!("{message}. Nothing was changed.")))
 }
 
 /// `POST /v1/zones/{name}/replace`: starts a new incarnation of the zone in all databases. Fails if any chunk could lose its last
@@ -120,25 +120,25 @@ pub async fn replace(admin: &Admin, open: &Open, name: &str, request: ReplaceZon
         return replace_in(admin, open, name, request).await;
     }
     let (zone, _) = find(admin, open, name)?;
-    let mut lives = Vec::new();
+    let mut incarnations = Vec::new();
     for database in open.databases() {
-        lives.push(database.catalog.zones().await.map_err(failed)?.zones[zone.get()].incarnation.0);
+        incarnations.push(database.catalog.zones().await.map_err(failed)?.zones[zone.get()].incarnation.0);
     }
     // An interruption or a restore can leave a database on an older incarnation. Only such databases advance.
-    let before = request.life.or_else(|| lives.iter().min().copied());
+    let before = request.life.or_else(|| incarnations.iter().min().copied());
     let of = |confirm| ReplaceZone { life: before, confirm };
-    let behind = || open.databases().zip(&lives).filter(|(_, life)| Some(**life) <= before).map(|(database, _)| database);
-    let mut answer = None;
+    let behind = || open.databases().zip(&incarnations).filter(|(_, life)| Some(**life) <= before).map(|(database, _)| database);
+    let mut response = None;
     for database in behind() {
-        answer = Some(replace_in(admin, database, name, of(false)).await?);
+        response = Some(replace_in(admin, database, name, of(false)).await?);
     }
     if request.confirm {
         for database in behind() {
-            answer = Some(replace_in(admin, database, name, of(true)).await?);
+            response = Some(replace_in(admin, database, name, of(true)).await?);
         }
     }
     let before = before.unwrap_or_default();
-    Ok(answer.unwrap_or_else(|| ZoneReplacement { name: name.to_owned(), done: true, before, next: before + 1 }))
+    Ok(response.unwrap_or_else(|| ZoneReplacement { name: name.to_owned(), done: true, before, next: before + 1 }))
 }
 
 async fn replace_in(admin: &Admin, open: &Open, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
@@ -147,16 +147,16 @@ async fn replace_in(admin: &Admin, open: &Open, name: &str, request: ReplaceZone
     let present = view.zones[zone.get()].incarnation;
     let before = Incarnation(request.life.unwrap_or(present.0));
     let next = Incarnation(before.0 + 1);
-    let answer = |done| ZoneReplacement { name: name.to_owned(), done, before: before.0, next: next.0 };
+    let response = |done| ZoneReplacement { name: name.to_owned(), done, before: before.0, next: next.0 };
     if present == next && request.confirm {
         // This is a retry of a request that succeeded.
-        return Ok(answer(true));
+        return Ok(response(true));
     }
     if present != before {
         return refused(&format!("zone {name} is at incarnation {}, not {}", present.0, before.0));
     }
     match state.phase() {
-        ZonePhase::Unreachable { .. } | ZonePhase::Unproven { .. } if state.phase_duration() >= AWAY_MIN => {}
+        ZonePhase::Unreachable { .. } | ZonePhase::Unproven { .. } if state.phase_duration() >= OUTAGE_MIN => {}
         ZonePhase::Serving => {
             return refused(&format!(
                 "zone {name} is online, so it cannot be replaced. If only some of its volumes are lost, use \
@@ -164,7 +164,7 @@ async fn replace_in(admin: &Admin, open: &Open, name: &str, request: ReplaceZone
             ));
         }
         _ => {
-            let least = AWAY_MIN.as_secs();
+            let least = OUTAGE_MIN.as_secs();
             return refused(&format!(
                 "zone {name} has been unavailable for less than {least} s, or this gateway has only just started. Try again later"
             ));
@@ -186,7 +186,7 @@ async fn replace_in(admin: &Admin, open: &Open, name: &str, request: ReplaceZone
         let retire = RetireIncarnation { zone, incarnation: next, spares_last_copies: true };
         open.catalog.retire_incarnation(retire).await.map_err(failed)?;
     }
-    Ok(answer(request.confirm))
+    Ok(response(request.confirm))
 }
 
 /// `POST /v1/zones/{name}/give-up-volumes`. Each volume belongs to one database.
@@ -195,19 +195,19 @@ pub async fn give_up(admin: &Admin, open: &Open, name: &str, request: GiveUpVolu
         return Err(ApiError::invalid("at least one volume is required"));
     }
     let mut volumes: BTreeSet<u32> = request.volumes.into_iter().collect();
-    let mut of_each = Vec::new();
+    let mut by_database = Vec::new();
     for database in open.databases() {
         let (_, state) = find(admin, database, name)?;
         let missing = state.missing_volumes();
-        let (its_own, others) = volumes.into_iter().partition::<BTreeSet<u32>, _>(|volume| missing.contains(volume));
+        let (own_volumes, others) = volumes.into_iter().partition::<BTreeSet<u32>, _>(|volume| missing.contains(volume));
         volumes = others;
-        of_each.push((state, its_own));
+        by_database.push((state, own_volumes));
     }
     if let Some(there) = volumes.first() {
         return refused(&format!("volume {there} is not missing; `cairn admin zone status` lists the missing volumes"));
     }
     let mut done = Vec::new();
-    for (state, volumes) in of_each.into_iter().filter(|(_, volumes)| !volumes.is_empty()) {
+    for (state, volumes) in by_database.into_iter().filter(|(_, volumes)| !volumes.is_empty()) {
         match state.abandon_volumes(&volumes).await {
             Ok(()) => done.extend(volumes.iter().map(u32::to_string)),
             Err(why) if done.is_empty() => return refused(&why),

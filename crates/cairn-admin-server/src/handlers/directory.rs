@@ -36,7 +36,7 @@ impl TenantNames {
 }
 
 /// Formats milliseconds since the Unix epoch as ISO 8601.
-pub fn moment(milliseconds: u64) -> String {
+pub fn iso8601(milliseconds: u64) -> String {
     String::from_utf8_lossy(&cairn_s3::text::date::iso8601(milliseconds)).into_owned()
 }
 
@@ -54,7 +54,7 @@ pub fn list<T, U>(page: Page<T>, position: impl Fn(&T) -> String, view: impl FnM
     List { items: page.entries.into_iter().map(view).collect(), next }
 }
 
-// -- tenants ---------------------------------------------------------------------------------------------------------------------
+// -- tenants --------------------------------------------------------------------------------------------------------------------
 
 /// Finds a tenant by name. `None` means the default tenant.
 pub async fn find_tenant(store: &Store, name: Option<&str>) -> ApiResult<administered::Tenant> {
@@ -69,7 +69,7 @@ pub async fn find_tenant(store: &Store, name: Option<&str>) -> ApiResult<adminis
 }
 
 fn tenant(found: administered::Tenant) -> Tenant {
-    Tenant { name: found.name.to_string(), uid: found.uid, created: moment(found.created_ms), buckets_max: found.buckets_max }
+    Tenant { name: found.name.to_string(), uid: found.uid, created: iso8601(found.created_ms), buckets_max: found.buckets_max }
 }
 
 /// `GET /v1/tenants`.
@@ -126,12 +126,12 @@ pub async fn adopt_tenant(store: &Store, name: &str, request: AdoptTenant) -> Ap
             .iter()
             .find(|other| other.uid.as_ref() == Some(&request.uid) && other.id != found.id && operator(other) == operator(&found))
         {
-            let words = format!(
+            let message = format!(
                 "the UID {:?} already owns the tenant {}. Nothing was changed. If that tenant is unused, delete its buckets, its \
                  accounts and the tenant first.",
                 request.uid, other.name
             );
-            return Err(ApiError::new(FailureCode::InUse, words));
+            return Err(ApiError::new(FailureCode::InUse, message));
         }
         after = page.entries.last().map(|last| last.id);
         if !page.is_truncated {
@@ -156,10 +156,10 @@ pub async fn delete_tenant(store: &Store, name: &str) -> ApiResult<Empty> {
     }
 }
 
-// -- accounts --------------------------------------------------------------------------------------------------------------------
+// -- accounts -------------------------------------------------------------------------------------------------------------------
 
 fn account(found: administered::Account, tenant: String) -> Account {
-    Account { id: found.id.to_string(), name: found.name, tenant, created: moment(found.created_ms) }
+    Account { id: found.id.to_string(), name: found.name, tenant, created: iso8601(found.created_ms) }
 }
 
 /// `GET /v1/accounts`.

@@ -10,7 +10,7 @@ use cairn_types::records;
 use cairn_types::{BucketId, TenantId};
 
 use super::buckets::find_bucket;
-use super::directory::{TenantNames, check_line, default_account, find_account, find_tenant, moment};
+use super::directory::{TenantNames, check_line, default_account, find_account, find_tenant, iso8601};
 use crate::Open;
 use crate::error::{ApiError, ApiResult};
 use crate::parameters::KeyFilter;
@@ -67,9 +67,9 @@ impl Names {
             account_id: found.account.to_string(),
             grants,
             enabled: found.enabled,
-            expires: found.expires.map(|expires| moment(expires.0)),
+            expires: found.expires.map(|expires| iso8601(expires.0)),
             description: found.description,
-            created: moment(found.created_ms),
+            created: iso8601(found.created_ms),
         })
     }
 }
@@ -117,7 +117,7 @@ pub async fn create(open: &Open, request: NewKey) -> ApiResult<CreatedKey> {
     let tenant = find_tenant(store, tenant.as_deref()).await?;
     let mut names = Names::of_tenant(&tenant);
     let mut owner = None;
-    let mut rights = Vec::new();
+    let mut permissions = Vec::new();
     let mut scopes = BTreeSet::new();
     for grant in &grants {
         let scope = match (grant.scope, &grant.bucket) {
@@ -135,7 +135,7 @@ pub async fn create(open: &Open, request: NewKey) -> ApiResult<CreatedKey> {
         if !scopes.insert((grant.scope as u8, &grant.bucket)) {
             return Err(ApiError::invalid("two grants apply to the same bucket or scope"));
         }
-        rights.push(records::Grant { scope, access: stored_access(grant.access) });
+        permissions.push(records::Grant { scope, access: stored_access(grant.access) });
     }
     // Validate before the default account is created, so that an invalid request changes nothing.
     let credentials = credentials.map(|given| existing(&given)).transpose()?;
@@ -150,7 +150,7 @@ pub async fn create(open: &Open, request: NewKey) -> ApiResult<CreatedKey> {
     let is_new = credentials.is_none();
     // The key is generated here so that no read can fail after the commit and lose the only copy of the secret.
     let credentials = credentials.unwrap_or_else(|| Credentials::generate(&*open.random));
-    let new = NewAccessKey { account, grants: rights, expires: None, description };
+    let new = NewAccessKey { account, grants: permissions, expires: None, description };
     let made = store.import_access_key(new, &credentials).await.map_err(|error| match error {
         AdministrationError::Store(StoreError::OutcomeUnknown(why)) => ApiError::new(
             FailureCode::OutcomeUnknown,

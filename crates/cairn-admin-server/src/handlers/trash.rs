@@ -5,8 +5,8 @@ use cairn_store::administration::{AdministrationError, TrashedBucket as Found};
 use cairn_store::api::{LockRefusal, StoreError};
 use cairn_types::{BucketId, BucketName, TenantId};
 
-use super::buckets::{self, find_named};
-use super::directory::moment;
+use super::buckets::{self, find_for_removal};
+use super::directory::iso8601;
 use crate::Open;
 use crate::error::{ApiError, ApiResult};
 use crate::parameters::BucketRemoval;
@@ -25,7 +25,7 @@ pub async fn list(open: &Open, after: Option<&str>, limit: u32) -> ApiResult<Lis
 
 /// `POST /v1/buckets/{name}/trash`.
 pub async fn put(open: &Open, name: &str, removal: &BucketRemoval) -> ApiResult<TrashedBucket> {
-    let found = find_named(open, name, removal).await?;
+    let found = find_for_removal(open, name, removal).await?;
     match open.store.trash_bucket(found.id).await {
         Ok(found) => view(&open.store, found).await,
         Err(AdministrationError::Store(StoreError::ObjectLock(refusal))) => {
@@ -61,7 +61,7 @@ pub async fn restore(open: &Open, id: &str, request: &RestoreBucket) -> ApiResul
 fn retained(name: &str, refusal: LockRefusal) -> String {
     match refusal {
         LockRefusal::Locked { until: Some(until) } => {
-            format!("the bucket {name} has versions that Object Lock may retain until {}. Nothing was changed.", moment(until.0))
+            format!("the bucket {name} has versions that Object Lock may retain until {}. Nothing was changed.", iso8601(until.0))
         }
         _ => format!("the bucket {name} has versions that may be under a legal hold; empty it first. Nothing was changed."),
     }
@@ -78,7 +78,7 @@ async fn view(store: &Store, found: Found) -> ApiResult<TrashedBucket> {
         id: id_text(id),
         name: name.to_string(),
         tenant: tenant_name(store, tenant).await?,
-        deleted: moment(since_ms),
+        deleted: iso8601(since_ms),
         objects: usage.objects,
         total_bytes: usage.total_bytes(),
     })

@@ -26,15 +26,15 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
     let mut status = status_of(admin, open, reason).await;
     for (number, further) in (1..).zip(&open.further) {
         let reason = (!further.is_ready()).then(|| why_not_ready(admin, further));
-        together(&mut status, number, status_of(admin, further, reason).await);
+        merge(&mut status, number, status_of(admin, further, reason).await);
     }
     Ok(status)
 }
 
 /// Adds the status of an additional database to that of the first.
-fn together(all: &mut api::StoreStatus, number: usize, further: api::StoreStatus) {
-    let of_it = |words: &str| format!("catalog database {number}: {words}");
-    all.notices.extend(further.reason.iter().map(|reason| of_it(&format!("its buckets do not accept writes: {reason}"))));
+fn merge(all: &mut api::StoreStatus, number: usize, further: api::StoreStatus) {
+    let prefixed = |message: &str| format!("catalog database {number}: {message}");
+    all.notices.extend(further.reason.iter().map(|reason| prefixed(&format!("its buckets do not accept writes: {reason}"))));
     for (zone, other) in all.zones.iter_mut().zip(further.zones) {
         if zone.phase == ZonePhase::Serving {
             zone.phase = other.phase;
@@ -44,8 +44,8 @@ fn together(all: &mut api::StoreStatus, number: usize, further: api::StoreStatus
             bytes: one.bytes + other.bytes,
             free_bytes: one.free_bytes.or(other.free_bytes),
         });
-        zone.chunks_reason = zone.chunks_reason.take().or_else(|| other.chunks_reason.as_deref().map(of_it));
-        zone.notices.extend(other.notices.iter().map(|notice| of_it(notice)));
+        zone.chunks_reason = zone.chunks_reason.take().or_else(|| other.chunks_reason.as_deref().map(prefixed));
+        zone.notices.extend(other.notices.iter().map(|notice| prefixed(notice)));
         zone.takes_writes &= other.takes_writes;
         zone.takes_reads &= other.takes_reads;
         zone.is_full |= other.is_full;
@@ -75,7 +75,7 @@ async fn status_of(admin: &Admin, open: &Open, reason: Option<String>) -> api::S
         let is_open = health.incarnation.is_some();
         let phase = open.below.phase(index);
         // The circuit breaker does not show this until a write has been attempted.
-        let is_kept_from_writes = matches!(phase, api::ZonePhase::Unproven { .. } | api::ZonePhase::Unreachable { .. });
+        let is_unwritable = matches!(phase, api::ZonePhase::Unproven { .. } | api::ZonePhase::Unreachable { .. });
         zones.push(api::Zone {
             name: name.to_string(),
             path: path.clone(),
@@ -85,7 +85,7 @@ async fn status_of(admin: &Admin, open: &Open, reason: Option<String>) -> api::S
             chunks_reason,
             kept_aside: open.below.slots[index.get()].retired_directories(),
             notices: open.below.notices(index),
-            takes_writes: is_open && health.writes_pass && !is_kept_from_writes,
+            takes_writes: is_open && health.writes_pass && !is_unwritable,
             takes_reads: is_open && health.reads_pass,
             is_full: is_open && health.is_full,
         });
@@ -110,14 +110,14 @@ async fn chunks(open: &Open, zone: ZoneIndex) -> Result<api::Chunks, String> {
 /// report nothing to repair, and an administrator might take the next zone offline.
 async fn incomplete(open: &Open) -> Option<(bool, u64)> {
     let zones = ZoneIndex::ALL.into_iter().collect();
-    let asking = async {
+    let query = async {
         let view = open.catalog.zones().await.ok()?;
         let rebuilding = view.zones.iter().any(|zone| zone.rebuild.is_some());
         let request = ListIncomplete { zones, from: None, limit: INCOMPLETE_COUNTED_MAX };
         let page = open.catalog.incomplete_blobs(request).await.ok()?;
         Some((rebuilding, page.blobs.len() as u64))
     };
-    tokio::time::timeout(CATALOG_TIMEOUT, asking).await.ok().flatten()
+    tokio::time::timeout(CATALOG_TIMEOUT, query).await.ok().flatten()
 }
 
 async fn repair(open: &Open, status: &StoreStatus) -> api::Repair {
@@ -140,10 +140,10 @@ async fn repair(open: &Open, status: &StoreStatus) -> api::Repair {
 /// Explains why the store does not accept writes. `/readyz` serves this without authentication, so it must not contain paths.
 pub fn why_not_ready(admin: &Admin, open: &Open) -> String {
     let status = open.store.status();
-    let is_there = |index| matches!(open.below.phase(index), ZonePhase::Voting | ZonePhase::Serving);
+    let is_online = |index| matches!(open.below.phase(index), ZonePhase::Voting | ZonePhase::Serving);
     let takes = |index: &ZoneIndex| {
         let health = &status.zones[index.get()];
-        health.incarnation.is_some() && health.writes_pass && is_there(*index)
+        health.incarnation.is_some() && health.writes_pass && is_online(*index)
     };
     let taking = ZoneIndex::ALL.iter().filter(|index| takes(index)).count();
     if taking >= 2 {

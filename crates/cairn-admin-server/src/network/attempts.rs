@@ -24,7 +24,7 @@ const SOURCES_MAX: usize = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// Within the limit: explain the failure and log it.
-    Told {
+    Reported {
         /// The source's earlier failures that were not logged.
         unlogged: u64,
     },
@@ -77,7 +77,7 @@ impl Attempts {
             return Verdict::TooMany { retry_after: REFILL.saturating_sub(now.saturating_duration_since(failures.at)) };
         }
         failures.left -= 1;
-        Verdict::Told { unlogged: std::mem::take(&mut failures.unlogged) }
+        Verdict::Reported { unlogged: std::mem::take(&mut failures.unlogged) }
     }
 }
 
@@ -90,37 +90,37 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_source_may_fail_so_often_and_then_so_often_in_a_while() {
+    async fn failures_are_limited_to_a_burst_and_a_refill_rate() {
         let attempts = Attempts::default();
         let fail = |name: &str| attempts.failed(source(name), Instant::now());
         for _ in 0..BURST {
-            assert_eq!(fail("192.0.2.1"), Verdict::Told { unlogged: 0 });
+            assert_eq!(fail("192.0.2.1"), Verdict::Reported { unlogged: 0 });
         }
         assert_eq!(fail("192.0.2.1"), Verdict::TooMany { retry_after: REFILL });
         tokio::time::advance(Duration::from_secs(5)).await;
         assert_eq!(fail("::ffff:192.0.2.1"), Verdict::TooMany { retry_after: Duration::from_secs(1) });
-        assert_eq!(fail("192.0.2.2"), Verdict::Told { unlogged: 0 }, "sources are independent");
+        assert_eq!(fail("192.0.2.2"), Verdict::Reported { unlogged: 0 }, "sources are independent");
 
         // Failures over the limit do not delay the refill.
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!(fail("192.0.2.1"), Verdict::Told { unlogged: 2 });
+        assert_eq!(fail("192.0.2.1"), Verdict::Reported { unlogged: 2 });
         assert_eq!(fail("192.0.2.1"), Verdict::TooMany { retry_after: REFILL });
         tokio::time::advance(REFILL * 1000).await;
         for _ in 0..BURST {
-            assert!(matches!(fail("192.0.2.1"), Verdict::Told { .. }));
+            assert!(matches!(fail("192.0.2.1"), Verdict::Reported { .. }));
         }
         assert!(matches!(fail("192.0.2.1"), Verdict::TooMany { .. }), "more than the burst was saved up");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_has_many_addresses_is_one_source_and_memory_is_bounded() {
+    async fn an_ipv6_network_is_one_source_and_memory_is_bounded() {
         let attempts = Attempts::default();
         let fail = |name: &str| attempts.failed(source(name), Instant::now());
         for number in 0..BURST {
-            assert!(matches!(fail(&format!("2001:db8::{number}")), Verdict::Told { .. }));
+            assert!(matches!(fail(&format!("2001:db8::{number}")), Verdict::Reported { .. }));
         }
         assert!(matches!(fail("2001:db8::ffff:1"), Verdict::TooMany { .. }));
-        assert!(matches!(fail("2001:db8:0:1::1"), Verdict::Told { .. }));
+        assert!(matches!(fail("2001:db8:0:1::1"), Verdict::Reported { .. }));
 
         for number in 0..5000u32 {
             fail(&format!("2001:db8:{:x}:{:x}::1", number / 100 + 1, number % 100));
@@ -129,7 +129,7 @@ mod tests {
         assert!(matches!(fail("203.0.113.1"), Verdict::TooMany { .. }), "untracked sources share one bucket");
         assert!(matches!(fail("2001:db8::1"), Verdict::TooMany { .. }), "a failing source is not evicted");
         tokio::time::advance(REFILL * BURST).await;
-        assert!(matches!(fail("203.0.113.1"), Verdict::Told { .. }));
+        assert!(matches!(fail("203.0.113.1"), Verdict::Reported { .. }));
         assert!(attempts.0.lock().len() <= 2, "idle sources are evicted");
     }
 }

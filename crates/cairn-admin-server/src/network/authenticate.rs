@@ -36,7 +36,7 @@ impl TokenSource {
             Self::Given(tokens) => Ok(tokens.find(sent).map(str::to_owned)),
             Self::File(file) => {
                 let text = read_secret(file, Kind::Regular).map_err(|error| error.to_string())?;
-                let tokens = Tokens::parse(&text).map_err(|words| format!("{}: {words}", file.display()))?;
+                let tokens = Tokens::parse(&text).map_err(|message| format!("{}: {message}", file.display()))?;
                 Ok(tokens.find(sent).map(str::to_owned))
             }
         }
@@ -57,7 +57,7 @@ pub struct Peer {
 }
 
 /// Decides which requests are let in.
-pub struct Gate {
+pub struct Authenticator {
     pub tokens: Option<TokenSource>,
     pub takes_certificates: bool,
     pub attempts: Attempts,
@@ -86,7 +86,7 @@ pub(crate) fn presented(headers: &HeaderMap) -> Presented<'_> {
     }
 }
 
-impl Gate {
+impl Authenticator {
     /// Returns the caller, or the response that rejects the request. May block on the disk.
     pub fn admit(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Box<Answer>> {
         let known = |credential| Caller::Network { from: peer.address, credential };
@@ -103,10 +103,10 @@ impl Gate {
             Presented::Token(sent) => match tokens.find(sent) {
                 Ok(Some(name)) => Ok(known(Credential::Token(name))),
                 Ok(None) => Err(self.refuse(peer, "the token is not valid").into()),
-                Err(words) => {
-                    tracing::warn!(error = words, "administration: cannot read the token file; rejecting all tokens");
+                Err(message) => {
+                    tracing::warn!(error = message, "administration: cannot read the token file; rejecting all tokens");
                     let message = "The gateway cannot read its token file, so it rejects all tokens. Its log has the cause.";
-                    Err(Box::new(answer(ApiError::unavailable(message))))
+                    Err(Box::new(rejection(ApiError::unavailable(message))))
                 }
             },
         }
@@ -114,25 +114,27 @@ impl Gate {
 
     /// Records a handshake that failed because of the client certificate.
     pub fn refuse_handshake(&self, peer: SocketAddr, error: &dyn std::fmt::Display) {
-        if let Verdict::Told { unlogged } = self.attempts.failed(Source::of(peer.ip()), Instant::now()) {
+        if let Verdict::Reported { unlogged } = self.attempts.failed(Source::of(peer.ip()), Instant::now()) {
             tracing::warn!(from = %peer, unlogged, %error, "administration: refused: invalid client certificate");
         }
     }
 
     fn refuse(&self, peer: &Peer, why: &str) -> Answer {
         match self.attempts.failed(Source::of(peer.address.ip()), Instant::now()) {
-            Verdict::Told { unlogged } => {
+            Verdict::Reported { unlogged } => {
                 tracing::warn!(from = %peer.address, unlogged, why, "administration: refused");
-                let message = format!("Authentication failed: {why}. {}", self.what_opens());
-                let mut answer = answer(ApiError::new(FailureCode::Unauthenticated, message));
-                answer.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"cairn administration\""));
-                answer
+                let message = format!("Authentication failed: {why}. {}", self.accepted_credentials());
+                let mut response = rejection(ApiError::new(FailureCode::Unauthenticated, message));
+                response
+                    .headers_mut()
+                    .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"cairn administration\""));
+                response
             }
             Verdict::TooMany { retry_after } => too_many(retry_after),
         }
     }
 
-    fn what_opens(&self) -> &'static str {
+    fn accepted_credentials(&self) -> &'static str {
         match (&self.tokens, self.takes_certificates) {
             (Some(_), false) => "Send a token (`Authorization: Bearer …`; cairn admin --token-file).",
             (None, _) => "Send a client certificate (cairn admin --client-cert and --client-key).",
@@ -147,16 +149,16 @@ impl Gate {
 fn too_many(retry_after: Duration) -> Answer {
     let seconds = retry_after.as_secs() + 1;
     let message = format!("Too many authentication failures from your address. Wait {seconds} s, or use a valid credential.");
-    let mut answer = answer(ApiError::new(FailureCode::TooManyAttempts, message));
-    answer.headers_mut().insert(RETRY_AFTER, seconds.into());
-    answer
+    let mut response = rejection(ApiError::new(FailureCode::TooManyAttempts, message));
+    response.headers_mut().insert(RETRY_AFTER, seconds.into());
+    response
 }
 
 /// Builds a rejection that closes the connection, so that nothing more is read from it.
-pub fn answer(error: ApiError) -> Answer {
-    let mut answer = error.into_response();
-    answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-    answer
+pub fn rejection(error: ApiError) -> Answer {
+    let mut response = error.into_response();
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    response
 }
 
 #[cfg(test)]

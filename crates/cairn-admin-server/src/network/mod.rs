@@ -25,7 +25,7 @@ use tokio_rustls::server::TlsStream;
 
 use self::attempts::Attempts;
 pub use self::authenticate::TokenSource;
-use self::authenticate::{Gate, Peer};
+use self::authenticate::{Authenticator, Peer};
 pub use self::tokens::Tokens;
 use self::tokens::hexadecimal;
 use super::connections::{self, Answer};
@@ -46,7 +46,7 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 const LINGER_BYTES_MAX: u64 = 64 << 10;
 /// The first byte of a TLS connection (RFC 8446, section 5.1).
 const TLS_HANDSHAKE_RECORD: u8 = 22;
-const PLAIN_HTTP_ANSWER: &[u8] =
+const PLAIN_HTTP_RESPONSE: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain; charset=utf-8\r\nconnection: close\r\ncontent-length: 103\r\n\r\n\
 This address requires TLS: use https://. If this request had a token, rotate it: it was not encrypted.\n";
 
@@ -66,7 +66,11 @@ pub type CurrentTls = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 /// Serves the API until `stop` is true, then waits a limited time for running requests.
 pub(crate) async fn run(admin: Arc<Admin>, settings: Settings, listener: TcpListener, mut stop: watch::Receiver<bool>) {
     let Settings { tls, tokens, takes_certificates } = settings;
-    let server = Arc::new(Server { admin, tls, gate: Gate { tokens, takes_certificates, attempts: Attempts::default() } });
+    let server = Arc::new(Server {
+        admin,
+        tls,
+        authenticator: Authenticator { tokens, takes_certificates, attempts: Attempts::default() },
+    });
     let sources = Sources::new(CONNECTIONS_PER_SOURCE_MAX);
     let slots = connections::slots(CONNECTIONS_MAX);
     while let Some((slot, (stream, address))) = connections::next(&slots, || listener.accept(), &mut stop).await {
@@ -88,20 +92,20 @@ pub(crate) async fn run(admin: Arc<Admin>, settings: Settings, listener: TcpList
 struct Server {
     admin: Arc<Admin>,
     tls: CurrentTls,
-    gate: Gate,
+    authenticator: Authenticator,
 }
 
 impl Server {
     async fn connection(self: Arc<Self>, stream: TcpStream, address: SocketAddr, mut stop: watch::Receiver<bool>) {
-        let shaken = tokio::select! {
-            shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.handshake(stream, address)) => shaken,
+        let handshake = tokio::select! {
+            handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.handshake(stream, address)) => handshake,
             // Shutdown does not wait for handshakes.
             () = connections::stopped(&mut stop) => return,
         };
-        let Ok(Some((stream, config))) = shaken else { return };
+        let Ok(Some((stream, config))) = handshake else { return };
         let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let peer = Peer { address, certificate: shown.map(fingerprint) };
-        let handler = |request| self.clone().answer(peer.clone(), config.clone(), request);
+        let handler = |request| self.clone().respond(peer.clone(), config.clone(), request);
         connections::serve(stream, Some(CONNECTION_AGE_MAX), stop, handler).await;
     }
 
@@ -113,7 +117,7 @@ impl Server {
         let mut first = [0];
         if stream.peek(&mut first).await.ok()? == 1 && first != [TLS_HANDSHAKE_RECORD] {
             tracing::debug!(from = %address, "administration: rejected a connection without TLS");
-            let _ = stream.write_all(PLAIN_HTTP_ANSWER).await;
+            let _ = stream.write_all(PLAIN_HTTP_RESPONSE).await;
             linger(stream).await;
             return None;
         }
@@ -123,7 +127,7 @@ impl Server {
             Ok(stream) => Some((stream, config)),
             Err((error, stream)) => {
                 if is_about_certificate(&error) {
-                    self.gate.refuse_handshake(address, &error);
+                    self.authenticator.refuse_handshake(address, &error);
                 } else {
                     tracing::debug!(from = %address, %error, "administration: TLS handshake failed");
                 }
@@ -133,20 +137,20 @@ impl Server {
         }
     }
 
-    async fn answer(self: Arc<Self>, peer: Peer, config: Arc<ServerConfig>, request: http::Request<Incoming>) -> Answer {
+    async fn respond(self: Arc<Self>, peer: Peer, config: Arc<ServerConfig>, request: http::Request<Incoming>) -> Answer {
         let (server, headers) = (self.clone(), request.headers().clone());
         let admitting = tokio::task::spawn_blocking(move || {
             if peer.certificate.is_some() && !Arc::ptr_eq(&config, &(server.tls)()) {
                 // The CA that verified the client certificate may have been replaced since the handshake.
                 let message = "The gateway has reloaded its certificates. Nothing was changed; connect again.";
-                return Err(Box::new(authenticate::answer(ApiError::unavailable(message))));
+                return Err(Box::new(authenticate::rejection(ApiError::unavailable(message))));
             }
-            server.gate.admit(&peer, &headers)
+            server.authenticator.admit(&peer, &headers)
         });
         match admitting.await {
             Ok(Ok(caller)) => router::respond(&self.admin, caller, request).await,
             Ok(Err(refusal)) => *refusal,
-            Err(_) => authenticate::answer(ApiError::new(FailureCode::Internal, "internal error during authentication")),
+            Err(_) => authenticate::rejection(ApiError::new(FailureCode::Internal, "internal error during authentication")),
         }
     }
 }
@@ -177,8 +181,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answer_to_plain_http_is_as_long_as_it_says() {
-        let text = std::str::from_utf8(PLAIN_HTTP_ANSWER).unwrap();
+    fn the_plain_http_response_has_the_right_length() {
+        let text = std::str::from_utf8(PLAIN_HTTP_RESPONSE).unwrap();
         let (head, body) = text.split_once("\r\n\r\n").unwrap();
         assert!(head.ends_with(&format!("content-length: {}", body.len())), "{}", body.len());
     }

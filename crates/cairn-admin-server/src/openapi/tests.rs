@@ -19,12 +19,12 @@ fn references(value: &Value, found: &mut BTreeSet<String>) {
 }
 
 #[test]
-fn the_document_that_is_published_is_this_one() {
+fn the_published_document_is_current() {
     assert_eq!(text(), GOLDEN, "the API has changed; run `cairn admin openapi > docs/reference/openapi.json`");
 }
 
 #[test]
-fn the_document_is_whole() {
+fn the_document_is_consistent() {
     let document = Value::from(document());
     let mut found = BTreeSet::new();
     references(&document, &mut found);
@@ -62,7 +62,7 @@ fn the_document_is_whole() {
 
 /// Requests reject unknown fields. Responses may gain fields.
 #[test]
-fn requests_are_closed_and_answers_open() {
+fn only_requests_reject_unknown_fields() {
     let document = Value::from(document());
     for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
         let is_request = [

@@ -55,7 +55,7 @@ fn audit(service: &Service, code: i32) -> Value {
 }
 
 #[tokio::test]
-async fn a_store_that_is_whole_is_found_so() {
+async fn an_intact_store_passes() {
     let service = filled().await;
     let none = service.run("audit --show");
     assert!(none.code == 1 && none.error.contains("no audit has run since the gateway started"), "{none:?}");
@@ -82,7 +82,7 @@ async fn a_store_that_is_whole_is_found_so() {
 }
 
 #[tokio::test]
-async fn damage_is_found_told_and_replaced_and_one_audit_runs_at_a_time() {
+async fn corruption_is_repaired_and_one_audit_runs_at_a_time() {
     let service = filled().await;
     damage(&service.data.join("gland"), 1);
     // This audit would run for half a minute if it were not stopped.
@@ -106,7 +106,7 @@ async fn damage_is_found_told_and_replaced_and_one_audit_runs_at_a_time() {
 }
 
 #[tokio::test]
-async fn what_is_not_whole_is_told_and_the_exit_code_says_so() {
+async fn a_lost_chunk_is_reported_and_fails_the_command() {
     let service = filled().await;
     // With all three copies corrupt, repair has no source.
     for zone in ["geneva", "gland", "lucerne"] {

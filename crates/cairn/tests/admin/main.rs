@@ -42,7 +42,7 @@ async fn all_denied(client: &S3Client, requests: Vec<S3Request>, who: &str) {
 }
 
 #[tokio::test]
-async fn a_bucket_key_opens_its_bucket_and_nothing_else() {
+async fn a_bucket_key_can_access_only_its_bucket() {
     let service = Service::start();
     let theirs = Scene::make(&service.root, "theirs").await;
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("mine", ""))).await, 200);
@@ -129,7 +129,7 @@ async fn a_readonly_key_reads_everything_of_its_bucket_and_writes_nothing() {
 
 // R3: a revocation takes effect within a second.
 #[tokio::test]
-async fn a_revoked_key_opens_nothing_within_a_second_and_after_a_crash() {
+async fn a_revocation_takes_effect_within_a_second_and_survives_a_crash() {
     let service = Service::start();
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("mine", ""))).await, 200);
     let (key, kept) = (service.key("--bucket mine"), service.key("--bucket mine"));
@@ -155,7 +155,7 @@ async fn a_revoked_key_opens_nothing_within_a_second_and_after_a_crash() {
 }
 
 #[tokio::test]
-async fn tenants_know_nothing_of_each_other() {
+async fn tenants_are_isolated() {
     let service = Service::start();
     let scene = Scene::make(&service.root, "photos").await;
     assert_eq!(service.text("tenant create acme --uid 1f2e"), "Created the tenant acme.\n");
@@ -293,7 +293,7 @@ fn copy(from: &Path, to: &Path) {
 
 // K1: any two shares recover the master key, and without it nothing is changed.
 #[tokio::test]
-async fn the_master_key_is_had_from_two_shares_and_the_store_from_a_backup() {
+async fn two_shares_recover_the_master_key_and_a_backup_restores_the_store() {
     let service = Service::start();
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("mine", ""))).await, 200);
     let key = service.key("--bucket mine");
@@ -359,7 +359,7 @@ fn remove(directory: &Path) {
 }
 
 #[tokio::test]
-async fn zones_and_health_are_told_in_words() {
+async fn zone_status_and_health_checks_explain_failures() {
     let service = Service::start();
     let healthy = service.health("/healthz").await;
     assert_eq!((healthy.status, healthy.text().as_str()), (200, "alive\n"));

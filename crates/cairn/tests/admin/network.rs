@@ -152,7 +152,7 @@ fn state(scene: &Scene) -> String {
 
 // K2: the network API requires TLS, and a token or a client certificate.
 #[tokio::test]
-async fn without_a_credential_nothing_is_reached_by_any_route() {
+async fn every_route_requires_credentials() {
     let scene = Scene::start();
     let before = state(&scene);
     let document: Value = serde_json::from_str(&scene.service.text("openapi")).unwrap();
@@ -220,7 +220,7 @@ async fn without_a_credential_nothing_is_reached_by_any_route() {
 }
 
 /// Asserts that a response matches the operation's schema.
-fn assert_answers(document: &Value, operation: &Value, answer: &Answer) {
+fn assert_matches_schema(document: &Value, operation: &Value, answer: &Answer) {
     let body: Value = serde_json::from_str(&answer.text()).unwrap();
     let said = &operation["responses"][answer.status.to_string()];
     let said = said["$ref"].as_str().map_or(said, |reference| document.pointer(&reference[1..]).unwrap());
@@ -230,7 +230,7 @@ fn assert_answers(document: &Value, operation: &Value, answer: &Answer) {
 }
 
 #[tokio::test]
-async fn every_command_over_the_network_is_as_over_the_socket() {
+async fn commands_behave_the_same_over_the_network_and_the_socket() {
     let scene = Scene::start();
     assert_eq!(status(&scene.service.root, &S3Request::new("PUT", s3_path("photos", ""))).await, 200);
     let by_token = |line: &str| scene.run(line);
@@ -296,7 +296,7 @@ async fn every_command_over_the_network_is_as_over_the_socket() {
     for (path, operations) in document["paths"].as_object().unwrap() {
         let Some(operation) = operations.get("get") else { continue };
         let answer = scene.send(None, &request("GET", &path.replace("{name}", "photos"), &bearer(TOKEN), "")).await.unwrap();
-        assert_answers(&document, operation, &answer);
+        assert_matches_schema(&document, operation, &answer);
     }
     for (path, body) in [
         ("/v1/tenants", r#"{"name":"one-more","uid":"1-2"}"#),
@@ -308,7 +308,7 @@ async fn every_command_over_the_network_is_as_over_the_socket() {
     ] {
         let answer = scene.send(None, &request("POST", path, &bearer(TOKEN), body)).await.unwrap();
         let operation = &document["paths"][path]["post"];
-        assert_answers(&document, operation, &answer);
+        assert_matches_schema(&document, operation, &answer);
         if answer.status == 200 {
             let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
             schema::check(&document, schema, &serde_json::from_str(body).unwrap()).unwrap();
@@ -326,7 +326,7 @@ async fn every_command_over_the_network_is_as_over_the_socket() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_asked_is_said_in_words() {
+async fn connection_errors_explain_the_cause() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new(directory.path(), "authority");
     let others = Authority::new(directory.path(), "others");
@@ -546,7 +546,7 @@ async fn large_requests_and_slow_clients_are_bounded() {
 }
 
 #[tokio::test]
-async fn a_change_that_is_being_asked_for_is_made_before_it_stops() {
+async fn shutdown_finishes_a_request_in_progress() {
     let mut scene = Scene::start();
     let mut stream = BufReader::new(scene.connect(None).await.unwrap());
     let body = r#"{"name":"last"}"#;

@@ -14,7 +14,7 @@ pub struct Scene {
 }
 
 /// Subresources of a bucket.
-const QUESTIONS: &[&str] = &[
+const BUCKET_SUBRESOURCES: &[&str] = &[
     "acl",
     "abac",
     "accelerate",
@@ -40,7 +40,7 @@ const QUESTIONS: &[&str] = &[
     "tagging",
     "website",
 ];
-const OBJECT_QUESTIONS: &[&str] = &["acl", "attributes", "legal-hold", "retention", "tagging", "torrent"];
+const OBJECT_SUBRESOURCES: &[&str] = &["acl", "attributes", "legal-hold", "retention", "tagging", "torrent"];
 
 impl Scene {
     /// Creates a versioned bucket with two versions of `object`, a delete marker on `deleted`, and an upload with one part.
@@ -91,8 +91,8 @@ impl Scene {
             self.on("GET", "missing"),
             self.on("GET", "upload").query("uploadId", &self.upload_id),
         ];
-        all.extend(QUESTIONS.iter().map(|name| self.on_bucket("GET").query(name, "")));
-        all.extend(OBJECT_QUESTIONS.iter().map(|name| self.on("GET", "object").query(name, "")));
+        all.extend(BUCKET_SUBRESOURCES.iter().map(|name| self.on_bucket("GET").query(name, "")));
+        all.extend(OBJECT_SUBRESOURCES.iter().map(|name| self.on("GET", "object").query(name, "")));
         all
     }
 
@@ -131,8 +131,8 @@ impl Scene {
 
     /// Changes that Cairn may not implement. A caller without read access must not even learn that.
     pub fn missing_changes(&self) -> Vec<S3Request> {
-        let mut all: Vec<_> = QUESTIONS.iter().map(|name| self.on_bucket("PUT").query(name, "")).collect();
-        all.extend(OBJECT_QUESTIONS.iter().map(|name| self.on("PUT", "object").query(name, "")));
+        let mut all: Vec<_> = BUCKET_SUBRESOURCES.iter().map(|name| self.on_bucket("PUT").query(name, "")).collect();
+        all.extend(OBJECT_SUBRESOURCES.iter().map(|name| self.on("PUT", "object").query(name, "")));
         all.push(self.on("POST", "object").query("restore", ""));
         all.push(self.on("POST", "object").query("select", "").query("select-type", "2"));
         all

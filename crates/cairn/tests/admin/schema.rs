@@ -89,7 +89,7 @@ fn check_value(document: &Value, schema: &Value, value: &Value, named: &mut BTre
 }
 
 #[test]
-fn the_judge_finds_what_is_wrong() {
+fn the_validator_rejects_mismatches() {
     let document = serde_json::json!({ "s": { "type": "object", "properties": { "a": { "type": ["integer", "null"], "minimum": 0 } }, "required": ["a"],
         "oneOf": [{ "properties": { "k": { "const": "x" } } }, { "properties": { "k": { "const": "y" }, "n": { "type": "string" } }, "required": ["n"] }] } });
     let schema = serde_json::json!({ "$ref": "#/s" });

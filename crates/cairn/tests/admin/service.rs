@@ -183,8 +183,8 @@ impl Service {
     }
 
     /// Runs `key create` with these arguments, and returns a client that uses the key.
-    pub fn key(&self, rights: &str) -> S3Client {
-        let made = self.json(&format!("key create {rights}"));
+    pub fn key(&self, permissions: &str) -> S3Client {
+        let made = self.json(&format!("key create {permissions}"));
         self.root.with_key(made["accessKeyId"].as_str().unwrap(), made["secretAccessKey"].as_str().unwrap())
     }
 

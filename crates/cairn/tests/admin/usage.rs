@@ -40,7 +40,7 @@ async fn usage_counts_versions_and_open_uploads() {
 }
 
 #[tokio::test]
-async fn a_trash_of_more_than_a_page_is_listed_whole() {
+async fn the_trash_is_listed_across_pages() {
     let service = Service::start();
     for name in (0..1001).map(|number| format!("bucket-{number}")) {
         assert_eq!(status(&service.root, &S3Request::new("PUT", path(&name, ""))).await, 200);

@@ -21,7 +21,7 @@ fn audit() -> Audit {
 }
 
 #[test]
-fn what_is_whole_is_said_to_be_so() {
+fn a_healthy_audit_is_rendered() {
     let mut audit = audit();
     (audit.zones[2].waiting, audit.zones[2].waiting_bytes) = (1, 1 << 20);
     assert_eq!(
@@ -39,7 +39,7 @@ lucerne  1,200, 4.0 MiB  0        0        0         1, 1.0 MiB   none
 }
 
 #[test]
-fn what_is_wrong_is_told() {
+fn problems_are_rendered() {
     let mut audit = Audit { whole: false, chunks_without_copy: 1, ..audit() };
     audit.objects.broken = 2;
     (audit.zones[0].damaged, audit.zones[0].replaced, audit.zones[1].absent) = (1, 3, 1);

@@ -14,10 +14,10 @@ fn parse(line: &str) -> Result<Line, clap::Error> {
 
 fn new_key(line: &str) -> NewKey {
     match parse(line).unwrap().command {
-        KeyCommand::Create { rights, root } => rights.key(root, None),
-        KeyCommand::Import { rights, access_key_id, secret_access_key } => {
+        KeyCommand::Create { permissions, root } => permissions.key(root, None),
+        KeyCommand::Import { permissions, access_key_id, secret_access_key } => {
             let secret_access_key = secret_access_key.read("\u{feff}from-input\r\nrest".as_bytes()).unwrap();
-            rights.key(false, Some(Credentials { access_key_id, secret_access_key }))
+            permissions.key(false, Some(Credentials { access_key_id, secret_access_key }))
         }
         other => panic!("{other:?}"),
     }
@@ -28,7 +28,7 @@ fn grants(line: &str) -> Vec<(Scope, Option<String>, Access)> {
 }
 
 #[test]
-fn a_key_is_given_what_the_line_says_and_no_more() {
+fn flags_map_to_grants() {
     let bucket = |name: &str, access| (Scope::Bucket, Some(name.to_owned()), access);
     assert_eq!(grants("key create --bucket photos"), [bucket("photos", Access::Write)]);
     assert_eq!(grants("key create --bucket photos --readonly"), [bucket("photos", Access::Read)]);
@@ -42,11 +42,11 @@ fn a_key_is_given_what_the_line_says_and_no_more() {
 }
 
 #[test]
-fn a_secret_comes_from_the_line_or_from_input_and_shows_itself_nowhere() {
+fn a_secret_comes_from_an_argument_or_stdin_and_is_redacted() {
     let secret = |line: &str| new_key(line).credentials.unwrap().secret_access_key.0;
     assert_eq!(secret("key import --access-key-id AK --secret-access-key s3cr3t-s3cr3t"), "s3cr3t-s3cr3t");
     assert_eq!(secret("key import --access-key-id AK --secret-access-key -"), "from-input");
     let options = parse("key import --access-key-id AK --secret-access-key s3cr3t-s3cr3t").unwrap();
     assert!(!format!("{options:?}").contains("s3cr3t"));
-    assert!(HiddenText("-".to_owned()).read(&b"\n"[..]).is_err());
+    assert!(SecretArgument("-".to_owned()).read(&b"\n"[..]).is_err());
 }

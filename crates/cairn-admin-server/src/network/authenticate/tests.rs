@@ -6,9 +6,9 @@ use super::*;
 const ONE: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
 const OTHER: &str = "1f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
 
-fn gate(tokens: Option<&str>, takes_certificates: bool) -> Gate {
+fn authenticator(tokens: Option<&str>, takes_certificates: bool) -> Authenticator {
     let tokens = tokens.map(|text| TokenSource::Given(Tokens::parse(text).unwrap()));
-    Gate { tokens, takes_certificates, attempts: Attempts::default() }
+    Authenticator { tokens, takes_certificates, attempts: Attempts::default() }
 }
 
 fn peer(certificate: Option<&str>) -> Peer {
@@ -20,25 +20,29 @@ fn headers(values: &[&str]) -> HeaderMap {
 }
 
 /// Returns the accepted credential, or the status and body of the rejection.
-async fn admit(gate: &Gate, certificate: Option<&str>, values: &[&str]) -> Result<Credential, (StatusCode, String)> {
-    match gate.admit(&peer(certificate), &headers(values)) {
+async fn admit(
+    authenticator: &Authenticator,
+    certificate: Option<&str>,
+    values: &[&str],
+) -> Result<Credential, (StatusCode, String)> {
+    match authenticator.admit(&peer(certificate), &headers(values)) {
         Ok(Caller::Network { credential, .. }) => Ok(credential),
         Ok(caller @ Caller::Local { .. }) => panic!("{caller:?}"),
-        Err(answer) => {
-            assert_eq!(answer.headers()[CONNECTION], "close");
-            let status = answer.status();
-            let body = answer.into_body().collect().await.unwrap().to_bytes();
+        Err(response) => {
+            assert_eq!(response.headers()[CONNECTION], "close");
+            let status = response.status();
+            let body = response.into_body().collect().await.unwrap().to_bytes();
             Err((status, String::from_utf8(body.to_vec()).unwrap()))
         }
     }
 }
 
 #[tokio::test]
-async fn a_token_opens_where_it_is_the_one() {
-    let gate = gate(Some(&format!("operator {ONE}")), false);
+async fn only_a_listed_token_is_accepted() {
+    let authenticator = authenticator(Some(&format!("operator {ONE}")), false);
     let open = Ok(Credential::Token("operator".to_owned()));
-    assert_eq!(admit(&gate, None, &[&format!("Bearer {ONE}")]).await, open);
-    assert_eq!(admit(&gate, None, &[&format!("bEARER  {ONE} ")]).await, open);
+    assert_eq!(admit(&authenticator, None, &[&format!("Bearer {ONE}")]).await, open);
+    assert_eq!(admit(&authenticator, None, &[&format!("bEARER  {ONE} ")]).await, open);
     let refused = [
         vec![],
         vec![String::new()],
@@ -58,18 +62,18 @@ async fn a_token_opens_where_it_is_the_one() {
     ];
     for (number, values) in refused.into_iter().enumerate() {
         let values: Vec<&str> = values.iter().map(String::as_str).collect();
-        let (status, body) = admit(&gate, None, &values).await.unwrap_err();
+        let (status, body) = admit(&authenticator, None, &values).await.unwrap_err();
         let expected = if number < 10 { StatusCode::UNAUTHORIZED } else { StatusCode::TOO_MANY_REQUESTS };
         assert_eq!(status, expected, "{values:?}");
         assert!(!body.contains(&ONE[..8]) && body.ends_with("}\n"), "{body}");
     }
     // A valid token from the same address is still accepted.
-    assert_eq!(admit(&gate, None, &[&format!("Bearer {ONE}")]).await, open);
+    assert_eq!(admit(&authenticator, None, &[&format!("Bearer {ONE}")]).await, open);
 }
 
 #[tokio::test]
-async fn a_certificate_opens_where_nothing_wrong_is_beside_it() {
-    let both = gate(Some(ONE), true);
+async fn a_certificate_is_accepted_unless_a_bad_token_is_sent() {
+    let both = authenticator(Some(ONE), true);
     let open = Ok(Credential::Certificate("c0ffee".to_owned()));
     assert_eq!(admit(&both, Some("c0ffee"), &[]).await, open);
     assert!(matches!(admit(&both, Some("c0ffee"), &[&format!("Bearer {ONE}")]).await, Ok(Credential::Token(_))));
@@ -77,7 +81,7 @@ async fn a_certificate_opens_where_nothing_wrong_is_beside_it() {
     assert_eq!(status, StatusCode::UNAUTHORIZED);
     assert!(body.contains("--token-file) or a client certificate"), "{body}");
 
-    let alone = gate(None, true);
+    let alone = authenticator(None, true);
     assert_eq!(admit(&alone, Some("c0ffee"), &[]).await, open);
     let (status, body) = admit(&alone, None, &[&format!("Bearer {ONE}")]).await.unwrap_err();
     assert_eq!(status, StatusCode::UNAUTHORIZED);
@@ -86,7 +90,7 @@ async fn a_certificate_opens_where_nothing_wrong_is_beside_it() {
 
 /// A removed token is rejected at once, and an unusable file rejects all tokens.
 #[tokio::test]
-async fn the_file_as_it_is_now_says_what_opens() {
+async fn the_token_file_is_reread_for_each_request() {
     use std::os::unix::fs::PermissionsExt;
     let root = tempfile::tempdir().unwrap();
     let file = root.path().join("tokens");
@@ -96,8 +100,8 @@ async fn the_file_as_it_is_now_says_what_opens() {
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
     };
     let tokens = Some(TokenSource::File(file.clone()));
-    let gate = Gate { tokens, takes_certificates: false, attempts: Attempts::default() };
-    let status = async |token: &str| match admit(&gate, None, &[&format!("Bearer {token}")]).await {
+    let authenticator = Authenticator { tokens, takes_certificates: false, attempts: Attempts::default() };
+    let status = async |token: &str| match admit(&authenticator, None, &[&format!("Bearer {token}")]).await {
         Ok(_) => StatusCode::OK,
         Err((status, _)) => status,
     };

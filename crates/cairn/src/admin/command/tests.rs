@@ -13,7 +13,7 @@ fn parse(line: &str) -> Result<AdminOptions, clap::Error> {
 
 /// Falling back to the local gateway would change the wrong store.
 #[test]
-fn another_machine_is_not_taken_for_this_one() {
+fn remote_options_never_fall_back_to_the_local_gateway() {
     for (line, words) in [
         ("zone status --admin-endpoint http://other:9443 --token-file t", "without TLS"),
         ("zone status --admin-endpoint other --token-file t", "https://HOST:PORT"),
@@ -31,7 +31,7 @@ fn another_machine_is_not_taken_for_this_one() {
 }
 
 #[test]
-fn what_a_key_opens_has_to_be_said_once() {
+fn invalid_command_lines_are_rejected() {
     for (line, kind) in [
         ("key create", ErrorKind::MissingRequiredArgument),
         ("key create --readonly", ErrorKind::MissingRequiredArgument),
@@ -47,7 +47,7 @@ fn what_a_key_opens_has_to_be_said_once() {
 }
 
 #[test]
-fn data_and_output_may_stand_anywhere() {
+fn global_options_work_before_and_after_the_subcommand() {
     for line in ["--data /d --output json key list", "key list --data /d --output json"] {
         let options = parse(line).unwrap();
         assert_eq!((options.data, options.output), (PathBuf::from("/d"), Output::Json), "{line}");
