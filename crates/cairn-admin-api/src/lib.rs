@@ -619,7 +619,6 @@ pub struct Grant {
 
 /// A secret access key. It is never logged.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(transparent)]
 pub struct Secret(pub String);
 
 impl fmt::Debug for Secret {
