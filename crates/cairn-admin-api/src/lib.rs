@@ -12,6 +12,7 @@
 mod buckets;
 pub mod socket;
 pub mod tokens;
+mod upgrade;
 
 use std::fmt;
 
@@ -23,6 +24,7 @@ pub use buckets::{
     Bucket, DefaultRetention, NewBucket, ObjectLock, Quota, RestoreBucket, RetentionMode, SetVersioning, TrashedBucket, Usage,
     Versioning,
 };
+pub use upgrade::{DatabaseFormat, UpgradeStatus};
 
 /// The account that owns a tenant's keys and buckets unless another is specified.
 pub const DEFAULT_ACCOUNT: &str = "root";

@@ -10,7 +10,7 @@ use cairn_admin_api::{
 };
 
 use crate::call::Call;
-use crate::handlers::{audit, buckets, clusters, directory, keys, migration, trash, zones};
+use crate::handlers::{audit, buckets, clusters, directory, keys, migration, trash, upgrade, zones};
 use crate::openapi;
 use crate::parameters::{
     AccountFilter, AccountPath, BucketFilter, BucketPath, BucketRemoval, InTenant, KeyFilter, KeyPath, NoParameters, Page,
@@ -23,7 +23,7 @@ type WithBody<B> = Call<NoParameters, NoParameters, B>;
 
 /// All routes.
 pub fn all() -> Routes {
-    let groups = [zone_routes, audit_routes, migration_routes, tenant_routes, key_routes, bucket_routes];
+    let groups = [zone_routes, audit_routes, migration_routes, upgrade_routes, tenant_routes, key_routes, bucket_routes];
     groups.into_iter().fold(Routes::default(), |routes, add| add(routes)).get(
         "/v1/openapi.json",
         operation("getOpenapi", "Get this document."),
@@ -130,6 +130,21 @@ fn migration_routes(routes: Routes) -> Routes {
             .fails(&[NotFound, InUse]),
             "finish a migration",
             async |call: WithBody<Empty>| migration::finish(&call.admin),
+        )
+}
+
+fn upgrade_routes(routes: Routes) -> Routes {
+    routes
+        .get(
+            "/v1/upgrade",
+            operation("getUpgrade", "Get the store format, and whether the upgrade can still be rolled back."),
+            async |call: Call| upgrade::status(call.admin.open()?).await,
+        )
+        .post(
+            "/v1/upgrade/finalize",
+            operation("finalizeUpgrade", "Lock out older gateways and switch to the latest format. This cannot be undone."),
+            "finalize an upgrade",
+            async |call: WithBody<Empty>| upgrade::finalize(call.admin.open()?).await,
         )
 }
 

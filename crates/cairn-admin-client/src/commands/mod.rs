@@ -7,6 +7,7 @@ pub mod catalog;
 pub mod key;
 pub mod migrate;
 pub mod tenant;
+pub mod upgrade;
 pub mod usage;
 pub mod zone;
 

@@ -7,4 +7,5 @@ pub mod directory;
 pub mod keys;
 pub mod migration;
 pub mod trash;
+pub mod upgrade;
 pub mod zones;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use cairn_admin_api::{Failure, FailureCode};
-use cairn_admin_client::commands::{account, audit, bucket, catalog, key, migrate, tenant, usage, zone};
+use cairn_admin_client::commands::{account, audit, bucket, catalog, key, migrate, tenant, upgrade, usage, zone};
 use cairn_admin_client::endpoint::{Endpoint, Means, TOKEN_VARIABLE};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult};
@@ -85,6 +85,9 @@ pub enum AdminCommand {
     /// Migrate a running store between embedded and clustered mode
     #[command(subcommand)]
     Migrate(migrate::MigrateCommand),
+    /// Check and finalize a rolling upgrade
+    #[command(subcommand)]
+    Upgrade(upgrade::UpgradeCommand),
     /// Print the OpenAPI document of the admin API; needs no running gateway
     Openapi,
 }
@@ -164,6 +167,7 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
         AdminCommand::Usage { tenant } => usage::run(&client, output, tenant).await,
         AdminCommand::Audit(options) => audit::run(&client, output, options).await,
         AdminCommand::Migrate(command) => migrate::run(&client, output, command).await,
+        AdminCommand::Upgrade(command) => upgrade::run(&client, output, command).await,
         AdminCommand::Openapi => Ok(()),
     }
 }

@@ -10,6 +10,7 @@ mod operations;
 mod reload;
 mod schema;
 mod service;
+mod upgrade;
 mod usage;
 
 use std::io::{Read, Write};

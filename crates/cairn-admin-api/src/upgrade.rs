@@ -1,0 +1,36 @@
+//! The state of an upgrade to a new store format (U1, U2).
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The store's format, and whether the upgrade to this gateway's version is finalized.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UpgradeStatus {
+    /// The format that the store writes. With several catalog databases, the lowest of theirs.
+    pub format: u32,
+    /// The newest format that this gateway supports.
+    pub latest_format: u32,
+    /// Whether every catalog database has the latest format.
+    pub finalized: bool,
+    /// Whether older gateways can still use the store. This ends as soon as finalizing starts.
+    pub can_roll_back: bool,
+    /// Whether a gateway that does not support the latest format has used the store in the last few seconds.
+    pub older_gateways: bool,
+    /// The state of each catalog database.
+    pub databases: Vec<DatabaseFormat>,
+}
+
+/// The format of one catalog database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DatabaseFormat {
+    /// The number of the database, from 0.
+    pub database: usize,
+    /// The format that gateways write to it.
+    pub format: u32,
+    /// The format that a gateway must support to use it.
+    pub oldest_allowed_format: u32,
+    /// Whether a gateway that does not support the latest format has used it in the last few seconds.
+    pub older_gateways: bool,
+}

@@ -1,0 +1,76 @@
+//! `/v1/upgrade`: reports and finalizes the upgrade to this gateway's store format (U1, U2).
+
+use cairn_admin_api::{DatabaseFormat, FailureCode, UpgradeStatus};
+use cairn_types::StoreFormat;
+use futures::future::join_all;
+
+use crate::Open;
+use crate::error::{ApiError, ApiResult};
+
+/// `GET /v1/upgrade`. Fails if any catalog database is unavailable, because its state decides whether a rollback is possible.
+pub async fn status(open: &Open) -> ApiResult<UpgradeStatus> {
+    let outcomes = join_all(open.databases().map(|database| database.store.format_status())).await;
+    let mut databases = Vec::new();
+    for (database, outcome) in outcomes.into_iter().enumerate() {
+        let status =
+            outcome.map_err(|error| ApiError::unavailable(format!("cannot read catalog database {database}: {error}")))?;
+        databases.push(DatabaseFormat {
+            database,
+            format: status.format.0,
+            oldest_allowed_format: status.fence.oldest_allowed.0,
+            older_gateways: status.fence.has_older_gateways,
+        });
+    }
+    Ok(combine(databases, StoreFormat::CURRENT.0))
+}
+
+fn combine(databases: Vec<DatabaseFormat>, latest_format: u32) -> UpgradeStatus {
+    let format = databases.iter().map(|database| database.format).min().unwrap_or(latest_format);
+    UpgradeStatus {
+        format,
+        latest_format,
+        finalized: format >= latest_format,
+        can_roll_back: databases.iter().all(|database| database.oldest_allowed_format < latest_format),
+        older_gateways: databases.iter().any(|database| database.older_gateways),
+        databases,
+    }
+}
+
+/// `POST /v1/upgrade/finalize`. A database that fails does not cancel the others, and repeating the request completes it.
+pub async fn finalize(open: &Open) -> ApiResult<UpgradeStatus> {
+    let incomplete = |cause: String| {
+        let message = format!("{cause}. The upgrade may be partly finalized; run `cairn admin upgrade finalize` again.");
+        ApiError::new(FailureCode::OutcomeUnknown, message)
+    };
+    let outcomes = join_all(open.databases().map(|database| database.store.raise_format(StoreFormat::CURRENT))).await;
+    for (database, outcome) in outcomes.into_iter().enumerate() {
+        outcome.map_err(|error| incomplete(format!("cannot finalize catalog database {database}: {error}")))?;
+    }
+    status(open).await.map_err(|error| incomplete(error.message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // U2: one fenced database ends the rollback, and only all of them finalize the upgrade.
+    #[test]
+    fn the_state_of_a_sharded_store_is_that_of_all_its_databases() {
+        for (second, expected) in [
+            ((1, 1, false), (1, false, true, false)),
+            ((1, 1, true), (1, false, true, true)),
+            ((1, 2, false), (1, false, false, false)),
+            ((2, 2, false), (1, false, false, false)),
+        ] {
+            let of = |(format, oldest_allowed_format, older_gateways)| DatabaseFormat {
+                database: 0,
+                format,
+                oldest_allowed_format,
+                older_gateways,
+            };
+            let status = combine(vec![of((1, 1, false)), of(second)], 2);
+            assert_eq!((status.format, status.finalized, status.can_roll_back, status.older_gateways), expected, "{second:?}");
+            assert!(combine(vec![of((2, 2, false)); 2], 2).finalized);
+        }
+    }
+}
