@@ -58,7 +58,7 @@ pub struct Open {
     /// The store as S3 clients see it, across all databases.
     pub front: Arc<dyn ObjectStore>,
     /// The additional databases in numerical order (ADR 16). Only the first database has any.
-    pub further: Vec<Self>,
+    pub additional: Vec<Self>,
 }
 
 impl Open {
@@ -69,7 +69,7 @@ impl Open {
 
     /// This database, then the additional ones.
     pub fn databases(&self) -> impl Iterator<Item = &Self> {
-        std::iter::once(self).chain(&self.further)
+        std::iter::once(self).chain(&self.additional)
     }
 
     /// The database that holds a bucket.

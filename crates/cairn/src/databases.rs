@@ -75,13 +75,13 @@ impl Databases {
 
     /// The admin server's view of all databases.
     pub fn open(&self, environment: &Environment, engines: &Engines) -> Open {
-        let one = |store: &Arc<Store>, catalog, below, further| Open {
+        let one = |store: &Arc<Store>, catalog, below, additional| Open {
             store: store.clone(),
             catalog,
             below,
             random: environment.random.clone(),
             front: self.front.clone(),
-            further,
+            additional,
         };
         let further = self.further.iter().zip(engines.further());
         let further = further.map(|(store, engines)| one(store, engines.catalog.clone(), clustered_backend(engines), Vec::new()));

@@ -26,7 +26,7 @@ pub fn start(admin: &Admin, open: &Open, request: &NewAudit) -> ApiResult<api::A
         Some(seconds) => config.settle = Duration::from_secs(seconds),
         None => {}
     }
-    config.bytes_per_second = (config.bytes_per_second / (1 + open.further.len() as u64)).max(1);
+    config.bytes_per_second = (config.bytes_per_second / (1 + open.additional.len() as u64)).max(1);
     if open.databases().any(|database| database.store.audit().is_some_and(|report| report.end.is_none())) {
         return Err(ApiError::new(FailureCode::Exists, "an audit is already running; wait for it or stop it"));
     }
@@ -42,28 +42,28 @@ pub fn get(admin: &Admin, open: &Open) -> ApiResult<api::Audit> {
     let names: Vec<String> = admin.places.iter().map(|(name, _)| name.to_string()).collect();
     let mut reports = open.databases().filter_map(|database| database.store.audit()).map(|report| shown(&report, &names));
     let mut all = reports.next().ok_or_else(none)?;
-    reports.for_each(|further| merge(&mut all, further));
+    reports.for_each(|additional| merge(&mut all, additional));
     Ok(all)
 }
 
 /// Adds the report of an additional database. The combined audit is done only when every database's audit is done.
-fn merge(all: &mut api::Audit, further: api::Audit) {
+fn merge(all: &mut api::Audit, additional: api::Audit) {
     let is_over = |state| matches!(state, AuditState::Done | AuditState::Stopped | AuditState::Failed);
-    if further.state == AuditState::Failed
-        || (is_over(all.state) && all.state != AuditState::Failed && further.state != AuditState::Done)
+    if additional.state == AuditState::Failed
+        || (is_over(all.state) && all.state != AuditState::Failed && additional.state != AuditState::Done)
     {
-        (all.state, all.reason) = (further.state, further.reason);
+        (all.state, all.reason) = (additional.state, additional.reason);
     }
-    all.seconds = all.seconds.max(further.seconds);
-    all.whole &= further.whole;
-    all.objects.buckets += further.objects.buckets;
-    all.objects.versions += further.objects.versions;
-    all.objects.bytes += further.objects.bytes;
-    all.objects.broken += further.objects.broken;
-    all.chunks += further.chunks;
-    all.chunks_without_copy += further.chunks_without_copy;
-    all.findings.extend(further.findings);
-    for (zone, other) in all.zones.iter_mut().zip(further.zones) {
+    all.seconds = all.seconds.max(additional.seconds);
+    all.whole &= additional.whole;
+    all.objects.buckets += additional.objects.buckets;
+    all.objects.versions += additional.objects.versions;
+    all.objects.bytes += additional.objects.bytes;
+    all.objects.broken += additional.objects.broken;
+    all.chunks += additional.chunks;
+    all.chunks_without_copy += additional.chunks_without_copy;
+    all.findings.extend(additional.findings);
+    for (zone, other) in all.zones.iter_mut().zip(additional.zones) {
         zone.good += other.good;
         zone.good_bytes += other.good_bytes;
         zone.absent += other.absent;

@@ -18,8 +18,8 @@ use cairn_admin_api::{
 /// `GET /v1/catalog`, for all databases. An unavailable additional database is reported in its `problem` field.
 pub async fn catalog(open: &Open) -> ApiResult<CatalogStatus> {
     let mut status = catalog_of(open).await?;
-    for further in &open.further {
-        let outcome = catalog_of(further).await;
+    for database in &open.additional {
+        let outcome = catalog_of(database).await;
         status.further.push(outcome.unwrap_or_else(|error| CatalogStatus {
             primary: None,
             may_lack: true,
@@ -58,7 +58,7 @@ async fn catalog_of(open: &Open) -> ApiResult<CatalogStatus> {
 /// Selects a catalog database. With several there is no default: if the wrong one were marked as restored, garbage collection
 /// would continue on the right one.
 fn database(open: &Open, number: Option<usize>) -> ApiResult<&Open> {
-    let last = open.further.len();
+    let last = open.additional.len();
     match number {
         None if last > 0 => Err(ApiError::invalid(format!(
             "the store has several catalog databases; choose one from 0 to {last} with --database"
@@ -116,7 +116,7 @@ fn refused<T>(message: &str) -> ApiResult<T> {
 /// `POST /v1/zones/{name}/replace`: starts a new incarnation of the zone in all databases. Fails if any chunk could lose its last
 /// copy.
 pub async fn replace(admin: &Admin, open: &Open, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
-    if open.further.is_empty() {
+    if open.additional.is_empty() {
         return replace_in(admin, open, name, request).await;
     }
     let (zone, _) = find(admin, open, name)?;

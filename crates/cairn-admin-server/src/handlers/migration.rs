@@ -50,7 +50,7 @@ pub fn start(admin: &Admin, open: &Open, request: NewMigration) -> ApiResult<api
             "a migration is already running or complete; see `cairn admin migrate status`",
         ));
     }
-    if !open.further.is_empty() {
+    if !open.additional.is_empty() {
         return Err(ApiError::invalid("a store with several catalog databases cannot be migrated"));
     }
     let configuration = PathBuf::from(request.configuration);

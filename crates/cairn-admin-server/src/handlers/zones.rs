@@ -24,18 +24,18 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
     let open = admin.open()?;
     let reason = admin.readiness().err();
     let mut status = status_of(admin, open, reason).await;
-    for (number, further) in (1..).zip(&open.further) {
-        let reason = (!further.is_ready()).then(|| why_not_ready(admin, further));
-        merge(&mut status, number, status_of(admin, further, reason).await);
+    for (number, additional) in (1..).zip(&open.additional) {
+        let reason = (!additional.is_ready()).then(|| why_not_ready(admin, additional));
+        merge(&mut status, number, status_of(admin, additional, reason).await);
     }
     Ok(status)
 }
 
 /// Adds the status of an additional database to that of the first.
-fn merge(all: &mut api::StoreStatus, number: usize, further: api::StoreStatus) {
+fn merge(all: &mut api::StoreStatus, number: usize, additional: api::StoreStatus) {
     let prefixed = |message: &str| format!("catalog database {number}: {message}");
-    all.notices.extend(further.reason.iter().map(|reason| prefixed(&format!("its buckets do not accept writes: {reason}"))));
-    for (zone, other) in all.zones.iter_mut().zip(further.zones) {
+    all.notices.extend(additional.reason.iter().map(|reason| prefixed(&format!("its buckets do not accept writes: {reason}"))));
+    for (zone, other) in all.zones.iter_mut().zip(additional.zones) {
         if zone.phase == ZonePhase::Serving {
             zone.phase = other.phase;
         }
@@ -50,7 +50,7 @@ fn merge(all: &mut api::StoreStatus, number: usize, further: api::StoreStatus) {
         zone.takes_reads &= other.takes_reads;
         zone.is_full |= other.is_full;
     }
-    let (repair, other) = (&mut all.repair, further.repair);
+    let (repair, other) = (&mut all.repair, additional.repair);
     repair.known &= other.known;
     repair.rebuilding |= other.rebuilding;
     repair.incomplete_blobs += other.incomplete_blobs;

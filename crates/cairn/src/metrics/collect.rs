@@ -227,8 +227,8 @@ fn zones(text: &mut Exposition, open: &Open, status: &api::StoreStatus, stores: 
     each(&ZONE_FREE, &|zone| zone.chunks.and_then(|chunks| chunks.free_bytes));
 
     let mut operations = open.store.zone_operations();
-    for further in &open.further {
-        for (all, counts) in operations.as_flattened_mut().iter_mut().zip(further.store.zone_operations().as_flattened()) {
+    for database in &open.additional {
+        for (all, counts) in operations.as_flattened_mut().iter_mut().zip(database.store.zone_operations().as_flattened()) {
             all.times.add(&counts.times);
             all.bytes += counts.bytes;
             all.failed += counts.failed;

@@ -18,7 +18,7 @@ fn body(object: u64) -> Vec<u8> {
 }
 
 /// Flips a bit of an object's bytes in this zone's segments.
-fn damage(zone: &Path, object: u64) {
+fn corrupt(zone: &Path, object: u64) {
     let bytes = body(object);
     let needle = &bytes[1000..1100];
     for entry in std::fs::read_dir(zone.join("segments")).unwrap() {
@@ -49,9 +49,9 @@ async fn filled() -> Service {
 
 /// Runs an audit, asserts its exit code, and returns its JSON report.
 fn audit(service: &Service, code: i32) -> Value {
-    let ran = service.run("audit --json --settle-seconds 1");
-    assert_eq!(ran.code, code, "{ran:?}");
-    serde_json::from_str(&ran.output).unwrap()
+    let outcome = service.run("audit --json --settle-seconds 1");
+    assert_eq!(outcome.code, code, "{outcome:?}");
+    serde_json::from_str(&outcome.output).unwrap()
 }
 
 #[tokio::test]
@@ -84,7 +84,7 @@ async fn an_intact_store_passes() {
 #[tokio::test]
 async fn corruption_is_repaired_and_one_audit_runs_at_a_time() {
     let service = filled().await;
-    damage(&service.data.join("gland"), 1);
+    corrupt(&service.data.join("gland"), 1);
     // This audit would run for half a minute if it were not stopped.
     let started = service.json("audit --no-wait --mebibytes-per-second 1 --settle-seconds 30");
     assert_ne!(started["state"], "done", "{started:#}");
@@ -94,14 +94,14 @@ async fn corruption_is_repaired_and_one_audit_runs_at_a_time() {
     assert!(service.log().contains("start an audit"), "the audit log has the request");
 
     // If the first audit found the corruption, repair has already replaced the copy.
-    let ran = service.run("audit --settle-seconds 20");
-    assert_eq!(ran.code, 0, "{ran:?}");
-    damage(&service.data.join("gland"), 2);
-    let ran = service.run("audit --settle-seconds 20");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let outcome = service.run("audit --settle-seconds 20");
+    assert_eq!(outcome.code, 0, "{outcome:?}");
+    corrupt(&service.data.join("gland"), 2);
+    let outcome = service.run("audit --settle-seconds 20");
+    assert_eq!(outcome.code, 0, "{outcome:?}");
     let found = service.json("audit --show");
     assert_eq!((&found["zones"][1]["replaced"], &found["zones"][1]["good"]), (&json!(1), &json!(OBJECTS)), "{found:#}");
-    assert!(ran.output.contains("0 (1 replaced)"), "{}", ran.output);
+    assert!(outcome.output.contains("0 (1 replaced)"), "{}", outcome.output);
     assert_eq!(audit(&service, 0)["zones"][1]["replaced"], 0, "the replacement is durable");
 }
 
@@ -110,7 +110,7 @@ async fn a_lost_chunk_is_reported_and_fails_the_command() {
     let service = filled().await;
     // With all three copies corrupt, repair has no source.
     for zone in ["geneva", "gland", "lucerne"] {
-        damage(&service.data.join(zone), 1);
+        corrupt(&service.data.join(zone), 1);
     }
     let found = audit(&service, 1);
     assert_eq!(
@@ -121,11 +121,11 @@ async fn a_lost_chunk_is_reported_and_fails_the_command() {
     for zone in found["zones"].as_array().unwrap() {
         assert_eq!((&zone["good"], &zone["damaged"]), (&json!(OBJECTS - 1), &json!(1)), "{found:#}");
     }
-    let ran = service.run("audit --settle-seconds 1");
+    let outcome = service.run("audit --settle-seconds 1");
     assert!(
-        ran.output.starts_with("PROBLEMS FOUND.") && ran.output.contains("ATTENTION: 1 chunk has no intact copy"),
+        outcome.output.starts_with("PROBLEMS FOUND.") && outcome.output.contains("ATTENTION: 1 chunk has no intact copy"),
         "{}",
-        ran.output
+        outcome.output
     );
-    assert!(ran.output.contains("NO GOOD COPY") && ran.error.contains("The audit found problems"), "{ran:?}");
+    assert!(outcome.output.contains("NO GOOD COPY") && outcome.error.contains("The audit found problems"), "{outcome:?}");
 }

@@ -1,4 +1,4 @@
-//! `cairn doctor` of the real binary: what is well, what is not, and that it leaves no trace.
+//! `cairn doctor` with the real binary: its findings, and that it changes nothing.
 
 use std::path::Path;
 
@@ -7,9 +7,9 @@ use serde_json::Value;
 use crate::service::{Ran, Service, cairn};
 
 fn doctor(data: &Path, arguments: &[&str]) -> (i32, Value) {
-    let ran = Ran::of(cairn(data).arg("doctor").arg("--data").arg(data).arg("--json").args(arguments));
-    let report = serde_json::from_str(&ran.output).unwrap_or_else(|error| panic!("{error}: {ran:?}"));
-    (ran.code, report)
+    let outcome = Ran::of(cairn(data).arg("doctor").arg("--data").arg(data).arg("--json").args(arguments));
+    let report = serde_json::from_str(&outcome.output).unwrap_or_else(|error| panic!("{error}: {outcome:?}"));
+    (outcome.code, report)
 }
 
 fn levels<'a>(report: &'a Value, check: &str) -> Vec<&'a str> {
@@ -18,10 +18,10 @@ fn levels<'a>(report: &'a Value, check: &str) -> Vec<&'a str> {
 }
 
 #[tokio::test]
-async fn a_running_service_is_well_but_for_its_one_disk() {
+async fn a_running_gateway_gets_only_the_shared_disk_warning() {
     let service = Service::start();
     let (code, report) = doctor(&service.data, &[]);
-    // The limit of open files is the machine's.
+    // The open file limit depends on the machine.
     let few_files = levels(&report, "openFiles") == ["warning"];
     assert_eq!(code, 3, "{report:#}");
     assert_eq!(report["level"], "warning");
@@ -31,7 +31,7 @@ async fn a_running_service_is_well_but_for_its_one_disk() {
     assert_eq!((levels(&report, "zoneState"), levels(&report, "repair")), (vec!["good"; 3], vec!["good"]), "{report:#}");
     assert!(few_files || levels(&report, "openFiles") == ["good"]);
 
-    // The zones in a wrong order: said, and nothing is touched.
+    // Swapped zone directories are reported.
     let path = |name: &str| service.data.join(name).display().to_string();
     let mixed = ["--zone", &format!("geneva={}", path("gland")), "--zone", &format!("gland={}", path("geneva"))];
     let third = format!("lucerne={}", path("lucerne"));
@@ -42,7 +42,7 @@ async fn a_running_service_is_well_but_for_its_one_disk() {
 }
 
 #[tokio::test]
-async fn before_the_first_start_and_after_damage_it_says_what_comes() {
+async fn a_stopped_gateway_is_checked_without_changing_anything() {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("data");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -54,7 +54,7 @@ async fn before_the_first_start_and_after_damage_it_says_what_comes() {
     let (code, report) = doctor(&data, &["--listen", &taken.local_addr().unwrap().to_string()]);
     assert_eq!((code, levels(&report, "service")), (1, vec!["problem"]), "{report:#}");
 
-    // Something that is no zone's.
+    // A foreign file in a zone's directory.
     std::fs::create_dir_all(data.join("gland")).unwrap();
     std::fs::write(data.join("gland/thesis.tex"), "x").unwrap();
     let (code, report) = doctor(&data, &free);
@@ -69,7 +69,7 @@ async fn before_the_first_start_and_after_damage_it_says_what_comes() {
     assert_eq!((code, levels(&report, "zones")), (1, vec!["problem"]));
 }
 
-/// Writes into a zone's identity that `gland` was a mount point. (A test cannot mount.)
+/// Records in an identity file that `gland` was a mount point, because a test cannot mount anything.
 fn note_mount_of_gland(identity: &Path) {
     let text = std::fs::read_to_string(identity).unwrap();
     let (body, _) = text.rsplit_once("\ncrc32c ").unwrap();
@@ -80,7 +80,7 @@ fn note_mount_of_gland(identity: &Path) {
 }
 
 #[tokio::test]
-async fn what_keeps_a_zone_or_the_store_from_coming_back_is_a_problem() {
+async fn what_would_keep_a_zone_offline_is_a_problem() {
     let free = ["--listen", "127.0.0.1:0"];
     let started = Service::start().stop_and_restart(|data| {
         note_mount_of_gland(&data.join("geneva/identity"));
@@ -92,7 +92,7 @@ async fn what_keeps_a_zone_or_the_store_from_coming_back_is_a_problem() {
         let (code, report) = doctor(data, &free);
         assert_eq!((code, levels(&report, "zone")), (1, vec!["good", "problem", "problem"]), "two are gone: {report:#}");
     });
-    // As it said.
-    let (words, _) = started.err().unwrap();
-    assert!(words.contains("needs two zones that can vote"), "{words}");
+    // The start fails, as the doctor predicted.
+    let (expected_text, _) = started.err().unwrap();
+    assert!(expected_text.contains("needs two zones that can vote"), "{expected_text}");
 }

@@ -26,18 +26,18 @@ use operations::Scene;
 use service::{CAIRN, Ran, Service, cairn, eventually, status};
 
 async fn names_of_buckets(client: &S3Client) -> Vec<String> {
-    let answer = client.send(&S3Request::new("GET", "/")).await.unwrap();
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.elements("Name")
+    let response = client.send(&S3Request::new("GET", "/")).await.unwrap();
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.elements("Name")
 }
 
 /// Asserts that every request is denied with the same error, whether or not its target exists.
 async fn all_denied(client: &S3Client, requests: Vec<S3Request>, who: &str) {
     for request in requests {
-        let answer = client.send(&request).await.unwrap();
-        assert_eq!(answer.status, 403, "{who}: {request:?}: {}", answer.text());
+        let response = client.send(&request).await.unwrap();
+        assert_eq!(response.status, 403, "{who}: {request:?}: {}", response.text());
         if request.method != "HEAD" {
-            assert_eq!(answer.code(), "AccessDenied", "{who}: {request:?}");
+            assert_eq!(response.code(), "AccessDenied", "{who}: {request:?}");
         }
     }
 }
@@ -136,14 +136,14 @@ async fn a_revocation_takes_effect_within_a_second_and_survives_a_crash() {
     let (key, kept) = (service.key("--bucket mine"), service.key("--bucket mine"));
     assert_eq!(status(&key, &S3Request::new("PUT", path("mine", "a")).body("a")).await, 200);
 
-    let said = service.text(&format!("key revoke {}", key.access_key_id));
-    assert_eq!(said, format!("Revoked the key {}.\n", key.access_key_id));
+    let printed = service.text(&format!("key revoke {}", key.access_key_id));
+    assert_eq!(printed, format!("Revoked the key {}.\n", key.access_key_id));
     let revoked = tokio::time::Instant::now();
     while status(&key, &S3Request::new("GET", path("mine", "a"))).await != 403 {
         assert!(revoked.elapsed() < Duration::from_secs(1));
     }
-    let answer = key.send(&S3Request::new("PUT", path("mine", "b")).body("b")).await.unwrap();
-    assert_eq!((answer.status, answer.code().as_str()), (403, "InvalidAccessKeyId"));
+    let response = key.send(&S3Request::new("PUT", path("mine", "b")).body("b")).await.unwrap();
+    assert_eq!((response.status, response.code().as_str()), (403, "InvalidAccessKeyId"));
 
     let service = service.kill_and_restart();
     let moved = |key: &S3Client| service.root.with_key(&key.access_key_id, &key.secret_access_key);
@@ -255,9 +255,9 @@ async fn only_the_serving_user_and_root_reach_the_socket() {
         }
         let mut command = std::process::Command::new(binary);
         command.args(["admin", "key", "create", "--root", "--data"]).arg(&service.data).uid(65534).gid(65534);
-        let ran = Ran::of(&mut command);
-        assert_eq!((ran.code, ran.output.as_str()), (1, ""));
-        assert_eq!(ran.error, "cairn: user 65534 may not administer this gateway: only user 0 and root may\n");
+        let outcome = Ran::of(&mut command);
+        assert_eq!((outcome.code, outcome.output.as_str()), (1, ""));
+        assert_eq!(outcome.error, "cairn: user 65534 may not administer this gateway: only user 0 and root may\n");
         assert_eq!(service.json("key list")["items"].as_array().unwrap().len(), 1);
         assert!(service.log().contains("refused uid=65534"));
     }
@@ -268,15 +268,15 @@ async fn only_the_serving_user_and_root_reach_the_socket() {
     let (socket, data) = (service.data.join("admin.sock"), service.data.clone());
     let copy = tempfile::tempdir().unwrap();
     drop(std::os::unix::net::UnixListener::bind(copy.path().join("admin.sock")).unwrap());
-    let (well, said) = service.stop();
-    assert!(well && said.contains("Stopped."), "{said}");
+    let (well, printed) = service.stop();
+    assert!(well && printed.contains("Stopped."), "{printed}");
     assert!(!socket.exists());
 
     // Without a gateway, the error says how to start one.
-    for (data, words) in [(data.as_path(), "There is no data directory"), (copy.path(), "admin.sock is stale")] {
-        let ran = Ran::of(cairn(copy.path()).args(["admin", "zone", "status", "--data"]).arg(data));
-        assert_eq!((ran.code, ran.output.as_str()), (1, ""));
-        assert!(ran.error.contains(words) && ran.error.contains("cairn serve"), "{}", ran.error);
+    for (data, expected_text) in [(data.as_path(), "There is no data directory"), (copy.path(), "admin.sock is stale")] {
+        let outcome = Ran::of(cairn(copy.path()).args(["admin", "zone", "status", "--data"]).arg(data));
+        assert_eq!((outcome.code, outcome.output.as_str()), (1, ""));
+        assert!(outcome.error.contains(expected_text) && outcome.error.contains("cairn serve"), "{}", outcome.error);
     }
     let json = Ran::of(cairn(copy.path()).args(["admin", "key", "list", "--output", "json", "--data"]).arg(copy.path()));
     let failure: serde_json::Value = serde_json::from_str(&json.error).unwrap();
@@ -288,8 +288,8 @@ async fn only_the_serving_user_and_root_reach_the_socket() {
 const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
 
 fn copy(from: &Path, to: &Path) {
-    let ran = std::process::Command::new("cp").arg("--archive").arg(from).arg(to).status().unwrap();
-    assert!(ran.success());
+    let outcome = std::process::Command::new("cp").arg("--archive").arg(from).arg(to).status().unwrap();
+    assert!(outcome.success());
 }
 
 // K1: any two shares recover the master key, and without it nothing is changed.
@@ -319,11 +319,11 @@ async fn two_shares_recover_the_master_key_and_a_backup_restores_the_store() {
             std::fs::remove_file(share(data, zone)).unwrap();
         }
     });
-    let Err((said, stopped)) = refused else { panic!("it started with one share") };
-    assert!(said.contains("cannot reconstruct the master key") && said.contains("Nothing was changed"), "{said}");
+    let Err((printed, stopped)) = refused else { panic!("it started with one share") };
+    assert!(printed.contains("cannot reconstruct the master key") && printed.contains("Nothing was changed"), "{printed}");
     let backup = kept.path().join("backup");
     let service = stopped.restart(|data| copy(&share(&backup, "gland"), &share(data, "gland")));
-    let service = service.unwrap_or_else(|(said, _)| panic!("{said}"));
+    let service = service.unwrap_or_else(|(printed, _)| panic!("{printed}"));
     opens(&service, 200, "first").await;
     opens(&service, 404, "second").await;
     // New shares replace the lost one.
@@ -337,14 +337,14 @@ async fn two_shares_recover_the_master_key_and_a_backup_restores_the_store() {
         std::fs::remove_dir_all(data).unwrap();
         copy(&backup, data);
     });
-    let service = service.unwrap_or_else(|(said, _)| panic!("{said}"));
+    let service = service.unwrap_or_else(|(printed, _)| panic!("{printed}"));
     opens(&service, 200, "first").await;
     opens(&service, 404, "second").await;
 
     // After the root key is replaced, the old one exists until it is revoked.
     let old = service.root.access_key_id.clone();
     let service = service.stop_and_restart(|data| std::fs::remove_file(data.join("root-credentials")).unwrap());
-    let service = service.unwrap_or_else(|(said, _)| panic!("{said}"));
+    let service = service.unwrap_or_else(|(printed, _)| panic!("{printed}"));
     assert_ne!(service.root.access_key_id, old);
     assert_eq!(names_of_buckets(&service.root).await, ["mine"]);
     assert!(service.text("key list").contains(&old));
@@ -364,7 +364,8 @@ async fn zone_status_and_health_checks_explain_failures() {
     let service = Service::start();
     let healthy = service.health("/healthz").await;
     assert_eq!((healthy.status, healthy.text().as_str()), (200, "alive\n"));
-    let ready = eventually("ready", async || Some(service.health("/readyz").await).filter(|answer| answer.status == 200)).await;
+    let ready =
+        eventually("ready", async || Some(service.health("/readyz").await).filter(|response| response.status == 200)).await;
     assert_eq!(ready.text(), "ready\n");
     // The health address does not serve the API.
     for path in ["/", "/v1/zones", "/v1/keys", "/metrics", "/healthz/x"] {
@@ -400,10 +401,13 @@ async fn zone_status_and_health_checks_explain_failures() {
         std::fs::write(service.data.join(zone), "in the way").unwrap();
     }
     let unready =
-        eventually("not ready", async || Some(service.health("/readyz").await).filter(|answer| answer.status == 503)).await;
-    let words = unready.text();
-    assert!(words.starts_with("not ready: ") && words.contains("gland is") && words.contains("lucerne is"), "{words}");
-    assert!(!words.contains(&*service.data.display().to_string()), "{words}");
+        eventually("not ready", async || Some(service.health("/readyz").await).filter(|response| response.status == 503)).await;
+    let expected_text = unready.text();
+    assert!(
+        expected_text.starts_with("not ready: ") && expected_text.contains("gland is") && expected_text.contains("lucerne is"),
+        "{expected_text}"
+    );
+    assert!(!expected_text.contains(&*service.data.display().to_string()), "{expected_text}");
     assert_eq!(service.health("/healthz").await.status, 200);
     let text = service.text("zone status");
     assert!(text.contains("Writes are REJECTED: "), "{text}");
@@ -417,11 +421,11 @@ fn exchange(service: &Service, request: &str) -> (u16, String) {
     let mut stream = UnixStream::connect(service.data.join("admin.sock")).unwrap();
     // The server may respond and close before it has read everything.
     let _ = stream.write_all(request.as_bytes());
-    let mut answer = String::new();
-    let _ = stream.read_to_string(&mut answer);
-    let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok());
-    let body = answer.split("\r\n\r\n").nth(1).unwrap_or_default();
-    (status.unwrap_or_else(|| panic!("{answer}")), body.to_owned())
+    let mut response = String::new();
+    let _ = stream.read_to_string(&mut response);
+    let status = response.split(' ').nth(1).and_then(|status| status.parse().ok());
+    let body = response.split("\r\n\r\n").nth(1).unwrap_or_default();
+    (status.unwrap_or_else(|| panic!("{response}")), body.to_owned())
 }
 
 #[tokio::test]
@@ -439,15 +443,18 @@ async fn requests_to_the_api_are_bounded_and_checked() {
     assert_eq!(post("/v1/tenants", &format!(r#"{{"name":"{}"}}"#, "a".repeat(70_000))).0, 413);
     let many = "x: y\r\n".repeat(100);
     assert_eq!(exchange(&service, &format!("GET /v1/zones HTTP/1.1\r\nhost: x\r\n{many}\r\n")).0, 431);
-    for (body, words) in [
+    for (body, expected_text) in [
         ("", "invalid request body"),
         ("{", "invalid request body"),
         (r#"{"name":"a","name":"b"}"#, "duplicate"),
         (r#"{"name":"a","quota":1}"#, "unknown field"),
         (r#"{"name":"A"}"#, "a tenant's name"),
     ] {
-        let (status, answer) = post("/v1/tenants", body);
-        assert!(status == 400 && answer.contains(r#""code":"Invalid""#) && answer.contains(words), "{body}: {answer}");
+        let (status, response) = post("/v1/tenants", body);
+        assert!(
+            status == 400 && response.contains(r#""code":"Invalid""#) && response.contains(expected_text),
+            "{body}: {response}"
+        );
     }
     assert_eq!(post("/v1/tenants?dry-run=true", r#"{"name":"a"}"#).0, 400);
     assert_eq!(get("/v1/tenants?limit=0").0, 400);
@@ -462,8 +469,8 @@ async fn requests_to_the_api_are_bounded_and_checked() {
         r#"[{"scope":"store","access":"read"}]"#,
         r#"[{"scope":"tenant","access":"read"},{"scope":"tenant","access":"write"}]"#,
     ] {
-        let (status, answer) = post("/v1/keys", &format!(r#"{{"grants":{grants}}}"#));
-        assert_eq!(status, 400, "{grants}: {answer}");
+        let (status, response) = post("/v1/keys", &format!(r#"{{"grants":{grants}}}"#));
+        assert_eq!(status, 400, "{grants}: {response}");
     }
     assert_eq!(service.json("tenant list")["items"].as_array().unwrap().len(), 1, "nothing was created");
     assert_eq!(service.json("key list")["items"].as_array().unwrap().len(), 1, "nothing was created");

@@ -1,4 +1,4 @@
-//! Metrics of the real binary: well-formed, complete, true, and without a secret.
+//! The metrics of the real binary are well-formed, complete and correct, and hold no secrets.
 
 #![allow(clippy::float_cmp, reason = "counts are whole")]
 
@@ -11,7 +11,7 @@ use crate::service::{Service, eventually, status};
 const PAGE: &str = include_str!("../../../../docs/reference/metrics.md");
 
 #[tokio::test]
-async fn what_is_told_is_true() {
+async fn metrics_match_the_requests_and_the_documentation() {
     let service = Service::start();
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("photos", ""))).await, 200);
     let body = vec![7; 100_000];
@@ -22,8 +22,8 @@ async fn what_is_told_is_true() {
     assert_eq!(status(&service.root, &S3Request::new("GET", path("photos", "none"))).await, 404);
     assert_eq!(status(&service.root, &S3Request::new("GET", path("no-such-bucket-name", "none"))).await, 404);
 
-    // The third copy may be somewhat later than the answer (B3).
-    let (text, exposed) = eventually("three copies and all requests are told", async || {
+    // The third copy can be written after the response (B3).
+    let (text, exposed) = eventually("three copies and all requests are counted", async || {
         let (text, exposed) = service.metrics().await;
         let copies: f64 = exposed.find("cairn_zone_chunks", &[]).iter().map(|sample| sample.value).sum();
         let found = exposed.find("cairn_s3_requests_total", &[("operation", "GetObject"), ("status", "4xx")]);
@@ -56,14 +56,14 @@ async fn what_is_told_is_true() {
     assert!(exposed.value("cairn_catalog_batch_commands_count", &[]) >= 2.0);
     assert!(exposed.value("process_open_fds", &[]) > 10.0);
 
-    // All that the page promises, and nothing else.
-    let told: BTreeSet<&str> = exposed.families.iter().map(|(name, _)| name.as_str()).collect();
+    // The exposed metrics are exactly the documented ones.
+    let exposed_names: BTreeSet<&str> = exposed.families.iter().map(|(name, _)| name.as_str()).collect();
     let table = PAGE.split("<!-- metrics: begin -->").nth(1).and_then(|rest| rest.split("<!-- metrics: end -->").next()).unwrap();
-    let promised: BTreeSet<&str> = table.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
-    assert_eq!(told, promised);
+    let documented: BTreeSet<&str> = table.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
+    assert_eq!(exposed_names, documented);
 
     for secret in [service.root.secret_access_key.as_str(), &service.root.access_key_id, "hidden-name", "no-such-bucket-name"] {
-        assert!(!text.contains(secret), "{secret} is told");
+        assert!(!text.contains(secret), "{secret} is exposed");
     }
-    assert!(!text.contains(service.data.to_str().unwrap()), "a path is told");
+    assert!(!text.contains(service.data.to_str().unwrap()), "a path is exposed");
 }

@@ -169,19 +169,19 @@ async fn every_route_requires_credentials() {
     let mut statuses = Vec::new();
     for (method, path, body) in all_routes(&document) {
         for headers in &bad_headers {
-            let answer = scene.send(None, &request(&method, &path, headers, body)).await.unwrap();
+            let response = scene.send(None, &request(&method, &path, headers, body)).await.unwrap();
             // The rate limit sets in at some point, but no request gets through.
-            assert!(matches!(answer.status, 401 | 429), "{method} {path} {headers:?}: {}", answer.text());
-            assert_eq!(answer.header("connection"), Some("close"), "{method} {path}");
-            assert!(answer.header("server").is_none() && !answer.text().contains(&TOKEN[..8]), "{}", answer.text());
-            statuses.push(answer.status);
+            assert!(matches!(response.status, 401 | 429), "{method} {path} {headers:?}: {}", response.text());
+            assert_eq!(response.header("connection"), Some("close"), "{method} {path}");
+            assert!(response.header("server").is_none() && !response.text().contains(&TOKEN[..8]), "{}", response.text());
+            statuses.push(response.status);
         }
         // Even a valid token is rejected without TLS.
         let mut stream = BufReader::new(TcpStream::connect(scene.address()).await.unwrap());
         stream.write_all(request(&method, &path, &bearer(TOKEN), body).as_bytes()).await.unwrap();
-        let answer = read_answer(&mut stream, false).await.unwrap();
-        assert_eq!(answer.status, 400, "{method} {path}");
-        assert!(answer.text().contains("requires TLS: use https://"), "{}", answer.text());
+        let response = read_answer(&mut stream, false).await.unwrap();
+        assert_eq!(response.status, 400, "{method} {path}");
+        assert!(response.text().contains("requires TLS: use https://"), "{}", response.text());
     }
     assert!(statuses[..10].iter().all(|status| *status == 401), "{statuses:?}");
     assert!(statuses.contains(&429), "{} failures in a row were not rate limited", statuses.len());
@@ -195,15 +195,19 @@ async fn every_route_requires_credentials() {
         ("a service's", scene.clients.issue("server", Kind::Service), "not meant for client authentication"),
         ("the service's own", scene.authority.issue("client", Kind::Client), "was not issued by the CA"),
     ];
-    for (which, files, words) in &bad {
+    for (which, files, expected_text) in &bad {
         for (method, path, body) in all_routes(&document) {
             // A valid token does not make up for the certificate.
-            let answer = scene.send(Some(files), &request(&method, &path, &bearer(TOKEN), body)).await;
-            assert!(answer.is_err(), "{which}: {method} {path}: {}", answer.unwrap().text());
+            let response = scene.send(Some(files), &request(&method, &path, &bearer(TOKEN), body)).await;
+            assert!(response.is_err(), "{which}: {method} {path}: {}", response.unwrap().text());
         }
-        let ran = scene.run_with_certificate("zone status", files);
-        assert_eq!((ran.code, ran.output.as_str()), (1, ""), "{which}");
-        assert!(ran.error.contains("rejected the client certificate") && ran.error.contains(words), "{which}: {}", ran.error);
+        let outcome = scene.run_with_certificate("zone status", files);
+        assert_eq!((outcome.code, outcome.output.as_str()), (1, ""), "{which}");
+        assert!(
+            outcome.error.contains("rejected the client certificate") && outcome.error.contains(expected_text),
+            "{which}: {}",
+            outcome.error
+        );
     }
 
     // Valid credentials still work, and nothing was changed.
@@ -220,13 +224,13 @@ async fn every_route_requires_credentials() {
 }
 
 /// Asserts that a response matches the operation's schema.
-fn assert_matches_schema(document: &Value, operation: &Value, answer: &Answer) {
-    let body: Value = serde_json::from_str(&answer.text()).unwrap();
-    let said = &operation["responses"][answer.status.to_string()];
-    let said = said["$ref"].as_str().map_or(said, |reference| document.pointer(&reference[1..]).unwrap());
-    let schema = &said["content"]["application/json"]["schema"];
+fn assert_matches_schema(document: &Value, operation: &Value, response: &Answer) {
+    let body: Value = serde_json::from_str(&response.text()).unwrap();
+    let printed = &operation["responses"][response.status.to_string()];
+    let printed = printed["$ref"].as_str().map_or(printed, |reference| document.pointer(&reference[1..]).unwrap());
+    let schema = &printed["content"]["application/json"]["schema"];
     schema::check(document, schema, &body)
-        .unwrap_or_else(|error| panic!("{} returned {}: {error}: {body}", operation["operationId"], answer.status));
+        .unwrap_or_else(|error| panic!("{} returned {}: {error}: {body}", operation["operationId"], response.status));
 }
 
 #[tokio::test]
@@ -240,12 +244,12 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
     let plain = |text: &str, values: &[String]| values.iter().fold(text.to_owned(), |text, value| text.replace(value, "…"));
 
     // Each transport runs the same commands with different names.
-    let mut said = Vec::new();
+    let mut printed = Vec::new();
     for (way, run) in [("s", &by_socket as &dyn Fn(&str) -> Ran), ("t", &by_token), ("c", &by_certificate)] {
-        let mut ran = Vec::new();
+        let mut outcome = Vec::new();
         let mut done = |line: &str| {
-            ran.push(run(line));
-            ran[ran.len() - 1].output.clone()
+            outcome.push(run(line));
+            outcome[outcome.len() - 1].output.clone()
         };
         done(&format!("tenant create tenant-{way} --uid 1"));
         done(&format!("tenant create tenant-{way}"));
@@ -263,12 +267,12 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
         done(&format!("account delete {account}"));
         done("account delete 12");
         let values = [format!("tenant-{way}"), format!("team-{way}"), format!("OLD-{way}"), account, id];
-        let lines = ran.iter().map(|ran| (ran.code, plain(&ran.output, &values), plain(&ran.error, &values)));
-        said.push(lines.collect::<Vec<_>>());
+        let lines = outcome.iter().map(|outcome| (outcome.code, plain(&outcome.output, &values), plain(&outcome.error, &values)));
+        printed.push(lines.collect::<Vec<_>>());
     }
-    assert!(said[0].iter().any(|(code, ..)| *code == 0) && said[0].iter().any(|(code, ..)| *code == 1));
-    assert_eq!(said[0], said[1]);
-    assert_eq!(said[0], said[2]);
+    assert!(printed[0].iter().any(|(code, ..)| *code == 0) && printed[0].iter().any(|(code, ..)| *code == 1));
+    assert_eq!(printed[0], printed[1]);
+    assert_eq!(printed[0], printed[2]);
 
     for form in ["text", "json"] {
         for line in [
@@ -286,8 +290,9 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
             assert_eq!((&socket.output, socket.code), (&certificate.output, certificate.code), "{line}");
         }
     }
-    let store =
-        |ran: Ran| serde_json::from_str::<Value>(&ran.output).unwrap_or_else(|_| panic!("{}", ran.error))["store"].clone();
+    let store = |outcome: Ran| {
+        serde_json::from_str::<Value>(&outcome.output).unwrap_or_else(|_| panic!("{}", outcome.error))["store"].clone()
+    };
     assert_eq!(store(by_token("zone status --output json")), store(by_socket("zone status --output json")));
     assert!(by_certificate("zone status").output.contains("voting"));
 
@@ -295,8 +300,8 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
     let document: Value = serde_json::from_str(&by_socket("openapi").output).unwrap();
     for (path, operations) in document["paths"].as_object().unwrap() {
         let Some(operation) = operations.get("get") else { continue };
-        let answer = scene.send(None, &request("GET", &path.replace("{name}", "photos"), &bearer(TOKEN), "")).await.unwrap();
-        assert_matches_schema(&document, operation, &answer);
+        let response = scene.send(None, &request("GET", &path.replace("{name}", "photos"), &bearer(TOKEN), "")).await.unwrap();
+        assert_matches_schema(&document, operation, &response);
     }
     for (path, body) in [
         ("/v1/tenants", r#"{"name":"one-more","uid":"1-2"}"#),
@@ -306,10 +311,10 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
         ("/v1/keys", r#"{"grants":[]}"#),
         ("/v1/audit", r#"{"bytesPerSecond":1000000,"settleSeconds":60}"#),
     ] {
-        let answer = scene.send(None, &request("POST", path, &bearer(TOKEN), body)).await.unwrap();
+        let response = scene.send(None, &request("POST", path, &bearer(TOKEN), body)).await.unwrap();
         let operation = &document["paths"][path]["post"];
-        assert_matches_schema(&document, operation, &answer);
-        if answer.status == 200 {
+        assert_matches_schema(&document, operation, &response);
+        if response.status == 200 {
             let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
             schema::check(&document, schema, &serde_json::from_str(body).unwrap()).unwrap();
         }
@@ -343,12 +348,12 @@ async fn connection_errors_explain_the_cause() {
     };
     let endpoint = format!("https://{network}");
     for token in [TOKEN, OTHER_TOKEN] {
-        let ran = ask(&endpoint, Some(&authority.file), token);
-        assert!(ran.code == 0 && ran.output.contains("voting"), "{}", ran.error);
+        let outcome = ask(&endpoint, Some(&authority.file), token);
+        assert!(outcome.code == 0 && outcome.output.contains("voting"), "{}", outcome.error);
     }
     let wrong_token = TOKEN.replace('0', "5");
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    for (endpoint, authority, token, words) in [
+    for (endpoint, authority, token, expected_text) in [
         (&endpoint, Some(&authority.file), wrong_token.as_str(), "the token is not valid. Send a token"),
         (&endpoint, Some(&others.file), TOKEN, "is not trusted: its certificate was not issued by a CA in --ca-cert"),
         (&endpoint, None, TOKEN, "not issued by a CA that this machine trusts. Pass the CA certificate with --ca-cert"),
@@ -364,10 +369,14 @@ async fn connection_errors_explain_the_cause() {
         (&format!("http://{network}"), Some(&authority.file), TOKEN, "must not be sent without TLS"),
         (&endpoint, Some(&authority.file), "short-secret", "a token needs at least 32 random bytes"),
     ] {
-        let ran = ask(endpoint, authority.map(PathBuf::as_path), token);
-        assert_eq!((ran.code, ran.output.as_str()), (1, ""), "{endpoint} {words}");
-        assert!(ran.error.starts_with("cairn: ") && ran.error.contains(words), "{words}: {}", ran.error);
-        assert!(!ran.error.contains(&token[..12]), "{}", ran.error);
+        let outcome = ask(endpoint, authority.map(PathBuf::as_path), token);
+        assert_eq!((outcome.code, outcome.output.as_str()), (1, ""), "{endpoint} {expected_text}");
+        assert!(
+            outcome.error.starts_with("cairn: ") && outcome.error.contains(expected_text),
+            "{expected_text}: {}",
+            outcome.error
+        );
+        assert!(!outcome.error.contains(&token[..12]), "{}", outcome.error);
     }
     // The certificate is valid for the host name too.
     let named = ask(&format!("https://localhost:{}", network.port()), Some(&authority.file), TOKEN);
@@ -377,10 +386,10 @@ async fn connection_errors_explain_the_cause() {
     let file = directory.path().join("token");
     std::fs::write(&file, TOKEN).unwrap();
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
-    let ran = Ran::of(
+    let outcome = Ran::of(
         cairn(directory.path()).args(["admin", "zone", "status", "--admin-endpoint", &endpoint, "--token-file"]).arg(&file),
     );
-    assert!(ran.code == 1 && ran.error.contains("its mode is 0644"), "{}", ran.error);
+    assert!(outcome.code == 1 && outcome.error.contains("its mode is 0644"), "{}", outcome.error);
 }
 
 #[tokio::test]
@@ -418,8 +427,8 @@ async fn tokens_and_certificates_are_replaced_while_it_serves() {
     let other_client = others.issue("operator", Kind::Client);
     std::fs::copy(&others.file, &scene.clients.file).unwrap();
     stream.write_all(ask.as_bytes()).await.unwrap();
-    let answer = read_answer(&mut stream, false).await.unwrap();
-    assert_eq!((answer.status, answer.header("connection")), (503, Some("close")), "{}", answer.text());
+    let response = read_answer(&mut stream, false).await.unwrap();
+    assert_eq!((response.status, response.header("connection")), (503, Some("close")), "{}", response.text());
     assert_eq!(scene.run_with_certificate("tenant list", &scene.client).code, 1);
     assert_eq!(scene.run_with_certificate("tenant list", &other_client).code, 0);
 
@@ -449,8 +458,10 @@ fn token_and_pem_files_may_have_a_bom_and_crlf() {
         (scene.bare("tenant list").env("CAIRN_ADMIN_TOKEN", "").env("CAIRN_ADMIN_CLIENT_CERT", &scene.client.certificate))
             .env("CAIRN_ADMIN_CLIENT_KEY", &scene.client.key),
     );
-    for ran in [scene.run("tenant list"), scene.run_with_certificate("tenant list", &scene.client), by_variable, blank_variable] {
-        assert!(ran.code == 0 && ran.output.contains("default"), "{ran:?}");
+    for outcome in
+        [scene.run("tenant list"), scene.run_with_certificate("tenant list", &scene.client), by_variable, blank_variable]
+    {
+        assert!(outcome.code == 0 && outcome.output.contains("default"), "{outcome:?}");
     }
 }
 
@@ -471,9 +482,12 @@ fn an_unusable_credential_is_reported_with_its_flag_and_variable() {
         let mut command = cairn(directory.path());
         command.args(["admin", "zone", "status"]).env("CAIRN_ADMIN_ENDPOINT", "https://localhost:1");
         command.env("CAIRN_ADMIN_CLIENT_CERT", &client.certificate).env("CAIRN_ADMIN_CLIENT_KEY", &client.key);
-        let ran = Ran::of(command.env(variable, value));
-        assert!(ran.code == 1 && ran.error.contains(&format!("{flag} ({variable})")) && ran.error.contains(cause), "{ran:?}");
-        assert!(!ran.error.contains("hunter2"), "{ran:?}");
+        let outcome = Ran::of(command.env(variable, value));
+        assert!(
+            outcome.code == 1 && outcome.error.contains(&format!("{flag} ({variable})")) && outcome.error.contains(cause),
+            "{outcome:?}"
+        );
+        assert!(!outcome.error.contains("hunter2"), "{outcome:?}");
     }
 }
 
@@ -488,9 +502,9 @@ async fn one_too_many(scene: &Scene) -> (Vec<TcpStream>, bool) {
         }
         let mut last = TcpStream::connect(scene.address()).await.unwrap();
         let _ = last.write_all(b"GET / HTTP/1.1\r\n\r\n").await;
-        let mut answer = Vec::new();
-        let _ = last.read_to_end(&mut answer).await;
-        if answer.is_empty() {
+        let mut response = Vec::new();
+        let _ = last.read_to_end(&mut response).await;
+        if response.is_empty() {
             return (many, true);
         }
     }
@@ -504,8 +518,8 @@ async fn large_requests_and_slow_clients_are_bounded() {
     let large = scene.send(None, &post(&format!(r#"{{"name":"{}"}}"#, "a".repeat(70_000)))).await.unwrap();
     assert_eq!(large.status, 413, "{}", large.text());
     for headers in ["x: y\r\n".repeat(100), format!("x: {}\r\n", "y".repeat(20 << 10))] {
-        let answer = scene.send(None, &request("GET", "/v1/zones", &(bearer(TOKEN) + &headers), "")).await.unwrap();
-        assert_eq!(answer.status, 431, "{}", answer.text());
+        let response = scene.send(None, &request("GET", "/v1/zones", &(bearer(TOKEN) + &headers), "")).await.unwrap();
+        assert_eq!(response.status, 431, "{}", response.text());
     }
     // An unauthenticated request is rejected before its body is read.
     let mut stream = BufReader::new(scene.connect(None).await.unwrap());
@@ -532,10 +546,10 @@ async fn large_requests_and_slow_clients_are_bounded() {
         let _ = halting.read_to_end(&mut rest).await;
         let _ = idle.read_to_end(&mut rest).await;
         let _ = in_head.read_to_end(&mut rest).await;
-        let mut answer = Vec::new();
-        let _ = in_body.read_to_end(&mut answer).await;
-        let answer = String::from_utf8_lossy(&answer).into_owned();
-        assert!(answer.starts_with("HTTP/1.1 400 ") && answer.contains("took too long to arrive"), "{answer}");
+        let mut response = Vec::new();
+        let _ = in_body.read_to_end(&mut response).await;
+        let response = String::from_utf8_lossy(&response).into_owned();
+        assert!(response.starts_with("HTTP/1.1 400 ") && response.contains("took too long to arrive"), "{response}");
         for mut stream in many {
             let _ = stream.read_to_end(&mut rest).await;
         }
@@ -562,10 +576,10 @@ async fn shutdown_finishes_a_request_in_progress() {
     let mut nothing = Vec::new();
     let _ = idle.read_to_end(&mut nothing).await;
     stream.write_all(rest.as_bytes()).await.unwrap();
-    let answer = read_answer(&mut stream, false).await.unwrap();
-    assert_eq!((answer.status, answer.header("connection")), (200, Some("close")), "{}", answer.text());
+    let response = read_answer(&mut stream, false).await.unwrap();
+    assert_eq!((response.status, response.header("connection")), (200, Some("close")), "{}", response.text());
     let _ = silent.read_to_end(&mut nothing).await;
     assert!(nothing.is_empty());
-    let (well, said) = scene.service.stop();
-    assert!(well && said.contains("Stopped."), "{said}");
+    let (well, printed) = scene.service.stop();
+    assert!(well && printed.contains("Stopped."), "{printed}");
 }

@@ -46,9 +46,9 @@ impl Scene {
     /// Creates a versioned bucket with two versions of `object`, a delete marker on `deleted`, and an upload with one part.
     pub async fn make(owner: &S3Client, bucket: &str) -> Self {
         let send = async |request: S3Request| {
-            let answer = owner.send(&request).await.unwrap();
-            assert!(answer.status < 300, "{request:?}: {}", answer.text());
-            answer
+            let response = owner.send(&request).await.unwrap();
+            assert!(response.status < 300, "{request:?}: {}", response.text());
+            response
         };
         send(S3Request::new("PUT", path(bucket, ""))).await;
         let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
@@ -164,9 +164,9 @@ impl Scene {
             self.on("GET", "object").query("versionId", &self.version_id),
             S3Request::new("GET", "/"),
         ] {
-            let answer = owner.send(&request).await.unwrap();
-            assert_eq!(answer.status, 200, "{request:?}: {}", answer.text());
-            state.push(answer.text());
+            let response = owner.send(&request).await.unwrap();
+            assert_eq!(response.status, 200, "{request:?}: {}", response.text());
+            state.push(response.text());
         }
         state
     }

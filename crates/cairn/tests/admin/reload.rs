@@ -1,4 +1,4 @@
-//! S3 over TLS: certificates that are replaced while it serves, and the protocol that is agreed upon.
+//! S3 over TLS: certificate reloading and protocol negotiation.
 
 #![allow(clippy::float_cmp, reason = "counts are whole")]
 
@@ -19,7 +19,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore, version};
 use crate::certificates::{Authority, Files, Kind};
 use crate::service::{Service, eventually};
 
-/// Connects as somebody who trusts this authority and speaks these protocols.
+/// Connects with this trusted CA and these ALPN protocols.
 async fn connect(service: &Service, trusted: &Path, protocols: &[&str]) -> io::Result<TlsStream<TcpStream>> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(trusted).unwrap()).unwrap();
@@ -56,17 +56,18 @@ async fn certificates_are_replaced_while_it_serves() {
     assert_eq!(ask(&mut begun, &service.root, &S3Request::new("PUT", path("photos", ""))).await, 200);
     assert!(connect(&service, &new.file, &[]).await.is_err());
 
-    // Broken: the old one stays, and it is said where people and programs look.
+    // With a truncated file the old certificate stays in use, and the log and a metric report it.
     let (whole, whole_key) = (std::fs::read(&own.certificate).unwrap(), std::fs::read(&own.key).unwrap());
     std::fs::write(&own.certificate, &whole[..whole.len() / 2]).unwrap();
     service.signal(Signal::HUP);
     let tls = [("listener", "s3")];
-    eventually("it is said", async || (service.metrics().await.1.value("cairn_tls_stale", &tls) == 1.0).then_some(())).await;
+    eventually("the metric reports it", async || (service.metrics().await.1.value("cairn_tls_stale", &tls) == 1.0).then_some(()))
+        .await;
     let log = service.log();
     assert!(log.contains("ERROR") && log.contains("cannot reload the TLS certificates; keeping the previous ones"), "{log}");
     connect(&service, &old.file, &[]).await.unwrap();
 
-    // Put right, by another's; without a signal.
+    // A certificate from another CA is loaded without a signal.
     replace(&own, &new.issue("service", Kind::Service));
     eventually("the new one is in force", async || connect(&service, &new.file, &[]).await.ok().map(drop)).await;
     assert!(connect(&service, &old.file, &[]).await.is_err());
@@ -77,19 +78,19 @@ async fn certificates_are_replaced_while_it_serves() {
     assert_eq!(exposed.value("cairn_tls_reloads_total", &[tls[0], ("result", "replaced")]), 1.0);
     assert!(exposed.value("cairn_tls_not_after_seconds", &tls) > 2e9);
 
-    // And back, as soon as it is told.
+    // SIGHUP reloads at once.
     std::fs::write(&own.certificate, whole).unwrap();
     std::fs::write(&own.key, whole_key).unwrap();
     service.signal(Signal::HUP);
     eventually("the old one is in force", async || connect(&service, &old.file, &[]).await.ok().map(drop)).await;
     drop(begun);
-    let (well, said) = service.stop();
-    assert!(well, "{said}");
+    let (well, printed) = service.stop();
+    assert!(well, "{printed}");
 }
 
-/// The page's own line makes a certificate that strict clients take: for some, one of an authority is none of a service.
+/// The documented command creates a certificate that strict clients accept. They reject a CA certificate on a server.
 #[tokio::test]
-async fn the_certificate_that_the_page_makes_is_good() {
+async fn the_documented_certificate_command_works() {
     const PAGE: &str = include_str!("../../../../docs/how-to/tls.md");
     let section = PAGE.split_once("\n## HTTPS\n").unwrap().1;
     let line: String = section
@@ -107,7 +108,7 @@ async fn the_certificate_that_the_page_makes_is_good() {
 }
 
 #[tokio::test]
-async fn http2_is_agreed_upon_by_those_who_ask_for_it() {
+async fn http2_is_negotiated_with_alpn() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new(directory.path(), "authority");
     let own = authority.issue("service", Kind::Service);
@@ -130,8 +131,8 @@ async fn http2_is_agreed_upon_by_those_who_ask_for_it() {
         let (mut connection, get) = (connection.clone(), send(S3Request::new("GET", path("photos", "k"))));
         async move { connection.send(&get).await.unwrap() }
     });
-    for answer in futures::future::join_all(many).await {
-        assert!(answer.status == 200 && answer.body == body);
+    for response in futures::future::join_all(many).await {
+        assert!(response.status == 200 && response.body == body);
     }
     drop(connection);
 

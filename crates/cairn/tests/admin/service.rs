@@ -42,11 +42,11 @@ impl Service {
     /// Like [`Service::start`], with additional arguments and environment variables.
     pub fn start_with<A: AsRef<OsStr>>(arguments: &[A], variables: &[(&str, &str)]) -> Self {
         let started = Self::try_start(tempfile::tempdir().unwrap(), arguments, variables);
-        started.unwrap_or_else(|(said, _)| panic!("it ended: {said}"))
+        started.unwrap_or_else(|(printed, _)| panic!("it ended: {printed}"))
     }
 
     fn start_in(directory: tempfile::TempDir) -> Self {
-        Self::try_start_in(directory).unwrap_or_else(|(said, _)| panic!("it ended: {said}"))
+        Self::try_start_in(directory).unwrap_or_else(|(printed, _)| panic!("it ended: {printed}"))
     }
 
     fn try_start_in(directory: tempfile::TempDir) -> Result<Self, (String, Stopped)> {
@@ -79,15 +79,15 @@ impl Service {
             .spawn()
             .unwrap();
         let mut output = BufReader::new(child.stdout.take().unwrap());
-        let mut said = String::new();
-        while !said.contains("Ctrl-C") {
-            if output.read_line(&mut said).unwrap() == 0 {
-                assert_eq!(child.wait().unwrap().code(), Some(1), "{said}");
+        let mut printed = String::new();
+        while !printed.contains("Ctrl-C") {
+            if output.read_line(&mut printed).unwrap() == 0 {
+                assert_eq!(child.wait().unwrap().code(), Some(1), "{printed}");
                 return Err((std::fs::read_to_string(directory.path().join("log")).unwrap(), Stopped(directory)));
             }
         }
-        let after = |words: &str| {
-            let rest = said.split(words).nth(1)?.split_once("://").unwrap().1;
+        let after = |expected_text: &str| {
+            let rest = printed.split(expected_text).nth(1)?.split_once("://").unwrap().1;
             Some(rest.split([' ', '/', '\n']).next().unwrap().trim_end_matches('.').parse::<SocketAddr>().unwrap())
         };
         let (address, health) = (after("Cairn serves S3 at ").unwrap(), after("Health is at ").unwrap());
@@ -121,8 +121,8 @@ impl Service {
     /// Stops the gateway, lets `change` modify its files, and starts it again. The error has the log of a failed start.
     pub fn stop_and_restart(mut self, change: impl FnOnce(&Path)) -> Result<Self, (String, Stopped)> {
         let directory = std::mem::replace(&mut self.directory, tempfile::tempdir().unwrap());
-        let (well, said) = self.stop();
-        assert!(well, "{said}");
+        let (well, printed) = self.stop();
+        assert!(well, "{printed}");
         Stopped(directory).restart(change)
     }
 
@@ -130,9 +130,9 @@ impl Service {
     pub fn begin_to_stop(&mut self) {
         let pid = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
-        let mut said = String::new();
-        while !said.contains("Stopping") {
-            assert_ne!(self.output.read_line(&mut said).unwrap(), 0, "{said}");
+        let mut printed = String::new();
+        while !printed.contains("Stopping") {
+            assert_ne!(self.output.read_line(&mut printed).unwrap(), 0, "{printed}");
         }
     }
 
@@ -140,13 +140,13 @@ impl Service {
     pub fn stop(mut self) -> (bool, String) {
         let pid = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
-        let mut said = String::new();
-        self.output.read_to_string(&mut said).unwrap();
+        let mut printed = String::new();
+        self.output.read_to_string(&mut printed).unwrap();
         let well = self.child.wait().unwrap().success();
         // There is no log if the directory was handed over for a restart.
         let log = std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default();
         assert!(!log.contains("panicked"), "{log}");
-        (well, said)
+        (well, printed)
     }
 
     pub fn signal(&self, signal: rustix::process::Signal) {
@@ -172,9 +172,9 @@ impl Service {
 
     /// Runs `cairn admin`, asserts success, and returns its output.
     pub fn text(&self, line: &str) -> String {
-        let ran = self.run(line);
-        assert_eq!(ran.code, 0, "{line}: {}", ran.error);
-        ran.output
+        let outcome = self.run(line);
+        assert_eq!(outcome.code, 0, "{line}: {}", outcome.error);
+        outcome.output
     }
 
     /// Like [`Service::text`], with `--output json`.
@@ -191,10 +191,10 @@ impl Service {
     /// Scrapes the metrics and asserts that they are well-formed.
     pub async fn metrics(&self) -> (String, Exposed) {
         let request = b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
-        let answer = cairn_testkit::s3_client::exchange(self.metrics, request, false).await.unwrap();
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        let exposed = exposition::parse(&answer.text()).unwrap();
-        (answer.text(), exposed)
+        let response = cairn_testkit::s3_client::exchange(self.metrics, request, false).await.unwrap();
+        assert_eq!(response.status, 200, "{}", response.text());
+        let exposed = exposition::parse(&response.text()).unwrap();
+        (response.text(), exposed)
     }
 
     /// Sends a `GET` request to the health address.
@@ -254,10 +254,10 @@ pub async fn status(client: &S3Client, request: &S3Request) -> u16 {
 }
 
 /// Polls for up to 30 s until the probe returns a value.
-pub async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+pub async fn eventually<T>(what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
     let end = tokio::time::Instant::now() + Duration::from_secs(30);
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = probe().await {
             return found;
         }
         assert!(tokio::time::Instant::now() < end, "not within 30 s: {what}");
