@@ -170,7 +170,7 @@ fn administration_over_the_network_is_not_served_openly() {
     write(token, 0o644);
     refused(&with_file, &[], 1, &["its mode is 0644", "chmod 600"]);
     write(token, 0o600);
-    refused(&with_file, &[], 1, &["the TLS file", "chain.pem cannot be read"]);
+    refused(&with_file, &[], 1, &["--admin-api-tls-cert: the TLS file", "chain.pem cannot be read"]);
     refused(&with_file, &[("CAIRN_ADMIN_API_TOKEN", token)], 1, &["either --admin-api-token-file or CAIRN_ADMIN_API_TOKEN"]);
     refused(&tls, &[("CAIRN_ADMIN_API_TOKEN", "guess-me")], 1, &["CAIRN_ADMIN_API_TOKEN: line 1: a token needs"]);
     refused(&["--admin-api-tls-cert", "chain.pem"], &[], 2, &["--admin-api-tls-key"]);

@@ -1,6 +1,6 @@
 //! Builds the settings of the admin API's network listener from the options of `cairn serve`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cairn_admin_api::tokens::HOW_TO_MAKE;
@@ -38,9 +38,26 @@ pub fn settings(options: &ServeOptions) -> Result<Option<(Settings, Arc<Certific
     let client_authority = api.client_ca.as_deref().map(absolute);
     let files = Files { certificate: absolute(certificate), key: absolute(key), client_authority };
     let certificates = Certificates::load(Purpose::Administration, files);
-    let certificates = Arc::new(certificates.map_err(|reason| refuse(&format!("the TLS file {reason}")))?);
+    let certificates = Arc::new(certificates.map_err(|reason| refuse(&with_option(options, &reason)))?);
     let current = certificates.clone();
     Ok(Some((Settings { tls: Box::new(move || current.current()), tokens, takes_certificates }, certificates)))
+}
+
+/// Prefixes an error about a TLS file, which starts with the file's path, with the flag, variable or key that set it.
+fn with_option(options: &ServeOptions, error: &str) -> String {
+    let api = &options.admin_api;
+    let files = [
+        ("admin_api.tls_cert", &api.tls_cert),
+        ("admin_api.tls_key", &api.tls_key),
+        ("admin_api.client_ca", &api.client_ca),
+        ("s3.tls_cert", &options.tls_cert),
+        ("s3.tls_key", &options.tls_key),
+    ];
+    let is_cause = |file: &PathBuf| error.starts_with(&format!("{} ", absolute(file).display()));
+    match files.into_iter().find(|(_, file)| file.as_ref().is_some_and(is_cause)) {
+        Some((id, _)) => format!("{}: the TLS file {error}", options.sources.name(id)),
+        None => format!("the TLS file {error}"),
+    }
 }
 
 fn tokens(options: &ServeOptions) -> Result<Option<TokenSource>, String> {
@@ -60,6 +77,6 @@ fn tokens(options: &ServeOptions) -> Result<Option<TokenSource>, String> {
 }
 
 /// The files are reloaded later, so their paths must not depend on the working directory.
-fn absolute(path: impl AsRef<Path>) -> std::path::PathBuf {
+fn absolute(path: impl AsRef<Path>) -> PathBuf {
     std::path::absolute(path.as_ref()).unwrap_or_else(|_| path.as_ref().to_owned())
 }
