@@ -183,7 +183,8 @@ fn unexpected_response(
     let message = match (other_version(headers), service) {
         (Some(version), _) => {
             format!(
-                "Cannot parse the response ({error}). The gateway is version {version}, and this command is version {OWN_VERSION}."
+                "Cannot parse the response ({error}). The gateway is version {version}, and this command is \
+                 version {OWN_VERSION}."
             )
         }
         (None, Service::Endpoint(endpoint)) => format!(

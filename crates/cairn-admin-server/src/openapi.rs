@@ -16,10 +16,11 @@ use crate::call::json_content;
 use crate::error::ApiError;
 use crate::router::{API, Operation};
 
-const DESCRIPTION: &str = "Manages a Cairn store: zones, tenants, accounts, access keys and buckets. Over the network, the API requires \
-    TLS and a token or a client certificate. On the gateway's machine it is also served on the Unix socket `admin.sock` in the data \
-    directory, where the caller's user ID authenticates it. Within a version, responses may gain fields and requests may gain optional \
-    fields; nothing else changes. A request with an unknown field or parameter is rejected.";
+const DESCRIPTION: &str = "Manages a Cairn store: zones, tenants, accounts, access keys and buckets. Over the network, the API \
+    requires TLS and a token or a client certificate. On the gateway's machine it is also served on the Unix socket \
+    `admin.sock` in the data directory, where the caller's user ID authenticates it. Within a version, responses may gain \
+    fields and requests may gain optional fields; nothing else changes. A request with an unknown field or parameter is \
+    rejected.";
 
 /// The errors that any operation can return.
 const COMMON_FAILURES: &[FailureCode] = &[

@@ -15,38 +15,42 @@ use clap::{Args, Subcommand};
 
 use super::adopt::{self, AdoptOptions};
 
+const CONNECTION: &str = "Connection";
+const OUTPUT: &str = "Output";
+
 /// The options of `cairn admin`.
 #[derive(Debug, Clone, Args)]
 pub struct AdminOptions {
     /// The gateway's configuration file, which supplies the data directory and the zones
-    #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE", global = true)]
+    #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE", global = true, help_heading = CONNECTION)]
     pub config: Option<PathBuf>,
     /// The zones of that file.
     #[arg(skip)]
     pub file_zones: Vec<crate::config::ZoneSettings>,
     /// Data directory of the local gateway, which holds its admin socket; ignored with --admin-endpoint
-    #[arg(long, env = "CAIRN_DATA", value_name = "DIR", default_value = "cairn-data", global = true)]
+    #[arg(long, env = "CAIRN_DATA", value_name = "DIR", default_value = "cairn-data", global = true, help_heading = CONNECTION)]
     pub data: PathBuf,
     /// URL of a remote gateway's --admin-api-listen address, such as https://cairn.example:9443
-    #[arg(long, env = "CAIRN_ADMIN_ENDPOINT", value_name = "URL", global = true)]
+    #[arg(long, env = "CAIRN_ADMIN_ENDPOINT", value_name = "URL", global = true, help_heading = CONNECTION)]
     pub admin_endpoint: Option<String>,
     /// File with the token for the remote gateway; or set CAIRN_ADMIN_TOKEN to the token itself
-    #[arg(long, env = "CAIRN_ADMIN_TOKEN_FILE", value_name = "FILE", global = true)]
+    #[arg(long, env = "CAIRN_ADMIN_TOKEN_FILE", value_name = "FILE", global = true, help_heading = CONNECTION)]
     pub token_file: Option<PathBuf>,
     /// CA certificate (PEM) used to verify the remote gateway [default: the system's CAs]
-    #[arg(long, env = "CAIRN_ADMIN_CA_CERT", value_name = "FILE", global = true)]
+    #[arg(long, env = "CAIRN_ADMIN_CA_CERT", value_name = "FILE", global = true, help_heading = CONNECTION)]
     pub ca_cert: Option<PathBuf>,
     /// Client certificate (PEM) for the remote gateway
-    #[arg(long, env = "CAIRN_ADMIN_CLIENT_CERT", value_name = "FILE", global = true)]
+    #[arg(long, env = "CAIRN_ADMIN_CLIENT_CERT", value_name = "FILE", global = true, help_heading = CONNECTION)]
     pub client_cert: Option<PathBuf>,
     /// Private key (PEM) of the client certificate
-    #[arg(long, env = "CAIRN_ADMIN_CLIENT_KEY", value_name = "FILE", global = true)]
+    #[arg(long, env = "CAIRN_ADMIN_CLIENT_KEY", value_name = "FILE", global = true, help_heading = CONNECTION)]
     pub client_key: Option<PathBuf>,
     /// Output format
-    #[arg(long, value_parser = cairn_config::value::choice::<Output>(), value_name = "FORMAT", default_value = "text", global = true)]
+    #[arg(long, value_name = "FORMAT", default_value = "text", global = true, help_heading = OUTPUT)]
+    #[arg(value_parser = cairn_config::value::choice::<Output>())]
     pub output: Output,
     /// Same as --output json
-    #[arg(long, global = true, conflicts_with = "output")]
+    #[arg(long, global = true, help_heading = OUTPUT, conflicts_with = "output")]
     pub json: bool,
     /// The command to run.
     #[command(subcommand)]
