@@ -11,6 +11,7 @@ mod lost;
 mod migration;
 mod remains;
 mod restored;
+mod upgrade;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -115,6 +116,7 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     suite.check("a killed `up` leaves nothing", |suite| suite.killed_up(Killed::Up))?;
     if long {
         suite.check("`down` cleans up after `up` and its guard are killed", |suite| suite.killed_up(Killed::UpAndGuard))?;
+        suite.check("a rolling upgrade fails no request, and finalizing locks a paused gateway out", Suite::rolling_upgrade)?;
         for (build, weed) in [("standard", &provision::SEAWEEDFS), ("large-disk", &provision::SEAWEEDFS_LARGE_DISK)] {
             let title = format!("six gateways write to 8 volume slots of the {build} build without filling them");
             suite.check(&title, |suite| suite.six_gateways(weed))?;

@@ -29,7 +29,7 @@ fn combine(databases: Vec<DatabaseFormat>, latest_format: u32) -> UpgradeStatus 
     UpgradeStatus {
         format,
         latest_format,
-        finalized: format >= latest_format,
+        finalized: databases.iter().all(|database| database.format.min(database.oldest_allowed_format) >= latest_format),
         can_roll_back: databases.iter().all(|database| database.oldest_allowed_format < latest_format),
         older_gateways: databases.iter().any(|database| database.older_gateways),
         databases,
@@ -71,6 +71,7 @@ mod tests {
             let status = combine(vec![of((1, 1, false)), of(second)], 2);
             assert_eq!((status.format, status.finalized, status.can_roll_back, status.older_gateways), expected, "{second:?}");
             assert!(combine(vec![of((2, 2, false)); 2], 2).finalized);
+            assert!(!combine(vec![of((2, 1, false))], 2).finalized, "the fence was lost");
         }
     }
 }

@@ -1,0 +1,135 @@
+//! A rolling upgrade from the previous release under load, on a sharded catalog (U1, U2).
+
+use std::fs::File;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use rustix::process::Signal;
+
+use super::{Programs, RECOVERY_SECONDS_MAX, ROUND_TRIP_MS, Shape, Suite};
+use crate::clock;
+use crate::e2e::release::upgrade::previous_binary;
+use crate::lab::component::State;
+use crate::lab::life;
+use crate::lab::plan::{Zone, ports};
+use crate::lab::stack::gateway;
+use crate::process::{Running, Streams};
+use crate::provision::AWS_CLI_1;
+
+/// How long clients keep writing. Every step of the upgrade must end within this time.
+const LOAD: Duration = Duration::from_secs(100);
+/// Enough that both databases get a bucket.
+const BUCKETS: usize = 4;
+/// The zone whose gateway is rolled back, and is paused while the upgrade is finalized.
+const STRAGGLER: Zone = Zone::Lucerne;
+
+/// Points the path that gateways are started from at another binary. Running gateways are not affected.
+fn install(binary: &Path, link: &Path) -> anyhow::Result<()> {
+    let new = link.with_extension("new");
+    std::os::unix::fs::symlink(binary, &new)?;
+    Ok(std::fs::rename(new, link)?)
+}
+
+impl Suite<'_, '_> {
+    /// Runs in a separate lab that starts with the previous release.
+    pub fn rolling_upgrade(&mut self) -> anyhow::Result<()> {
+        let (previous, link) = (previous_binary(self.context)?, self.context.workspace.target().join("xtask/lab-cairn"));
+        install(&previous, &link)?;
+        let shape = Shape { databases: 2, round_trip_ms: ROUND_TRIP_MS, ..Shape::default() };
+        let programs = Programs { cairn: link.clone(), ..Programs::of(self.context) };
+        self.in_new_lab("roll", shape, &programs, |suite| suite.upgrade_under_load(&previous, &link))
+    }
+
+    fn upgrade_under_load(&mut self, previous: &Path, link: &Path) -> anyhow::Result<()> {
+        let file = self.scratch("object")?;
+        std::fs::write(&file, "written by the previous release")?;
+        for number in 0..BUCKETS {
+            self.aws(&["s3", "mb", &format!("s3://divided-{number}")])?;
+            self.aws(&["s3", "cp", "--quiet", &file.to_string_lossy(), &format!("s3://divided-{number}/object")])?;
+        }
+        let (journal, output) = (self.scratch("journal")?.to_string_lossy().into_owned(), self.scratch("output")?);
+        let (log_length, began) = (self.context.log.metadata()?.len(), clock::now());
+        let client = self.journal_at(None, &["load", &journal, &LOAD.as_secs().to_string()], &output)?;
+        std::thread::sleep(Duration::from_secs(4));
+
+        let current = self.context.cairn();
+        install(&current, link)?;
+        for zone in Zone::ALL {
+            self.restart_gateway(zone)?;
+        }
+        install(previous, link)?;
+        self.restart_gateway(STRAGGLER)?;
+        let status = self.administer(Zone::Geneva, &["upgrade", "status"])?;
+        ensure!(status["format"] == 1 && status["canRollBack"] == true && status["olderGateways"] == true, "{status}");
+
+        // The kernel queues these requests while the gateway is paused, so they are the first thing that it sees afterwards.
+        self.lab()?.hang(STRAGGLER, Some(gateway::NAME))?;
+        let queued = self.requests_to_straggler()?;
+        let status = self.administer(Zone::Geneva, &["upgrade", "finalize"])?;
+        ensure!(status["finalized"] == true && status["databases"].as_array().is_some_and(|all| all.len() == 2), "{status}");
+        self.lab()?.heal(STRAGGLER)?;
+        let took = began.elapsed();
+        ensure!(took < LOAD, "the load ended before the upgrade, which took {took:?}");
+        Self::expect_refusals(queued)?;
+        Self::expect_refusals(self.requests_to_straggler()?)?;
+        install(&current, link)?;
+        self.restart_gateway(STRAGGLER)?;
+
+        let deadline = clock::now() + LOAD + Duration::from_secs(RECOVERY_SECONDS_MAX);
+        let report = Self::client_report(client, &output, deadline)?;
+        // The client logs each failed request on a line that starts like this.
+        let log = std::fs::read(self.context.workspace.logs().join(format!("{}.log", self.context.name)))?;
+        let log = String::from_utf8_lossy(log.get(usize::try_from(log_length)?..).unwrap_or_default());
+        let failed = log.lines().filter(|line| line.starts_with("thread ")).count();
+        ensure!(failed == 0, "{failed} requests failed");
+        Self::client_report(self.journal_at(None, &["judge", &journal], &output)?, &output, deadline)?;
+        let (writes, gap) = (&report["writes"], &report["longest_gap_s"]);
+        self.context.say(&format!("       {writes} writes acknowledged, no request failed, longest gap {gap} s"))?;
+        self.audit()
+    }
+
+    /// Stops a gateway gracefully, starts the installed binary, and waits until the load balancer uses it.
+    fn restart_gateway(&self, zone: Zone) -> anyhow::Result<()> {
+        let lab = self.lab()?;
+        let gateway = lab.component(zone, gateway::NAME).context("the lab has no gateways")?;
+        life::signal(i32::try_from(gateway.process_id(lab.name()).context("the gateway is down")?)?, Signal::TERM);
+        life::wait_until("the gateway has stopped", RECOVERY_SECONDS_MAX, || {
+            ensure!(gateway.state(lab.name()) == State::Down, "it is still running");
+            Ok(())
+        })?;
+        lab.heal(zone)?;
+        life::wait_until("the gateway is ready", RECOVERY_SECONDS_MAX, || {
+            let response =
+                crate::lab::http::get(lab.name(), crate::lab::plan::Place::Zone(zone), zone.at(ports::ADMIN), "/readyz")?;
+            ensure!(response.status == 200, "it responds with {}", response.status);
+            lab.balancer_is_up()
+        })
+        .map(drop)
+    }
+
+    /// Starts a read of each bucket and a write, directly against the straggler and without retries. Returns each with its output.
+    fn requests_to_straggler(&self) -> anyhow::Result<Vec<(Running, std::path::PathBuf)>> {
+        let reads = (0..BUCKETS).map(|number| format!("head-object --bucket divided-{number} --key object"));
+        let requests = reads.chain(["put-object --bucket divided-0 --key late".to_owned()]).enumerate();
+        requests
+            .map(|(number, request)| {
+                let path = self.scratch(&format!("straggler-{number}"))?;
+                let mut command = self.client(AWS_CLI_1.program(&self.context.workspace.tools()))?;
+                command.env("AWS_ENDPOINT_URL", format!("http://{}", STRAGGLER.at(ports::S3))).env("AWS_MAX_ATTEMPTS", "1");
+                command.args(["--cli-read-timeout", "120", "s3api"]).args(request.split(' '));
+                Ok((Running::start(&mut command, Streams::to_log(&File::create(&path)?)?)?, path))
+            })
+            .collect()
+    }
+
+    fn expect_refusals(requests: Vec<(Running, std::path::PathBuf)>) -> anyhow::Result<()> {
+        for (mut request, output) in requests {
+            let status = request.wait(clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
+            let output = std::fs::read_to_string(output)?;
+            let is_refused = output.contains("(503)") || output.contains("(ServiceUnavailable)");
+            ensure!(!status.success() && is_refused, "a gateway of the previous release did not respond with 503: {output}");
+        }
+        Ok(())
+    }
+}
