@@ -29,7 +29,7 @@ pub const TOKEN_VARIABLE: &str = "CAIRN_ADMIN_TOKEN";
 
 /// The client's credentials and trusted CAs.
 #[derive(Debug, Clone, Default)]
-pub struct Means {
+pub struct EndpointFiles {
     /// The token file.
     pub token_file: Option<PathBuf>,
     /// CA certificates (PEM) to use instead of the system's.
@@ -84,7 +84,7 @@ pub(crate) fn parse(url: &str) -> Result<(String, u16, HeaderValue), String> {
 
 impl Endpoint {
     /// Validates the URL and reads the credential files. Does not connect.
-    pub fn new(url: &str, means: &Means, given_token: Option<String>) -> ClientResult<Self> {
+    pub fn new(url: &str, files: &EndpointFiles, given_token: Option<String>) -> ClientResult<Self> {
         let wrong = |message: String| {
             invalid(format!(
                 "--admin-endpoint (CAIRN_ADMIN_ENDPOINT) is invalid: {message}. Use https://HOST:PORT. No request was sent."
@@ -92,15 +92,15 @@ impl Endpoint {
         };
         let (name, port, host) = parse(url).map_err(wrong)?;
         let server = ServerName::try_from(name.clone()).map_err(|error| wrong(error.to_string()))?;
-        let token = token(means.token_file.as_deref(), given_token)?;
-        if token.is_none() && means.certificate.is_none() {
+        let token = token(files.token_file.as_deref(), given_token)?;
+        if token.is_none() && files.certificate.is_none() {
             return Err(invalid(format!(
                 "{url} requires credentials. Set --token-file (CAIRN_ADMIN_TOKEN_FILE), {TOKEN_VARIABLE}, or --client-cert and \
                  --client-key."
             )));
         }
-        let certificate = means.certificate.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
-        let config = tls::client_config(means.authority.as_deref(), certificate);
+        let certificate = files.certificate.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
+        let config = tls::client_config(files.authority.as_deref(), certificate);
         let mut config = config.map_err(|error| {
             let option = match error.role {
                 Role::Ca => "--ca-cert (CAIRN_ADMIN_CA_CERT)",
@@ -118,8 +118,8 @@ impl Endpoint {
             server,
             connector: TlsConnector::from(Arc::new(config)),
             token,
-            has_certificate: means.certificate.is_some(),
-            has_custom_ca: means.authority.is_some(),
+            has_certificate: files.certificate.is_some(),
+            has_custom_ca: files.authority.is_some(),
         })
     }
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::Catalog;
-use cairn_catalog::embedded::log::keeper;
 use cairn_catalog::embedded::log::replicated::Replicated;
+use cairn_catalog::embedded::log::supervisor;
 use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_catalog::postgres::PostgresCatalog;
 use cairn_store::Store;
@@ -58,15 +58,15 @@ pub trait DestinationEngines: Send + Sync {
 }
 
 /// The storage engines of one catalog database.
-pub struct Below {
+pub struct Backend {
     /// Each zone's chunk store.
     pub slots: [Arc<dyn ZoneHandle>; ZONE_COUNT],
     /// The engines that depend on the deployment mode.
-    pub form: Form,
+    pub form: Mode,
 }
 
 /// The deployment mode and its engines.
-pub enum Form {
+pub enum Mode {
     /// Embedded: three directories, each with a copy of the catalog log.
     Directories(Arc<Replicated<CatalogMachine>>),
     /// Clustered: a PostgreSQL catalog and three SeaweedFS clusters.
@@ -80,20 +80,20 @@ pub enum Form {
     },
 }
 
-impl Below {
+impl Backend {
     /// The store's ID.
     pub fn store(&self) -> StoreId {
         match &self.form {
-            Form::Directories(log) => log.store(),
-            Form::Clusters { store, .. } => *store,
+            Mode::Directories(log) => log.store(),
+            Mode::Clusters { store, .. } => *store,
         }
     }
 
     /// The catalog log, in embedded mode.
     pub fn log(&self) -> Option<&Replicated<CatalogMachine>> {
         match &self.form {
-            Form::Directories(log) => Some(log),
-            Form::Clusters { .. } => None,
+            Mode::Directories(log) => Some(log),
+            Mode::Clusters { .. } => None,
         }
     }
 
@@ -108,17 +108,17 @@ impl Below {
     /// A zone's state.
     pub fn phase(&self, zone: ZoneIndex) -> api::ZonePhase {
         match &self.form {
-            Form::Directories(log) => match &log.zones()[zone.get()].borrow().phase {
-                keeper::ZonePhase::Opening => api::ZonePhase::Opening,
-                keeper::ZonePhase::CatchingUp { at, of } => api::ZonePhase::CatchingUp { at: *at, of: *of },
-                keeper::ZonePhase::Rebuilding { reason, rows } => {
+            Mode::Directories(log) => match &log.zones()[zone.get()].borrow().phase {
+                supervisor::ZonePhase::Opening => api::ZonePhase::Opening,
+                supervisor::ZonePhase::CatchingUp { at, of } => api::ZonePhase::CatchingUp { at: *at, of: *of },
+                supervisor::ZonePhase::Rebuilding { reason, rows } => {
                     api::ZonePhase::Rebuilding { reason: reason.clone(), rows: *rows }
                 }
-                keeper::ZonePhase::Voting => api::ZonePhase::Voting,
-                keeper::ZonePhase::Away(reason) => api::ZonePhase::Away { reason: reason.clone() },
-                keeper::ZonePhase::Refused(reason) => api::ZonePhase::Refused { reason: reason.clone() },
+                supervisor::ZonePhase::Voting => api::ZonePhase::Voting,
+                supervisor::ZonePhase::Away(reason) => api::ZonePhase::Away { reason: reason.clone() },
+                supervisor::ZonePhase::Refused(reason) => api::ZonePhase::Refused { reason: reason.clone() },
             },
-            Form::Clusters { states, .. } => states[zone.get()].phase(),
+            Mode::Clusters { states, .. } => states[zone.get()].phase(),
         }
     }
 
@@ -126,16 +126,16 @@ impl Below {
     /// zones.
     pub fn has_two_zones(&self) -> bool {
         match &self.form {
-            Form::Directories(_) => true,
-            Form::Clusters { states, .. } => states.iter().filter(|state| state.phase() == api::ZonePhase::Serving).count() >= 2,
+            Mode::Directories(_) => true,
+            Mode::Clusters { states, .. } => states.iter().filter(|state| state.phase() == api::ZonePhase::Serving).count() >= 2,
         }
     }
 
     /// Problems with a zone's SeaweedFS volumes, one sentence each.
     pub fn notices(&self, zone: ZoneIndex) -> Vec<String> {
         match &self.form {
-            Form::Directories(_) => Vec::new(),
-            Form::Clusters { states, .. } => states[zone.get()].notices(),
+            Mode::Directories(_) => Vec::new(),
+            Mode::Clusters { states, .. } => states[zone.get()].notices(),
         }
     }
 }

@@ -42,7 +42,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The response type of these listeners.
-pub type Answer = Response<Body>;
+pub type HttpResponse = Response<Body>;
 
 /// Limits the connections of one listener. Excess connections wait in the kernel's backlog.
 pub fn slots(count: usize) -> Arc<Semaphore> {
@@ -93,7 +93,7 @@ pub async fn serve<Handler, Responding>(
     handler: Handler,
 ) where
     Handler: Fn(Request<Incoming>) -> Responding,
-    Responding: Future<Output = Answer>,
+    Responding: Future<Output = HttpResponse>,
 {
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_headers(HEADERS_MAX).max_buf_size(HEADER_BYTES_MAX);
@@ -153,7 +153,7 @@ pub(crate) async fn read_body(body: Body) -> Result<Bytes, ApiError> {
 }
 
 /// Builds a JSON response.
-pub fn json(status: StatusCode, value: &impl Serialize) -> Answer {
+pub fn json(status: StatusCode, value: &impl Serialize) -> HttpResponse {
     match serde_json::to_vec(value) {
         Ok(mut body) => {
             body.push(b'\n');
@@ -164,11 +164,11 @@ pub fn json(status: StatusCode, value: &impl Serialize) -> Answer {
 }
 
 /// Builds a plain text response.
-pub fn text(status: StatusCode, body: impl Into<String>) -> Answer {
+pub fn text(status: StatusCode, body: impl Into<String>) -> HttpResponse {
     response(status, "text/plain; charset=utf-8", Bytes::from(body.into()))
 }
 
-fn response(status: StatusCode, content_type: &'static str, body: Bytes) -> Answer {
+fn response(status: StatusCode, content_type: &'static str, body: Bytes) -> HttpResponse {
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));

@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use super::Admin;
-use super::connections::{self, Answer};
+use super::connections::{self, HttpResponse};
 
 const CONNECTIONS_MAX: usize = 64;
 
@@ -32,7 +32,7 @@ pub async fn run(admin: Arc<Admin>, listener: TcpListener, mut stop: watch::Rece
     connections::all_closed(&slots, CONNECTIONS_MAX).await;
 }
 
-fn respond(admin: &Admin, method: &Method, path: &str) -> Answer {
+fn respond(admin: &Admin, method: &Method, path: &str) -> HttpResponse {
     if !matches!(path, "/healthz" | "/readyz") {
         return connections::text(StatusCode::NOT_FOUND, "This address serves only /healthz and /readyz.\n");
     }

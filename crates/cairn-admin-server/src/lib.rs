@@ -4,7 +4,7 @@
 //! locked, before the store is open, so that a slow or stuck start can be inspected.
 //!
 //! `routes.rs` declares the operations, `handlers/` implements them, and `router.rs` connects them to HTTP. The binary supplies
-//! the running store as an [`Open`], and implements the traits in `backend.rs`.
+//! the running store as an [`Database`], and implements the traits in `backend.rs`.
 
 mod audit_log;
 mod backend;
@@ -39,20 +39,20 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-pub use self::backend::{Below, Cluster, Destination, DestinationEngines, Form, LoadDestination, ZoneHandle};
+pub use self::backend::{Backend, Cluster, Destination, DestinationEngines, LoadDestination, Mode, ZoneHandle};
 pub use self::error::{ApiError, ApiResult};
 pub use self::handlers::directory::TenantNames;
 pub use self::handlers::zones::status as zone_status;
 use self::handlers::{migration, zones};
 
 /// Handles to one open catalog database and the store on it.
-pub struct Open {
+pub struct Database {
     /// Objects, accounts and keys.
     pub store: Arc<Store>,
     /// The database's catalog.
     pub catalog: Arc<dyn Catalog>,
     /// The storage engines.
-    pub below: Below,
+    pub below: Backend,
     /// The source of new credentials.
     pub random: Arc<dyn Random>,
     /// The store as S3 clients see it, across all databases.
@@ -61,7 +61,7 @@ pub struct Open {
     pub additional: Vec<Self>,
 }
 
-impl Open {
+impl Database {
     /// Whether this database accepts writes.
     fn is_ready(&self) -> bool {
         self.store.is_ready() && self.below.has_two_zones()
@@ -82,7 +82,7 @@ impl Open {
 pub struct Admin {
     /// Each zone's name and location, in index order.
     places: Vec<(ZoneName, String)>,
-    open: OnceLock<Open>,
+    open: OnceLock<Database>,
     stopping: AtomicBool,
     /// The most recent migration since the gateway started.
     migration: parking_lot::Mutex<Option<Arc<migration::Migration>>>,
@@ -111,7 +111,7 @@ impl Admin {
     }
 
     /// Records that the store is open.
-    pub fn opened(&self, open: Open) {
+    pub fn opened(&self, open: Database) {
         let _ = self.open.set(open);
     }
 
@@ -121,7 +121,7 @@ impl Admin {
     }
 
     /// Returns the first database, or `Unavailable` while the store is being opened.
-    pub fn open(&self) -> ApiResult<&Open> {
+    pub fn open(&self) -> ApiResult<&Database> {
         self.open.get().ok_or_else(|| ApiError::unavailable(STARTING))
     }
 

@@ -252,12 +252,12 @@ impl BodyDigests {
     }
 
     /// Applies backpressure: ready when more bytes may be queued.
-    pub fn poll_room(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    pub fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if let Some(md5) = &mut self.md5 {
-            ready!(md5.poll_room(context));
+            ready!(md5.poll_ready(context));
         }
         if let Some(sha256) = &mut self.sha256 {
-            ready!(sha256.poll_room(context));
+            ready!(sha256.poll_ready(context));
         }
         Poll::Ready(())
     }
@@ -373,7 +373,7 @@ impl<A: Algorithm> Digesting<A> {
     }
 
     /// Ready when more bytes may be queued.
-    fn poll_room(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let mut inner = self.body.lock();
         let is_crowded = self.queue.waiting_bytes.load(Ordering::Relaxed) > ALL_WAITING_BYTES_MAX;
         // Below the lower limit no thread holds the body, so none would wake this task.

@@ -23,7 +23,7 @@ use crate::replicator::{Replicator, ReplicatorConfig};
 use crate::zones::Zones;
 
 impl Replicator {
-    /// Starts the replica layer. Must be called in a Tokio runtime. No session is open until [`crate::SessionKeeper`] opens one.
+    /// Starts the replica layer. Must be called in a Tokio runtime. No session is open until [`crate::SessionSupervisor`] opens one.
     #[must_use]
     pub fn start(zones: Arc<Zones>, catalog: Arc<dyn BlobCatalog>, config: ReplicatorConfig) -> Arc<Self> {
         let (replicator, queues) = Self::new(zones, catalog, config);

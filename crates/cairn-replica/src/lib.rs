@@ -35,7 +35,7 @@ mod simulation;
 pub use data_path::read::{self, BlobReader, ReadError, ReadRequest};
 pub use data_path::write::{BlobWriter, FinishedWrite, WriteError};
 pub use jobs::corruption_queue::CorruptionReport;
-pub use jobs::session::SessionKeeper;
+pub use jobs::session::SessionSupervisor;
 pub use jobs::{audit, collector, compact, repair, scrub, session, transfer};
 pub use jobs::{deletion as condemned, leases as works, quarantine as suspects};
 pub use replicator::{Replicator, ReplicatorConfig};

@@ -217,7 +217,7 @@ impl Running<'_> {
                 | ZoneError::Mismatch(_)
                 | ZoneError::Refused(_)
                 | ZoneError::Damaged(_)
-                | ZoneError::PlaceAway(_),
+                | ZoneError::VolumeUnavailable(_),
             ) => {
                 operations.breaker.succeeded();
             }
@@ -521,13 +521,13 @@ impl Zones {
 
     /// The quarantined volume that this locator points into, if any.
     #[must_use]
-    pub fn suspect_of(&self, zone: ZoneIndex, locator: &Locator) -> Option<u32> {
-        self.member(zone).zone.suspect_of(locator)
+    pub fn quarantined_volume_of(&self, zone: ZoneIndex, locator: &Locator) -> Option<u32> {
+        self.member(zone).zone.quarantined_volume_of(locator)
     }
 
     /// Releases a volume from quarantine after all its copies were verified.
-    pub async fn acquit(&self, zone: ZoneIndex, place: u32) -> Result<(), ZoneError> {
-        deadline(self.config.batch_deadline, self.member(zone).zone.acquit(place)).await
+    pub async fn release_quarantine(&self, zone: ZoneIndex, place: u32) -> Result<(), ZoneError> {
+        deadline(self.config.batch_deadline, self.member(zone).zone.release_quarantine(place)).await
     }
 
     /// Lists a page of the chunks that compaction should move in one zone.

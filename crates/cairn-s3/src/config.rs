@@ -97,7 +97,7 @@ pub struct Http2Limits {
     /// connection.
     pub resets_max: u32,
     /// The number of unauthenticated or reset requests after which the gateway sends `GOAWAY`.
-    pub suspect_requests_max: u32,
+    pub untrusted_requests_max: u32,
 }
 
 impl Http2Limits {
@@ -119,7 +119,7 @@ impl Default for Http2Limits {
             connection_window_bytes: 1 << 20,
             wide_windows_bytes_max: 128 << 20,
             resets_max: 200,
-            suspect_requests_max: 10_000,
+            untrusted_requests_max: 10_000,
         }
     }
 }

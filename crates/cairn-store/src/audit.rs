@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use crate::catalog_adapter::{bounded, port_error, session_view};
 use crate::core::Core;
 
-pub use cairn_replica::audit::{AuditConfig, Wrong, ZoneFindings};
+pub use cairn_replica::audit::{AuditConfig, Problem, ZoneFindings};
 
 /// Where an audit is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,7 +82,7 @@ pub struct AuditReport {
     /// What was found of chunks and their copies.
     pub copies: AuditFindings,
     /// What is wrong, the first of it.
-    pub wrong: Vec<Wrong>,
+    pub wrong: Vec<Problem>,
 }
 
 impl AuditReport {
@@ -97,7 +97,7 @@ struct Progress {
     step: AuditStep,
     end: Option<(AuditEnd, Duration)>,
     objects: ObjectFindings,
-    wrong: Vec<Wrong>,
+    wrong: Vec<Problem>,
 }
 
 /// One audit.
@@ -162,7 +162,7 @@ impl AuditRun {
         self.progress.lock().step = AuditStep::Zones;
         self.audit.list_zones().await.map_err(|error| error.to_string())?;
         self.progress.lock().step = AuditStep::SecondLook;
-        self.audit.look_again(|| self.sessions()).await.map_err(|error| error.to_string())
+        self.audit.recheck(|| self.sessions()).await.map_err(|error| error.to_string())
     }
 
     async fn sessions(&self) -> PortResult<SessionView> {
@@ -189,7 +189,7 @@ impl AuditRun {
         let mut progress = self.progress.lock();
         progress.objects.broken += 1;
         if progress.wrong.len() < WRONG_MAX {
-            progress.wrong.push(Wrong { zone: None, words });
+            progress.wrong.push(Problem { zone: None, words });
         }
     }
 

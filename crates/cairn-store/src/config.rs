@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use cairn_replica::collector::CollectorConfig;
 use cairn_replica::compact::CompactionConfig;
-use cairn_replica::condemned::CondemnedConfig;
+use cairn_replica::condemned::DeletionConfig;
 use cairn_replica::repair::RepairConfig;
 use cairn_replica::replicator::ReplicatorConfig;
 use cairn_replica::scrub::ScrubConfig;
 use cairn_replica::session::SessionConfig;
-use cairn_replica::suspects::SuspectsConfig;
+use cairn_replica::suspects::QuarantineConfig;
 use cairn_replica::zones::ZonesConfig;
 
 /// How a store works.
@@ -47,7 +47,7 @@ pub struct StoreConfig {
     /// Repair (B4).
     pub repair: RepairConfig,
     /// Removing condemned blobs (B5).
-    pub condemned: CondemnedConfig,
+    pub condemned: DeletionConfig,
     /// Collecting orphans (S2).
     pub collector: CollectorConfig,
     /// Giving space back that live chunks stand in the way of.
@@ -55,7 +55,7 @@ pub struct StoreConfig {
     /// Scrubbing (B1).
     pub scrub: ScrubConfig,
     /// Looking through places of zones that have forgotten something (L7).
-    pub suspects: SuspectsConfig,
+    pub suspects: QuarantineConfig,
     /// Taking abandoned parts apart.
     pub reaper: ReaperConfig,
     /// Buckets that were deleted with what they held.
@@ -115,11 +115,11 @@ impl Default for StoreConfig {
             session: SessionConfig::default(),
             works: true,
             repair: RepairConfig::default(),
-            condemned: CondemnedConfig::default(),
+            condemned: DeletionConfig::default(),
             collector: CollectorConfig::default(),
             compaction: CompactionConfig::default(),
             scrub: ScrubConfig::default(),
-            suspects: SuspectsConfig::default(),
+            suspects: QuarantineConfig::default(),
             reaper: ReaperConfig::default(),
             trash: TrashConfig::default(),
             settings: SettingsConfig::default(),

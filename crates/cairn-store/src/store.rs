@@ -8,13 +8,13 @@ use cairn_catalog::{Catalog, CatalogFuture, CloseSilentSessions, Standstill};
 use cairn_disk::Random;
 use cairn_replica::collector::{Collector, CollectorProgress};
 use cairn_replica::compact::{CompactionProgress, CompactionWorker};
-use cairn_replica::condemned::{CondemnedProgress, CondemnedWorker};
+use cairn_replica::condemned::{DeletionProgress, DeletionWorker};
 use cairn_replica::repair::{RepairProgress, RepairWorker};
 use cairn_replica::scrub::{ScrubProgress, ScrubWorker};
-use cairn_replica::suspects::{SuspectsProgress, SuspectsWorker};
+use cairn_replica::suspects::{QuarantineProgress, QuarantineWorker};
 use cairn_replica::works::Work;
 use cairn_replica::zones::{OperationCounts, ZoneHealth};
-use cairn_replica::{Replicator, SessionKeeper, Zones};
+use cairn_replica::{Replicator, SessionSupervisor, Zones};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{SessionId, ZoneIndex};
 use cairn_zone::Zone;
@@ -54,14 +54,14 @@ pub struct StoreParts {
 
 struct Workers {
     repair: RepairWorker,
-    condemned: CondemnedWorker,
+    condemned: DeletionWorker,
     collector: Collector,
     compaction: CompactionWorker,
     scrub: ScrubWorker,
-    suspects: SuspectsWorker,
+    suspects: QuarantineWorker,
     reaper: Reaper,
     trash: Trash,
-    keeper: SessionKeeper,
+    keeper: SessionSupervisor,
 }
 
 struct Running {
@@ -99,7 +99,7 @@ pub struct StoreStatus {
     /// Repair, and rebuilding of zones.
     pub repair: RepairProgress,
     /// Removing condemned blobs.
-    pub condemned: CondemnedProgress,
+    pub condemned: DeletionProgress,
     /// Collecting orphans.
     pub collector: CollectorProgress,
     /// Giving space back that live chunks stand in the way of.
@@ -107,7 +107,7 @@ pub struct StoreStatus {
     /// Scrubbing.
     pub scrub: ScrubProgress,
     /// Looking through places of zones that have forgotten something.
-    pub suspects: SuspectsProgress,
+    pub suspects: QuarantineProgress,
     /// Taking abandoned parts apart.
     pub reaper: ReaperProgress,
     /// What the replica layer has counted.
@@ -160,14 +160,14 @@ impl Store {
         let replicator = Replicator::start(zones, Arc::new(adapter), config.replicator.clone());
         let workers = Arc::new(Workers {
             repair: RepairWorker::new(Arc::clone(&replicator), config.repair.clone()),
-            condemned: CondemnedWorker::new(Arc::clone(&replicator), config.condemned.clone()),
+            condemned: DeletionWorker::new(Arc::clone(&replicator), config.condemned.clone()),
             collector: Collector::new(Arc::clone(&replicator), config.collector.clone()),
             compaction: CompactionWorker::new(Arc::clone(&replicator), config.compaction.clone()),
             scrub: ScrubWorker::new(Arc::clone(&replicator), config.scrub.clone()),
-            suspects: SuspectsWorker::new(Arc::clone(&replicator), config.suspects.clone()),
+            suspects: QuarantineWorker::new(Arc::clone(&replicator), config.suspects.clone()),
             reaper: Reaper::new(Arc::clone(&catalog), &config),
             trash: Trash::new(Arc::clone(&catalog), Arc::clone(&replicator), &config),
-            keeper: SessionKeeper::new(Arc::clone(&replicator), config.session.clone()),
+            keeper: SessionSupervisor::new(Arc::clone(&replicator), config.session.clone()),
         });
         let settings = SettingsCache::new(config.settings.clone(), keys);
         let core = Arc::new(Core { catalog, replicator, random, config, stopping: AtomicBool::new(false) });

@@ -40,7 +40,7 @@ pub enum Operation {
     Enumerate,
     /// [`Zone::usage`].
     Usage,
-    /// [`Zone::acquit`].
+    /// [`Zone::release_quarantine`].
     Acquit,
 }
 
@@ -211,14 +211,14 @@ impl FaultyZone {
         self.released.send_modify(|count| *count += 1);
     }
 
-    /// Takes the zone offline until [`FaultyZone::come_back`]. It has no incarnation, and every call returns [`ZoneError::Away`].
+    /// Takes the zone offline until [`FaultyZone::go_online`]. It has no incarnation, and every call returns [`ZoneError::Away`].
     /// That includes calls in progress, whose outcome is unknown.
-    pub fn go_away(&self, reason: &str) {
+    pub fn go_offline(&self, reason: &str) {
         self.state.lock().away = Some(reason.to_owned());
     }
 
-    /// Ends [`FaultyZone::go_away`].
-    pub fn come_back(&self) {
+    /// Ends [`FaultyZone::go_offline`].
+    pub fn go_online(&self) {
         self.state.lock().away = None;
     }
 
@@ -389,14 +389,14 @@ impl Zone for FaultyZone {
         self.inner.suspects()
     }
 
-    fn suspect_of(&self, locator: &Locator) -> Option<u32> {
-        self.inner.suspect_of(locator)
+    fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
+        self.inner.quarantined_volume_of(locator)
     }
 
-    fn acquit(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+    fn release_quarantine(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
         async move {
             let fault = self.choose(Operation::Acquit, |_| false);
-            self.with_faults(fault.as_ref(), self.inner.acquit(place)).await
+            self.with_faults(fault.as_ref(), self.inner.release_quarantine(place)).await
         }
         .boxed()
     }

@@ -82,7 +82,7 @@ pub enum ZoneError {
     /// The zone is online, but the server or disk that holds this chunk is not. This implies nothing about other chunks, or about
     /// whether this chunk still exists. Only reads and deletions return it, because a write moves on to another server.
     #[error("the server or volume that holds the chunk is unavailable: {0}")]
-    PlaceAway(String),
+    VolumeUnavailable(String),
     /// The zone has no space and stored nothing of this write. Reads and deletions still work.
     #[error("the zone is full: {0}")]
     Full(String),
@@ -173,7 +173,7 @@ pub trait Zone: Send + Sync + 'static {
     }
 
     /// The volume that this locator refers to, if that volume is quarantined. Does no I/O.
-    fn suspect_of(&self, locator: &Locator) -> Option<u32> {
+    fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
         let _ = locator;
         None
     }
@@ -181,7 +181,7 @@ pub trait Zone: Send + Sync + 'static {
     /// Releases a volume from quarantine, so that it takes writes again. The caller must first have verified every chunk in it
     /// that any catalog database references. Returns [`ZoneError::Refused`] if the volume is not quarantined. After any other
     /// error the release may still have taken effect.
-    fn acquit(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+    fn release_quarantine(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
         Box::pin(async move { Err(ZoneError::Refused(format!("volume {place} is not quarantined"))) })
     }
 }

@@ -23,7 +23,7 @@ async fn fills_up_and_resumes() {
 async fn a_new_incarnation_starts_empty() {
     let zone = MemoryZone::new(Incarnation(1));
     let locator = put(&zone, chunk_id(1), &payload(1, 10)).await;
-    zone.lose_memory(Incarnation(2));
+    zone.lose_data(Incarnation(2));
     assert_eq!(zone.incarnation(), Some(Incarnation(2)));
     assert!(matches!(zone.read(&locator, chunk_id(1), 0, 10).await, Err(ZoneError::NotFound)));
     put(&zone, chunk_id(2), &payload(2, 10)).await;

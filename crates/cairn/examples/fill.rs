@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn::embedded::{EngineSettings, Engines};
-use cairn_catalog::embedded::log::replicated::ZonePlace;
+use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_catalog::prelude::*;
 use cairn_catalog::{CloseSilentSessions, NewContent, OpenSession, PutVersion, VersionAttributes, WriteCondition};
 use cairn_disk::Environment;
@@ -62,7 +62,7 @@ async fn fill(command: CommandLine) -> Result<(), String> {
     let environment = Environment::real();
     let mut places = Vec::new();
     for name in ["geneva", "gland", "lucerne"] {
-        places.push(ZonePlace { name: name.parse().map_err(to_message)?, path: command.data.join(name) });
+        places.push(ZoneLocation { name: name.parse().map_err(to_message)?, path: command.data.join(name) });
     }
     std::fs::create_dir_all(&command.data).map_err(to_message)?;
     let places = places.try_into().map_err(|_| "three places")?;

@@ -12,9 +12,9 @@ use cairn_catalog::embedded::keyvalue::lsm_tree::LsmTreeOptions;
 use cairn_config::value::{boolean, choice, count_in, duration, duration_in, format_duration, format_size};
 use cairn_config::value::{listen_address, rate_in, size, size_in};
 use cairn_replica::compact::CompactionConfig;
-use cairn_replica::condemned::CondemnedConfig;
+use cairn_replica::condemned::DeletionConfig;
 use cairn_replica::scrub::ScrubConfig;
-use cairn_s3::observe::{AccessLogConfig, Form, Which};
+use cairn_s3::observe::{AccessLogConfig, AccessLogFilter, AccessLogFormat};
 use cairn_types::ZoneName;
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 
@@ -167,7 +167,7 @@ pub struct ServeOptions {
     ///
     /// The rate rises while there is a backlog. A zone that is low on space has no limit.
     #[arg(id = "garbage.deletes_per_second", long = "garbage-deletes-per-second", env = "CAIRN_GARBAGE_DELETES_PER_SECOND")]
-    #[arg(default_value_t = CondemnedConfig::default().deletes_per_second, value_parser = count_in(1..=1_000_000_u64))]
+    #[arg(default_value_t = DeletionConfig::default().deletes_per_second, value_parser = count_in(1..=1_000_000_u64))]
     #[arg(value_name = "COUNT", help_heading = BACKGROUND, hide_short_help = true)]
     pub garbage_deletes_per_second: u64,
     /// Chunks that compaction moves per second, per zone and catalog database; 1 to 1000000
@@ -403,14 +403,14 @@ impl MonitoringOptions {
     pub fn access_log(&self) -> AccessLogConfig {
         AccessLogConfig {
             which: match self.access_log {
-                AccessLogLevel::None => Which::None,
-                AccessLogLevel::Errors => Which::Errors,
-                AccessLogLevel::Changes => Which::Changes,
-                AccessLogLevel::All => Which::All,
+                AccessLogLevel::None => AccessLogFilter::None,
+                AccessLogLevel::Errors => AccessLogFilter::Errors,
+                AccessLogLevel::Changes => AccessLogFilter::Changes,
+                AccessLogLevel::All => AccessLogFilter::All,
             },
             form: match self.log_format {
-                LogFormat::Text => Form::Logfmt,
-                LogFormat::Json => Form::Json,
+                LogFormat::Text => AccessLogFormat::Logfmt,
+                LogFormat::Json => AccessLogFormat::Json,
             },
             one_in: self.access_log_one_in,
             slow_after: self.slow_request_threshold,

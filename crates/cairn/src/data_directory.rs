@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use cairn_catalog::embedded::log::replicated::ZonePlace;
+use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::{Disk, LockGuard, RealDisk};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ZoneIndex, ZoneName};
@@ -51,15 +51,15 @@ impl DataDirectory {
 }
 
 /// The three zones' directories: those in `zones`, or the default ones in `data` if `zones` is empty.
-pub fn places(data: &std::path::Path, zones: &[(ZoneName, PathBuf)]) -> Result<[ZonePlace; ZONE_COUNT], ServeError> {
-    let places: Vec<ZonePlace> = if zones.is_empty() {
-        let place = |name: &str| name.parse().ok().map(|name| ZonePlace { path: data.join(format!("{name}")), name });
+pub fn places(data: &std::path::Path, zones: &[(ZoneName, PathBuf)]) -> Result<[ZoneLocation; ZONE_COUNT], ServeError> {
+    let places: Vec<ZoneLocation> = if zones.is_empty() {
+        let place = |name: &str| name.parse().ok().map(|name| ZoneLocation { path: data.join(format!("{name}")), name });
         DEFAULT_ZONES.into_iter().filter_map(place).collect()
     } else {
         let absolute = |directory: &PathBuf| std::path::absolute(directory).unwrap_or_else(|_| directory.clone());
-        zones.iter().map(|(name, directory)| ZonePlace { name: name.clone(), path: absolute(directory) }).collect()
+        zones.iter().map(|(name, directory)| ZoneLocation { name: name.clone(), path: absolute(directory) }).collect()
     };
-    let places: [ZonePlace; ZONE_COUNT] = places.try_into().map_err(|given: Vec<_>| {
+    let places: [ZoneLocation; ZONE_COUNT] = places.try_into().map_err(|given: Vec<_>| {
         ServeError(format!(
             "a store has three zones: use --zone NAME=DIR three times or not at all. It was used {} times.",
             given.len()
@@ -79,7 +79,7 @@ pub fn places(data: &std::path::Path, zones: &[(ZoneName, PathBuf)]) -> Result<[
 }
 
 /// [`places`] for the zones of a gateway's flags or configuration file.
-pub fn zone_places(data: &Path, options: &ServeOptions) -> Result<[ZonePlace; ZONE_COUNT], ServeError> {
+pub fn zone_places(data: &Path, options: &ServeOptions) -> Result<[ZoneLocation; ZONE_COUNT], ServeError> {
     if options.file_zones.is_empty() {
         return places(data, &options.zones);
     }

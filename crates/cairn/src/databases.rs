@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_admin_server::Open;
+use cairn_admin_server::Database;
 use cairn_disk::Environment;
 use cairn_replica::works::Work;
 use cairn_store::api::ObjectStore;
@@ -74,8 +74,8 @@ impl Databases {
     }
 
     /// The admin server's view of all databases.
-    pub fn open(&self, environment: &Environment, engines: &Engines) -> Open {
-        let one = |store: &Arc<Store>, catalog, below, additional| Open {
+    pub fn open(&self, environment: &Environment, engines: &Engines) -> Database {
+        let one = |store: &Arc<Store>, catalog, below, additional| Database {
             store: store.clone(),
             catalog,
             below,

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_admin_server::Below;
+use cairn_admin_server::Backend;
 use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions};
-use cairn_catalog::embedded::log::replicated::ZonePlace;
+use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_catalog::embedded::machine::ReadSettings;
 use cairn_catalog::{Catalog, Limits};
 use cairn_disk::Environment;
@@ -35,7 +35,7 @@ const SILENCE_MIN: Duration = Duration::from_secs(60);
 /// The settings of the configured mode, before anything is opened or created.
 pub enum Foundation {
     /// Embedded mode: three local directories.
-    Directories([ZonePlace; ZONE_COUNT], Box<EngineSettings>),
+    Directories([ZoneLocation; ZONE_COUNT], Box<EngineSettings>),
     /// Clustered mode: a catalog in PostgreSQL and three SeaweedFS clusters.
     Clusters(Box<ClusteredSettings>),
 }
@@ -52,11 +52,11 @@ impl Foundation {
             scans_max: options.listings_max,
             ..ReadSettings::default()
         };
-        let (scrub_rest, usual) = (options.scrub_interval, LsmTreeOptions::default());
+        let (scrub_interval, usual) = (options.scrub_interval, LsmTreeOptions::default());
         let rows = LsmTreeOptions {
             cache_bytes: options.catalog_cache_size,
-            scrub_after: usual.scrub_after.min(scrub_rest),
-            scrub_rest,
+            scrub_after: usual.scrub_after.min(scrub_interval),
+            scrub_interval,
             scrub_bytes_per_second: u32::try_from(options.scrub_catalog_rate).unwrap_or(u32::MAX),
             ..usual
         };
@@ -130,7 +130,7 @@ impl Engines {
     }
 
     /// The admin server's view of the engines.
-    pub fn below(&self) -> Below {
+    pub fn below(&self) -> Backend {
         match self {
             Self::Directories(engines) => embedded_backend(engines),
             Self::Clusters(engines, _) => clustered_backend(engines),
@@ -179,7 +179,7 @@ pub(crate) fn clustered_store_config(primary_wait: Duration) -> StoreConfig {
 }
 
 /// Adds the zones that are low on space to a startup error, since that may be its cause.
-async fn with_free_space(environment: &Environment, places: &[ZonePlace; ZONE_COUNT], error: ServeError) -> ServeError {
+async fn with_free_space(environment: &Environment, places: &[ZoneLocation; ZONE_COUNT], error: ServeError) -> ServeError {
     let mut message = error.0;
     for place in places {
         // A zone that could not be created has no directory yet, so try its parent too.

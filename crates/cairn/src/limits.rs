@@ -151,7 +151,7 @@ impl LimitOptions {
                 connection_window_bytes: self.http2_connection_window.max(self.http2_stream_window) as u32,
                 wide_windows_bytes_max: self.http2_upload_memory,
                 resets_max: self.http2_max_resets,
-                suspect_requests_max: self.http2_max_suspect_requests,
+                untrusted_requests_max: self.http2_max_suspect_requests,
             },
             digest_threads: Some(self.digest_threads).filter(|count| *count > 0),
             shutdown_timeout: self.shutdown_timeout,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cairn_config::file::read_pem;
 use cairn_metrics::Counter;
-use cairn_s3::{Handshake, Protocol, Shaken};
+use cairn_s3::{Handshake, HandshakeResult, Protocol};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -220,7 +220,7 @@ pub async fn follow(all: Vec<Arc<Certificates>>, mut hangup: Option<Signal>, mut
 pub struct Tls(pub Arc<Certificates>);
 
 impl Handshake for Tls {
-    fn accept(&self, stream: TcpStream) -> BoxFuture<'static, io::Result<Shaken>> {
+    fn accept(&self, stream: TcpStream) -> BoxFuture<'static, io::Result<HandshakeResult>> {
         let acceptor = TlsAcceptor::from(self.0.in_use());
         Box::pin(async move {
             let stream = acceptor.accept(stream).await?;
@@ -228,7 +228,7 @@ impl Handshake for Tls {
                 Some(HTTP2) => Protocol::Http2,
                 _ => Protocol::Http1,
             };
-            Ok(Shaken { stream: Box::new(stream), protocol })
+            Ok(HandshakeResult { stream: Box::new(stream), protocol })
         })
     }
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
+use super::Suite;
 use super::service::Keys;
-use super::{Suite, tree};
 use crate::process::{Running, Streams};
 use crate::{clock, pages};
 

@@ -37,11 +37,11 @@ fn an_endpoint_is_a_host_and_a_port_with_tls() {
 
 #[test]
 fn bad_credentials_are_reported_before_connecting() {
-    let fails = |means: &Means, token: Option<&str>| {
-        let made = Endpoint::new("https://cairn.example", means, token.map(str::to_owned));
-        made.err().unwrap_or_else(|| panic!("{means:?} can be used")).message
+    let fails = |files: &EndpointFiles, token: Option<&str>| {
+        let made = Endpoint::new("https://cairn.example", files, token.map(str::to_owned));
+        made.err().unwrap_or_else(|| panic!("{files:?} can be used")).message
     };
-    let none = Means::default();
+    let none = EndpointFiles::default();
     assert!(fails(&none, None).contains("--token-file"), "{}", fails(&none, None));
     let short = fails(&none, Some("short-secret"));
     assert!(short.contains("CAIRN_ADMIN_TOKEN: line 1: a token needs") && !short.contains("short-secret"), "{short}");
@@ -49,15 +49,15 @@ fn bad_credentials_are_reported_before_connecting() {
     let root = tempfile::tempdir().unwrap();
     let empty = root.path().join("empty.pem");
     std::fs::write(&empty, "").unwrap();
-    let authority = Means { authority: Some(empty.clone()), ..Means::default() };
+    let authority = EndpointFiles { authority: Some(empty.clone()), ..EndpointFiles::default() };
     assert!(
         fails(&authority, Some(TOKEN)).contains("empty.pem cannot be used: it holds no certificate"),
         "{}",
         fails(&authority, Some(TOKEN))
     );
-    let certificate = Means { certificate: Some((empty.clone(), empty)), ..Means::default() };
+    let certificate = EndpointFiles { certificate: Some((empty.clone(), empty)), ..EndpointFiles::default() };
     assert!(fails(&certificate, None).contains("empty.pem cannot be used"));
-    let missing = Means { token_file: Some(root.path().join("missing")), ..Means::default() };
+    let missing = EndpointFiles { token_file: Some(root.path().join("missing")), ..EndpointFiles::default() };
     assert!(fails(&missing, None).contains("--token-file (CAIRN_ADMIN_TOKEN_FILE): "), "{}", fails(&missing, None));
 }
 
@@ -65,7 +65,7 @@ fn bad_credentials_are_reported_before_connecting() {
 fn the_token_is_sent_and_redacted() {
     let endpoint = Endpoint::new(
         "https://cairn.example",
-        &Means::default(),
+        &EndpointFiles::default(),
         Some(format!("new {TOKEN}\nold {}\n", TOKEN.replace('0', "1"))),
     )
     .unwrap();
@@ -100,8 +100,8 @@ async fn a_ca_certificate_on_the_server_is_rejected_with_advice() {
             let (stream, _) = listener.accept().await.unwrap();
             let _ = TlsAcceptor::from(Arc::new(config)).accept(stream).await;
         });
-        let means = Means { authority: Some(file), ..Means::default() };
-        let endpoint = Endpoint::new(&url, &means, Some(TOKEN.to_owned())).unwrap();
+        let files = EndpointFiles { authority: Some(file), ..EndpointFiles::default() };
+        let endpoint = Endpoint::new(&url, &files, Some(TOKEN.to_owned())).unwrap();
         match (endpoint.connect().await, message) {
             (Err(failure), Some(message)) => assert!(failure.message.contains(message), "{}", failure.message),
             (Ok(_), None) => {}

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use cairn_store::audit::{AuditConfig, AuditEnd, AuditReport, AuditStep, Wrong, ZoneFindings};
+use cairn_store::audit::{AuditConfig, AuditEnd, AuditReport, AuditStep, Problem, ZoneFindings};
 
 use crate::error::{ApiError, ApiResult};
-use crate::{Admin, Open};
+use crate::{Admin, Database};
 use cairn_admin_api::{self as api, AuditState, FailureCode, NewAudit};
 
 /// The longest wait before findings are rechecked.
 const SETTLE_SECONDS_MAX: u64 = 3600;
 
 /// `POST /v1/audit`.
-pub fn start(admin: &Admin, open: &Open, request: &NewAudit) -> ApiResult<api::Audit> {
+pub fn start(admin: &Admin, open: &Database, request: &NewAudit) -> ApiResult<api::Audit> {
     let mut config = AuditConfig::default();
     match request.bytes_per_second {
         Some(0) => return Err(ApiError::invalid("bytesPerSecond must be at least 1")),
@@ -37,7 +37,7 @@ pub fn start(admin: &Admin, open: &Open, request: &NewAudit) -> ApiResult<api::A
 }
 
 /// `GET /v1/audit`.
-pub fn get(admin: &Admin, open: &Open) -> ApiResult<api::Audit> {
+pub fn get(admin: &Admin, open: &Database) -> ApiResult<api::Audit> {
     let none = || ApiError::new(FailureCode::NotFound, "no audit has run since the gateway started");
     let names: Vec<String> = admin.places.iter().map(|(name, _)| name.to_string()).collect();
     let mut reports = open.databases().filter_map(|database| database.store.audit()).map(|report| shown(&report, &names));
@@ -80,7 +80,7 @@ fn merge(all: &mut api::Audit, additional: api::Audit) {
 }
 
 /// `DELETE /v1/audit`.
-pub fn stop(admin: &Admin, open: &Open) -> ApiResult<api::Audit> {
+pub fn stop(admin: &Admin, open: &Database) -> ApiResult<api::Audit> {
     open.databases().for_each(|database| database.store.stop_audit());
     get(admin, open)
 }
@@ -112,7 +112,7 @@ fn shown(report: &AuditReport, names: &[String]) -> api::Audit {
         left_over: zone.left_over,
         left_over_bytes: zone.left_over_bytes,
     };
-    let wrong = |Wrong { zone, words }: &Wrong| match zone.and_then(|zone| names.get(zone.get())) {
+    let wrong = |Problem { zone, words }: &Problem| match zone.and_then(|zone| names.get(zone.get())) {
         Some(name) => format!("{name}: {words}"),
         None => words.clone(),
     };

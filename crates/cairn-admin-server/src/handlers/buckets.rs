@@ -7,7 +7,7 @@ use cairn_types::BucketName;
 use cairn_types::records::UsageRecord;
 
 use super::directory::{default_account, find_account, find_tenant, iso8601};
-use crate::Open;
+use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::parameters::BucketRemoval;
 use cairn_admin_api::{
@@ -27,7 +27,7 @@ pub async fn find_bucket(store: &Store, tenant: &administered::Tenant, name: &st
 }
 
 /// `GET /v1/buckets`.
-pub async fn list(open: &Open, tenant: Option<&str>, after: Option<&str>, limit: u32) -> ApiResult<List<Bucket>> {
+pub async fn list(open: &Database, tenant: Option<&str>, after: Option<&str>, limit: u32) -> ApiResult<List<Bucket>> {
     let tenant = find_tenant(&open.store, tenant).await?;
     let after = after.map(str::to_owned);
     let request = ListBuckets { tenant: tenant.id, prefix: String::new(), after, limit: limit.min(PAGE_MAX) };
@@ -42,14 +42,14 @@ pub async fn list(open: &Open, tenant: Option<&str>, after: Option<&str>, limit:
 }
 
 /// `GET /v1/buckets/{name}`.
-pub async fn get(open: &Open, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
+pub async fn get(open: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
     let tenant = find_tenant(&open.store, tenant).await?;
     let found = find_bucket(&open.store, &tenant, name).await?;
     view(open, &tenant, &found).await?.ok_or_else(|| ApiError::from(StoreError::NoSuchBucket))
 }
 
 /// `POST /v1/buckets`.
-pub async fn create(open: &Open, request: NewBucket) -> ApiResult<Bucket> {
+pub async fn create(open: &Database, request: NewBucket) -> ApiResult<Bucket> {
     // A restored catalog may lack a bucket whose objects still exist. A new bucket with that name would hide them permanently.
     if open.catalog.generations().await.map_err(administered::AdministrationError::from)?.may_lack() {
         let message = "buckets cannot be created until the restored catalog is reviewed; see `cairn admin catalog status`. \
@@ -88,7 +88,7 @@ pub async fn create(open: &Open, request: NewBucket) -> ApiResult<Bucket> {
 }
 
 /// `POST /v1/buckets/{name}/versioning`.
-pub async fn set_versioning(open: &Open, tenant: Option<&str>, name: &str, request: SetVersioning) -> ApiResult<Bucket> {
+pub async fn set_versioning(open: &Database, tenant: Option<&str>, name: &str, request: SetVersioning) -> ApiResult<Bucket> {
     let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
     let versioning = if request.enabled { stored::Versioning::Enabled } else { stored::Versioning::Suspended };
     open.front.set_versioning(found.id, versioning).await?;
@@ -96,7 +96,7 @@ pub async fn set_versioning(open: &Open, tenant: Option<&str>, name: &str, reque
 }
 
 /// `POST /v1/buckets/{name}/quota`.
-pub async fn set_quota(open: &Open, tenant: Option<&str>, name: &str, request: Quota) -> ApiResult<Bucket> {
+pub async fn set_quota(open: &Database, tenant: Option<&str>, name: &str, request: Quota) -> ApiResult<Bucket> {
     let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
     let Quota { objects, bytes } = request;
     open.front.set_quota(found.id, stored::Quota { objects, bytes }).await?;
@@ -104,7 +104,7 @@ pub async fn set_quota(open: &Open, tenant: Option<&str>, name: &str, request: Q
 }
 
 /// `POST /v1/buckets/{name}/object-lock`.
-pub async fn set_object_lock(open: &Open, tenant: Option<&str>, name: &str, request: ObjectLock) -> ApiResult<Bucket> {
+pub async fn set_object_lock(open: &Database, tenant: Option<&str>, name: &str, request: ObjectLock) -> ApiResult<Bucket> {
     let found = find_bucket(&open.store, &find_tenant(&open.store, tenant).await?, name).await?;
     let default_retention = request.default_retention.map(|DefaultRetention { mode, days }| {
         if !(1..=stored::RetentionPeriod::DAYS_MAX).contains(&days) {
@@ -123,7 +123,7 @@ pub async fn set_object_lock(open: &Open, tenant: Option<&str>, name: &str, requ
 }
 
 /// Finds the bucket to delete. If the request has a creation time, a newer bucket with the same name does not match.
-pub async fn find_for_removal(open: &Open, name: &str, removal: &BucketRemoval) -> ApiResult<stored::Bucket> {
+pub async fn find_for_removal(open: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<stored::Bucket> {
     let BucketRemoval { tenant, created } = removal;
     let found = find_bucket(&open.store, &find_tenant(&open.store, tenant.as_deref()).await?, name).await?;
     match created {
@@ -135,7 +135,7 @@ pub async fn find_for_removal(open: &Open, name: &str, removal: &BucketRemoval) 
 }
 
 /// `DELETE /v1/buckets/{name}`.
-pub async fn delete(open: &Open, name: &str, removal: &BucketRemoval) -> ApiResult<Empty> {
+pub async fn delete(open: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<Empty> {
     let found = find_for_removal(open, name, removal).await?;
     match open.front.delete_bucket(found.id).await {
         Err(StoreError::BucketNotEmpty) => {
@@ -148,7 +148,7 @@ pub async fn delete(open: &Open, name: &str, removal: &BucketRemoval) -> ApiResu
 
 /// Describes a bucket from the database that holds it. For a bucket in an additional database, the first database has only the
 /// name and the owner. Returns `None` if the bucket was deleted.
-async fn view(open: &Open, tenant: &administered::Tenant, named: &stored::Bucket) -> ApiResult<Option<Bucket>> {
+async fn view(open: &Database, tenant: &administered::Tenant, named: &stored::Bucket) -> ApiResult<Option<Bucket>> {
     let lookup = async {
         if named.id.database() == 0 {
             return Ok(Some((named.clone(), open.store.usage(named.id).await?)));

@@ -9,14 +9,14 @@ use cairn_catalog::{Generations, RetireIncarnation};
 use cairn_types::{Incarnation, ZoneIndex};
 
 use crate::error::{ApiError, ApiResult};
-use crate::{Admin, Cluster, Form, Open};
+use crate::{Admin, Cluster, Database, Mode};
 use cairn_admin_api::{
     self as api, CatalogStatus, Empty, FailureCode, GiveUpVolumes, ReplaceZone, RestoredCatalog, ReviewedCatalog, ZonePhase,
     ZoneReplacement,
 };
 
 /// `GET /v1/catalog`, for all databases. An unavailable additional database is reported in its `problem` field.
-pub async fn catalog(open: &Open) -> ApiResult<CatalogStatus> {
+pub async fn catalog(open: &Database) -> ApiResult<CatalogStatus> {
     let mut status = catalog_of(open).await?;
     for database in &open.additional {
         let outcome = catalog_of(database).await;
@@ -33,11 +33,11 @@ pub async fn catalog(open: &Open) -> ApiResult<CatalogStatus> {
     Ok(status)
 }
 
-async fn catalog_of(open: &Open) -> ApiResult<CatalogStatus> {
+async fn catalog_of(open: &Database) -> ApiResult<CatalogStatus> {
     let seen = open.catalog.generations().await.map_err(failed)?;
     let primary = match &open.below.form {
-        Form::Directories(_) => None,
-        Form::Clusters { catalog, .. } => catalog.machine().believed_primary().map(|primary| api::CatalogPrimary {
+        Mode::Directories(_) => None,
+        Mode::Clusters { catalog, .. } => catalog.machine().believed_primary().map(|primary| api::CatalogPrimary {
             host: primary.place.host,
             port: primary.place.port,
             timeline: primary.life.timeline,
@@ -57,7 +57,7 @@ async fn catalog_of(open: &Open) -> ApiResult<CatalogStatus> {
 
 /// Selects a catalog database. With several there is no default: if the wrong one were marked as restored, garbage collection
 /// would continue on the right one.
-fn database(open: &Open, number: Option<usize>) -> ApiResult<&Open> {
+fn database(open: &Database, number: Option<usize>) -> ApiResult<&Database> {
     let last = open.additional.len();
     match number {
         None if last > 0 => Err(ApiError::invalid(format!(
@@ -72,13 +72,13 @@ fn database(open: &Open, number: Option<usize>) -> ApiResult<&Open> {
 }
 
 /// `POST /v1/catalog/restored`.
-pub async fn restored(open: &Open, request: RestoredCatalog) -> ApiResult<CatalogStatus> {
+pub async fn restored(open: &Database, request: RestoredCatalog) -> ApiResult<CatalogStatus> {
     database(open, request.database)?.catalog.note_restored().await.map_err(failed)?;
     catalog(open).await
 }
 
 /// `POST /v1/catalog/reviewed`. The review covers only the given generation and timeline, not later ones.
-pub async fn reviewed(open: &Open, request: ReviewedCatalog) -> ApiResult<CatalogStatus> {
+pub async fn reviewed(open: &Database, request: ReviewedCatalog) -> ApiResult<CatalogStatus> {
     let ReviewedCatalog { generation, unattested, database: number } = request;
     let seen = Generations { now: generation, reviewed: 0, unattested };
     database(open, number)?.catalog.note_reviewed(seen).await.map_err(failed)?;
@@ -97,13 +97,13 @@ fn failed(error: cairn_catalog::CatalogError) -> ApiError {
 const OUTAGE_MIN: Duration = Duration::from_secs(60);
 
 /// Finds a zone and its cluster by name.
-fn find<'a>(admin: &Admin, open: &'a Open, name: &str) -> ApiResult<(ZoneIndex, &'a Arc<dyn Cluster>)> {
+fn find<'a>(admin: &Admin, open: &'a Database, name: &str) -> ApiResult<(ZoneIndex, &'a Arc<dyn Cluster>)> {
     let place = admin.places.iter().position(|(zone, _)| zone.as_str() == name);
     let zone = place.and_then(|place| ZoneIndex::ALL.get(place).copied());
     let zone = zone.ok_or_else(|| ApiError::not_found(format!("there is no zone {name:?}")))?;
     match &open.below.form {
-        Form::Clusters { states, .. } => Ok((zone, &states[zone.get()])),
-        Form::Directories(_) => Err(ApiError::invalid(
+        Mode::Clusters { states, .. } => Ok((zone, &states[zone.get()])),
+        Mode::Directories(_) => Err(ApiError::invalid(
             "this command is for SeaweedFS zones. An embedded zone is rebuilt automatically when its directory is empty",
         )),
     }
@@ -115,7 +115,7 @@ fn refused<T>(message: &str) -> ApiResult<T> {
 
 /// `POST /v1/zones/{name}/replace`: starts a new incarnation of the zone in all databases. Fails if any chunk could lose its last
 /// copy.
-pub async fn replace(admin: &Admin, open: &Open, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
+pub async fn replace(admin: &Admin, open: &Database, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
     if open.additional.is_empty() {
         return replace_in(admin, open, name, request).await;
     }
@@ -141,7 +141,7 @@ pub async fn replace(admin: &Admin, open: &Open, name: &str, request: ReplaceZon
     Ok(response.unwrap_or_else(|| ZoneReplacement { name: name.to_owned(), done: true, before, next: before + 1 }))
 }
 
-async fn replace_in(admin: &Admin, open: &Open, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
+async fn replace_in(admin: &Admin, open: &Database, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
     let (zone, state) = find(admin, open, name)?;
     let view = open.catalog.zones().await.map_err(failed)?;
     let present = view.zones[zone.get()].incarnation;
@@ -190,7 +190,7 @@ async fn replace_in(admin: &Admin, open: &Open, name: &str, request: ReplaceZone
 }
 
 /// `POST /v1/zones/{name}/give-up-volumes`. Each volume belongs to one database.
-pub async fn give_up(admin: &Admin, open: &Open, name: &str, request: GiveUpVolumes) -> ApiResult<Empty> {
+pub async fn give_up(admin: &Admin, open: &Database, name: &str, request: GiveUpVolumes) -> ApiResult<Empty> {
     if request.volumes.is_empty() {
         return Err(ApiError::invalid("at least one volume is required"));
     }

@@ -11,7 +11,7 @@ use cairn_types::{BucketId, TenantId};
 
 use super::buckets::find_bucket;
 use super::directory::{TenantNames, check_line, default_account, find_account, find_tenant, iso8601};
-use crate::Open;
+use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::parameters::KeyFilter;
 use cairn_admin_api::{
@@ -35,7 +35,7 @@ impl Names {
         Self { tenants: TenantNames::of(tenant), ..Self::default() }
     }
 
-    async fn bucket(&mut self, open: &Open, id: BucketId) -> ApiResult<Option<String>> {
+    async fn bucket(&mut self, open: &Database, id: BucketId) -> ApiResult<Option<String>> {
         if let Some(name) = self.buckets.get(&id) {
             return Ok(name.clone());
         }
@@ -45,7 +45,7 @@ impl Names {
         Ok(name)
     }
 
-    async fn key(&mut self, open: &Open, found: AccessKeyInfo) -> ApiResult<Key> {
+    async fn key(&mut self, open: &Database, found: AccessKeyInfo) -> ApiResult<Key> {
         let mut grants = Vec::new();
         for grant in &found.grants {
             let (scope, bucket) = match grant.scope {
@@ -75,7 +75,7 @@ impl Names {
 }
 
 /// `GET /v1/keys`.
-pub async fn list(open: &Open, filter: &KeyFilter) -> ApiResult<List<Key>> {
+pub async fn list(open: &Database, filter: &KeyFilter) -> ApiResult<List<Key>> {
     let store = &open.store;
     let tenant = match filter {
         KeyFilter { tenant: None, account: None, bucket: None, .. } => None,
@@ -106,7 +106,7 @@ pub async fn list(open: &Open, filter: &KeyFilter) -> ApiResult<List<Key>> {
 }
 
 /// `POST /v1/keys`.
-pub async fn create(open: &Open, request: NewKey) -> ApiResult<CreatedKey> {
+pub async fn create(open: &Database, request: NewKey) -> ApiResult<CreatedKey> {
     let store = &open.store;
     let NewKey { grants, tenant, account, description, credentials } = request;
     let description = description.unwrap_or_default();
@@ -204,7 +204,7 @@ async fn refuse_taken(store: &Store, credentials: &Credentials) -> ApiResult<()>
 }
 
 /// `POST /v1/keys/{accessKeyId}/expiry`. An earlier expiry stays in effect.
-pub async fn expire(open: &Open, access_key_id: &str, request: ExpireKey) -> ApiResult<Key> {
+pub async fn expire(open: &Database, access_key_id: &str, request: ExpireKey) -> ApiResult<Key> {
     if request.seconds > EXPIRY_SECONDS_MAX {
         return Err(ApiError::invalid(format!("seconds must be at most {EXPIRY_SECONDS_MAX} (one year)")));
     }
@@ -221,7 +221,7 @@ pub async fn expire(open: &Open, access_key_id: &str, request: ExpireKey) -> Api
 }
 
 /// `DELETE /v1/keys/{accessKeyId}`.
-pub async fn revoke(open: &Open, access_key_id: &str) -> ApiResult<Empty> {
+pub async fn revoke(open: &Database, access_key_id: &str) -> ApiResult<Empty> {
     match open.store.revoke_access_key(access_key_id).await {
         Err(AdministrationError::NotFound(_)) => {
             Err(ApiError::not_found(format!("there is no key {access_key_id:?}; see `cairn admin key list`")))

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::error::{ApiError, ApiResult};
-use crate::{Admin, Destination, Open};
+use crate::{Admin, Database, Destination};
 use cairn_admin_api::{self as api, FailureCode, MigrationState, NewMigration};
 
 /// How long the destination store may take to finish its uploads and close its session.
@@ -39,7 +39,7 @@ struct Ended {
 }
 
 /// `POST /v1/migration`. The gateway reads the configuration file, so the route accepts only local callers.
-pub fn start(admin: &Admin, open: &Open, request: NewMigration) -> ApiResult<api::Migration> {
+pub fn start(admin: &Admin, open: &Database, request: NewMigration) -> ApiResult<api::Migration> {
     let mut slot = admin.migration.lock();
     if let Some(present) = slot.as_ref()
         && present.state() != MigrationState::Stopped

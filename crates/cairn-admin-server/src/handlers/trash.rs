@@ -7,13 +7,13 @@ use cairn_types::{BucketId, BucketName, TenantId};
 
 use super::buckets::{self, find_for_removal};
 use super::directory::iso8601;
-use crate::Open;
+use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::parameters::BucketRemoval;
 use cairn_admin_api::{Bucket, FailureCode, List, RestoreBucket, TrashedBucket};
 
 /// `GET /v1/trash`, in the order in which the buckets were created.
-pub async fn list(open: &Open, after: Option<&str>, limit: u32) -> ApiResult<List<TrashedBucket>> {
+pub async fn list(open: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<TrashedBucket>> {
     let page = open.store.trash(after.map(str::to_owned), limit).await?;
     let next = if page.is_truncated { page.entries.last().map(|last| id_text(last.id)) } else { None };
     let mut items = Vec::new();
@@ -24,7 +24,7 @@ pub async fn list(open: &Open, after: Option<&str>, limit: u32) -> ApiResult<Lis
 }
 
 /// `POST /v1/buckets/{name}/trash`.
-pub async fn put(open: &Open, name: &str, removal: &BucketRemoval) -> ApiResult<TrashedBucket> {
+pub async fn put(open: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<TrashedBucket> {
     let found = find_for_removal(open, name, removal).await?;
     match open.store.trash_bucket(found.id).await {
         Ok(found) => view(&open.store, found).await,
@@ -40,7 +40,7 @@ pub async fn put(open: &Open, name: &str, removal: &BucketRemoval) -> ApiResult<
 }
 
 /// `POST /v1/trash/{id}/restore`.
-pub async fn restore(open: &Open, id: &str, request: &RestoreBucket) -> ApiResult<Bucket> {
+pub async fn restore(open: &Database, id: &str, request: &RestoreBucket) -> ApiResult<Bucket> {
     let unknown = || ApiError::not_found(format!("there is no bucket {id:?} in the trash"));
     let bucket = id.strip_prefix("trash-").and_then(|id| id.parse().ok()).map(BucketId).ok_or_else(unknown)?;
     let name = request.name.as_deref().map(str::parse::<BucketName>).transpose();

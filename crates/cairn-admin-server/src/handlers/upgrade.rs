@@ -4,11 +4,11 @@ use cairn_admin_api::{DatabaseFormat, FailureCode, UpgradeStatus};
 use cairn_types::StoreFormat;
 use futures::future::join_all;
 
-use crate::Open;
+use crate::Database;
 use crate::error::{ApiError, ApiResult};
 
 /// `GET /v1/upgrade`. Fails if any catalog database is unavailable, because its state decides whether a rollback is possible.
-pub async fn status(open: &Open) -> ApiResult<UpgradeStatus> {
+pub async fn status(open: &Database) -> ApiResult<UpgradeStatus> {
     let outcomes = join_all(open.databases().map(|database| database.store.format_status())).await;
     let mut databases = Vec::new();
     for (database, outcome) in outcomes.into_iter().enumerate() {
@@ -37,7 +37,7 @@ fn combine(databases: Vec<DatabaseFormat>, latest_format: u32) -> UpgradeStatus 
 }
 
 /// `POST /v1/upgrade/finalize`. A database that fails does not cancel the others, and repeating the request completes it.
-pub async fn finalize(open: &Open) -> ApiResult<UpgradeStatus> {
+pub async fn finalize(open: &Database) -> ApiResult<UpgradeStatus> {
     let incomplete = |cause: String| {
         let message = format!("{cause}. The upgrade may be partly finalized; run `cairn admin upgrade finalize` again.");
         ApiError::new(FailureCode::OutcomeUnknown, message)

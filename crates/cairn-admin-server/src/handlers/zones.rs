@@ -8,7 +8,7 @@ use cairn_store::StoreStatus;
 use cairn_types::ZoneIndex;
 
 use crate::error::ApiResult;
-use crate::{Admin, Open};
+use crate::{Admin, Database};
 use cairn_admin_api::{self as api, ZonePhase};
 
 /// The deadline for a zone to report its usage.
@@ -63,7 +63,7 @@ fn merge(all: &mut api::StoreStatus, number: usize, additional: api::StoreStatus
     repair.damage_cleared += other.damage_cleared;
 }
 
-async fn status_of(admin: &Admin, open: &Open, reason: Option<String>) -> api::StoreStatus {
+async fn status_of(admin: &Admin, open: &Database, reason: Option<String>) -> api::StoreStatus {
     let status = open.store.status();
     let mut zones = Vec::new();
     for (index, (name, path)) in ZoneIndex::ALL.into_iter().zip(&admin.places) {
@@ -95,7 +95,7 @@ async fn status_of(admin: &Admin, open: &Open, reason: Option<String>) -> api::S
     api::StoreStatus { store, ready: reason.is_none(), reason, notices: Vec::new(), zones, repair }
 }
 
-async fn chunks(open: &Open, zone: ZoneIndex) -> Result<api::Chunks, String> {
+async fn chunks(open: &Database, zone: ZoneIndex) -> Result<api::Chunks, String> {
     match tokio::time::timeout(USAGE_TIMEOUT, open.below.slots[zone.get()].usage()).await {
         Ok(Ok(usage)) => Ok(api::Chunks { count: usage.chunks, bytes: usage.bytes, free_bytes: usage.free_bytes }),
         Ok(Err(cairn_zone::ZoneError::Away(reason))) => Err(reason),
@@ -108,7 +108,7 @@ async fn chunks(open: &Open, zone: ZoneIndex) -> Result<api::Chunks, String> {
 ///
 /// Repair's own count is only as fresh as its last scan. Before the first scan, or just after a zone has lost its data, it would
 /// report nothing to repair, and an administrator might take the next zone offline.
-async fn incomplete(open: &Open) -> Option<(bool, u64)> {
+async fn incomplete(open: &Database) -> Option<(bool, u64)> {
     let zones = ZoneIndex::ALL.into_iter().collect();
     let query = async {
         let view = open.catalog.zones().await.ok()?;
@@ -120,7 +120,7 @@ async fn incomplete(open: &Open) -> Option<(bool, u64)> {
     tokio::time::timeout(CATALOG_TIMEOUT, query).await.ok().flatten()
 }
 
-async fn repair(open: &Open, status: &StoreStatus) -> api::Repair {
+async fn repair(open: &Database, status: &StoreStatus) -> api::Repair {
     let progress = &status.repair;
     let incomplete = incomplete(open).await;
     api::Repair {
@@ -138,7 +138,7 @@ async fn repair(open: &Open, status: &StoreStatus) -> api::Repair {
 }
 
 /// Explains why the store does not accept writes. `/readyz` serves this without authentication, so it must not contain paths.
-pub fn why_not_ready(admin: &Admin, open: &Open) -> String {
+pub fn why_not_ready(admin: &Admin, open: &Database) -> String {
     let status = open.store.status();
     let is_online = |index| matches!(open.below.phase(index), ZonePhase::Voting | ZonePhase::Serving);
     let takes = |index: &ZoneIndex| {

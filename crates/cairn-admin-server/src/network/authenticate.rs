@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::attempts::{Attempts, Verdict};
 use super::tokens::Tokens;
 use crate::caller::{Caller, Credential};
-use crate::connections::Answer;
+use crate::connections::HttpResponse;
 use crate::error::ApiError;
 use cairn_admin_api::FailureCode;
 
@@ -88,7 +88,7 @@ pub(crate) fn presented(headers: &HeaderMap) -> Presented<'_> {
 
 impl Authenticator {
     /// Returns the caller, or the response that rejects the request. May block on the disk.
-    pub fn admit(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Box<Answer>> {
+    pub fn admit(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Box<HttpResponse>> {
         let known = |credential| Caller::Network { from: peer.address, credential };
         let by_certificate = || peer.certificate.clone().map(|fingerprint| known(Credential::Certificate(fingerprint)));
         let Some(tokens) = &self.tokens else {
@@ -119,7 +119,7 @@ impl Authenticator {
         }
     }
 
-    fn refuse(&self, peer: &Peer, why: &str) -> Answer {
+    fn refuse(&self, peer: &Peer, why: &str) -> HttpResponse {
         match self.attempts.failed(Source::of(peer.address.ip()), Instant::now()) {
             Verdict::Reported { unlogged } => {
                 tracing::warn!(from = %peer.address, unlogged, why, "administration: refused");
@@ -146,7 +146,7 @@ impl Authenticator {
     }
 }
 
-fn too_many(retry_after: Duration) -> Answer {
+fn too_many(retry_after: Duration) -> HttpResponse {
     let seconds = retry_after.as_secs() + 1;
     let message = format!("Too many authentication failures from your address. Wait {seconds} s, or use a valid credential.");
     let mut response = rejection(ApiError::new(FailureCode::TooManyAttempts, message));
@@ -155,7 +155,7 @@ fn too_many(retry_after: Duration) -> Answer {
 }
 
 /// Builds a rejection that closes the connection, so that nothing more is read from it.
-pub fn rejection(error: ApiError) -> Answer {
+pub fn rejection(error: ApiError) -> HttpResponse {
     let mut response = error.into_response();
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     response

@@ -28,7 +28,7 @@ pub use self::authenticate::TokenSource;
 use self::authenticate::{Authenticator, Peer};
 pub use self::tokens::Tokens;
 use self::tokens::hexadecimal;
-use super::connections::{self, Answer};
+use super::connections::{self, HttpResponse};
 use super::error::ApiError;
 use super::{Admin, router};
 use cairn_admin_api::FailureCode;
@@ -137,7 +137,7 @@ impl Server {
         }
     }
 
-    async fn respond(self: Arc<Self>, peer: Peer, config: Arc<ServerConfig>, request: http::Request<Incoming>) -> Answer {
+    async fn respond(self: Arc<Self>, peer: Peer, config: Arc<ServerConfig>, request: http::Request<Incoming>) -> HttpResponse {
         let (server, headers) = (self.clone(), request.headers().clone());
         let admitting = tokio::task::spawn_blocking(move || {
             if peer.certificate.is_some() && !Arc::ptr_eq(&config, &(server.tls)()) {

@@ -16,7 +16,7 @@ impl From<KeyValueError> for CatalogError {
             KeyValueError::Io { source, .. } => Self::Unavailable(format!("the catalog's files: {source}")),
             KeyValueError::Stalled { detail } => Self::Busy(detail),
             KeyValueError::TooLong { .. } => Self::Refused(error.to_string()),
-            KeyValueError::InUse { .. } | KeyValueError::OutOfOrder { .. } | KeyValueError::RoomChanged => {
+            KeyValueError::InUse { .. } | KeyValueError::OutOfOrder { .. } | KeyValueError::FreeSpaceChanged => {
                 Self::Unavailable("the catalog's store is not in order".to_owned())
             }
         }

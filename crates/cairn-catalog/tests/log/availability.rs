@@ -14,9 +14,9 @@ use crate::world::{Process, World, ZONES, append, path, places, settings};
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::model::ModelEngine;
 use cairn_catalog::embedded::keyvalue::{KeyValue, KeyValueEngine, KeyValueError, Table, Write};
-use cairn_catalog::embedded::log::keeper::ZonePhase;
-use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZonePlace};
+use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZoneLocation};
 use cairn_catalog::embedded::log::sequencer::{Context, Machine, Unavailable};
+use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::{Command, Query};
@@ -32,7 +32,7 @@ use cairn_types::{Incarnation, ZoneIndex};
 async fn writes_and_reads_leave_a_zone_that_hangs() {
     for in_apply in [false, true] {
         let directory = tempfile::tempdir().unwrap();
-        let places = ZONES.map(|zone| ZonePlace { name: zone.parse().unwrap(), path: directory.path().join(zone) });
+        let places = ZONES.map(|zone| ZoneLocation { name: zone.parse().unwrap(), path: directory.path().join(zone) });
         let model = ModelEngine::new();
         let zone_faults: Vec<_> = places.iter().map(|place| (place.path.clone(), Arc::<Faults>::default())).collect();
         let engine = Arc::new(FaultyEngine(model.clone(), zone_faults.clone()));
@@ -125,7 +125,7 @@ async fn reads_leave_a_zone_that_hangs_while_nothing_is_written() {
 
 /// A catalog with the production timeouts, and the fault switches of its zones.
 async fn catalog_with_faults(directory: &Path) -> (Arc<LogMachine>, Vec<(PathBuf, Arc<Faults>)>) {
-    let places = ZONES.map(|zone| ZonePlace { name: zone.parse().unwrap(), path: directory.join(zone) });
+    let places = ZONES.map(|zone| ZoneLocation { name: zone.parse().unwrap(), path: directory.join(zone) });
     let zone_faults: Vec<_> = places.iter().map(|place| (place.path.clone(), Arc::<Faults>::default())).collect();
     let engine = Arc::new(FaultyEngine(ModelEngine::new(), zone_faults.clone()));
     let own = Settings { sequencer: Settings::default().sequencer, ..settings() };
@@ -182,7 +182,7 @@ async fn tenants(catalog: &LogCatalog) -> CatalogResult<Vec<String>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scans_leave_zones_that_hang_and_block_few_threads() {
     let directory = tempfile::tempdir().unwrap();
-    let places = ZONES.map(|zone| ZonePlace { name: zone.parse().unwrap(), path: directory.path().join(zone) });
+    let places = ZONES.map(|zone| ZoneLocation { name: zone.parse().unwrap(), path: directory.path().join(zone) });
     let zone_faults: Vec<_> = places.iter().map(|place| (place.path.clone(), Arc::<Faults>::default())).collect();
     let engine = Arc::new(FaultyEngine(ModelEngine::new(), zone_faults.clone()));
     let environment = Environment::real();
@@ -391,7 +391,7 @@ async fn start_with_default_grace(world: &mut World) -> Process {
     let executor = SimExecutor::default();
     let environment = environment_with(&world.disk, world.clock.clone(), 1, executor.clone());
     let mut own = settings();
-    own.keeper.empty_grace = Settings::default().keeper.empty_grace;
+    own.supervisor.empty_grace = Settings::default().supervisor.empty_grace;
     let engine = Arc::new(world.engine.boot(&world.disk));
     let store = Arc::new(Replicated::open(environment, places(), own, engine, Lists).await.unwrap());
     all_vote(&store).await;

@@ -13,8 +13,8 @@ use cairn_catalog::embedded::keyvalue::model::ModelEngine;
 use cairn_catalog::embedded::keyvalue::{
     Applied, KeyValue, KeyValueEngine, KeyValueError, Rows, Snapshot, Statistics, Table, Write,
 };
-use cairn_catalog::embedded::log::keeper::{KeeperSettings, ZonePhase, ZoneStatus};
-use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZonePlace};
+use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZoneLocation};
+use cairn_catalog::embedded::log::supervisor::{SupervisorSettings, ZonePhase, ZoneStatus};
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
 use cairn_catalog::prelude::*;
@@ -30,7 +30,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use crate::quota::{OBJECTS_MAX, takes_no_more_than_the_quota_from_many_at_once};
+use crate::quota::{OBJECTS_MAX, concurrent_writes_respect_the_quota};
 
 /// A clock that tests can advance beyond another clock.
 struct Ahead {
@@ -67,10 +67,10 @@ impl OnLog {
         let clock = Arc::new(Ahead { clock: environment.clock.clone(), by: Mutex::default() });
         environment.clock = clock.clone();
         let places = ["geneva", "gland", "lucerne"]
-            .map(|name| ZonePlace { name: name.parse().expect("a zone's name"), path: root.join(name) });
-        let keeper = KeeperSettings { retry_min: Duration::from_millis(5), ..KeeperSettings::default() };
+            .map(|name| ZoneLocation { name: name.parse().expect("a zone's name"), path: root.join(name) });
+        let supervisor = SupervisorSettings { retry_min: Duration::from_millis(5), ..SupervisorSettings::default() };
         let log = LogSettings { file_bytes: 1 << 20, spare_files: 1, nonce_seed: 0 };
-        let settings = Settings { log, keeper, ..Settings::default() };
+        let settings = Settings { log, supervisor, ..Settings::default() };
         let machine = CatalogMachine::new(Limits::default());
         let executor = environment.executor.clone();
         let log = Arc::new(Replicated::open(environment, places, settings, engine, machine).await.expect("an open log"));
@@ -357,7 +357,7 @@ async fn corruption_in_unread_rows_is_repaired_in_every_zone() {
     let subject = OnLog::real_with(LsmTreeOptions {
         memtable_bytes: 8 << 10,
         scrub_after: often,
-        scrub_rest: often,
+        scrub_interval: often,
         ..LsmTreeOptions::default()
     })
     .await;
@@ -407,14 +407,14 @@ async fn conforms_on_real_files() {
 #[tokio::test(start_paused = true)]
 async fn many_writers_at_once_get_exactly_the_quota_on_the_simulated_disk() {
     let subject = OnLog::simulated(3).await;
-    takes_no_more_than_the_quota_from_many_at_once(&World::new(&subject).await, OBJECTS_MAX).await;
+    concurrent_writes_respect_the_quota(&World::new(&subject).await, OBJECTS_MAX).await;
     subject.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_writers_at_once_get_exactly_the_quota_on_real_files() {
     let subject = OnLog::real().await;
-    takes_no_more_than_the_quota_from_many_at_once(&World::new(&subject).await, OBJECTS_MAX).await;
+    concurrent_writes_respect_the_quota(&World::new(&subject).await, OBJECTS_MAX).await;
     subject.close().await;
 }
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::embedded::log::batch::{FileHeader, FrameHeader};
-use cairn_catalog::embedded::log::keeper::ZonePhase;
 use cairn_catalog::embedded::log::replicated::StartError;
-use cairn_catalog::embedded::log::rules::{Rule, take_out};
+use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
+use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_testkit::sim_disk::Operation;
 use cairn_testkit::sim_environment::simulate;
 
@@ -18,9 +18,9 @@ use crate::world::{World, append, path};
 /// Runs the scenario with the rule and expects success, then without it and expects a loss.
 fn with_and_without<F: Future<Output = Result<(), String>>>(rule: Rule, schedule: impl Fn() -> F) {
     assert_eq!(simulate(schedule()), Ok(()));
-    take_out(Some(rule));
+    disable_rule(Some(rule));
     let without = simulate(schedule());
-    take_out(None);
+    disable_rule(None);
     assert!(without.is_err(), "nothing was lost without {rule:?}");
 }
 

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::{
     Applied, KeyValue, KeyValueEngine, KeyValueError, Rows, Snapshot, Statistics, Table, Write,
 };
-use cairn_catalog::embedded::log::keeper::ZonePhase;
 use cairn_catalog::embedded::log::replicated::Replicated;
 use cairn_catalog::embedded::log::sequencer::Machine;
+use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_disk::zone_directory::Identity;
 use cairn_testkit::sim_disk::{FaultId, Operation};
 use parking_lot::Mutex;

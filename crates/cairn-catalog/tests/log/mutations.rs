@@ -1,16 +1,16 @@
 //! Disables each rule once. If no seed failed, the simulation would prove nothing about that rule. L2, L5, L6, L7 and L9 have
 //! their own scenarios in `drills`.
 
-use cairn_catalog::embedded::log::rules::{Rule, take_out};
+use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
 
 use crate::world::World;
 
 /// The first seed that fails without the rule, and how.
 fn failing(rule: Rule, seeds: std::ops::Range<u64>) -> Option<String> {
     for seed in seeds {
-        take_out(Some(rule));
+        disable_rule(Some(rule));
         let result = std::panic::catch_unwind(|| World::run(seed, 6));
-        take_out(None);
+        disable_rule(None);
         match result {
             Ok(Ok(())) => {}
             Ok(Err(reason)) => return Some(format!("seed {seed}: {reason}")),

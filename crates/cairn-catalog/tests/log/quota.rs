@@ -13,7 +13,7 @@ pub const OBJECTS_MAX: usize = 5;
 
 /// At least the quota and at most `taken_max`, the engine's limit, of the concurrent writes succeed. After that the bucket is
 /// full until an object is deleted.
-pub async fn takes_no_more_than_the_quota_from_many_at_once(world: &World<'_>, taken_max: usize) {
+pub async fn concurrent_writes_respect_the_quota(world: &World<'_>, taken_max: usize) {
     let quota = Quota { objects: Some(OBJECTS_MAX as u64), bytes: None };
     let setting = BucketSetting::Quota(quota);
     world.catalog.configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.expect("a quota");

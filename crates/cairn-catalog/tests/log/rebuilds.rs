@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_catalog::embedded::keyvalue::model::ModelEngine;
-use cairn_catalog::embedded::log::keeper::ZonePhase;
-use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZonePlace};
+use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZoneLocation};
 use cairn_catalog::embedded::log::sequencer::SequencerSettings;
+use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::Identity;
 use cairn_testkit::sim_disk::Operation;
@@ -22,11 +22,11 @@ use crate::world::{World, ZONES, path, places, settings};
 
 /// Three voting zones on real files and threads, with their fault switches.
 async fn lists_with_faults(directory: &Path) -> (Replicated<Lists>, [Arc<Faults>; 3]) {
-    let places = ZONES.map(|zone| ZonePlace { name: zone.parse().unwrap(), path: directory.join(zone) });
+    let places = ZONES.map(|zone| ZoneLocation { name: zone.parse().unwrap(), path: directory.join(zone) });
     let zone_faults = places.each_ref().map(|place| (place.path.clone(), Arc::<Faults>::default()));
     let engine = Arc::new(FaultyEngine(ModelEngine::new(), zone_faults.to_vec()));
     let mut own = Settings { sequencer: Settings::default().sequencer, ..settings() };
-    own.keeper.empty_grace = Duration::from_hours(1);
+    own.supervisor.empty_grace = Duration::from_hours(1);
     let store = Replicated::open(Environment::real(), places, own, engine, Lists).await.unwrap();
     all_vote(&store).await;
     (store, zone_faults.map(|(_, faults)| faults))
@@ -70,7 +70,7 @@ async fn zones_with_faults(world: &World, sequencer: SequencerSettings) -> (Repl
     let environment = environment_with(&world.disk, world.clock.clone(), 7, SimExecutor::default());
     let engine = Arc::new(FaultyEngine(world.engine.boot(&world.disk), zone_faults.to_vec()));
     let mut own = Settings { sequencer, ..settings() };
-    (own.keeper.copy_rows, own.keeper.retry_min) = (1, Duration::from_millis(10));
+    (own.supervisor.copy_rows, own.supervisor.retry_min) = (1, Duration::from_millis(10));
     let store = Replicated::open(environment, places(), own, engine, Lists).await.unwrap();
     all_vote(&store).await;
     for list in 0..LIST_COUNT {

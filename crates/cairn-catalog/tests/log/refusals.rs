@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use cairn_catalog::embedded::log::batch::{FRAME_HEADER_LENGTH, FileHeader, FrameHeader};
-use cairn_catalog::embedded::log::keeper::ZonePhase;
 use cairn_catalog::embedded::log::replicated::StartError;
+use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_disk::zone_directory::Identity;
 use cairn_testkit::sim_environment::simulate;
 

@@ -15,9 +15,9 @@ use cairn_catalog::embedded::keyvalue::{
     Applied, KeyValue, KeyValueEngine, KeyValueError, Rows, Snapshot, Statistics, Table, Write,
 };
 use cairn_catalog::embedded::log::batch::{Batch, FRAME_HEADER_LENGTH, FileHeader, FrameHeader, Marks, Position};
-use cairn_catalog::embedded::log::keeper::ZonePhase;
 use cairn_catalog::embedded::log::replicated::{Replicated, Settings, StartError};
 use cairn_catalog::embedded::log::sequencer::{Context, Machine};
+use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_catalog::embedded::log::zone_log::{Base, LogSettings, ZoneLog};
 use cairn_disk::Disk;
 use cairn_disk::zone_directory::{IDENTITY_FORMAT, Identity, ZoneDirectory, ZoneState};
@@ -501,13 +501,13 @@ fn shutdown_finishes_without_a_quorum() {
     });
 }
 
-/// The log is retained for an offline zone, up to `away_bytes_max`.
+/// The log is retained for an offline zone, up to `offline_bytes_max`.
 #[test]
 fn the_log_is_retained_for_an_offline_zone() {
     simulate(async {
         let world = World::new(13);
         let mut own = settings();
-        own.sequencer.away_bytes_max = 1 << 30;
+        own.sequencer.offline_bytes_max = 1 << 30;
         let (store, _executor) = open_bodies(&world, own, 3).await.unwrap();
         all_vote(&store).await;
         let lucerne = away(&world, 2);
@@ -612,7 +612,7 @@ fn a_start_has_time_to_copy_a_catalog() {
     simulate(async {
         let mut world = World::new(15);
         let mut own = settings();
-        own.keeper.source_timeout = Duration::from_secs(5);
+        own.supervisor.source_timeout = Duration::from_secs(5);
         let (store, executor) = open_bodies(&world, own.clone(), 3).await.unwrap();
         all_vote(&store).await;
         let lucerne = away(&world, 2);

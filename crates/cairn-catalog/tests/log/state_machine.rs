@@ -12,7 +12,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use proptest::prelude::*;
 
-use crate::quota::{OBJECTS_MAX, takes_no_more_than_the_quota_from_many_at_once};
+use crate::quota::{OBJECTS_MAX, concurrent_writes_respect_the_quota};
 
 /// An in-memory catalog with a manual clock. It checks its row invariants when it is dropped.
 struct InMemory {
@@ -64,7 +64,7 @@ async fn conforms_with_unapplied_rows() {
 #[tokio::test(start_paused = true)]
 async fn many_writers_at_once_get_exactly_the_quota() {
     let subject = InMemory::new(1, Limits::default());
-    takes_no_more_than_the_quota_from_many_at_once(&World::new(&subject).await, OBJECTS_MAX).await;
+    concurrent_writes_respect_the_quota(&World::new(&subject).await, OBJECTS_MAX).await;
 }
 
 /// A body with the maximum number of chunks and the longest locators fits in the commits that write, copy and delete it.

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::KeyValueEngine;
 use cairn_catalog::embedded::log::applier::ApplierSettings;
 use cairn_catalog::embedded::log::batch::{Batch, FRAME_HEADER_LENGTH, FileHeader, FrameHeader, Position};
-use cairn_catalog::embedded::log::keeper::{KeeperSettings, ZonePhase};
-use cairn_catalog::embedded::log::replicated::{Replicated, Settings, StartError, ZonePlace};
+use cairn_catalog::embedded::log::replicated::{Replicated, Settings, StartError, ZoneLocation};
 use cairn_catalog::embedded::log::sequencer::{SequencerSettings, Unavailable};
+use cairn_catalog::embedded::log::supervisor::{SupervisorSettings, ZonePhase};
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_testkit::sim_disk::{Operation, SimDisk};
 use cairn_testkit::sim_engine::SimEngine;
@@ -31,8 +31,8 @@ pub fn path(zone: usize) -> PathBuf {
     PathBuf::from("/data").join(ZONES[zone])
 }
 
-pub fn places() -> [ZonePlace; 3] {
-    [0, 1, 2].map(|zone| ZonePlace { name: ZONES[zone].parse().unwrap(), path: path(zone) })
+pub fn places() -> [ZoneLocation; 3] {
+    [0, 1, 2].map(|zone| ZoneLocation { name: ZONES[zone].parse().unwrap(), path: path(zone) })
 }
 
 pub fn settings() -> Settings {
@@ -41,21 +41,21 @@ pub fn settings() -> Settings {
         sequencer: SequencerSettings {
             recent_bytes_max: 8 << 10,
             lag_bytes_max: 64 << 10,
-            away_bytes_max: 40 << 10,
+            offline_bytes_max: 40 << 10,
             hang_after: Duration::from_millis(400),
             failover_after: Duration::from_millis(100),
             idle_mark_after: Duration::from_millis(50),
             ..SequencerSettings::default()
         },
         applier: ApplierSettings { gather: Duration::from_millis(10), checkpoint_bytes: 24 << 10, apply_bytes: 8 << 10 },
-        keeper: KeeperSettings {
+        supervisor: SupervisorSettings {
             retry_min: Duration::from_millis(10),
             retry_max: Duration::from_millis(100),
             source_timeout: Duration::from_millis(500),
-            look_every: Duration::from_millis(500),
+            check_interval: Duration::from_millis(500),
             copy_bytes: 4 << 10,
             copy_rows: 2,
-            look_timeout: Duration::from_secs(5),
+            probe_timeout: Duration::from_secs(5),
             empty_grace: Duration::from_millis(30),
         },
         queue_length: None,

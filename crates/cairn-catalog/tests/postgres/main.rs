@@ -33,7 +33,7 @@ use cairn_testkit::catalog_invariants;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use self::quota::{WRITERS, takes_no_more_than_the_quota_from_many_at_once};
+use self::quota::{WRITERS, concurrent_writes_respect_the_quota};
 use self::server::{Server, server};
 
 /// A catalog in a schema of its own.
@@ -139,6 +139,6 @@ async fn conforms() {
 #[ignore = "needs PostgreSQL"]
 async fn many_writers_at_once_pass_a_quota_by_no_more_than_themselves() {
     let subject = OnPostgres::new().await;
-    takes_no_more_than_the_quota_from_many_at_once(&World::new(&subject).await, WRITERS).await;
+    concurrent_writes_respect_the_quota(&World::new(&subject).await, WRITERS).await;
     subject.close().await;
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions};
-use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZonePlace};
+use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZoneLocation};
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
 use cairn_catalog::postgres::{PostgresSettings, migrate};
@@ -42,7 +42,7 @@ impl Database {
         let environment = Environment::real();
         let (catalog, log): (Arc<dyn Catalog>, _) = match self {
             Self::Embedded(root) => {
-                let places = ["a", "b", "c"].map(|name| ZonePlace { name: name.parse().unwrap(), path: root.join(name) });
+                let places = ["a", "b", "c"].map(|name| ZoneLocation { name: name.parse().unwrap(), path: root.join(name) });
                 let log = LogSettings { file_bytes: 1 << 20, spare_files: 1, nonce_seed: 0 };
                 let engine = Arc::new(LsmTreeEngine::new(LsmTreeOptions::default()));
                 let (settings, machine) = (Settings { log, ..Settings::default() }, CatalogMachine::new(Limits::default()));

@@ -17,7 +17,7 @@ async fn digest(digests: &DigestThreads, body: &Bytes, piece_lengths: &[usize]) 
             break;
         }
         digesting.update(&rest.split_to(rest.len().min(*length)));
-        poll_fn(|context| digesting.poll_room(context)).await;
+        poll_fn(|context| digesting.poll_ready(context)).await;
     }
     poll_fn(|context| digesting.poll_finish(context)).await
 }
@@ -75,7 +75,7 @@ fn queued_bytes_are_bounded_and_released() {
     // Without threads, nothing drains the queue.
     let digests = start(0);
     let waiting = || digests.md5.0.waiting_bytes.load(Ordering::Relaxed);
-    let has_capacity = |body: &mut BodyDigests| body.poll_room(&mut Context::from_waker(Waker::noop())).is_ready();
+    let has_capacity = |body: &mut BodyDigests| body.poll_ready(&mut Context::from_waker(Waker::noop())).is_ready();
     let submit = |body: &mut BodyDigests, bytes: usize| body.update(&Bytes::from(vec![0; bytes]));
     let mut few = digests.begin(true, false);
     submit(&mut few, HANDOVER_BYTES_MIN - 1);

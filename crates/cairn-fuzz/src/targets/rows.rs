@@ -1,7 +1,7 @@
 //! The catalog's row keys, batch payloads and checkpoint metadata.
 
 use bytes::Bytes;
-use cairn_catalog::embedded::keyvalue::{Applied, Table, Write, fuzz_list_of_files};
+use cairn_catalog::embedded::keyvalue::{Applied, Table, Write, fuzz_manifest};
 use cairn_catalog::embedded::log::writes;
 use cairn_catalog::state::tables;
 use cairn_types::records::{InlineId, ManifestId, ZoneSet};
@@ -17,7 +17,7 @@ const PARTS: &[Part] = &[
     Part { name: "row_keys_order", run: order, seeds: order_seeds, memory: Memory::PerByte(64) },
     Part { name: "batch_payload", run: payload, seeds: payload_seeds, memory: Memory::PerByte(256) },
     Part { name: "applied_position", run: applied, seeds: applied_seeds, memory: Memory::PerByte(8) },
-    Part { name: "list_of_files", run: fuzz_list_of_files, seeds: list_seeds, memory: Memory::PerByte(64) },
+    Part { name: "list_of_files", run: fuzz_manifest, seeds: list_seeds, memory: Memory::PerByte(64) },
 ];
 
 /// The first byte selects the table. A decoded key encodes to the same bytes.

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_metrics::{Exposition, Family, Kind};
-use cairn_s3::observe::{AccessLog, AccessLogConfig, Form, Which};
+use cairn_s3::observe::{AccessLog, AccessLogConfig, AccessLogFilter, AccessLogFormat};
 use cairn_s3::{Config, GrantAuthorizer, Limits, S3Service, serve_connection, serve_http2_connection};
 use cairn_store::api::{Access, AccessKey, Grant, GrantScope, ObjectStore, SecretAccessKey};
 use cairn_testkit::exposition;
 use cairn_testkit::memory_store::MemoryStore;
 use cairn_testkit::s3_client::http2;
-use cairn_testkit::s3_client::{Answer, BodyMode, Checksum, S3Client, S3Request, read_answer};
+use cairn_testkit::s3_client::{BodyMode, Checksum, S3Client, S3Request, TestResponse, read_response};
 use cairn_testkit::sim_environment::{SimClock, SimRandom, simulate};
 use cairn_types::{AccountId, TenantId};
 use parking_lot::Mutex;
@@ -46,13 +46,13 @@ struct Fixture {
     service: S3Service,
     client: S3Client,
     lines: Lines,
-    form: Form,
+    form: AccessLogFormat,
     /// The ID of an open multipart upload.
     upload: String,
 }
 
 impl Fixture {
-    async fn new(form: Form) -> Self {
+    async fn new(form: AccessLogFormat) -> Self {
         let clock = Arc::new(SimClock::new());
         let store = Arc::new(MemoryStore::new(clock.clone(), Arc::new(SimRandom::new(1))));
         store.add_key(AccessKey {
@@ -83,7 +83,7 @@ impl Fixture {
     }
 
     /// Creates a service over a store that already knows [`KEY`].
-    fn over(store: Arc<dyn ObjectStore>, clock: Arc<SimClock>, form: Form) -> Self {
+    fn over(store: Arc<dyn ObjectStore>, clock: Arc<SimClock>, form: AccessLogFormat) -> Self {
         // No threads, because simulated time would advance while a task waits for them.
         let sizes = Limits { part_bytes_min: 1, object_bytes_max: 1 << 20, put_bytes_max: 1 << 20, ..Limits::default() };
         let limits = Limits { digest_threads: Some(0), ..sizes };
@@ -91,7 +91,7 @@ impl Fixture {
         let service = S3Service::new(store, Arc::new(GrantAuthorizer), config, clock.clone(), &SimRandom::new(2));
         let lines = Lines::default();
         let sink = lines.clone();
-        let log = AccessLogConfig { which: Which::All, form, ..AccessLogConfig::default() };
+        let log = AccessLogConfig { which: AccessLogFilter::All, form, ..AccessLogConfig::default() };
         service.set_access_log(AccessLog::new(log, Box::new(move |line| sink.lock().push(line))));
         let client = S3Client {
             address: ([127, 0, 0, 1], 80).into(),
@@ -105,7 +105,7 @@ impl Fixture {
     }
 
     /// Sends bytes on a new connection and reads all responses.
-    async fn exchange(&self, bytes: &[u8]) -> Vec<Answer> {
+    async fn exchange(&self, bytes: &[u8]) -> Vec<TestResponse> {
         let (near, far) = tokio::io::duplex(64 << 10);
         let (stop, stopped) = watch::channel(false);
         let serving = tokio::spawn(serve_connection(far, Some(([192, 0, 2, 1], 4).into()), self.service.clone(), stopped));
@@ -127,7 +127,7 @@ impl Fixture {
         let (mut rest, mut responses) = (&received[..], Vec::new());
         while !rest.is_empty() {
             let is_head = heads.get(responses.len()).copied().unwrap_or(false);
-            match read_answer(&mut rest, is_head).await {
+            match read_response(&mut rest, is_head).await {
                 Ok(response) => responses.push(response),
                 // With pipelined requests, this client does not know which were `HEAD`.
                 Err(error) => {
@@ -140,7 +140,7 @@ impl Fixture {
     }
 
     /// Sends an HTTP/1.1 request over HTTP/2. Returns no response if it cannot be converted.
-    async fn exchange_http2(&self, bytes: &[u8]) -> Vec<Answer> {
+    async fn exchange_http2(&self, bytes: &[u8]) -> Vec<TestResponse> {
         let (near, far) = tokio::io::duplex(64 << 10);
         let (stop, stopped) = watch::channel(false);
         let serving = tokio::spawn(serve_http2_connection(far, None, self.service.clone(), stopped));
@@ -172,7 +172,7 @@ impl Fixture {
         received
     }
 
-    fn check(&self, responses: &[Answer]) {
+    fn check(&self, responses: &[TestResponse]) {
         for response in responses {
             assert!((200..=599).contains(&response.status) && response.status != 500, "{}: {}", response.status, response.text());
             let has_code = response.status < 400 || response.body.is_empty() || !response.code().is_empty();
@@ -182,7 +182,7 @@ impl Fixture {
         for line in self.lines.lock().iter() {
             assert!(line.ends_with('\n') && line.lines().count() == 1, "a log entry spans several lines: {line:?}");
             assert!(!line.trim_end().chars().any(char::is_control), "a log entry has control characters: {line:?}");
-            if self.form == Form::Json {
+            if self.form == AccessLogFormat::Json {
                 let fields: serde_json::Map<String, serde_json::Value> =
                     serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line:?}"));
                 let known = ["time", "log", "request_id", "remote", "operation", "method", "status", "error", "bucket", "key"];
@@ -226,7 +226,7 @@ fn is_bare_error(received: &[u8]) -> bool {
 /// is signed with an unrestricted key. The response is never a 500, and no name can split or forge a log line.
 fn signed(input: &[u8]) {
     let mut reader = Reader::new(input);
-    let (mode, form) = (reader.u8(), if reader.u8().is_multiple_of(2) { Form::Json } else { Form::Logfmt });
+    let (mode, form) = (reader.u8(), if reader.u8().is_multiple_of(2) { AccessLogFormat::Json } else { AccessLogFormat::Logfmt });
     let Some(mut request) = parse_request(reader.rest()) else { return };
     let checksum = [Checksum::Crc32, Checksum::Crc32c, Checksum::Crc64Nvme, Checksum::Sha256][usize::from(mode / 8 % 4)];
     if mode & 64 != 0 {
@@ -294,13 +294,13 @@ fn split<'a>(bytes: &'a [u8], by: &[u8]) -> (&'a [u8], &'a [u8]) {
 /// The input is a connection's raw bytes. Unsigned requests are rejected, and the service keeps working.
 fn raw(input: &[u8]) {
     simulate(async {
-        let fixture = Fixture::new(Form::Json).await;
+        let fixture = Fixture::new(AccessLogFormat::Json).await;
         let responses = fixture.exchange(input).await;
         fixture.check(&responses);
-        let is_refused = |response: &Answer| response.status >= 400 || input.windows(7).any(|window| window == b"OPTIONS");
+        let is_refused = |response: &TestResponse| response.status >= 400 || input.windows(7).any(|window| window == b"OPTIONS");
         assert!(responses.iter().all(is_refused), "an unsigned request was served: {responses:?}");
         let responses = fixture.exchange(&fixture.client.signed(&S3Request::new("GET", "/bucket/a"))).await;
-        assert_eq!(responses.first().map(Answer::text).as_deref(), Some("hello, world"), "the service stopped working");
+        assert_eq!(responses.first().map(TestResponse::text).as_deref(), Some("hello, world"), "the service stopped working");
     });
 }
 
@@ -308,12 +308,12 @@ fn raw(input: &[u8]) {
 /// working.
 fn raw_http2(input: &[u8]) {
     simulate(async {
-        let fixture = Fixture::new(Form::Json).await;
+        let fixture = Fixture::new(AccessLogFormat::Json).await;
         let received = fixture.send_http2(&[HTTP2_PREFACE, input].concat()).await;
         assert!(received.len() < 256 << 10, "received {} bytes for an input of {}", received.len(), input.len());
         fixture.check(&[]);
         let responses = fixture.exchange(&fixture.client.signed(&S3Request::new("GET", "/bucket/a"))).await;
-        assert_eq!(responses.first().map(Answer::text).as_deref(), Some("hello, world"), "the service stopped working");
+        assert_eq!(responses.first().map(TestResponse::text).as_deref(), Some("hello, world"), "the service stopped working");
     });
 }
 

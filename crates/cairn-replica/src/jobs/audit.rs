@@ -107,12 +107,12 @@ pub struct AuditFindings {
     /// The results for each zone.
     pub zones: PerZone<ZoneFindings>,
     /// The first problems that were found.
-    pub wrong: Vec<Wrong>,
+    pub wrong: Vec<Problem>,
 }
 
 /// A problem that the audit found.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wrong {
+pub struct Problem {
     /// The affected zone, if the problem is limited to one.
     pub zone: Option<ZoneIndex>,
     /// A description for the administrator.
@@ -131,7 +131,7 @@ impl AuditFindings {
 
     fn report(&mut self, zone: Option<ZoneIndex>, words: String) {
         if self.wrong.len() < WRONG_MAX {
-            self.wrong.push(Wrong { zone, words });
+            self.wrong.push(Problem { zone, words });
         }
     }
 }
@@ -328,7 +328,7 @@ impl Audit {
         loop {
             let page = match zones.enumerate(zone, cairn_types::SessionId(0), from.clone(), self.config.listed_page).await {
                 Ok(page) if zones.incarnation(zone) == Some(incarnation) => page,
-                Err(ZoneError::Away(_) | ZoneError::PlaceAway(_)) if attempts < self.config.attempts => {
+                Err(ZoneError::Away(_) | ZoneError::VolumeUnavailable(_)) if attempts < self.config.attempts => {
                     attempts += 1;
                     tokio::time::sleep(self.config.retry_pause).await;
                     continue;
@@ -374,7 +374,7 @@ impl Audit {
     // ---------------------------------------------------------------------------------------------------------------
 
     /// Waits for in-flight changes to finish, then rechecks every anomaly.
-    pub async fn look_again<F: Future<Output = PortResult<SessionView>>>(&self, sessions: impl Fn() -> F) -> PortResult<()> {
+    pub async fn recheck<F: Future<Output = PortResult<SessionView>>>(&self, sessions: impl Fn() -> F) -> PortResult<()> {
         if !self.has_anomalies() {
             return Ok(());
         }

@@ -39,7 +39,7 @@ pub struct CollectorConfig {
     /// The delay between pages of one sweep.
     pub page_pause: Duration,
     /// The interval between session checks. Each check closes dead sessions and starts the sweeps that are due.
-    pub look_pause: Duration,
+    pub session_check_interval: Duration,
     /// The delay between seeing a session closed and sweeping for it. It exceeds the longest write deadline, so that the sweep
     /// finds late writes (S2).
     pub late_after: Duration,
@@ -53,7 +53,7 @@ impl Default for CollectorConfig {
         Self {
             page: 1_000,
             page_pause: Duration::from_millis(50),
-            look_pause: Duration::from_secs(60),
+            session_check_interval: Duration::from_secs(60),
             late_after: Duration::from_secs(120),
             whole_after: Duration::from_secs(7 * 24 * 3_600),
         }
@@ -147,7 +147,7 @@ impl Collector {
 
     /// Runs until shutdown.
     pub async fn run(&self, shutdown: watch::Receiver<bool>) {
-        let pauses = Pauses { busy: self.config.page_pause, idle: self.config.look_pause };
+        let pauses = Pauses { busy: self.config.page_pause, idle: self.config.session_check_interval };
         run_rounds(shutdown, pauses, "garbage collection is paused until the catalog is available", || self.tick()).await;
     }
 
@@ -242,7 +242,7 @@ impl Collector {
             Ok(_) => return Ok(PageOutcome::More),
             Err(error) => {
                 tracing::debug!(%zone, %error, "cannot list the zone for garbage collection");
-                return Ok(if matches!(error, ZoneError::Away(_) | ZoneError::PlaceAway(_)) {
+                return Ok(if matches!(error, ZoneError::Away(_) | ZoneError::VolumeUnavailable(_)) {
                     PageOutcome::Later
                 } else {
                     PageOutcome::Abandoned

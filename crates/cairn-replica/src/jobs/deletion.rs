@@ -25,7 +25,7 @@ use crate::tasks::{Pauses, Stop, run_rounds};
 
 /// Limits and timing of the deletion job.
 #[derive(Debug, Clone)]
-pub struct CondemnedConfig {
+pub struct DeletionConfig {
     /// Blobs per page.
     pub page: usize,
     /// The maximum number of chunks per delete.
@@ -36,7 +36,7 @@ pub struct CondemnedConfig {
     pub idle_pause: Duration,
 }
 
-impl Default for CondemnedConfig {
+impl Default for DeletionConfig {
     fn default() -> Self {
         Self { page: 256, deletes_max: 256, deletes_per_second: 100, idle_pause: Duration::from_secs(5) }
     }
@@ -44,7 +44,7 @@ impl Default for CondemnedConfig {
 
 /// The deletion job's counters, for each zone.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct CondemnedProgress {
+pub struct DeletionProgress {
     /// Blobs whose deletion was confirmed.
     pub confirmed: [u64; ZONE_COUNT],
     /// Chunks that were deleted.
@@ -76,11 +76,11 @@ struct Listed {
 }
 
 /// The job that deletes the chunks of blobs pending deletion.
-pub struct CondemnedWorker {
+pub struct DeletionWorker {
     replicator: Arc<Replicator>,
-    config: CondemnedConfig,
+    config: DeletionConfig,
     walks: [tokio::sync::Mutex<Scan>; ZONE_COUNT],
-    progress: Mutex<CondemnedProgress>,
+    progress: Mutex<DeletionProgress>,
     stop: Stop,
 }
 
@@ -102,18 +102,18 @@ pub fn is_gone(response: &Result<(), ZoneError>) -> bool {
     matches!(response, Ok(()) | Err(ZoneError::NotFound | ZoneError::Mismatch(_)))
 }
 
-impl CondemnedWorker {
+impl DeletionWorker {
     /// Creates a worker. Several gateways can safely delete at the same time.
     #[must_use]
-    pub fn new(replicator: Arc<Replicator>, config: CondemnedConfig) -> Self {
+    pub fn new(replicator: Arc<Replicator>, config: DeletionConfig) -> Self {
         let walks =
             ZoneIndex::ALL.map(|_| Scan { from: None, limiter: RisingRateLimiter::new(config.deletes_per_second) }.into());
-        Self { replicator, config, walks, progress: Mutex::new(CondemnedProgress::default()), stop: Stop::default() }
+        Self { replicator, config, walks, progress: Mutex::new(DeletionProgress::default()), stop: Stop::default() }
     }
 
     /// The current counters.
     #[must_use]
-    pub fn progress(&self) -> CondemnedProgress {
+    pub fn progress(&self) -> DeletionProgress {
         *self.progress.lock()
     }
 

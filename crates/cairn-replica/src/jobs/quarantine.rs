@@ -59,7 +59,7 @@ use tracker::{ScanLimits, ScanResult, Tracker};
 
 /// Limits and timing of the scans of quarantined volumes.
 #[derive(Debug, Clone)]
-pub struct SuspectsConfig {
+pub struct QuarantineConfig {
     /// The rate limit in stored bytes, for all zones together.
     pub bytes_per_second: u64,
     /// Blobs per page.
@@ -78,7 +78,7 @@ pub struct SuspectsConfig {
     pub idle_pause: Duration,
 }
 
-impl Default for SuspectsConfig {
+impl Default for QuarantineConfig {
     fn default() -> Self {
         Self {
             bytes_per_second: 16 * 1024 * 1024,
@@ -95,7 +95,7 @@ impl Default for SuspectsConfig {
 
 /// Counters of the quarantine scans since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct SuspectsProgress {
+pub struct QuarantineProgress {
     /// Volumes that are quarantined now, in all zones.
     pub places: u64,
     /// Finished scans.
@@ -118,19 +118,19 @@ pub struct SuspectsProgress {
 const SCAN_COST_BYTES: u64 = 1024;
 
 /// The job that verifies and releases quarantined volumes.
-pub struct SuspectsWorker {
+pub struct QuarantineWorker {
     replicator: Arc<Replicator>,
-    config: SuspectsConfig,
+    config: QuarantineConfig,
     tracker: PerZone<tokio::sync::Mutex<Tracker>>,
     limiter: Mutex<RateLimiter>,
-    progress: Mutex<SuspectsProgress>,
+    progress: Mutex<QuarantineProgress>,
     stop: Stop,
 }
 
-impl SuspectsWorker {
+impl QuarantineWorker {
     /// Creates a worker. It reports corrupt copies to the repair worker of the same gateway.
     #[must_use]
-    pub fn new(replicator: Arc<Replicator>, config: SuspectsConfig) -> Self {
+    pub fn new(replicator: Arc<Replicator>, config: QuarantineConfig) -> Self {
         let limiter = RateLimiter::new(config.bytes_per_second, config.bytes_per_second);
         Self {
             replicator,
@@ -144,10 +144,10 @@ impl SuspectsWorker {
 
     /// The current counters.
     #[must_use]
-    pub fn progress(&self) -> SuspectsProgress {
+    pub fn progress(&self) -> QuarantineProgress {
         let zones = &self.replicator.zones;
         let places = ZoneIndex::ALL.into_iter().map(|zone| zones.suspects(zone).len() as u64).sum();
-        SuspectsProgress { places, ..*self.progress.lock() }
+        QuarantineProgress { places, ..*self.progress.lock() }
     }
 
     /// Runs until shutdown, independently for each zone.
@@ -159,7 +159,7 @@ impl SuspectsWorker {
     }
 
     fn limits(&self) -> ScanLimits {
-        let SuspectsConfig { volumes_max, read_timeout, pause_min, pause_max, .. } = self.config;
+        let QuarantineConfig { volumes_max, read_timeout, pause_min, pause_max, .. } = self.config;
         ScanLimits { volumes_max, read_timeout, pause_min, pause_max }
     }
 
@@ -221,7 +221,7 @@ impl SuspectsWorker {
         let generation = self.replicator.catalog.generation().await?;
         self.progress.lock().walks += u64::from(is_last);
         for volume in tracker.end(generation, self.replicator.zones.now(), &self.limits()) {
-            self.acquit(tracker, zone, volume).await;
+            self.release_quarantine(tracker, zone, volume).await;
         }
         Ok(false)
     }
@@ -239,7 +239,7 @@ impl SuspectsWorker {
         let of_blob = |blob: &Arc<Blob>| {
             let referenced = blob.numbered_chunks().filter_map(|(ordinal, chunk)| {
                 let replica = chunk.replicas.get(zone.get())?.as_ref()?;
-                let volume = zones.suspect_of(zone, &replica.locator)?;
+                let volume = zones.quarantined_volume_of(zone, &replica.locator)?;
                 tracker.reads(volume).then_some((ordinal, volume))
             });
             referenced.collect()
@@ -297,8 +297,8 @@ impl SuspectsWorker {
         Ok(true)
     }
 
-    async fn acquit(&self, tracker: &mut Tracker, zone: ZoneIndex, volume: u32) {
-        match self.replicator.zones.acquit(zone, volume).await {
+    async fn release_quarantine(&self, tracker: &mut Tracker, zone: ZoneIndex, volume: u32) {
+        match self.replicator.zones.release_quarantine(zone, volume).await {
             Ok(()) => {
                 tracing::info!(%zone, volume, "verified a quarantined volume; it accepts writes again");
                 self.progress.lock().acquitted += 1;

@@ -28,7 +28,7 @@ pub struct SessionConfig {
     pub replace_after: Duration,
     /// The delay between seeing a quarantined volume and rotating an older session. It must allow all gateways to learn of the
     /// quarantine and one of them to record the newest session, because the release waits for every session up to that one.
-    pub replace_after_suspects: Duration,
+    pub replace_after_quarantine: Duration,
     /// How long a replaced session stays open for in-flight writes before it is closed anyway.
     pub linger_max: Duration,
 }
@@ -39,7 +39,7 @@ impl Default for SessionConfig {
             heartbeat_interval: Duration::from_secs(2),
             silence_max: Duration::from_secs(10),
             replace_after: Duration::from_secs(3_600),
-            replace_after_suspects: Duration::from_secs(120),
+            replace_after_quarantine: Duration::from_secs(120),
             linger_max: Duration::from_secs(24 * 3_600),
         }
     }
@@ -60,14 +60,14 @@ struct State {
 }
 
 /// Opens, renews and rotates the session of one gateway.
-pub struct SessionKeeper {
+pub struct SessionSupervisor {
     replicator: Arc<Replicator>,
     catalog: Arc<dyn BlobCatalog>,
     config: SessionConfig,
     state: Mutex<State>,
 }
 
-impl SessionKeeper {
+impl SessionSupervisor {
     /// Creates a supervisor without a session.
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, config: SessionConfig) -> Self {
@@ -167,7 +167,7 @@ impl SessionKeeper {
             ZoneIndex::ALL.into_iter().flat_map(|zone| zones.suspects(zone).into_iter().map(move |place| (zone, place)));
         *suspects = now_suspect.map(|place| (place, suspects.get(&place).copied().unwrap_or_else(Instant::now))).collect();
         let Some(kept) = current else { return true };
-        let after = self.config.replace_after_suspects;
+        let after = self.config.replace_after_quarantine;
         let may_have_written = suspects.values().any(|met| met.elapsed() >= after && kept.opened < *met + after);
         may_have_written || kept.opened.elapsed() >= self.config.replace_after
     }

@@ -28,7 +28,7 @@ fn sessions(fixture: &Fixture) -> Ready<PortResult<SessionView>> {
 async fn run(fixture: &Fixture, audit: &Audit) -> AuditFindings {
     audit.read_copies().await.unwrap();
     audit.list_zones().await.unwrap();
-    audit.look_again(|| sessions(fixture)).await.unwrap();
+    audit.recheck(|| sessions(fixture)).await.unwrap();
     audit.findings()
 }
 
@@ -104,7 +104,7 @@ async fn copies_repaired_during_the_audit_count_as_replaced() {
     audit.read_copies().await.unwrap();
     while repair.tick().await.unwrap() {}
     audit.list_zones().await.unwrap();
-    audit.look_again(|| sessions(&fixture)).await.unwrap();
+    audit.recheck(|| sessions(&fixture)).await.unwrap();
     let found = audit.findings();
     assert!(found.is_whole(), "{found:?}");
     let zone = found.zones[second.get()];
@@ -155,7 +155,7 @@ async fn concurrent_changes_are_not_reported_as_problems() {
     reading.await.unwrap().unwrap();
     audit.list_zones().await.unwrap();
     assert!(audit.has_anomalies(), "the first check found no anomaly: nothing was tested");
-    audit.look_again(|| sessions(&fixture)).await.unwrap();
+    audit.recheck(|| sessions(&fixture)).await.unwrap();
     let found = audit.findings();
     assert!(found.is_whole() && found.wrong.is_empty(), "{found:?}");
     assert!(found.chunks >= 7, "{found:?}");
@@ -168,7 +168,7 @@ async fn concurrent_changes_are_not_reported_as_problems() {
     assert!(audit.has_anomalies());
     tokio::time::sleep(CompactionConfig::default().linger).await;
     settle(&worker).await;
-    audit.look_again(|| sessions(&fixture)).await.unwrap();
+    audit.recheck(|| sessions(&fixture)).await.unwrap();
     assert_eq!(audit.findings().zones.map(|zone| zone.left_over + zone.waiting), [0; 3]);
 }
 

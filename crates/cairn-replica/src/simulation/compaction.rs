@@ -15,7 +15,7 @@ use super::zone::Health;
 use crate::catalog_port::{Blob, BlobCatalog};
 use crate::data_path::read::{ReadError, ReadRequest};
 use crate::jobs::compact::{CompactionConfig, CompactionWorker};
-use crate::jobs::deletion::{CondemnedConfig, CondemnedWorker};
+use crate::jobs::deletion::{DeletionConfig, DeletionWorker};
 use crate::jobs::repair::{RepairConfig, RepairWorker};
 use crate::jobs::scrub::{ScrubConfig, ScrubWorker};
 
@@ -427,8 +427,8 @@ async fn the_deletion_job_stops_within_a_page() {
     }
     tokio::time::sleep(Duration::from_secs(20)).await;
     fixture.zones.iter().for_each(|zone| zone.set_health(Health::Slow));
-    let config = CondemnedConfig { deletes_max: 2, ..CondemnedConfig::default() };
-    let worker = CondemnedWorker::new(Arc::clone(&fixture.replicator), config);
+    let config = DeletionConfig { deletes_max: 2, ..DeletionConfig::default() };
+    let worker = DeletionWorker::new(Arc::clone(&fixture.replicator), config);
     let (stopper, stop) = watch::channel(false);
     let stopping = async {
         tokio::time::sleep(Duration::from_millis(500)).await;

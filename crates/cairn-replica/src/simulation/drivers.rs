@@ -17,7 +17,7 @@ use crate::catalog_port::{AddLocators, AddOutcome, BlobCatalog, ClearLocators, R
 use crate::data_path::read::{ReadError, ReadRequest};
 use crate::data_path::write::{FinishedWrite, WriteError};
 use crate::jobs::collector::{Collector, CollectorConfig};
-use crate::jobs::deletion::{CondemnedConfig, CondemnedWorker};
+use crate::jobs::deletion::{DeletionConfig, DeletionWorker};
 use crate::jobs::repair::{RepairConfig, RepairWorker};
 use crate::jobs::scrub::{ScrubConfig, ScrubWorker};
 use crate::replicator::{DisabledRule, Replicator, ReplicatorConfig};
@@ -539,7 +539,7 @@ async fn b5_a_pending_deletion_waits_for_an_offline_zone() {
     fixture.put(1, 3_000).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     fixture.catalog.delete(1).await.unwrap();
-    let worker = CondemnedWorker::new(Arc::clone(&fixture.replicator), CondemnedConfig::default());
+    let worker = DeletionWorker::new(Arc::clone(&fixture.replicator), DeletionConfig::default());
     worker.tick().await.unwrap();
     assert_eq!(fixture.stored(), [2, 2, 2], "the grace is not over");
     fixture.zones[2].set_health(Health::Away);
@@ -574,7 +574,7 @@ async fn b5_deletes_are_batched_and_a_hung_zone_delays_no_other() {
     }
     tokio::time::sleep(super::catalog::GRACE).await;
     fixture.zones[1].set_health(Health::Hung);
-    let worker = Arc::new(CondemnedWorker::new(Arc::clone(&fixture.replicator), CondemnedConfig::default()));
+    let worker = Arc::new(DeletionWorker::new(Arc::clone(&fixture.replicator), DeletionConfig::default()));
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let running = tokio::spawn({
         let worker = Arc::clone(&worker);

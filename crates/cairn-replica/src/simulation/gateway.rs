@@ -22,11 +22,11 @@ use crate::catalog_port::{
 use crate::data_path::placement::PlacementConfig;
 use crate::jobs::collector::{Collector, CollectorConfig};
 use crate::jobs::compact::{CompactionConfig, CompactionWorker};
-use crate::jobs::deletion::{CondemnedConfig, CondemnedWorker};
-use crate::jobs::quarantine::{SuspectsConfig, SuspectsWorker};
+use crate::jobs::deletion::{DeletionConfig, DeletionWorker};
+use crate::jobs::quarantine::{QuarantineConfig, QuarantineWorker};
 use crate::jobs::repair::{RepairConfig, RepairWorker};
 use crate::jobs::scrub::{ScrubConfig, ScrubWorker};
-use crate::jobs::session::{SessionConfig, SessionKeeper};
+use crate::jobs::session::{SessionConfig, SessionSupervisor};
 use crate::replicator::{Replicator, ReplicatorConfig};
 use crate::tasks::TaskGroup;
 use crate::zones::circuit_breaker::CircuitBreakerConfig;
@@ -92,11 +92,11 @@ impl Zone for FarZone {
     fn suspects(&self) -> BTreeSet<u32> {
         self.0.suspects()
     }
-    fn suspect_of(&self, locator: &Locator) -> Option<u32> {
-        self.0.suspect_of(locator)
+    fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
+        self.0.quarantined_volume_of(locator)
     }
-    fn acquit(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
-        Box::pin(self.1.through(self.0.acquit(place)))
+    fn release_quarantine(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+        Box::pin(self.1.through(self.0.release_quarantine(place)))
     }
 }
 
@@ -216,13 +216,13 @@ impl Gateway {
         let (shutdown, stop) = watch::channel(false);
         // The gateway never shuts down cleanly. It crashes, or the simulation ends.
         std::mem::forget(shutdown);
-        let supervisor = SessionKeeper::new(
+        let supervisor = SessionSupervisor::new(
             Arc::clone(&replicator),
             SessionConfig {
                 heartbeat_interval: Duration::from_millis(500),
                 silence_max: Duration::from_secs(3),
                 replace_after: Duration::from_secs(12),
-                replace_after_suspects: Duration::from_secs(4),
+                replace_after_quarantine: Duration::from_secs(4),
                 linger_max: Duration::from_secs(20),
             },
         );
@@ -242,15 +242,15 @@ impl Gateway {
             Arc::clone(&replicator),
             CollectorConfig {
                 // Shorter than the write deadline. That may delay collection but must not lose data.
-                look_pause: Duration::from_millis(700),
+                session_check_interval: Duration::from_millis(700),
                 late_after: Duration::from_secs(2),
                 whole_after: Duration::from_secs(15),
                 ..CollectorConfig::default()
             },
         );
-        let condemned = CondemnedWorker::new(
+        let condemned = DeletionWorker::new(
             Arc::clone(&replicator),
-            CondemnedConfig { idle_pause: Duration::from_millis(700), ..CondemnedConfig::default() },
+            DeletionConfig { idle_pause: Duration::from_millis(700), ..DeletionConfig::default() },
         );
         let compaction = CompactionWorker::new(
             Arc::clone(&replicator),
@@ -271,9 +271,9 @@ impl Gateway {
         tasks.spawn(async move { condemned.run(fifth).await });
         tasks.spawn(async move { compaction.run(sixth).await });
         if setup.volumes_lose_data {
-            let suspects = SuspectsWorker::new(
+            let suspects = QuarantineWorker::new(
                 Arc::clone(&replicator),
-                SuspectsConfig {
+                QuarantineConfig {
                     bytes_per_second: 400_000,
                     page: 8,
                     volumes_max: 2,
@@ -281,7 +281,7 @@ impl Gateway {
                     pause_min: Duration::from_millis(500),
                     pause_max: Duration::from_secs(4),
                     idle_pause: Duration::from_millis(300),
-                    ..SuspectsConfig::default()
+                    ..QuarantineConfig::default()
                 },
             );
             tasks.spawn(async move { suspects.run(seventh).await });

@@ -14,9 +14,9 @@ use super::drivers::Fixture;
 use super::gateway::configuration;
 use super::zone::{Health, parse, volume_of};
 use crate::catalog_port::{AddLocators, AddOutcome, BlobCatalog, ClearLocators, Replica};
-use crate::jobs::quarantine::{SuspectsConfig, SuspectsProgress, SuspectsWorker};
+use crate::jobs::quarantine::{QuarantineConfig, QuarantineProgress, QuarantineWorker};
 use crate::jobs::repair::{RepairConfig, RepairWorker};
-use crate::jobs::session::{SessionConfig, SessionKeeper};
+use crate::jobs::session::{SessionConfig, SessionSupervisor};
 use crate::replicator::DisabledRule;
 use crate::writer_session::WriterSession;
 
@@ -26,7 +26,7 @@ const ZONE: ZoneIndex = ZoneIndex::ALL[1];
 /// A store with a quarantine worker and a repair worker.
 struct QuarantineFixture {
     fixture: Fixture,
-    worker: SuspectsWorker,
+    worker: QuarantineWorker,
     repair: RepairWorker,
 }
 
@@ -37,12 +37,12 @@ impl QuarantineFixture {
             fixture.put(object, 5_000).await.unwrap();
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let pauses = SuspectsConfig {
+        let pauses = QuarantineConfig {
             pause_min: Duration::from_secs(5),
             read_timeout: Duration::from_secs(10),
-            ..SuspectsConfig::default()
+            ..QuarantineConfig::default()
         };
-        let worker = SuspectsWorker::new(Arc::clone(&fixture.replicator), SuspectsConfig { page: 5, ..pauses });
+        let worker = QuarantineWorker::new(Arc::clone(&fixture.replicator), QuarantineConfig { page: 5, ..pauses });
         let repair = RepairWorker::new(Arc::clone(&fixture.replicator), RepairConfig::default());
         Self { fixture, worker, repair }
     }
@@ -104,7 +104,7 @@ impl QuarantineFixture {
         self.fixture.zones[ZONE.get()].suspects()
     }
 
-    fn progress(&self) -> SuspectsProgress {
+    fn progress(&self) -> QuarantineProgress {
         self.worker.progress()
     }
 }
@@ -270,7 +270,7 @@ async fn a_zone_without_quarantine_causes_no_requests() {
     for zone in ZoneIndex::ALL {
         assert!(!store.worker.tick(zone).await.unwrap());
     }
-    assert_eq!((asked(), store.progress()), (before, SuspectsProgress::default()));
+    assert_eq!((asked(), store.progress()), (before, QuarantineProgress::default()));
     assert!(store.fixture.catalog.0.tables.lock().leases.is_empty());
 }
 
@@ -280,7 +280,7 @@ async fn the_session_is_rotated_soon_after_a_quarantine() {
     let store = QuarantineFixture::new(3).await;
     let replicator = &store.fixture.replicator;
     replicator.set_session(None);
-    let supervisor = SessionKeeper::new(Arc::clone(replicator), SessionConfig::default());
+    let supervisor = SessionSupervisor::new(Arc::clone(replicator), SessionConfig::default());
     let mut sessions = BTreeSet::new();
     let mut keep = async |seconds: u64| {
         for _ in 0..seconds {

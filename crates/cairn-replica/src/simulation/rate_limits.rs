@@ -11,7 +11,7 @@ use super::drivers::Fixture;
 use super::gateway::configuration;
 use super::zone::SimZone;
 use crate::jobs::compact::{CompactionConfig, CompactionWorker};
-use crate::jobs::deletion::{CondemnedConfig, CondemnedProgress, CondemnedWorker};
+use crate::jobs::deletion::{DeletionConfig, DeletionProgress, DeletionWorker};
 
 const GIB: u64 = 1 << 30;
 
@@ -36,9 +36,9 @@ async fn due(objects: u64) -> Fixture {
 }
 
 /// Runs a new deletion worker with this initial rate, kills it after `time`, and returns its counters.
-async fn delete_for(fixture: &Fixture, deletes_per_second: u64, time: Duration) -> CondemnedProgress {
-    let config = CondemnedConfig { deletes_per_second, ..CondemnedConfig::default() };
-    let worker = CondemnedWorker::new(Arc::clone(&fixture.replicator), config);
+async fn delete_for(fixture: &Fixture, deletes_per_second: u64, time: Duration) -> DeletionProgress {
+    let config = DeletionConfig { deletes_per_second, ..DeletionConfig::default() };
+    let worker = DeletionWorker::new(Arc::clone(&fixture.replicator), config);
     let (_stopper, stop) = watch::channel(false);
     tokio::time::timeout(time, worker.run(stop)).await.unwrap_err();
     worker.progress()

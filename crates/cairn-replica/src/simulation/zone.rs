@@ -280,7 +280,7 @@ impl Zone for SimZone {
             let (incarnation, serial) = parse(locator);
             self.perform(move |state| {
                 if state.offline_volumes.contains(&volume_of(serial)) {
-                    return Err(ZoneError::PlaceAway("a server is off".into()));
+                    return Err(ZoneError::VolumeUnavailable("a server is off".into()));
                 }
                 let absent = if state.has_unreadable_file { has_unreadable_file() } else { ZoneError::NotFound };
                 let stored = state.chunks.get(&serial).filter(|_| incarnation == state.incarnation).ok_or(absent)?;
@@ -371,14 +371,14 @@ impl Zone for SimZone {
         if state.health == Health::Away { BTreeSet::new() } else { state.suspects.clone() }
     }
 
-    fn suspect_of(&self, locator: &Locator) -> Option<u32> {
+    fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
         let (incarnation, serial) = parse(locator);
         let state = self.state.lock();
         let place = Some(volume_of(serial)).filter(|place| incarnation == state.incarnation && state.suspects.contains(place));
         place.filter(|_| state.health != Health::Away)
     }
 
-    fn acquit(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+    fn release_quarantine(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
         Box::pin(self.perform(move |state| {
             if state.suspects.remove(&place) { Ok(()) } else { Err(ZoneError::Refused("not quarantined".into())) }
         }))

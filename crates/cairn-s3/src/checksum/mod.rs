@@ -151,7 +151,7 @@ impl HasherSet {
 
     /// Waits until the digest threads can accept more bytes.
     pub fn poll_capacity(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        self.batched.as_mut().map_or(Poll::Ready(()), |batched| batched.poll_room(context))
+        self.batched.as_mut().map_or(Poll::Ready(()), |batched| batched.poll_ready(context))
     }
 
     /// Hashes more bytes.

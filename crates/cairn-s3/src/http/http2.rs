@@ -114,7 +114,7 @@ pub async fn serve(
     let mut idle_timer = Box::pin(tokio::time::sleep(limits.header_timeout));
     let mut is_closing = false;
     let (mut wide, large_body) = (WideWindows::new(&service), Arc::new(Notify::new()));
-    let mut untrusted_left = i64::from(limits.http2.suspect_requests_max);
+    let mut untrusted_left = i64::from(limits.http2.untrusted_requests_max);
     // The requests that a client may have sent before it receives `GOAWAY`.
     let in_flight_max = 2 * i64::from(limits.http2.streams_max) + i64::from(limits.http2.resets_max);
     loop {

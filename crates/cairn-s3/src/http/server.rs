@@ -34,7 +34,7 @@ pub enum Protocol {
 }
 
 /// The result of a handshake.
-pub struct Shaken {
+pub struct HandshakeResult {
     /// The established connection.
     pub stream: Box<dyn Connection>,
     /// The negotiated HTTP version.
@@ -44,7 +44,7 @@ pub struct Shaken {
 /// Performs the TLS handshake on an accepted connection.
 pub trait Handshake: Send + Sync + 'static {
     /// Runs the server side of the handshake.
-    fn accept(&self, stream: TcpStream) -> BoxFuture<'static, io::Result<Shaken>>;
+    fn accept(&self, stream: TcpStream) -> BoxFuture<'static, io::Result<HandshakeResult>>;
 }
 
 /// Serves a listener until shutdown.
@@ -136,8 +136,8 @@ async fn serve_accepted(
         () = stopped(&mut stop) => return,
     };
     match established {
-        Ok(Ok(Shaken { stream, protocol: Protocol::Http1 })) => http1::serve(stream, Some(peer), service, stop).await,
-        Ok(Ok(Shaken { stream, protocol: Protocol::Http2 })) => http2::serve(stream, Some(peer), service, stop).await,
+        Ok(Ok(HandshakeResult { stream, protocol: Protocol::Http1 })) => http1::serve(stream, Some(peer), service, stop).await,
+        Ok(Ok(HandshakeResult { stream, protocol: Protocol::Http2 })) => http2::serve(stream, Some(peer), service, stop).await,
         Ok(Err(error)) => {
             service.metrics().handshakes_failed.add(1);
             tracing::debug!(%error, "TLS handshake failed");

@@ -11,7 +11,7 @@ use crate::text::date;
 
 /// The format of access log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Form {
+pub enum AccessLogFormat {
     /// `name=value name="a value"`.
     #[default]
     Logfmt,
@@ -21,7 +21,7 @@ pub enum Form {
 
 /// Which requests are logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Which {
+pub enum AccessLogFilter {
     /// Only slow requests.
     #[default]
     None,
@@ -37,9 +37,9 @@ pub enum Which {
 #[derive(Debug, Clone)]
 pub struct AccessLogConfig {
     /// Which requests are logged.
-    pub which: Which,
+    pub which: AccessLogFilter,
     /// The line format.
-    pub form: Form,
+    pub form: AccessLogFormat,
     /// Logs one in this many successful requests. Errors and slow requests are not sampled.
     pub one_in: u64,
     /// A request that takes longer than this, plus the allowance for its size ([`AccessLogConfig::slow_bytes_per_second`]), is
@@ -52,8 +52,8 @@ pub struct AccessLogConfig {
 impl Default for AccessLogConfig {
     fn default() -> Self {
         Self {
-            which: Which::default(),
-            form: Form::default(),
+            which: AccessLogFilter::default(),
+            form: AccessLogFormat::default(),
             one_in: 1,
             slow_after: Duration::from_secs(5),
             slow_bytes_per_second: 4 << 20,
@@ -116,10 +116,10 @@ impl AccessLog {
         let is_error = status >= 400;
         let is_read = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
         let is_wanted = match self.config.which {
-            Which::None => false,
-            Which::Errors => is_error,
-            Which::Changes => is_error || !is_read,
-            Which::All => true,
+            AccessLogFilter::None => false,
+            AccessLogFilter::Errors => is_error,
+            AccessLogFilter::Changes => is_error || !is_read,
+            AccessLogFilter::All => true,
         };
         let is_selected = is_wanted && (is_error || self.is_sampled());
         (is_selected || may_become_slow || self.is_slow(so_far)).then_some(is_selected)

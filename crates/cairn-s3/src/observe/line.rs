@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::access_log::Form;
+use super::access_log::AccessLogFormat;
 
 /// The number of characters after which a value is truncated.
 const TEXT_LENGTH_MAX: usize = 256;
@@ -11,19 +11,19 @@ const TEXT_LENGTH_MAX: usize = 256;
 #[derive(Debug)]
 pub struct Line {
     text: String,
-    form: Form,
+    form: AccessLogFormat,
 }
 
 impl Line {
     /// Creates an empty line.
-    pub fn new(form: Form) -> Self {
+    pub fn new(form: AccessLogFormat) -> Self {
         Self { text: String::with_capacity(384), form }
     }
 
     /// Adds a text field. A value longer than [`TEXT_LENGTH_MAX`] is truncated and ends in `…`.
     pub fn text(&mut self, name: &str, value: &str) -> &mut Self {
         self.name(name);
-        let is_quoted = self.form == Form::Json || !is_plain(value);
+        let is_quoted = self.form == AccessLogFormat::Json || !is_plain(value);
         if is_quoted {
             self.text.push('"');
         }
@@ -63,17 +63,17 @@ impl Line {
 
     /// Returns the line, including its newline.
     pub fn finish(mut self) -> String {
-        self.text.push_str(if self.form == Form::Json { "}\n" } else { "\n" });
+        self.text.push_str(if self.form == AccessLogFormat::Json { "}\n" } else { "\n" });
         self.text
     }
 
     fn name(&mut self, name: &str) {
         match self.form {
-            Form::Json => {
+            AccessLogFormat::Json => {
                 self.text.push(if self.text.is_empty() { '{' } else { ',' });
                 let _ = write!(self.text, "\"{name}\":");
             }
-            Form::Logfmt => {
+            AccessLogFormat::Logfmt => {
                 if !self.text.is_empty() {
                     self.text.push(' ');
                 }
@@ -121,7 +121,7 @@ fn is_hidden(character: char) -> bool {
 mod tests {
     use super::*;
 
-    fn line(form: Form, value: &str) -> String {
+    fn line(form: AccessLogFormat, value: &str) -> String {
         let mut line = Line::new(form);
         line.text("key", value).number("status", 200).milliseconds("duration_ms", 1_002_003).mark("slow");
         line.finish()
@@ -129,27 +129,30 @@ mod tests {
 
     #[test]
     fn simple_values_need_no_escaping() {
-        assert_eq!(line(Form::Logfmt, "a/b.txt"), "key=a/b.txt status=200 duration_ms=1002.003 slow=true\n");
-        assert_eq!(line(Form::Json, "a/b.txt"), "{\"key\":\"a/b.txt\",\"status\":200,\"duration_ms\":1002.003,\"slow\":true}\n");
-        assert_eq!(line(Form::Logfmt, ""), "key=\"\" status=200 duration_ms=1002.003 slow=true\n");
+        assert_eq!(line(AccessLogFormat::Logfmt, "a/b.txt"), "key=a/b.txt status=200 duration_ms=1002.003 slow=true\n");
+        assert_eq!(
+            line(AccessLogFormat::Json, "a/b.txt"),
+            "{\"key\":\"a/b.txt\",\"status\":200,\"duration_ms\":1002.003,\"slow\":true}\n"
+        );
+        assert_eq!(line(AccessLogFormat::Logfmt, ""), "key=\"\" status=200 duration_ms=1002.003 slow=true\n");
     }
 
     #[test]
     fn value_cannot_inject_a_field_or_line() {
         let hostile = "a\" status=500\r\n{\"x\":1}\t\\\u{0}\u{1b}[2J\u{85}\u{2028}\u{202e}\u{e0001} =é";
         let escaped = "\"a\\\" status=500\\r\\n{\\\"x\\\":1}\\t\\\\\\u0000\\u001b[2J\\u0085\\u2028\\u202e\\udb40\\udc01 =é\"";
-        assert_eq!(line(Form::Logfmt, hostile), format!("key={escaped} status=200 duration_ms=1002.003 slow=true\n"));
+        assert_eq!(line(AccessLogFormat::Logfmt, hostile), format!("key={escaped} status=200 duration_ms=1002.003 slow=true\n"));
         assert_eq!(
-            line(Form::Json, hostile),
+            line(AccessLogFormat::Json, hostile),
             format!("{{\"key\":{escaped},\"status\":200,\"duration_ms\":1002.003,\"slow\":true}}\n")
         );
     }
 
     #[test]
     fn long_value_is_truncated() {
-        let cut = line(Form::Logfmt, &"é".repeat(1_000));
+        let cut = line(AccessLogFormat::Logfmt, &"é".repeat(1_000));
         assert!(cut.starts_with(&format!("key=\"{}…\" status=", "é".repeat(TEXT_LENGTH_MAX))), "{cut}");
-        let whole = line(Form::Logfmt, &"a".repeat(TEXT_LENGTH_MAX));
+        let whole = line(AccessLogFormat::Logfmt, &"a".repeat(TEXT_LENGTH_MAX));
         assert!(whole.starts_with(&format!("key={} status=", "a".repeat(TEXT_LENGTH_MAX))), "{whole}");
     }
 }

@@ -21,7 +21,7 @@ use std::time::Duration;
 use cairn_metrics::{Counter, Histogram};
 
 pub use crate::operation::OperationLabel;
-pub use access_log::{AccessLog, AccessLogConfig, Form, Which};
+pub use access_log::{AccessLog, AccessLogConfig, AccessLogFilter, AccessLogFormat};
 pub use buckets::{BucketCounts, BucketSlot, BucketTable};
 pub(crate) use record::{ActiveRequest, RequestInfo, RequestRecord};
 
@@ -106,7 +106,7 @@ pub struct RequestMetrics {
     /// Requests rejected with `SlowDown` by admission control.
     pub slowed_down: Counter,
     /// Responses whose body was aborted, because of unrecoverable corruption or because the client disconnected.
-    pub broken_off: Counter,
+    pub aborted_responses: Counter,
     /// Connections closed because their source was at its limit.
     pub connections_refused: Counter,
     /// Failed TLS handshakes.
@@ -134,7 +134,7 @@ impl RequestMetrics {
             operations: [const { OperationCounts::new() }; OperationLabel::ALL.len()],
             buckets: BucketTable::new(buckets_max),
             slowed_down: Counter::new(),
-            broken_off: Counter::new(),
+            aborted_responses: Counter::new(),
             connections_refused: Counter::new(),
             handshakes_failed: Counter::new(),
             timeouts: [const { Counter::new() }; TIMEOUT_LABELS.len()],

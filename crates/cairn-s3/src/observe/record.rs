@@ -161,7 +161,7 @@ impl Drop for RequestRecord {
         let metrics = &self.shared.metrics;
         metrics.count(&RequestSummary { duration, ..self.sum });
         if !self.is_complete {
-            metrics.broken_off.add(1);
+            metrics.aborted_responses.add(1);
         }
         if let (Some(line), Some(log)) = (self.line.take(), self.shared.access_log.get()) {
             let outcome = if self.is_complete { "answered" } else { "broken off" };

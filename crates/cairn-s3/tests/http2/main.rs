@@ -8,7 +8,7 @@ mod common;
 use std::time::Duration;
 
 use cairn_s3::{Config, Http2Limits, Limits};
-use cairn_testkit::s3_client::http2::{Connection, head_of, next_piece, read_answer, request, send_all};
+use cairn_testkit::s3_client::http2::{Connection, head_of, next_piece, read_response, request, send_all};
 use cairn_testkit::s3_client::{BodyMode, S3Client, S3Request};
 use common::{Fixture, IS_HTTP2, object, small_limits};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -71,7 +71,7 @@ async fn requests_share_a_connection_and_a_slow_one_stops_none() {
     let texts = futures::future::join_all(many).await;
     assert_eq!(texts, (0..50).map(|number| format!("k{number}")).collect::<Vec<_>>());
     // The stalled upload gets an error, and the connection stays usable.
-    let response = read_answer(slow).await.unwrap();
+    let response = read_response(slow).await.unwrap();
     assert_eq!((response.status, response.code()), (400, "RequestTimeout".to_owned()));
     assert_eq!(connection.send(&signed(&fixture, &object("GET", "slow"))).await.unwrap().status, 404);
     // The same holds for the stalled download.
@@ -103,7 +103,7 @@ async fn continue_is_sent_only_after_authorization() {
     let reported = tokio::time::timeout(SOON, reported).await.unwrap().unwrap().unwrap();
     assert_eq!(reported.status(), 100);
     send_all(&mut sending, body).await.unwrap();
-    assert_eq!(read_answer(pending).await.unwrap().status, 200);
+    assert_eq!(read_response(pending).await.unwrap().status, 200);
 
     for client in [fixture.client.with_key("NOBODY", "x"), fixture.client_of("READER")] {
         let (head, _) = request(&client.signed(&put)).unwrap();
@@ -129,7 +129,7 @@ async fn rejected_body_is_reset_and_the_connection_survives() {
         let (pending, mut sending) = connection.begin(head.clone(), true).await.unwrap();
         sending.send_data(body.slice(..1000), false).unwrap();
         // The response arrives without the body being sent. A simultaneous reset could make the client lose it (curl 7.88).
-        assert_eq!(read_answer(pending).await.unwrap().code(), "InvalidAccessKeyId");
+        assert_eq!(read_response(pending).await.unwrap().code(), "InvalidAccessKeyId");
         let reset = std::future::poll_fn(|context| sending.poll_reset(context));
         assert!(tokio::time::timeout(Duration::from_millis(50), reset).await.is_err());
         // A client that keeps sending eventually gets a reset with `NO_ERROR`.
@@ -151,7 +151,7 @@ async fn non_empty_xml_body_requires_content_length() {
         head.headers_mut().remove("content-length");
         let (pending, mut sending) = connection.begin(head, true).await.unwrap();
         sending.send_data(body, true).unwrap();
-        assert_eq!(read_answer(pending).await.unwrap().status, status);
+        assert_eq!(read_response(pending).await.unwrap().status, status);
     }
 }
 
@@ -171,12 +171,12 @@ async fn request_headers_are_limited() {
     let (mut head, _) = request(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     head.headers_mut().insert("host", "b".parse().unwrap());
     let (pending, _) = connection.begin(head, false).await.unwrap();
-    assert_eq!(read_answer(pending).await.unwrap().status, 400);
+    assert_eq!(read_response(pending).await.unwrap().status, 400);
     // `Content-Length` does not match the body.
     let (head, _) = request(&signed(&fixture, &object("PUT", "k").body("hello"))).unwrap();
     let (pending, mut sending) = connection.begin(head, true).await.unwrap();
     sending.send_data("hello, and more".into(), true).unwrap();
-    let outcome = read_answer(pending).await;
+    let outcome = read_response(pending).await;
     assert!(outcome.as_ref().map_or(true, |response| response.status == 400), "{outcome:?}");
     assert_eq!(fixture.get("k").await.status, 404);
 }
@@ -207,7 +207,7 @@ async fn excess_requests_get_slow_down_and_the_connection_survives() {
         assert_eq!((response.status, response.code(), response.header("retry-after")), (503, "SlowDown".into(), Some("1")));
     }
     send_all(&mut sending, body).await.unwrap();
-    assert_eq!(read_answer(slow).await.unwrap().status, 200);
+    assert_eq!(read_response(slow).await.unwrap().status, 200);
     assert_eq!(connection.send(&get).await.unwrap().text(), "hello");
 }
 
@@ -422,7 +422,7 @@ async fn unread_response_data_is_bounded() {
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert!(fixture.service.running() > 0);
     // Once the client reads again, everything arrives.
-    let read = futures::future::join_all(responses.into_iter().map(|(pending, _)| read_answer(pending)));
+    let read = futures::future::join_all(responses.into_iter().map(|(pending, _)| read_response(pending)));
     let responses = tokio::select! {
         ended = connection => panic!("{ended:?}"),
         responses = tokio::time::timeout(SOON, read) => responses.unwrap(),
@@ -534,7 +534,7 @@ async fn form_gets_wide_windows_only_after_authorization() {
 
 #[tokio::test]
 async fn unauthenticated_request_limit_sends_goaway_and_loses_no_request() {
-    let http2 = Http2Limits { suspect_requests_max: 20, ..Http2Limits::default() };
+    let http2 = Http2Limits { untrusted_requests_max: 20, ..Http2Limits::default() };
     let fixture = Fixture::with(Config { limits: Limits { http2, ..Limits::default() }, ..Config::default() }).await;
     let mut connection = open(&fixture).await;
     let (head, body) = request(&signed(&fixture, &object("PUT", "k").body("hello"))).unwrap();
@@ -545,12 +545,12 @@ async fn unauthenticated_request_limit_sends_goaway_and_loses_no_request() {
     let (head, _) = request(&fixture.client.anonymous(&object("GET", "none"))).unwrap();
     let mut count = 0;
     while let Ok((pending, _)) = connection.begin(head.clone(), false).await {
-        assert_eq!(read_answer(pending).await.unwrap().status, 403);
+        assert_eq!(read_response(pending).await.unwrap().status, 403);
         count += 1;
         assert!(count <= 20);
     }
     send_all(&mut sending, body).await.unwrap();
-    assert_eq!((count, read_answer(slow).await.unwrap().status), (20, 200));
+    assert_eq!((count, read_response(slow).await.unwrap().status), (20, 200));
 
     // This client ignores `GOAWAY`.
     let mut frames = Frames::open(&fixture).await;
@@ -707,6 +707,6 @@ async fn host_may_differ_from_the_authority_by_a_default_port() {
         let (mut head, _) = request(&client.signed(&S3Request::new("GET", "/bucket"))).unwrap();
         head.headers_mut().insert("host", host.parse().unwrap());
         let (pending, _) = connection.begin(head, false).await.unwrap();
-        assert_eq!(read_answer(pending).await.unwrap().status, status, "{host}");
+        assert_eq!(read_response(pending).await.unwrap().status, status, "{host}");
     }
 }

@@ -1,7 +1,7 @@
 //! Requests as real clients and proxies send them: empty headers, other regions, default ports, forwarding headers, ISO 8859-1.
 
 use cairn_s3::Config;
-use cairn_testkit::s3_client::{Answer, S3Client, S3Request};
+use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -51,11 +51,11 @@ fn with_unsigned_header(bytes: &[u8], line: &str) -> Vec<u8> {
 }
 
 impl Fixture {
-    async fn send_bytes(&self, bytes: &[u8]) -> Answer {
+    async fn send_bytes(&self, bytes: &[u8]) -> TestResponse {
         self.client.send_raw(bytes, false).await.unwrap()
     }
 
-    async fn send_ok(&self, request: S3Request) -> Answer {
+    async fn send_ok(&self, request: S3Request) -> TestResponse {
         let response = self.send(&request).await;
         assert!(response.status < 300, "{request:?}: {}", response.text());
         response

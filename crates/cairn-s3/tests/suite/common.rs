@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_disk::Environment;
-use cairn_s3::{Config, GrantAuthorizer, Handshake, Limits, Protocol, S3Service, Server, Shaken};
+use cairn_s3::{Config, GrantAuthorizer, Handshake, HandshakeResult, Limits, Protocol, S3Service, Server};
 use cairn_store::api::{Access, AccessKey, Bucket, Grant, GrantScope, ObjectStore as _, SecretAccessKey};
 use cairn_testkit::memory_store::MemoryStore;
-use cairn_testkit::s3_client::{Answer, S3Client, S3Request, http2, path};
+use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, http2, path};
 use cairn_types::{AccountId, TenantId};
 use futures::future::BoxFuture;
 
@@ -43,8 +43,8 @@ pub const IS_HTTP2: bool = matches!(env!("CARGO_CRATE_NAME").as_bytes(), b"http2
 pub struct PlainHttp2;
 
 impl Handshake for PlainHttp2 {
-    fn accept(&self, stream: TcpStream) -> BoxFuture<'static, std::io::Result<Shaken>> {
-        Box::pin(async move { Ok(Shaken { stream: Box::new(stream), protocol: Protocol::Http2 }) })
+    fn accept(&self, stream: TcpStream) -> BoxFuture<'static, std::io::Result<HandshakeResult>> {
+        Box::pin(async move { Ok(HandshakeResult { stream: Box::new(stream), protocol: Protocol::Http2 }) })
     }
 }
 
@@ -81,7 +81,7 @@ impl Fixture {
         let mut server = Server::new(service.clone());
         if IS_HTTP2 {
             server = server.with_handshake(Arc::new(PlainHttp2));
-            http2::speak_at(address);
+            http2::enable_for(address);
         }
         let server = tokio::spawn(server.run(listener, stopped));
         let client = S3Client {
@@ -121,7 +121,7 @@ impl Fixture {
     }
 
     /// Sends a signed request.
-    pub async fn send(&self, request: &S3Request) -> Answer {
+    pub async fn send(&self, request: &S3Request) -> TestResponse {
         self.client.send(request).await.unwrap()
     }
 
@@ -149,14 +149,14 @@ impl Fixture {
     }
 
     /// Writes an object.
-    pub async fn put(&self, key: &str, body: impl Into<Vec<u8>>) -> Answer {
+    pub async fn put(&self, key: &str, body: impl Into<Vec<u8>>) -> TestResponse {
         let response = self.send(&S3Request::new("PUT", path("bucket", key)).body(body)).await;
         assert_eq!(response.status, 200, "{}", response.text());
         response
     }
 
     /// Reads an object.
-    pub async fn get(&self, key: &str) -> Answer {
+    pub async fn get(&self, key: &str) -> TestResponse {
         self.send(&S3Request::new("GET", path("bucket", key))).await
     }
 }

@@ -3,7 +3,7 @@
 use crate::common::{Fixture, bucket, object, refused, small_limits};
 use cairn_s3::Config;
 use cairn_store::api::{Access, Grant, GrantScope};
-use cairn_testkit::s3_client::{Answer, S3Request};
+use cairn_testkit::s3_client::{S3Request, TestResponse};
 
 const BLOCKS: [&str; 4] = ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];
 
@@ -25,7 +25,7 @@ fn owned_by(rule: &str) -> S3Request {
     controls("PUT").body(format!("<OwnershipControls>{rule}</OwnershipControls>"))
 }
 
-fn blocked(response: &Answer) -> Vec<&'static str> {
+fn blocked(response: &TestResponse) -> Vec<&'static str> {
     assert_eq!(response.status, 200, "{}", response.text());
     BLOCKS.into_iter().filter(|name| response.element(name).as_deref() == Some("true")).collect()
 }

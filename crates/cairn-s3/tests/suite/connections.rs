@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::common::{Fixture, object, refused, small_limits};
 use cairn_s3::{Config, Limits};
-use cairn_testkit::s3_client::{BodyMode, S3Request, exchange, read_answer};
+use cairn_testkit::s3_client::{BodyMode, S3Request, exchange, read_response};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -19,8 +19,8 @@ impl Raw {
         self.0.get_mut().write_all(bytes).await.unwrap();
     }
 
-    async fn response(&mut self) -> cairn_testkit::s3_client::Answer {
-        read_answer(&mut self.0, false).await.unwrap()
+    async fn response(&mut self) -> cairn_testkit::s3_client::TestResponse {
+        read_response(&mut self.0, false).await.unwrap()
     }
 
     /// Whether the server closes the connection without sending more.
@@ -410,7 +410,7 @@ async fn slow_reader_receives_the_whole_response() {
             let mut raw = Raw(BufReader::new(socket.connect(fixture.client.address).await.unwrap()));
             raw.write(&fixture.client.signed(&object("GET", &name))).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
-            let response = read_answer(&mut raw.0, false).await;
+            let response = read_response(&mut raw.0, false).await;
             assert_eq!(response.map(|response| response.body.len()).ok(), Some(length));
         }
     });
@@ -433,7 +433,7 @@ async fn large_response_holds_its_permit_until_it_is_read() {
         near.write_all(&client.signed(request)).await.unwrap();
         near.fill_buf().await.unwrap();
         assert_eq!(fixture.service.running(), places);
-        assert_eq!(read_answer(&mut near, false).await.unwrap().status, status);
+        assert_eq!(read_response(&mut near, false).await.unwrap().status, status);
         eventually("its permit is released", || fixture.service.running() == 0).await;
     }
 }
@@ -457,7 +457,7 @@ async fn unread_pipelined_responses_are_bounded() {
         let mut reader = BufReader::new(reader);
         if reads_at_last {
             for _ in 0..COUNT {
-                assert_eq!(read_answer(&mut reader, true).await.unwrap().status, 403);
+                assert_eq!(read_response(&mut reader, true).await.unwrap().status, 403);
             }
         }
         assert_eq!(writing.await.unwrap().is_ok(), reads_at_last);
@@ -477,7 +477,7 @@ async fn request_pipelined_after_a_blocked_response_is_served() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     for _ in 0..3 {
-        let response = tokio::time::timeout(Duration::from_secs(5), read_answer(&mut near, false)).await;
+        let response = tokio::time::timeout(Duration::from_secs(5), read_response(&mut near, false)).await;
         assert_eq!(response.unwrap().unwrap().status, 403);
     }
 }

@@ -5,7 +5,7 @@ use cairn_store::api::{
     Access, AccessKey, BucketConfigChange, CorsRecord, CreateBucket, Grant, GrantScope, ObjectOwnership, ObjectStore as _,
     SecretAccessKey,
 };
-use cairn_testkit::s3_client::{Answer, S3Request};
+use cairn_testkit::s3_client::{S3Request, TestResponse};
 use cairn_types::{AccountId, TenantId};
 
 const RULES: &str = "<CORSConfiguration>\
@@ -20,7 +20,7 @@ impl Fixture {
     }
 
     /// Sends an unsigned preflight, as a browser does.
-    async fn preflight(&self, target: &str, headers: &[(&str, &str)]) -> Answer {
+    async fn preflight(&self, target: &str, headers: &[(&str, &str)]) -> TestResponse {
         let headers =
             headers.iter().fold(S3Request::new("OPTIONS", target), |request, (name, value)| request.header(name, *value));
         self.client.send_raw(&self.client.anonymous(&headers), false).await.unwrap()
@@ -63,7 +63,7 @@ async fn preflight_depends_only_on_the_rules() {
         assert_eq!((response.status, response.code()), refused(403, "AccessForbidden"), "{}", response.text());
     }
     let reported =
-        |response: &Answer| (response.element("Message"), response.element("Method"), response.element("ResourceType"));
+        |response: &TestResponse| (response.element("Message"), response.element("Method"), response.element("ResourceType"));
     assert_eq!(reported(&without), reported(&missing));
     assert_eq!(reported(&without).1.as_deref(), Some("PUT"));
     assert_eq!(reported(&fixture.preflight("/bucket/k", &[origin]).await).1.as_deref(), Some("OPTIONS"));

@@ -2,7 +2,7 @@
 
 use crate::common::{Fixture, ROOT, bucket, object, refused};
 use cairn_store::api::{Access, Grant, GrantScope};
-use cairn_testkit::s3_client::{Answer, S3Request};
+use cairn_testkit::s3_client::{S3Request, TestResponse};
 
 /// A form builder.
 #[derive(Clone)]
@@ -53,11 +53,11 @@ impl Form {
 const ANY_KEY: &str = r#"{"bucket": "bucket"}, ["starts-with", "$key", ""]"#;
 
 impl Fixture {
-    pub(crate) async fn post(&self, form: &Form) -> Answer {
+    pub(crate) async fn post(&self, form: &Form) -> TestResponse {
         self.post_bytes(form.body()).await
     }
 
-    pub(crate) async fn post_bytes(&self, body: Vec<u8>) -> Answer {
+    pub(crate) async fn post_bytes(&self, body: Vec<u8>) -> TestResponse {
         let request = bucket("POST").header("content-type", "multipart/form-data; boundary=bOuNdArY").body(body);
         self.client.send_raw(&self.client.anonymous(&request), false).await.unwrap()
     }
@@ -70,7 +70,7 @@ impl Fixture {
     }
 }
 
-fn outcome(response: &Answer) -> (u16, String) {
+fn outcome(response: &TestResponse) -> (u16, String) {
     (response.status, response.code())
 }
 
@@ -183,7 +183,7 @@ async fn form_selects_the_response() {
 #[tokio::test]
 async fn policy_is_enforced() {
     let fixture = Fixture::start().await;
-    let reported = |response: &Answer| response.element("Message").unwrap_or_default().replace("&quot;", "\"");
+    let reported = |response: &TestResponse| response.element("Message").unwrap_or_default().replace("&quot;", "\"");
     let range = r#"["content-length-range", 3, 5]"#;
     for (form, status, code, message) in [
         (

@@ -2,9 +2,9 @@
 
 use crate::common::{Fixture, bucket, object, refused};
 use cairn_store::api::{Access, Grant, GrantScope};
-use cairn_testkit::s3_client::{Answer, Checksum, S3Request};
+use cairn_testkit::s3_client::{Checksum, S3Request, TestResponse};
 
-fn prefixes(response: &Answer) -> Vec<String> {
+fn prefixes(response: &TestResponse) -> Vec<String> {
     response.elements("CommonPrefixes").into_iter().map(|text| text.replace("<Prefix>", "").replace("</Prefix>", "")).collect()
 }
 

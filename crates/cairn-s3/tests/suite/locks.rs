@@ -2,7 +2,7 @@
 
 use crate::common::{Fixture, bucket, object, refused};
 use cairn_store::api::{Access, Grant, GrantScope};
-use cairn_testkit::s3_client::{Answer, Checksum, S3Request};
+use cairn_testkit::s3_client::{Checksum, S3Request, TestResponse};
 
 const LATER: &str = "2099-01-01T00:00:00.000Z";
 
@@ -38,7 +38,7 @@ fn locked(method: &str, key: &str) -> S3Request {
     S3Request::new(method, format!("/locked/{key}"))
 }
 
-fn version(response: &Answer) -> String {
+fn version(response: &TestResponse) -> String {
     assert_eq!(response.status, 200, "{}", response.text());
     response.header("x-amz-version-id").expect("a version").to_owned()
 }

@@ -308,7 +308,7 @@ async fn parts_are_copied() {
     let first = fixture.send(&copy("1")).await;
     let second = fixture.send(&copy("2").header("x-amz-copy-source-range", "bytes=10-19")).await;
     assert_eq!((first.status, second.status), (200, 200), "{}", second.text());
-    let etag = |response: &cairn_testkit::s3_client::Answer| response.element("ETag").unwrap().replace("&quot;", "");
+    let etag = |response: &cairn_testkit::s3_client::TestResponse| response.element("ETag").unwrap().replace("&quot;", "");
     for (bad, code) in [
         ("bytes=10-", "InvalidArgument"),
         ("bytes=-5", "InvalidArgument"),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::common::{Fixture, ROOT, bucket, object, small_limits};
-use cairn_s3::observe::{AccessLog, AccessLogConfig, Form, OperationCounts, Which};
+use cairn_s3::observe::{AccessLog, AccessLogConfig, AccessLogFilter, AccessLogFormat, OperationCounts};
 use cairn_s3::{Config, Limits};
 use cairn_testkit::s3_client::{BodyMode, Checksum, S3Request, encode, path};
 use parking_lot::Mutex;
@@ -20,8 +20,8 @@ async fn logged(config: AccessLogConfig) -> (Fixture, Lines) {
     (fixture, lines)
 }
 
-fn all(form: Form) -> AccessLogConfig {
-    AccessLogConfig { which: Which::All, form, ..AccessLogConfig::default() }
+fn all(form: AccessLogFormat) -> AccessLogConfig {
+    AccessLogConfig { which: AccessLogFilter::All, form, ..AccessLogConfig::default() }
 }
 
 /// Waits until `holds` returns true. A client can read a response slightly before it is recorded.
@@ -68,7 +68,7 @@ async fn every_request_is_counted_once_with_its_bytes() {
     let error = fixture.get("none").await.body.len() as u64;
     assert_eq!(sent, 5_000 + 10 + 5_000 + error);
     assert_eq!(counts(&fixture, "HeadObject", |head| head.sent_bytes.get()), 0);
-    assert_eq!(fixture.service.metrics().broken_off.get(), 0);
+    assert_eq!(fixture.service.metrics().aborted_responses.get(), 0);
 
     // A bucket's metrics exclude requests from clients that may not access it.
     let buckets: Vec<_> = fixture.service.metrics().buckets.each().collect();
@@ -97,7 +97,7 @@ async fn buckets_beyond_the_limit_share_metrics() {
 
 #[tokio::test]
 async fn client_disconnect_is_counted_and_logged() {
-    let (fixture, lines) = logged(all(Form::Json)).await;
+    let (fixture, lines) = logged(all(AccessLogFormat::Json)).await;
     let whole = fixture.client.signed(&object("PUT", "k").body(vec![0; 50_000]));
     fixture.send_all_but(&whole, 10_000).await;
     eventually("the request is recorded", || !lines.lock().is_empty()).await;
@@ -113,7 +113,7 @@ async fn client_disconnect_is_counted_and_logged() {
 
 #[tokio::test]
 async fn log_line_matches_the_response() {
-    let (fixture, lines) = logged(all(Form::Json)).await;
+    let (fixture, lines) = logged(all(AccessLogFormat::Json)).await;
     let response = fixture.send(&object("PUT", "photos/a b.jpg").body("hello").header("user-agent", "test/1 \"x\"")).await;
     let missing = fixture.send(&object("GET", "none")).await;
     let anonymous = fixture.client.with_key("NOBODY", "x").send(&object("GET", "k")).await.unwrap();
@@ -147,7 +147,7 @@ async fn log_line_matches_the_response() {
 #[tokio::test]
 async fn hostile_names_stay_in_their_field() {
     let hostile = "x\" status=200\r\n{\"status\":200}\nlevel=info\t\u{1b}[2J\u{2028}\u{202e}end\u{0}";
-    for form in [Form::Json, Form::Logfmt] {
+    for form in [AccessLogFormat::Json, AccessLogFormat::Logfmt] {
         let (fixture, lines) = logged(all(form)).await;
         fixture.put(hostile, "x").await;
         assert_eq!(fixture.send(&S3Request::new("GET", path(&encode(hostile, false), "k"))).await.status, 400);
@@ -159,7 +159,7 @@ async fn hostile_names_stay_in_their_field() {
             let hidden = |character: char| character.is_control() || matches!(character, '\u{2028}' | '\u{202e}');
             assert!(!line.trim_end_matches('\n').contains(hidden), "{line:?}");
         }
-        if form == Form::Json {
+        if form == AccessLogFormat::Json {
             let line: Value = serde_json::from_str(&lines.lock()[0]).unwrap();
             assert_eq!(line["key"], hostile);
             assert_eq!(line["status"], 200);
@@ -173,7 +173,7 @@ async fn hostile_names_stay_in_their_field() {
 
 #[tokio::test]
 async fn log_contains_no_secret_or_signature() {
-    let (fixture, lines) = logged(all(Form::Logfmt)).await;
+    let (fixture, lines) = logged(all(AccessLogFormat::Logfmt)).await;
     let client = &fixture.client;
     let signature = |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes).into_owned();
@@ -219,14 +219,14 @@ async fn log_filters_and_sampling_follow_the_configuration() {
     let base = AccessLogConfig::default;
     for (config, expected) in [
         (base(), 0),
-        (AccessLogConfig { which: Which::Errors, ..base() }, 4),
-        (AccessLogConfig { which: Which::Changes, ..base() }, 8),
-        (AccessLogConfig { which: Which::All, ..base() }, 12),
+        (AccessLogConfig { which: AccessLogFilter::Errors, ..base() }, 4),
+        (AccessLogConfig { which: AccessLogFilter::Changes, ..base() }, 8),
+        (AccessLogConfig { which: AccessLogFilter::All, ..base() }, 12),
         // Errors are never sampled.
-        (AccessLogConfig { which: Which::All, one_in: 4, ..base() }, 2 + 4),
+        (AccessLogConfig { which: AccessLogFilter::All, one_in: 4, ..base() }, 2 + 4),
         // Slow requests are always logged.
         (AccessLogConfig { slow_after: Duration::ZERO, ..base() }, 12),
-        (AccessLogConfig { which: Which::All, one_in: 4, slow_after: Duration::ZERO, ..base() }, 12),
+        (AccessLogConfig { which: AccessLogFilter::All, one_in: 4, slow_after: Duration::ZERO, ..base() }, 12),
     ] {
         let (fixture, lines) = logged(config.clone()).await;
         send(&fixture).await;

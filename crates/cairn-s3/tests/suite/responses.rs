@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::common::{Fixture, ROOT, bucket, object, refused, small_limits};
 use cairn_s3::{Config, GrantAuthorizer, Limits, S3Service, serve_connection};
-use cairn_testkit::s3_client::{Checksum, S3Request, read_answer};
+use cairn_testkit::s3_client::{Checksum, S3Request, read_response};
 use tokio::io::{AsyncWriteExt as _, BufReader};
 
 #[tokio::test]
@@ -179,6 +179,6 @@ async fn slow_down_response_does_not_echo_the_request() {
     let (_stop, stopped) = tokio::sync::watch::channel(false);
     tokio::spawn(serve_connection(far, None, service, stopped));
     near.write_all(format!("GET /{} HTTP/1.1\r\nhost: a\r\n\r\n", "&".repeat(1000)).as_bytes()).await.unwrap();
-    let response = read_answer(&mut BufReader::new(near), false).await.unwrap();
+    let response = read_response(&mut BufReader::new(near), false).await.unwrap();
     assert!(response.code() == "SlowDown" && response.body.len() < 512, "{}", response.text());
 }

@@ -2,14 +2,14 @@
 
 use crate::common::{Fixture, bucket, object, refused};
 use cairn_store::api::{Access, Grant, GrantScope};
-use cairn_testkit::s3_client::{Answer, Checksum, S3Request, path};
+use cairn_testkit::s3_client::{Checksum, S3Request, TestResponse, path};
 
 fn tagging(tags: &[(&str, &str)]) -> String {
     let tags: Vec<_> = tags.iter().map(|(key, value)| format!("<Tag><Key>{key}</Key><Value>{value}</Value></Tag>")).collect();
     format!("<Tagging><TagSet>{}</TagSet></Tagging>", tags.concat())
 }
 
-fn tags_in(response: &Answer) -> Vec<(String, String)> {
+fn tags_in(response: &TestResponse) -> Vec<(String, String)> {
     assert_eq!(response.status, 200, "{}", response.text());
     response.elements("Key").into_iter().zip(response.elements("Value")).collect()
 }
@@ -268,9 +268,9 @@ async fn delete_preconditions_apply_to_the_current_version() {
     assert_eq!(fixture.send(&bucket("PUT").query("versioning", "").body(enable)).await.status, 200);
     let first = fixture.put("k", "one").await;
     let second = fixture.put("k", "two").await;
-    let etag = |response: &Answer| response.header("etag").unwrap().to_owned();
-    let version = |response: &Answer| response.header("x-amz-version-id").unwrap().to_owned();
-    let delete = |of: &Answer, tag: String| object("DELETE", "k").query("versionId", version(of)).header("if-match", tag);
+    let etag = |response: &TestResponse| response.header("etag").unwrap().to_owned();
+    let version = |response: &TestResponse| response.header("x-amz-version-id").unwrap().to_owned();
+    let delete = |of: &TestResponse, tag: String| object("DELETE", "k").query("versionId", version(of)).header("if-match", tag);
     assert_eq!(fixture.outcome(&delete(&first, etag(&first))).await, refused(412, "PreconditionFailed"));
     assert_eq!(fixture.outcome(&delete(&second, etag(&first))).await, refused(412, "PreconditionFailed"));
     assert_eq!(fixture.send(&delete(&first, etag(&second))).await.status, 204);

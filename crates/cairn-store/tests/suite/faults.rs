@@ -19,14 +19,14 @@ async fn with_one_zone_away_everything_goes_on_and_the_zone_catches_up() {
     let before = sample(3 * MIB, 1);
     world.put("before", &before).await.unwrap();
     for zone in 0..3 {
-        world.zones[zone].go_away("test");
+        world.zones[zone].go_offline("test");
         let bytes = sample(9 * MIB, zone as u64 + 10);
         world.put(&format!("during {zone}"), &bytes).await.unwrap();
         assert!(world.get(&format!("during {zone}")).await.unwrap() == bytes);
         assert!(world.get("before").await.unwrap() == before);
         world.put("gone", &bytes).await.unwrap();
         world.delete("gone", None).await;
-        world.zones[zone].come_back();
+        world.zones[zone].go_online();
     }
     world.settled(Duration::from_secs(3_600)).await;
     assert!(world.store.status().repair.copies_made >= 6);
@@ -89,17 +89,17 @@ async fn lost_chunks_are_read_elsewhere_and_brought_back() {
 async fn without_two_zones_a_write_fails_in_bounded_time_and_leaves_nothing() {
     let world = World::new().await;
     world.put("key", &sample(10, 1)).await.unwrap();
-    world.zones[0].go_away("test");
-    world.zones[1].go_away("test");
+    world.zones[0].go_offline("test");
+    world.zones[1].go_offline("test");
     let began = tokio::time::Instant::now();
     let error = world.put("key", &sample(MIB, 2)).await.unwrap_err();
     assert!(matches!(error, StoreError::Unavailable(_)), "{error:?}");
     assert!(began.elapsed() <= Duration::from_secs(60), "{:?}", began.elapsed());
     assert!(!world.store.is_ready());
     assert_eq!(world.get("key").await.unwrap(), sample(10, 1));
-    world.zones[0].come_back();
+    world.zones[0].go_online();
     world.put("key", &sample(MIB, 3)).await.unwrap();
-    world.zones[1].come_back();
+    world.zones[1].go_online();
     assert!(world.get("key").await.unwrap() == sample(MIB, 3));
     world.settled(Duration::from_secs(7_200)).await;
 }
@@ -117,19 +117,19 @@ async fn a_read_waits_for_zones_that_come_back() {
         back.extend_from_slice(&stream.next().await.unwrap().unwrap());
     }
     for zone in &world.zones {
-        zone.go_away("test");
+        zone.go_offline("test");
     }
     let zones = world.zones.clone();
     tokio::spawn(async move {
         tokio::time::sleep(Duration::from_secs(15)).await;
-        zones[2].come_back();
+        zones[2].go_online();
     });
     while let Some(piece) = stream.next().await {
         back.extend_from_slice(&piece.unwrap());
     }
     assert!(back == bytes);
     // And not for ever.
-    world.zones[2].go_away("test");
+    world.zones[2].go_offline("test");
     let began = tokio::time::Instant::now();
     let error = world.get("key").await.unwrap_err();
     assert!(matches!(error, StoreError::Unavailable(_)), "{error:?}");

@@ -88,12 +88,12 @@ async fn offline_zone_has_no_incarnation_and_fails_calls() {
     let zone = fresh(1);
     let bytes = payload(1, 100);
     let locator = put(&zone, chunk_id(1), &bytes).await;
-    zone.go_away("the fibre is cut");
+    zone.go_offline("the fibre is cut");
     assert_eq!(zone.incarnation(), None);
     let result = zone.write(WRITER, chunk_id(2), vec![bytes.clone()]).await;
     assert!(matches!(&result, Err(ZoneError::Away(reason)) if reason == "the fibre is cut"), "{result:?}");
     assert!(matches!(delete(&zone, &locator, chunk_id(1)).await, Err(ZoneError::Away(_))));
-    zone.come_back();
+    zone.go_online();
     expect(&zone, &locator, chunk_id(1), &bytes).await;
     assert_eq!(walk(&zone, 10).await.len(), 1);
 }

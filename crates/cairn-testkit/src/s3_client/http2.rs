@@ -14,18 +14,18 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-use super::wire::Answer;
+use super::wire::TestResponse;
 
 static HTTP2_ADDRESSES: Mutex<BTreeSet<SocketAddr>> = Mutex::new(BTreeSet::new());
 
 /// Uses cleartext HTTP/2 for this address from now on.
-pub fn speak_at(address: SocketAddr) {
+pub fn enable_for(address: SocketAddr) {
     HTTP2_ADDRESSES.lock().insert(address);
 }
 
 /// Whether this address uses HTTP/2.
 #[must_use]
-pub fn is_spoken_at(address: SocketAddr) -> bool {
+pub fn is_enabled_for(address: SocketAddr) -> bool {
     HTTP2_ADDRESSES.lock().contains(&address)
 }
 
@@ -76,7 +76,7 @@ impl Connection {
     }
 
     /// Sends a request that was written as HTTP/1.1, and reads the response.
-    pub async fn send(&mut self, bytes: &[u8]) -> io::Result<Answer> {
+    pub async fn send(&mut self, bytes: &[u8]) -> io::Result<TestResponse> {
         let (head, body) = request(bytes)?;
         let (pending_response, mut sending) = self.begin(head, !body.is_empty()).await?;
         let body = async {
@@ -85,7 +85,7 @@ impl Connection {
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            result = read_answer(pending_response) => result,
+            result = read_response(pending_response) => result,
             () = body => unreachable!("it is pending"),
         }
     }
@@ -109,7 +109,7 @@ pub async fn send_all(stream: &mut SendStream<Bytes>, mut body: Bytes) -> Result
 }
 
 /// Reads a whole response.
-pub async fn read_answer(pending_response: ResponseFuture) -> io::Result<Answer> {
+pub async fn read_response(pending_response: ResponseFuture) -> io::Result<TestResponse> {
     let (head, mut body) = pending_response.await.map_err(io::Error::other)?.into_parts();
     let mut result = head_of(&Response::from_parts(head, ()));
     while let Some(piece) = next_piece(&mut body).await? {
@@ -128,13 +128,13 @@ pub async fn next_piece(body: &mut RecvStream) -> io::Result<Option<Bytes>> {
 
 /// The status and headers of a response.
 #[must_use]
-pub fn head_of(response: &Response<()>) -> Answer {
+pub fn head_of(response: &Response<()>) -> TestResponse {
     let text = |value: &http::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
     let headers = response.headers().iter().map(|(name, value)| (name.as_str().to_owned(), text(value))).collect();
-    Answer { status: response.status().as_u16(), headers, body: Vec::new() }
+    TestResponse { status: response.status().as_u16(), headers, body: Vec::new() }
 }
 
 /// Opens a connection for one request that was written as HTTP/1.1.
-pub(super) async fn exchange(address: SocketAddr, bytes: &[u8]) -> io::Result<Answer> {
+pub(super) async fn exchange(address: SocketAddr, bytes: &[u8]) -> io::Result<TestResponse> {
     Connection::open(address).await?.send(bytes).await
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use cairn_disk::Clock;
 
 pub use signing::{Checksum, encode};
-pub use wire::{Answer, exchange, read_answer, read_head};
+pub use wire::{TestResponse, exchange, read_head, read_response};
 
 /// An endpoint and the credentials to sign with.
 #[derive(Clone)]
@@ -111,12 +111,12 @@ impl S3Request {
 
 impl S3Client {
     /// Signs a request in its headers, sends it on a new connection and reads the response.
-    pub async fn send(&self, request: &S3Request) -> io::Result<Answer> {
+    pub async fn send(&self, request: &S3Request) -> io::Result<TestResponse> {
         self.send_raw(&self.signed(request), request.method == "HEAD").await
     }
 
     /// Sends bytes on a new connection and reads one response.
-    pub async fn send_raw(&self, bytes: &[u8], is_head: bool) -> io::Result<Answer> {
+    pub async fn send_raw(&self, bytes: &[u8], is_head: bool) -> io::Result<TestResponse> {
         exchange(self.address, bytes, is_head).await
     }
 

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 /// An HTTP response.
 #[derive(Debug, Clone, Default)]
-pub struct Answer {
+pub struct TestResponse {
     /// The status.
     pub status: u16,
     /// The headers in order, with lowercase names.
@@ -17,7 +17,7 @@ pub struct Answer {
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl TestResponse {
     /// The first header with this name.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
@@ -62,9 +62,9 @@ pub(super) fn request_bytes(method: &str, target: &str, headers: &[(String, Stri
 }
 
 /// Opens a connection, sends bytes and reads one response, which may arrive before everything is sent. If the address uses HTTP/2
-/// ([`super::http2::speak_at`]), the request is translated.
-pub async fn exchange(address: SocketAddr, bytes: &[u8], is_head: bool) -> io::Result<Answer> {
-    if super::http2::is_spoken_at(address) {
+/// ([`super::http2::enable_for`]), the request is translated.
+pub async fn exchange(address: SocketAddr, bytes: &[u8], is_head: bool) -> io::Result<TestResponse> {
+    if super::http2::is_enabled_for(address) {
         return super::http2::exchange(address, bytes).await;
     }
     let stream = TcpStream::connect(address).await?;
@@ -75,13 +75,13 @@ pub async fn exchange(address: SocketAddr, bytes: &[u8], is_head: bool) -> io::R
         let _ = writer.write_all(&bytes).await;
         writer
     });
-    let response = read_answer(&mut BufReader::new(reader), is_head).await;
+    let response = read_response(&mut BufReader::new(reader), is_head).await;
     sending.abort();
     response
 }
 
 /// Reads one response, skipping `100 Continue`.
-pub async fn read_answer(reader: &mut (impl AsyncBufRead + Unpin), is_head: bool) -> io::Result<Answer> {
+pub async fn read_response(reader: &mut (impl AsyncBufRead + Unpin), is_head: bool) -> io::Result<TestResponse> {
     loop {
         let mut response = read_head(reader).await?;
         if response.status == 100 {
@@ -112,10 +112,10 @@ async fn read_line(reader: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Strin
 }
 
 /// Reads the status and headers of a response, and leaves the body to the caller.
-pub async fn read_head(reader: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Answer> {
+pub async fn read_head(reader: &mut (impl AsyncBufRead + Unpin)) -> io::Result<TestResponse> {
     let line = read_line(reader).await?;
     let status = line.split(' ').nth(1).and_then(|status| status.parse().ok());
-    let mut response = Answer { status: status.ok_or_else(|| io::Error::other(line))?, ..Answer::default() };
+    let mut response = TestResponse { status: status.ok_or_else(|| io::Error::other(line))?, ..TestResponse::default() };
     loop {
         let line = read_line(reader).await?;
         if line.is_empty() {

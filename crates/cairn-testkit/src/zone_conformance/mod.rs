@@ -63,7 +63,7 @@ impl Subject for Volatile {
 
     fn begin_new_incarnation(&mut self) -> BoxFuture<'_, ()> {
         let next = self.engine.incarnation().unwrap_or_default().0 + 1;
-        self.engine.lose_memory(Incarnation(next));
+        self.engine.lose_data(Incarnation(next));
         Box::pin(async {})
     }
 }

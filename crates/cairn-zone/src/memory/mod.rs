@@ -66,7 +66,7 @@ impl MemoryZone {
     }
 
     /// Drops all chunks and starts a new incarnation, like a zone whose disk was replaced (L7).
-    pub fn lose_memory(&self, incarnation: Incarnation) {
+    pub fn lose_data(&self, incarnation: Incarnation) {
         let mut state = self.shared.lock();
         state.incarnation = incarnation;
         state.chunks.clear();

@@ -19,7 +19,7 @@ use super::grpc::{CallError, GrpcClient};
 use super::http_client::HttpClient;
 use super::listing::Scans;
 use super::masters::{Masters, Server};
-use super::memory::{ClusterMemory, Memory, RecordCache};
+use super::memory::{ClusterRecordStore, Memory, RecordCache};
 use super::settings::{Cluster, Settings, SigningKeys};
 use super::token;
 use super::trust::Trust;
@@ -58,7 +58,7 @@ pub struct Core {
     /// Set once probing has stopped.
     pub closed: AtomicBool,
     /// Requests an early probe.
-    pub doubted: Notify,
+    pub probe_requested: Notify,
     /// Unreadable needles that listings have skipped.
     pub damaged: AtomicU64,
     pub http: HttpClient,
@@ -86,7 +86,7 @@ impl Core {
         environment: Environment,
         cluster: &Cluster,
         settings: Settings,
-        memory: Arc<dyn ClusterMemory>,
+        memory: Arc<dyn ClusterRecordStore>,
         (store, zone, incarnation): (StoreId, ZoneIndex, Incarnation),
     ) -> Self {
         let collection = collection(&cluster.collection_prefix, store, zone, incarnation);
@@ -114,7 +114,7 @@ impl Core {
             trust: Trust::default(),
             damaged: AtomicU64::new(0),
             closed: AtomicBool::new(false),
-            doubted: Notify::new(),
+            probe_requested: Notify::new(),
             store,
             zone,
             incarnation,
@@ -166,7 +166,7 @@ impl Core {
     pub fn record_failure(&self, server: &Server) {
         self.last_response.lock().remove(&server.http);
         self.failures.add(&server.http);
-        self.doubted.notify_one();
+        self.probe_requested.notify_one();
     }
 
     /// Records a response from a volume server.
@@ -180,7 +180,7 @@ impl Core {
         let mut last_response = self.last_response.lock();
         last_response.retain(|_, since| since.elapsed() < RECENT_RESPONSE);
         if last_response.keys().any(|other| servers.iter().all(|server| server.http != *other)) {
-            ZoneError::PlaceAway(why)
+            ZoneError::VolumeUnavailable(why)
         } else {
             ZoneError::Away(why)
         }

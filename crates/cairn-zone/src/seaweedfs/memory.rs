@@ -27,7 +27,7 @@ const ATTEMPTS_MAX: usize = 16;
 
 /// Storage for the cluster record of one zone incarnation. It is kept with the chunks' locators, so that neither is restored
 /// without the other.
-pub trait ClusterMemory: Send + Sync + 'static {
+pub trait ClusterRecordStore: Send + Sync + 'static {
     /// Returns the revision and the record, or `None` if none was ever saved. The result reflects every save that completed
     /// before the call.
     ///
@@ -46,7 +46,7 @@ pub trait ClusterMemory: Send + Sync + 'static {
 /// Storage for read-only callers: it has no record and saves none.
 pub struct NoRecordStore;
 
-impl ClusterMemory for NoRecordStore {
+impl ClusterRecordStore for NoRecordStore {
     fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
         Box::pin(std::future::ready(Ok(None)))
     }
@@ -214,7 +214,7 @@ pub struct VersionedRecord {
 
 /// Caches and updates the cluster record of one incarnation.
 pub struct RecordCache {
-    port: Arc<dyn ClusterMemory>,
+    port: Arc<dyn ClusterRecordStore>,
     blank: Memory,
     timeout: Duration,
     /// Serializes loads and updates, so that the cached revision never decreases.
@@ -224,7 +224,7 @@ pub struct RecordCache {
 
 impl RecordCache {
     /// Starts with the blank record, without loading.
-    pub fn new(port: Arc<dyn ClusterMemory>, blank: Memory, timeout: Duration) -> Self {
+    pub fn new(port: Arc<dyn ClusterRecordStore>, blank: Memory, timeout: Duration) -> Self {
         let seen = VersionedRecord { revision: 0, memory: blank.clone() };
         Self { port, blank, timeout, busy: tokio::sync::Mutex::default(), seen: RwLock::new(Arc::new(seen)) }
     }

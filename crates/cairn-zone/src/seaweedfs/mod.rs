@@ -7,7 +7,7 @@
 //! - Every needle identifies its store, zone, incarnation, session and chunk, and all needles can be listed (S1, S3).
 //! - No file ID is used twice. The engine generates a new one for each attempt, and each incarnation has its own collection (B2).
 //!
-//! The engine keeps no state on the gateway. All gateways of a store share one cluster record ([`memory::ClusterMemory`]), and
+//! The engine keeps no state on the gateway. All gateways of a store share one cluster record ([`memory::ClusterRecordStore`]), and
 //! any number of them may open a zone at once. It starts no background task: the caller must probe the cluster
 //! ([`SeaweedZone::watch`]), or writes stop.
 
@@ -46,14 +46,14 @@ use cairn_types::{ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex};
 use futures::future::{BoxFuture, FutureExt};
 
 pub use self::core::collection;
-pub use probe::Looked;
+pub use probe::ProbeResult;
 pub use settings::{Cluster, IndexSync, Settings, SigningKeys, Tls};
 pub use vacuum_reserve::VacuumReserve;
 
 use self::core::Core;
 use self::format::Place;
 use self::http_client::joined;
-use self::memory::ClusterMemory;
+use self::memory::ClusterRecordStore;
 use crate::{Capabilities, Page, Placed, Usage, Zone, ZoneError};
 
 /// Parameters for opening a zone.
@@ -69,7 +69,7 @@ pub struct Opening {
     /// The zone's current incarnation.
     pub incarnation: Incarnation,
     /// Storage for this incarnation's cluster record.
-    pub memory: Arc<dyn ClusterMemory>,
+    pub memory: Arc<dyn ClusterRecordStore>,
     /// Limits.
     pub settings: Settings,
 }
@@ -92,7 +92,7 @@ pub struct SeaweedZone {
 }
 
 impl SeaweedZone {
-    /// Opens a zone. It serves reads at once, and writes after the first [`SeaweedZone::look`].
+    /// Opens a zone. It serves reads at once, and writes after the first [`SeaweedZone::probe`].
     ///
     /// # Errors
     /// [`ZoneError::Away`] if no master responds, a volume has a TTL, or the cluster record is unavailable.
@@ -195,14 +195,14 @@ impl Zone for SeaweedZone {
         seen.memory.volumes.iter().filter(|(_, known)| known.suspect.is_some()).map(|(volume, _)| *volume).collect()
     }
 
-    fn suspect_of(&self, locator: &Locator) -> Option<u32> {
+    fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
         let place = Place::decode(locator).filter(|place| place.incarnation == self.core.incarnation)?;
         let seen = self.core.record_cache.seen();
         seen.memory.volumes.get(&place.fid.volume)?.suspect.is_some().then_some(place.fid.volume)
     }
 
-    fn acquit(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+    fn release_quarantine(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
         // Calls the inherent method, which takes precedence over the trait's.
-        Self::acquit(self, place).boxed()
+        Self::release_quarantine(self, place).boxed()
     }
 }

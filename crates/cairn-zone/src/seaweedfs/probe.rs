@@ -24,11 +24,11 @@ const EARLY_PROBE_DELAY: Duration = Duration::from_secs(1);
 
 /// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Looked {
+pub struct ProbeResult {
     /// When the probe started. All its observations are later than this.
     pub began: Instant,
     /// Why the cluster must not be written to, or `None` if it is verified as this zone's.
-    pub stranger: Option<String>,
+    pub unverified: Option<String>,
     /// Volumes that no server has, except those declared lost. Their chunks are unavailable.
     pub missing: BTreeSet<u32>,
     /// Volumes in an unknown state, with the reason: an unresponsive server, an offline replica or erasure coding.
@@ -69,8 +69,8 @@ impl SeaweedZone {
     /// # Errors
     /// [`ZoneError::Away`] if no master responds or the record is unavailable. Nothing changes then, and writes stop after
     /// [`super::Settings::probe_age_max`]. [`ZoneError::Full`] if a new incarnation finds no free volume slot.
-    pub async fn look(&self, sealing: bool) -> Result<Looked, ZoneError> {
-        self.core.look(sealing).await
+    pub async fn probe(&self, sealing: bool) -> Result<ProbeResult, ZoneError> {
+        self.core.probe(sealing).await
     }
 
     /// Probes at this interval, and earlier after a server failure. Never returns.
@@ -79,12 +79,12 @@ impl SeaweedZone {
             tokio::select! {
                 () = tokio::time::sleep(every) => {}
                 () = async {
-                    self.core.doubted.notified().await;
+                    self.core.probe_requested.notified().await;
                     tokio::time::sleep(EARLY_PROBE_DELAY).await;
                 } => {}
             }
-            match self.look(sealing).await {
-                Ok(Looked { stranger: Some(why), .. }) => {
+            match self.probe(sealing).await {
+                Ok(ProbeResult { unverified: Some(why), .. }) => {
                     tracing::warn!(zone = self.core.zone.0, why, "not writing to the zone's SeaweedFS cluster");
                 }
                 Ok(_) => {}
@@ -118,7 +118,7 @@ impl SeaweedZone {
     ///
     /// # Errors
     /// [`ZoneError::Away`] if the deletion was incomplete.
-    pub async fn remove_life(self) -> Result<(), ZoneError> {
+    pub async fn remove_incarnation(self) -> Result<(), ZoneError> {
         self.core.volumes.delete_collection(self.core.collection.clone()).await
     }
 
@@ -128,8 +128,8 @@ impl SeaweedZone {
     }
 
     /// Waits until a server failure or a failed volume check calls for an early probe.
-    pub async fn doubted(&self) {
-        self.core.doubted.notified().await;
+    pub async fn probe_requested(&self) {
+        self.core.probe_requested.notified().await;
     }
 
     /// Declares a volume permanently lost. Its chunks then read as missing and are repaired from other zones when they are next
@@ -170,7 +170,7 @@ impl SeaweedZone {
     ///
     /// # Errors
     /// [`ZoneError::Refused`] if the volume is not quarantined; [`ZoneError::Away`] if it cannot be sealed or recorded.
-    pub async fn acquit(&self, volume: u32) -> Result<(), ZoneError> {
+    pub async fn release_quarantine(&self, volume: u32) -> Result<(), ZoneError> {
         let core = &self.core;
         let recorded = core.record_cache.load().await?;
         let Some(known) = recorded.memory.volumes.get(&volume).filter(|known| known.suspect.is_some()) else {
@@ -222,14 +222,14 @@ impl Core {
         listing.collections.iter().filter_map(|name| incarnation_of(self.store, name)).collect()
     }
 
-    async fn look(&self, sealing: bool) -> Result<Looked, ZoneError> {
+    async fn probe(&self, sealing: bool) -> Result<ProbeResult, ZoneError> {
         let _looking = self.trust.looking.lock().await;
         let began = Instant::now();
         let mut recorded = self.record_cache.load().await?;
         let mut listing = self.volumes.list_cluster().await?;
-        let mut looked = Looked {
+        let mut probed = ProbeResult {
             began,
-            stranger: None,
+            unverified: None,
             missing: BTreeSet::new(),
             unknown: BTreeMap::new(),
             suspects: BTreeSet::new(),
@@ -237,12 +237,12 @@ impl Core {
         };
         let begins = recorded.memory.expected().next().is_none();
         if let Some(why) = self.whose(&listing, begins) {
-            return Ok(self.stranger(looked, why));
+            return Ok(self.unverified(probed, why));
         }
         if begins {
             match self.begin().await? {
                 Ok(now) => listing = now,
-                Err(why) => return Ok(self.stranger(looked, why)),
+                Err(why) => return Ok(self.unverified(probed, why)),
             }
             recorded = self.record_cache.seen();
         }
@@ -263,18 +263,18 @@ impl Core {
         if let Some(why) = unverified_reason(&seen, &listing) {
             for (volume, seen) in seen {
                 match seen {
-                    VolumeResult::Unknown(why, _) => drop(looked.unknown.insert(volume, why)),
-                    _ => drop(looked.missing.insert(volume)),
+                    VolumeResult::Unknown(why, _) => drop(probed.unknown.insert(volume, why)),
+                    _ => drop(probed.missing.insert(volume)),
                 }
             }
-            return Ok(self.stranger(looked, why));
+            return Ok(self.unverified(probed, why));
         }
-        self.conclude(looked, &recorded.memory, seen).await
+        self.conclude(probed, &recorded.memory, seen).await
     }
 
-    fn stranger(&self, looked: Looked, why: String) -> Looked {
+    fn unverified(&self, probed: ProbeResult, why: String) -> ProbeResult {
         self.trust.set_verdict(Verdict::Not(why.clone()));
-        Looked { stranger: Some(why), ..looked }
+        ProbeResult { unverified: Some(why), ..probed }
     }
 
     /// Checks the collection names for evidence that the cluster is not this zone's.
@@ -447,7 +447,12 @@ impl Core {
 
     /// Saves a probe's results and enables writes to the verified volumes. The results refer to the record at the start of the
     /// probe. A volume that was sealed or released since is left to the next probe.
-    async fn conclude(&self, mut looked: Looked, recorded: &Memory, seen: Vec<(u32, VolumeResult)>) -> Result<Looked, ZoneError> {
+    async fn conclude(
+        &self,
+        mut probed: ProbeResult,
+        recorded: &Memory,
+        seen: Vec<(u32, VolumeResult)>,
+    ) -> Result<ProbeResult, ZoneError> {
         let mut verified = Vec::new();
         let mut behind = Vec::new();
         let mut missed = self.trust.missed.lock().clone();
@@ -458,15 +463,15 @@ impl Core {
                     verified.push((volume, found));
                     continue;
                 }
-                VolumeResult::Missing => drop(looked.missing.insert(volume)),
-                VolumeResult::Unknown(why, _) => drop(looked.unknown.insert(volume, why)),
-                VolumeResult::Ahead => drop(looked.ahead.insert(volume)),
+                VolumeResult::Missing => drop(probed.missing.insert(volume)),
+                VolumeResult::Unknown(why, _) => drop(probed.unknown.insert(volume, why)),
+                VolumeResult::Ahead => drop(probed.ahead.insert(volume)),
                 // One miss can be transient, for example while a volume loads. Two in a row are not.
                 VolumeResult::Behind(why, beyond_doubt) if beyond_doubt || missed.contains(&volume) => behind.push((volume, why)),
                 VolumeResult::Behind(why, _) => {
                     missed.insert(volume);
-                    self.doubted.notify_one();
-                    looked.unknown.insert(volume, why);
+                    self.probe_requested.notify_one();
+                    probed.unknown.insert(volume, why);
                 }
             }
             self.trust.distrust(volume);
@@ -505,9 +510,9 @@ impl Core {
         }
         *self.trust.missed.lock() = missed;
         let now = self.record_cache.seen();
-        looked.suspects = now.memory.expected().filter(|(_, known)| known.suspect.is_some()).map(|(volume, _)| volume).collect();
-        self.trust.set_verdict(Verdict::Own(looked.began));
-        Ok(looked)
+        probed.suspects = now.memory.expected().filter(|(_, known)| known.suspect.is_some()).map(|(volume, _)| volume).collect();
+        self.trust.set_verdict(Verdict::Own(probed.began));
+        Ok(probed)
     }
 }
 

@@ -16,7 +16,7 @@ use futures::future::{BoxFuture, FutureExt as _, join_all};
 use parking_lot::Mutex;
 
 use super::format::{Fid, Head, Place};
-use super::memory::{ClusterMemory, Memory};
+use super::memory::{ClusterRecordStore, Memory};
 use super::settings::{Cluster, IndexSync, Settings};
 use super::{Opening, SeaweedZone};
 use crate::{Zone, ZoneError};
@@ -61,7 +61,7 @@ impl SharedRecord {
     }
 }
 
-impl ClusterMemory for SharedRecord {
+impl ClusterRecordStore for SharedRecord {
     fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
         async { self.check().map(|()| self.0.record.lock().clone()) }.boxed()
     }
@@ -92,8 +92,8 @@ async fn open(fake: &Fake, settings: Settings) -> SeaweedZone {
 /// Opens a zone, probes its cluster once and clears the log.
 async fn open_with(fake: &Fake, settings: Settings, kept: &SharedRecord) -> SeaweedZone {
     let zone = opened(fake, settings, kept).await.expect("opening");
-    let looked = zone.look(true).await.expect("looking");
-    assert_eq!(looked.stranger, None);
+    let probed = zone.probe(true).await.expect("looking");
+    assert_eq!(probed.unverified, None);
     fake.clear_log();
     zone
 }

@@ -198,7 +198,7 @@ impl Core {
     async fn verify_volume(&self, volume: u32, servers: &[Server], known: &Known) -> Result<Epochs, ZoneError> {
         let no = |why: String| {
             self.trust.distrust(volume);
-            self.doubted.notify_one();
+            self.probe_requested.notify_one();
             Err(ZoneError::Away(why))
         };
         if let Some(why) = &known.suspect {
@@ -275,7 +275,7 @@ impl Core {
                 break;
             }
         }
-        self.doubted.notify_one();
+        self.probe_requested.notify_one();
         Err(ZoneError::Away(format!("volume {volume} is in a cluster that cannot be verified as this zone's")))
     }
 

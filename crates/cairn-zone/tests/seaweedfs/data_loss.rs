@@ -11,7 +11,7 @@ use cairn_testkit::weed::{Plan, Weed};
 use cairn_testkit::zone_conformance::{Subject as _, WRITER, chunk_id, delete, expect, payload, put};
 use cairn_types::{ChunkId, Locator, SessionId};
 use cairn_zone::seaweedfs::format::Place;
-use cairn_zone::seaweedfs::{Cluster, Looked, Settings};
+use cairn_zone::seaweedfs::{Cluster, ProbeResult, Settings};
 use cairn_zone::{Zone, ZoneError};
 
 use crate::zones::{TestZone, settings};
@@ -52,7 +52,7 @@ fn volume_of(locator: &Locator) -> u32 {
 
 fn expect_unavailable<T: std::fmt::Debug>(result: Result<T, ZoneError>) {
     match result {
-        Err(ZoneError::Away(_) | ZoneError::PlaceAway(_)) => {}
+        Err(ZoneError::Away(_) | ZoneError::VolumeUnavailable(_)) => {}
         other => panic!("it should be away, not: {other:?}"),
     }
 }
@@ -72,11 +72,11 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Probes until the condition holds. The master learns of changes only by heartbeat.
-async fn probe_until(subject: &TestZone, what: &str, condition: impl Fn(&Looked) -> bool) -> Looked {
+async fn probe_until(subject: &TestZone, what: &str, condition: impl Fn(&ProbeResult) -> bool) -> ProbeResult {
     let mut last = None;
     for _ in 0..600 {
-        match subject.engine().look(true).await {
-            Ok(looked) if condition(&looked) => return looked,
+        match subject.engine().probe(true).await {
+            Ok(probed) if condition(&probed) => return probed,
             other => last = Some(other),
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -84,8 +84,8 @@ async fn probe_until(subject: &TestZone, what: &str, condition: impl Fn(&Looked)
     panic!("it does not come to this: {what}: {last:?}");
 }
 
-fn is_healthy(looked: &Looked) -> bool {
-    looked.stranger.is_none() && looked.missing.is_empty() && looked.unknown.is_empty()
+fn is_healthy(probed: &ProbeResult) -> bool {
+    probed.unverified.is_none() && probed.missing.is_empty() && probed.unknown.is_empty()
 }
 
 /// One of two servers is rolled back and gets writes at full speed as soon as it returns, with no probe in between.
@@ -130,7 +130,7 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
         round += 1;
         assert!(round < 200, "nothing goes to {held:?} any more");
     }
-    subject.engine().look(true).await.expect("looking");
+    subject.engine().probe(true).await.expect("looking");
 
     weed.kill_volume_server(0);
     copy(&earlier, &weed.volume_directory(0));
@@ -151,9 +151,10 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
     let taken: BTreeSet<u32> = hard.0.iter().map(|(_, locator, _)| volume_of(locator)).collect();
     // A volume adopted after the snapshot has none of its seals, so it counts as missing. The first probe that quarantines a
     // volume may not have checked all the others, so wait until only quarantined volumes are unknown.
-    let found_out =
-        |looked: &Looked| !looked.suspects.is_empty() && looked.unknown.keys().all(|volume| looked.suspects.contains(volume));
-    let Looked { suspects, missing, .. } = probe_until(&subject, "it is found out", found_out).await;
+    let found_out = |probed: &ProbeResult| {
+        !probed.suspects.is_empty() && probed.unknown.keys().all(|volume| probed.suspects.contains(volume))
+    };
+    let ProbeResult { suspects, missing, .. } = probe_until(&subject, "it is found out", found_out).await;
     assert!(suspects.is_subset(&held) && missing.is_disjoint(&held), "{suspects:?} and {missing:?} of {held:?}");
     assert!(
         taken.is_disjoint(&suspects) && taken.is_disjoint(&missing) && !hard.0.is_empty(),
@@ -164,7 +165,7 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
     hard.assert_readable(&*zone).await;
     let mut lost = Vec::new();
     for (id, locator, bytes) in &later.0 {
-        match zone.suspect_of(locator) {
+        match zone.quarantined_volume_of(locator) {
             None if missing.contains(&volume_of(locator)) => expect_unavailable(zone.read(locator, *id, 0, 10).await),
             None => expect(&*zone, locator, *id, bytes).await,
             Some(volume) => match zone.read(locator, *id, 0, 10).await {
@@ -176,12 +177,12 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
     }
     assert!(!lost.is_empty(), "what was lost is where it is looked for");
     for volume in &suspects {
-        subject.engine().acquit(*volume).await.expect("what is lost was repaired elsewhere");
+        subject.engine().release_quarantine(*volume).await.expect("what is lost was repaired elsewhere");
     }
     for volume in missing {
         subject.engine().give_up(volume).await.expect("giving up");
     }
-    probe_until(&subject, "all is well", |looked| is_healthy(looked) && looked.suspects.is_empty()).await;
+    probe_until(&subject, "all is well", |probed| is_healthy(probed) && probed.suspects.is_empty()).await;
     put(&*zone, chunk_id(1), &payload(1, 100)).await;
 }
 
@@ -194,7 +195,7 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
     let subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), short_timeouts()).await;
     let zone = subject.zone();
     let kept = Written::write(&*zone, 0, 20).await;
-    subject.engine().look(true).await.expect("looking");
+    subject.engine().probe(true).await.expect("looking");
     let places = [weed.master_directory(0), weed.volume_directory(0)];
     let aside = |number: usize| directory.path().join(format!("aside-{number}"));
     weed.kill_all();
@@ -211,8 +212,8 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
     expect_unavailable(zone.read(locator, *id, 0, 10).await);
     expect_unavailable(delete(&*zone, locator, *id).await);
     for _ in 0..3 {
-        let looked = subject.engine().look(true).await.expect("looking");
-        assert!(looked.stranger.is_some() && looked.suspects.is_empty(), "{looked:?}");
+        let probed = subject.engine().probe(true).await.expect("looking");
+        assert!(probed.unverified.is_some() && probed.suspects.is_empty(), "{probed:?}");
     }
     weed.kill_all();
     for (number, place) in places.iter().enumerate() {
@@ -241,9 +242,9 @@ async fn an_erasure_coded_volume_is_read_only() {
     delete(&*zone, &gone_at, gone).await.expect("deleting");
     let cut = volume_of(&kept.0[0].1);
     let output = weed.shell(&[format!("ec.encode -volumeId={cut} -collection={} -force", subject.collection())]);
-    let looked =
-        probe_until(&subject, &output, |looked| looked.unknown.get(&cut).is_some_and(|why| why.contains("erasure-coded"))).await;
-    assert!(looked.missing.is_empty() && looked.suspects.is_empty(), "{looked:?}");
+    let probed =
+        probe_until(&subject, &output, |probed| probed.unknown.get(&cut).is_some_and(|why| why.contains("erasure-coded"))).await;
+    assert!(probed.missing.is_empty() && probed.suspects.is_empty(), "{probed:?}");
     for fresh in [false, true] {
         if fresh {
             subject.reopen().await;
@@ -291,8 +292,8 @@ async fn a_reused_number_is_another_volume() {
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    let looked = probe_until(&subject, "it is there", |looked| looked.missing == held).await;
-    assert!(looked.stranger.is_some() && looked.suspects.is_empty(), "{looked:?}");
+    let probed = probe_until(&subject, "it is there", |probed| probed.missing == held).await;
+    assert!(probed.unverified.is_some() && probed.suspects.is_empty(), "{probed:?}");
     for (id, locator, _) in &kept.0 {
         expect_unavailable(zone.read(locator, *id, 0, 1).await);
         expect_unavailable(delete(&*zone, locator, *id).await);
@@ -326,8 +327,8 @@ async fn a_recorded_volume_is_never_empty() {
             format!("volume.vacuum -garbageThreshold=0.0001 -collection={}", subject.collection()),
             "volume.deleteEmpty -quietFor=0s -apply".to_owned(),
         ]);
-        let looked = subject.engine().look(true).await.expect("looking");
-        assert!(is_healthy(&looked) && looked.suspects.is_empty(), "{looked:?}: {output}");
+        let probed = subject.engine().probe(true).await.expect("looking");
+        assert!(is_healthy(&probed) && probed.suspects.is_empty(), "{probed:?}: {output}");
     }
     assert_eq!(zone.usage().await.expect("usage").chunks, 0);
     let listed = zone.enumerate(SessionId(0), None, 10).await.expect("listing");

@@ -55,7 +55,7 @@ impl Written {
 
 fn expect_unavailable<T: std::fmt::Debug>(result: Result<T, ZoneError>) -> bool {
     match result {
-        Err(ZoneError::Away(_) | ZoneError::PlaceAway(_)) => true,
+        Err(ZoneError::Away(_) | ZoneError::VolumeUnavailable(_)) => true,
         other => panic!("it should be away, not: {other:?}"),
     }
 }
@@ -442,7 +442,7 @@ async fn replicas_inside_the_zone_are_written_read_and_deleted() {
         kept.assert_readable(&*zone).await;
         assert!(matches!(
             zone.read(&locator, gone, 0, 1).await,
-            Err(ZoneError::NotFound | ZoneError::Away(_) | ZoneError::PlaceAway(_))
+            Err(ZoneError::NotFound | ZoneError::Away(_) | ZoneError::VolumeUnavailable(_))
         ));
         let (id, place, _) = &kept.0[0];
         assert!(delete(&*zone, place, *id).await.is_err(), "not while a copy is away: it would come back with it");

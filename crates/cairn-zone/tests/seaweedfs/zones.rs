@@ -9,7 +9,7 @@ use bytes::Bytes;
 use cairn_disk::Environment;
 use cairn_testkit::zone_conformance::Subject;
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
-use cairn_zone::seaweedfs::memory::{ClusterMemory, Memory};
+use cairn_zone::seaweedfs::memory::{ClusterRecordStore, Memory};
 use cairn_zone::seaweedfs::{Cluster, Opening, SeaweedZone, Settings};
 use cairn_zone::{Zone, ZoneError};
 use futures::FutureExt;
@@ -35,7 +35,7 @@ impl SharedRecord {
     }
 }
 
-impl ClusterMemory for SharedRecord {
+impl ClusterRecordStore for SharedRecord {
     fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
         async { Ok(self.0.lock().clone()) }.boxed()
     }
@@ -100,7 +100,7 @@ impl TestZone {
             settings: self.settings.clone(),
         };
         let zone = Arc::new(SeaweedZone::open(opening).await?);
-        zone.look(true).await?;
+        zone.probe(true).await?;
         let (watched, every) = (zone.clone(), self.probe_interval);
         self.watching = Some(tokio::spawn(async move { watched.watch(every, true).await }));
         self.zone = Some(zone);

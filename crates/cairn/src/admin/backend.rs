@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_admin_api::ZonePhase;
-use cairn_admin_server::{Below, Cluster, Destination, DestinationEngines, Form, ZoneHandle};
+use cairn_admin_server::{Backend, Cluster, Destination, DestinationEngines, Mode, ZoneHandle};
 use cairn_catalog::Catalog;
 use cairn_disk::Environment;
 use cairn_store::{Store, StoreParts};
@@ -18,15 +18,15 @@ use crate::embedded::{self, ZoneSlot};
 use crate::foundation::{Engines, Foundation};
 
 /// The admin server's view of an embedded store.
-pub fn embedded_backend(engines: &embedded::Engines) -> Below {
-    Below { slots: engines.slots.clone().map(|slot| slot as _), form: Form::Directories(engines.log.clone()) }
+pub fn embedded_backend(engines: &embedded::Engines) -> Backend {
+    Backend { slots: engines.slots.clone().map(|slot| slot as _), form: Mode::Directories(engines.log.clone()) }
 }
 
 /// The admin server's view of one catalog database and its SeaweedFS clusters.
-pub fn clustered_backend(engines: &clustered::Engines) -> Below {
+pub fn clustered_backend(engines: &clustered::Engines) -> Backend {
     let states = engines.states.clone().map(|state| state as _);
-    let form = Form::Clusters { store: engines.store, catalog: engines.catalog.clone(), states };
-    Below { slots: engines.slots.clone().map(|slot| slot as _), form }
+    let form = Mode::Clusters { store: engines.store, catalog: engines.catalog.clone(), states };
+    Backend { slots: engines.slots.clone().map(|slot| slot as _), form }
 }
 
 impl ZoneHandle for ZoneSlot {

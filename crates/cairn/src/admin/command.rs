@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use cairn_admin_api::{Failure, FailureCode};
 use cairn_admin_client::commands::{account, audit, bucket, catalog, key, migrate, tenant, upgrade, usage, zone};
-use cairn_admin_client::endpoint::{Endpoint, Means, TOKEN_VARIABLE};
+use cairn_admin_client::endpoint::{Endpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult};
 use cairn_admin_server::openapi;
@@ -134,10 +134,10 @@ fn client(options: &AdminOptions) -> ClientResult<Client> {
         (None, None) => None,
         _ => return Err(invalid("Set both --client-cert and --client-key, or neither. No request was sent.")),
     };
-    let means = Means { token_file: token_file.clone(), authority: ca_cert.clone(), certificate };
+    let files = EndpointFiles { token_file: token_file.clone(), authority: ca_cert.clone(), certificate };
     match admin_endpoint {
-        Some(url) => Ok(Client::of_endpoint(Endpoint::new(url, &means, cairn_config::variable(TOKEN_VARIABLE))?)),
-        None if means.token_file.is_some() || means.authority.is_some() || means.certificate.is_some() => {
+        Some(url) => Ok(Client::of_endpoint(Endpoint::new(url, &files, cairn_config::variable(TOKEN_VARIABLE))?)),
+        None if files.token_file.is_some() || files.authority.is_some() || files.certificate.is_some() => {
             Err(invalid("--token-file, --ca-cert and --client-cert require --admin-endpoint. No request was sent."))
         }
         None => Ok(Client::of_data(&options.data)),

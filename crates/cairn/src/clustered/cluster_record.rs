@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use cairn_catalog::{Catalog, CatalogResult, SaveNote};
 use cairn_types::{Incarnation, ZoneIndex};
-use cairn_zone::seaweedfs::memory::ClusterMemory;
+use cairn_zone::seaweedfs::memory::ClusterRecordStore;
 use futures::future::BoxFuture;
 
-/// A [`ClusterMemory`] that is stored as a catalog note.
+/// A [`ClusterRecordStore`] that is stored as a catalog note.
 pub struct ClusterRecord {
     catalog: Arc<dyn Catalog>,
     name: String,
@@ -37,7 +37,7 @@ impl ClusterRecord {
     }
 }
 
-impl ClusterMemory for ClusterRecord {
+impl ClusterRecordStore for ClusterRecord {
     fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
         Box::pin(async move {
             let found = self.track(self.catalog.note(self.name.clone())).await?;

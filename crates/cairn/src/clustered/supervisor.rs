@@ -12,7 +12,7 @@ use cairn_replica::works::Work;
 use cairn_store::Store;
 use cairn_types::{Incarnation, StoreId, ZoneIndex, ZoneName};
 use cairn_zone::ZoneError;
-use cairn_zone::seaweedfs::{Cluster, Looked, Opening, SeaweedZone, Settings};
+use cairn_zone::seaweedfs::{Cluster, Opening, ProbeResult, SeaweedZone, Settings};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -96,13 +96,13 @@ impl ClusterState {
         Ok(())
     }
 
-    fn record_probe(&self, zone: &ZoneName, probe: Result<Looked, ZoneError>) {
+    fn record_probe(&self, zone: &ZoneName, probe: Result<ProbeResult, ZoneError>) {
         let mut seen = self.0.write();
         let phase = match probe {
             Ok(probe) => {
                 seen.notices = notices(&probe);
                 seen.missing = probe.missing;
-                probe.stranger.map_or(Phase::Serving, Phase::Unproven)
+                probe.unverified.map_or(Phase::Serving, Phase::Unproven)
             }
             Err(error) => Phase::Unreachable(error.to_string()),
         };
@@ -121,8 +121,8 @@ impl ClusterState {
 }
 
 /// Describes the volume problems that an administrator must know about.
-fn notices(probe: &Looked) -> Vec<String> {
-    let Looked { missing, unknown, suspects, ahead, .. } = probe;
+fn notices(probe: &ProbeResult) -> Vec<String> {
+    let ProbeResult { missing, unknown, suspects, ahead, .. } = probe;
     let mut all = Vec::new();
     let mut add_notice = |volumes: Vec<u32>, message: &str| {
         if volumes.is_empty() {
@@ -226,7 +226,7 @@ impl ClusterSupervisor {
     /// decides which volumes may be written.
     async fn probe_forever(&self, zone: &SeaweedZone, memory: &ClusterRecord) {
         loop {
-            let probe = zone.look(self.renews_seals().await).await;
+            let probe = zone.probe(self.renews_seals().await).await;
             if let Ok(probe) = &probe {
                 self.detect_catalog_rollback(zone, probe).await;
             }
@@ -238,7 +238,7 @@ impl ClusterSupervisor {
             tokio::select! {
                 () = tokio::time::sleep(self.probe_interval) => {}
                 () = async {
-                    zone.doubted().await;
+                    zone.probe_requested().await;
                     tokio::time::sleep(RETRY_DELAY).await;
                 } => {}
             }
@@ -248,7 +248,7 @@ impl ClusterSupervisor {
     /// A volume that is ahead of its record proves that the catalog was rolled back, whatever else suggests otherwise. Garbage
     /// collection then pauses until an administrator has reviewed the catalog (P5). The volumes are quarantined, so that each of
     /// their chunks is verified and they are sealed again.
-    async fn detect_catalog_rollback(&self, zone: &SeaweedZone, probe: &Looked) {
+    async fn detect_catalog_rollback(&self, zone: &SeaweedZone, probe: &ProbeResult) {
         let ahead: BTreeSet<u32> = probe.ahead.difference(&probe.suspects).copied().collect();
         if ahead.is_empty() {
             return;
@@ -260,11 +260,11 @@ impl ClusterSupervisor {
             Err(error) => Err(error),
         };
         // The rollback must be recorded first: once the volumes are quarantined, no gateway reports it again.
-        let doubted = match noted {
+        let probe_requested = match noted {
             Ok(()) => zone.suspect(&ahead, "the catalog was rolled back").await.map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };
-        if let Err(why) = doubted {
+        if let Err(why) = probe_requested {
             tracing::warn!(zone = %self.name, error = why, "cannot record the catalog's rollback; retrying with the next probe");
         }
     }
@@ -286,9 +286,9 @@ mod tests {
     #[test]
     fn each_volume_problem_has_one_notice() {
         let why = || "10.0.0.1:8080 has not answered in this look".to_owned();
-        let probe = Looked {
+        let probe = ProbeResult {
             began: Instant::now(),
-            stranger: None,
+            unverified: None,
             missing: BTreeSet::from([7]),
             unknown: BTreeMap::from([(3, why()), (4, why())]),
             suspects: (1..=12).collect(),

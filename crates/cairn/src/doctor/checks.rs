@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_admin_api::{FailureCode, StoreStatus, ZonePhase};
 use cairn_admin_client::Client;
-use cairn_catalog::embedded::log::replicated::ZonePlace;
+use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::{self, IDENTITY_FORMAT, Inspection};
 use cairn_types::ZoneName;
@@ -16,12 +16,12 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 
 use super::{Finding, certificate, clusters, disk};
 use crate::cli::ServeOptions;
-use crate::embedded::space::LEFT_FOR_DELETIONS_BYTES;
+use crate::embedded::space::DELETION_RESERVE_BYTES;
 use crate::foundation::Foundation;
 use crate::tls::{Certificates, Files, Purpose};
 
 /// Below this much free space a zone refuses writes.
-const FREE_BYTES_MIN: u64 = LEFT_FOR_DELETIONS_BYTES;
+const FREE_BYTES_MIN: u64 = DELETION_RESERVE_BYTES;
 /// Below this much free space a zone will soon be full.
 const FREE_BYTES_LOW: u64 = 1 << 30;
 /// A disk that takes longer to sync 4 KiB delays every write.
@@ -80,7 +80,7 @@ fn existing(path: &Path) -> PathBuf {
     path.ancestors().find(|path| path.is_dir()).unwrap_or(path).to_owned()
 }
 
-async fn same_disk(environment: &Environment, places: &[ZonePlace; ZONE_COUNT]) -> Finding {
+async fn same_disk(environment: &Environment, places: &[ZoneLocation; ZONE_COUNT]) -> Finding {
     let mut devices = Vec::new();
     for place in places {
         if let Ok(metadata) = environment.disk.metadata(&existing(&place.path)).await {
@@ -104,7 +104,7 @@ async fn same_disk(environment: &Environment, places: &[ZonePlace; ZONE_COUNT]) 
     )
 }
 
-async fn zones(environment: &Environment, places: &[ZonePlace; ZONE_COUNT]) -> Vec<Finding> {
+async fn zones(environment: &Environment, places: &[ZoneLocation; ZONE_COUNT]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut found = Vec::new();
     for place in places {
@@ -214,7 +214,7 @@ fn was_mount_point(inspection: &std::io::Result<Inspection>, name: &ZoneName) ->
     identity.zones.iter().zip(identity.mount_points).any(|(zone, was_mounted)| zone == name && was_mounted)
 }
 
-async fn space(environment: &Environment, place: &ZonePlace) -> Finding {
+async fn space(environment: &Environment, place: &ZoneLocation) -> Finding {
     let name = &place.name;
     match environment.disk.free_bytes(&existing(&place.path)).await {
         Ok(free) => {
@@ -237,7 +237,7 @@ async fn space(environment: &Environment, place: &ZonePlace) -> Finding {
     }
 }
 
-fn disk_speed(place: &ZonePlace) -> Finding {
+fn disk_speed(place: &ZoneLocation) -> Finding {
     let (name, directory) = (&place.name, existing(&place.path));
     match disk::measure(&directory) {
         Ok(latency) => {
@@ -270,7 +270,7 @@ fn disk_speed(place: &ZonePlace) -> Finding {
     }
 }
 
-fn clock(environment: &Environment, places: &[ZonePlace]) -> Finding {
+fn clock(environment: &Environment, places: &[ZoneLocation]) -> Finding {
     let now = environment.clock.wall().as_secs();
     let written = places.iter().filter_map(|place| {
         let modified = std::fs::metadata(place.path.join("identity")).and_then(|metadata| metadata.modified()).ok()?;

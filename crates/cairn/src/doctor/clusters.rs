@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cairn_catalog::postgres::{PostgresSettings, Replication, inspect};
 use cairn_disk::Environment;
 use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, StoreId, ZoneIndex};
-use cairn_zone::seaweedfs::memory::ClusterMemory;
+use cairn_zone::seaweedfs::memory::ClusterRecordStore;
 use cairn_zone::seaweedfs::{Opening, SeaweedZone, Settings};
 use cairn_zone::{Zone, ZoneError};
 use futures::future::BoxFuture;
@@ -41,8 +41,8 @@ pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec
     for (index, zone) in ZoneIndex::ALL.into_iter().zip(&settings.zones) {
         match tokio::time::timeout(TIMEOUT, open(environment, store, index, zone)).await {
             Ok(Ok(open)) => {
-                let looked = tokio::time::timeout(TIMEOUT, cluster(&open, zone)).await;
-                findings.push(looked.unwrap_or_else(|_| unusable(zone, &timeout_message())));
+                let probed = tokio::time::timeout(TIMEOUT, cluster(&open, zone)).await;
+                findings.push(probed.unwrap_or_else(|_| unusable(zone, &timeout_message())));
                 let reserves = tokio::time::timeout(TIMEOUT, open.vacuum_reserves()).await;
                 findings
                     .extend(headroom::vacuum(&zone.name, reserves.unwrap_or_else(|_| Err(ZoneError::Away(timeout_message())))));
@@ -53,7 +53,7 @@ pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec
         }
     }
     for zone in opened {
-        if let Err(error) = zone.remove_life().await {
+        if let Err(error) = zone.remove_incarnation().await {
             findings.push(Finding::warning(
                 "clusterLeft",
                 format!("Cannot remove the test data from a SeaweedFS cluster: {error}."),
@@ -175,8 +175,8 @@ async fn open(
 
 /// Probes a cluster, then writes, reads and deletes a chunk.
 async fn cluster(opened: &SeaweedZone, zone: &ClusteredZone) -> Finding {
-    match opened.look(true).await {
-        Ok(looked) => match looked.stranger {
+    match opened.probe(true).await {
+        Ok(probed) => match probed.unverified {
             Some(why) => Finding::problem(
                 "cluster",
                 format!("Zone {} (SeaweedFS at {}) shares its cluster with another zone: {why}.", zone.name, zone.masters),
@@ -240,7 +240,7 @@ fn timed(zone: &ClusteredZone, (written, read): (Duration, Duration)) -> Finding
 #[derive(Default)]
 struct InMemory(Mutex<Option<(u64, Bytes)>>);
 
-impl ClusterMemory for InMemory {
+impl ClusterRecordStore for InMemory {
     fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
         Box::pin(std::future::ready(Ok(self.0.lock().clone())))
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use cairn_catalog::Limits;
 use cairn_catalog::embedded::keyvalue::KeyValueEngine;
 use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions};
-use cairn_catalog::embedded::log::replicated::{self, Replicated, StartError, ZonePlace};
+use cairn_catalog::embedded::log::replicated::{self, Replicated, StartError, ZoneLocation};
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
 use cairn_disk::Environment;
 use cairn_types::ZoneIndex;
@@ -48,7 +48,7 @@ pub struct EngineSettings {
 #[derive(Debug, Clone, Copy)]
 pub struct Supervision {
     /// The health check interval of an idle chunk store.
-    pub look_every: Duration,
+    pub check_interval: Duration,
     /// The delay before a failed open is retried.
     pub retry_after: Duration,
 }
@@ -62,8 +62,8 @@ impl Default for EngineSettings {
             wait_max: Duration::from_secs(30),
             reads: ReadSettings::default(),
             segments: cairn_zone::embedded::Settings::default(),
-            supervision: Supervision { look_every: Duration::from_millis(200), retry_after: Duration::from_secs(1) },
-            free_bytes_min: space::LEFT_FOR_DELETIONS_BYTES,
+            supervision: Supervision { check_interval: Duration::from_millis(200), retry_after: Duration::from_secs(1) },
+            free_bytes_min: space::DELETION_RESERVE_BYTES,
         }
     }
 }
@@ -84,7 +84,7 @@ impl Engines {
     /// Opens the store in these directories, or creates it if all of them are empty.
     pub async fn open(
         environment: &Environment,
-        places: &[ZonePlace; ZONE_COUNT],
+        places: &[ZoneLocation; ZONE_COUNT],
         settings: EngineSettings,
     ) -> Result<Self, ServeError> {
         let EngineSettings { key_value, log, limits, wait_max, reads, segments, supervision, free_bytes_min } = settings;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::ListIncomplete;
-use cairn_catalog::embedded::log::keeper::{ZonePhase, ZoneStatus};
+use cairn_catalog::embedded::log::supervisor::{ZonePhase, ZoneStatus};
 use cairn_catalog::embedded::machine::LogCatalog;
 use cairn_catalog::prelude::*;
 use cairn_disk::zone_directory::{self, Inspection};

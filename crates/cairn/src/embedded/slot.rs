@@ -120,11 +120,11 @@ impl Zone for ZoneSlot {
         self.get().map(|zone| zone.suspects()).unwrap_or_default()
     }
 
-    fn suspect_of(&self, locator: &Locator) -> Option<u32> {
-        self.get().ok()?.suspect_of(locator)
+    fn quarantined_volume_of(&self, locator: &Locator) -> Option<u32> {
+        self.get().ok()?.quarantined_volume_of(locator)
     }
 
-    fn acquit(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
-        Box::pin(async move { self.get()?.acquit(place).await })
+    fn release_quarantine(&self, place: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+        Box::pin(async move { self.get()?.release_quarantine(place).await })
     }
 }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-pub use cairn_catalog::embedded::keyvalue::lsm_tree::LEFT_FOR_DELETIONS_BYTES;
-use cairn_catalog::embedded::log::keeper::{ZonePhase, ZoneStatus};
-use cairn_catalog::embedded::log::replicated::ZonePlace;
+pub use cairn_catalog::embedded::keyvalue::lsm_tree::DELETION_RESERVE_BYTES;
+use cairn_catalog::embedded::log::replicated::ZoneLocation;
+use cairn_catalog::embedded::log::supervisor::{ZonePhase, ZoneStatus};
 use cairn_disk::Environment;
 use cairn_types::ids::ZONE_COUNT;
 use tokio::sync::watch;
@@ -29,7 +29,7 @@ fn has_room(free_bytes: &[u64], free_bytes_min: u64) -> bool {
 /// Keeps `accepts_writes` up to date until `stop` is true.
 pub async fn watch(
     environment: Environment,
-    places: [ZonePlace; ZONE_COUNT],
+    places: [ZoneLocation; ZONE_COUNT],
     zones: [watch::Receiver<ZoneStatus>; ZONE_COUNT],
     free_bytes_min: u64,
     accepts_writes: Arc<AtomicBool>,

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use cairn_catalog::embedded::log::keeper::ZoneStatus;
 use cairn_catalog::embedded::log::replicated::Replicated;
+use cairn_catalog::embedded::log::supervisor::ZoneStatus;
 use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::ZoneDirectory;
@@ -114,7 +114,7 @@ impl Supervisor {
                     }
                 }
                 _ = position.changed() => {}
-                () = tokio::time::sleep(self.supervision.look_every) => {
+                () = tokio::time::sleep(self.supervision.check_interval) => {
                     if chunks.incarnation().is_none() {
                         return "I/O on its segment files failed".to_owned();
                     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_admin_api::{self as api, ZonePhase};
-use cairn_admin_server::{Admin, Form, Open, TenantNames, zone_status};
+use cairn_admin_server::{Admin, Database, Mode, TenantNames, zone_status};
 use cairn_metrics::Exposition;
 use cairn_s3::S3Service;
 use cairn_s3::observe::BucketCounts;
@@ -96,7 +96,7 @@ fn requests(text: &mut Exposition, service: &S3Service) {
     for (waited_for, count) in metrics.timeouts() {
         samples.sample(&[waited_for], count);
     }
-    text.single(&S3_BROKEN_OFF, metrics.broken_off.get());
+    text.single(&S3_BROKEN_OFF, metrics.aborted_responses.get());
     text.single(&S3_CONNECTIONS_REFUSED, metrics.connections_refused.get());
     text.single(&S3_HANDSHAKES_FAILED, metrics.handshakes_failed.get());
     text.single(&S3_CONNECTIONS, metrics.connections());
@@ -121,7 +121,7 @@ fn tls(text: &mut Exposition, certificates: &[Arc<Certificates>]) {
     }
 }
 
-async fn buckets(text: &mut Exposition, service: &S3Service, open: &Open) {
+async fn buckets(text: &mut Exposition, service: &S3Service, open: &Database) {
     let table = &service.metrics().buckets;
     let mut names = TenantNames::default();
     // A tenant name may have been reused. Buckets with the same labels are then summed, because a series may appear only once.
@@ -166,7 +166,7 @@ async fn buckets(text: &mut Exposition, service: &S3Service, open: &Open) {
 
 /// Returns the usage of each bucket that responds in time. An unavailable database does not block the others.
 async fn usages<Series: Ord + Send>(
-    open: &Open,
+    open: &Database,
     used: BTreeMap<Series, (TenantId, &BucketName)>,
 ) -> BTreeMap<Series, UsageRecord> {
     let until = Instant::now() + USAGE_TIMEOUT;
@@ -184,7 +184,7 @@ async fn usages<Series: Ord + Send>(
 }
 
 /// Returns `None` if the bucket no longer exists or the catalog is unavailable.
-async fn usage(open: &Open, tenant: TenantId, name: &BucketName) -> Option<UsageRecord> {
+async fn usage(open: &Database, tenant: TenantId, name: &BucketName) -> Option<UsageRecord> {
     let found = open.front.bucket(tenant, name.as_str()).await.ok()??;
     open.database_of(found.id).store.usage(found.id).await.ok()
 }
@@ -203,7 +203,7 @@ fn state(phase: &ZonePhase) -> &'static str {
     }
 }
 
-fn zones(text: &mut Exposition, open: &Open, status: &api::StoreStatus, stores: &[StoreStatus]) {
+fn zones(text: &mut Exposition, open: &Database, status: &api::StoreStatus, stores: &[StoreStatus]) {
     let zones = &status.zones;
     let mut samples = text.family(&ZONE_STATE);
     for zone in zones {
@@ -268,10 +268,10 @@ fn zones(text: &mut Exposition, open: &Open, status: &api::StoreStatus, stores: 
     }
 }
 
-fn catalog(text: &mut Exposition, open: &Open) {
+fn catalog(text: &mut Exposition, open: &Database) {
     let has_primary = open.databases().all(|database| match &database.below.form {
-        Form::Directories(_) => true,
-        Form::Clusters { catalog, .. } => catalog.machine().believed_primary().is_some(),
+        Mode::Directories(_) => true,
+        Mode::Clusters { catalog, .. } => catalog.machine().believed_primary().is_some(),
     });
     text.single(&CATALOG_PRIMARY, u8::from(has_primary));
     let Some(log) = open.below.log() else { return };

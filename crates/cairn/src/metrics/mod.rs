@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cairn_admin_server::Admin;
-use cairn_admin_server::connections::{self, Answer};
+use cairn_admin_server::connections::{self, HttpResponse};
 use cairn_metrics::CONTENT_TYPE;
 use cairn_s3::S3Service;
 use http::header::CONTENT_TYPE as CONTENT_TYPE_HEADER;
@@ -62,7 +62,7 @@ impl Metrics {
         text
     }
 
-    async fn respond(&self, method: &Method, path: &str) -> Answer {
+    async fn respond(&self, method: &Method, path: &str) -> HttpResponse {
         if path != "/metrics" {
             return connections::text(StatusCode::NOT_FOUND, "Not found. This address serves only /metrics.\n");
         }

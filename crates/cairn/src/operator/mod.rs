@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_admin_client::Client;
-use cairn_admin_client::endpoint::{Endpoint as AdminEndpoint, Means, TOKEN_VARIABLE};
+use cairn_admin_client::endpoint::{Endpoint as AdminEndpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_config::value::{choice, duration_in, listen_address};
 use cairn_operator::{ApiGroup, Endpoint, Failpoint, Metrics, OperatorError, Settings, definition};
 use clap::Args;
@@ -140,12 +140,12 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
     if options.s3_ca_cert.is_some() && options.s3_endpoint.starts_with("http://") {
         tracing::warn!("--s3-ca-cert has no effect: the Secrets direct clients to plain HTTP. Use https:// in --s3-endpoint");
     }
-    let means = Means {
+    let files = EndpointFiles {
         token_file: options.token_file.clone(),
         authority: options.ca_cert.clone(),
         certificate: options.client_cert.clone().zip(options.client_key.clone()),
     };
-    let admin = AdminEndpoint::new(&options.admin_endpoint, &means, cairn_config::variable(TOKEN_VARIABLE));
+    let admin = AdminEndpoint::new(&options.admin_endpoint, &files, cairn_config::variable(TOKEN_VARIABLE));
     let admin = Client::of_endpoint(admin.map_err(|failure| ServeError(failure.message))?);
     let gateway = GatewayClient::new(admin, options.s3_ca_cert.as_deref(), failpoint.clone()).map_err(ServeError)?;
     let identity =

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_admin_server::connections::{self, Answer};
+use cairn_admin_server::connections::{self, HttpResponse};
 use cairn_metrics::{CONTENT_TYPE, Exposition, Family, Kind};
 use cairn_operator::Metrics;
 use http::header::CONTENT_TYPE as CONTENT_TYPE_HEADER;
@@ -39,7 +39,7 @@ pub async fn run(metrics: Arc<Metrics>, listener: TcpListener, mut stop: watch::
     }
 }
 
-fn respond(metrics: &Metrics, method: &Method, path: &str) -> Answer {
+fn respond(metrics: &Metrics, method: &Method, path: &str) -> HttpResponse {
     if !matches!(path, "/healthz" | "/readyz" | "/metrics") {
         return connections::text(StatusCode::NOT_FOUND, "Not found. This port serves /healthz, /readyz and /metrics.\n");
     }

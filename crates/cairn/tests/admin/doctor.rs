@@ -4,10 +4,10 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::service::{Ran, Service, cairn};
+use crate::service::{Outcome, Service, cairn};
 
 fn doctor(data: &Path, arguments: &[&str]) -> (i32, Value) {
-    let outcome = Ran::of(cairn(data).arg("doctor").arg("--data").arg(data).arg("--json").args(arguments));
+    let outcome = Outcome::of(cairn(data).arg("doctor").arg("--data").arg(data).arg("--json").args(arguments));
     let report = serde_json::from_str(&outcome.output).unwrap_or_else(|error| panic!("{error}: {outcome:?}"));
     (outcome.code, report)
 }
@@ -37,7 +37,7 @@ async fn a_running_gateway_gets_only_the_shared_disk_warning() {
     let third = format!("lucerne={}", path("lucerne"));
     let (code, report) = doctor(&service.data, &[mixed[0], mixed[1], mixed[2], mixed[3], "--zone", &third]);
     assert_eq!((code, levels(&report, "zone")), (1, vec!["problem", "problem", "good"]), "{report:#}");
-    let text = Ran::of(cairn(&service.data).arg("doctor").arg("--data").arg(&service.data)).output;
+    let text = Outcome::of(cairn(&service.data).arg("doctor").arg("--data").arg(&service.data)).output;
     assert!(text.contains("WARNING  The zones geneva, gland, lucerne are on one file system.\n         It means: "), "{text}");
 }
 

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use cairn_testkit::s3_client::{S3Client, S3Request, path};
 use operations::Scene;
-use service::{CAIRN, Ran, Service, cairn, eventually, status};
+use service::{CAIRN, Outcome, Service, cairn, eventually, status};
 
 async fn names_of_buckets(client: &S3Client) -> Vec<String> {
     let response = client.send(&S3Request::new("GET", "/")).await.unwrap();
@@ -200,7 +200,7 @@ async fn keys_are_imported_shown_and_logged_without_their_secrets() {
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("mine", ""))).await, 200);
     service.text(&format!("key import --bucket mine --access-key-id OLD=ONE+1 --secret-access-key {}", SECRETS[0]));
     let by_variable =
-        Ran::of(service.command("key import").env("CAIRN_ACCESS_KEY_ID", "OLD2").env("CAIRN_SECRET_ACCESS_KEY", SECRETS[1]));
+        Outcome::of(service.command("key import").env("CAIRN_ACCESS_KEY_ID", "OLD2").env("CAIRN_SECRET_ACCESS_KEY", SECRETS[1]));
     assert_eq!(by_variable.code, 0, "{}", by_variable.error);
     assert_eq!(by_variable.output, "Imported. The key OLD2 has access to every bucket (full access) in the tenant default.\n");
     let mut command = service.command("key import --bucket mine --readonly --access-key-id OLD3 --secret-access-key -");
@@ -255,7 +255,7 @@ async fn only_the_serving_user_and_root_reach_the_socket() {
         }
         let mut command = std::process::Command::new(binary);
         command.args(["admin", "key", "create", "--root", "--data"]).arg(&service.data).uid(65534).gid(65534);
-        let outcome = Ran::of(&mut command);
+        let outcome = Outcome::of(&mut command);
         assert_eq!((outcome.code, outcome.output.as_str()), (1, ""));
         assert_eq!(outcome.error, "cairn: user 65534 may not administer this gateway: only user 0 and root may\n");
         assert_eq!(service.json("key list")["items"].as_array().unwrap().len(), 1);
@@ -274,14 +274,14 @@ async fn only_the_serving_user_and_root_reach_the_socket() {
 
     // Without a gateway, the error says how to start one.
     for (data, expected_text) in [(data.as_path(), "There is no data directory"), (copy.path(), "admin.sock is stale")] {
-        let outcome = Ran::of(cairn(copy.path()).args(["admin", "zone", "status", "--data"]).arg(data));
+        let outcome = Outcome::of(cairn(copy.path()).args(["admin", "zone", "status", "--data"]).arg(data));
         assert_eq!((outcome.code, outcome.output.as_str()), (1, ""));
         assert!(outcome.error.contains(expected_text) && outcome.error.contains("cairn serve"), "{}", outcome.error);
     }
-    let json = Ran::of(cairn(copy.path()).args(["admin", "key", "list", "--output", "json", "--data"]).arg(copy.path()));
+    let json = Outcome::of(cairn(copy.path()).args(["admin", "key", "list", "--output", "json", "--data"]).arg(copy.path()));
     let failure: serde_json::Value = serde_json::from_str(&json.error).unwrap();
     assert_eq!((json.code, &failure["code"]), (1, &"Unavailable".into()));
-    assert_eq!(Ran::of(cairn(copy.path()).args(["admin", "key", "create"])).code, 2);
+    assert_eq!(Outcome::of(cairn(copy.path()).args(["admin", "key", "create"])).code, 2);
 }
 
 /// Each zone holds a share of the master key.

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_testkit::s3_client::{Answer, S3Request, path as s3_path, read_answer};
+use cairn_testkit::s3_client::{S3Request, TestResponse, path as s3_path, read_response};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -20,7 +20,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::certificates::{Authority, Files, Kind, self_signed_client};
 use crate::schema;
-use crate::service::{Ran, Service, cairn, eventually, status};
+use crate::service::{Outcome, Service, cairn, eventually, status};
 
 const TOKEN: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
 const OTHER_TOKEN: &str = "1f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
@@ -80,12 +80,12 @@ impl Scene {
     }
 
     /// Runs a command with the token.
-    fn run(&self, line: &str) -> Ran {
-        Ran::of(self.bare(line).arg("--token-file").arg(&self.tokens))
+    fn run(&self, line: &str) -> Outcome {
+        Outcome::of(self.bare(line).arg("--token-file").arg(&self.tokens))
     }
 
-    fn run_with_certificate(&self, line: &str, files: &Files) -> Ran {
-        Ran::of(self.bare(line).arg("--client-cert").arg(&files.certificate).arg("--client-key").arg(&files.key))
+    fn run_with_certificate(&self, line: &str, files: &Files) -> Outcome {
+        Outcome::of(self.bare(line).arg("--client-cert").arg(&files.certificate).arg("--client-key").arg(&files.key))
     }
 
     async fn connect(&self, client: Option<&Files>) -> io::Result<TlsStream<TcpStream>> {
@@ -105,12 +105,12 @@ impl Scene {
         TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), stream).await
     }
 
-    async fn send(&self, client: Option<&Files>, request: &str) -> io::Result<Answer> {
+    async fn send(&self, client: Option<&Files>, request: &str) -> io::Result<TestResponse> {
         let mut stream = BufReader::new(self.connect(client).await?);
         // The server may respond and close before it has read everything.
         let _ = stream.write_all(request.as_bytes()).await;
         let _ = stream.flush().await;
-        read_answer(&mut stream, false).await
+        read_response(&mut stream, false).await
     }
 }
 
@@ -179,7 +179,7 @@ async fn every_route_requires_credentials() {
         // Even a valid token is rejected without TLS.
         let mut stream = BufReader::new(TcpStream::connect(scene.address()).await.unwrap());
         stream.write_all(request(&method, &path, &bearer(TOKEN), body).as_bytes()).await.unwrap();
-        let response = read_answer(&mut stream, false).await.unwrap();
+        let response = read_response(&mut stream, false).await.unwrap();
         assert_eq!(response.status, 400, "{method} {path}");
         assert!(response.text().contains("requires TLS: use https://"), "{}", response.text());
     }
@@ -224,7 +224,7 @@ async fn every_route_requires_credentials() {
 }
 
 /// Asserts that a response matches the operation's schema.
-fn assert_matches_schema(document: &Value, operation: &Value, response: &Answer) {
+fn assert_matches_schema(document: &Value, operation: &Value, response: &TestResponse) {
     let body: Value = serde_json::from_str(&response.text()).unwrap();
     let printed = &operation["responses"][response.status.to_string()];
     let printed = printed["$ref"].as_str().map_or(printed, |reference| document.pointer(&reference[1..]).unwrap());
@@ -245,7 +245,7 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
 
     // Each transport runs the same commands with different names.
     let mut printed = Vec::new();
-    for (way, run) in [("s", &by_socket as &dyn Fn(&str) -> Ran), ("t", &by_token), ("c", &by_certificate)] {
+    for (way, run) in [("s", &by_socket as &dyn Fn(&str) -> Outcome), ("t", &by_token), ("c", &by_certificate)] {
         let mut outcome = Vec::new();
         let mut done = |line: &str| {
             outcome.push(run(line));
@@ -290,7 +290,7 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
             assert_eq!((&socket.output, socket.code), (&certificate.output, certificate.code), "{line}");
         }
     }
-    let store = |outcome: Ran| {
+    let store = |outcome: Outcome| {
         serde_json::from_str::<Value>(&outcome.output).unwrap_or_else(|_| panic!("{}", outcome.error))["store"].clone()
     };
     assert_eq!(store(by_token("zone status --output json")), store(by_socket("zone status --output json")));
@@ -344,7 +344,7 @@ async fn connection_errors_explain_the_cause() {
         let mut command = cairn(directory.path());
         command.args(["admin", "zone", "status", "--admin-endpoint", endpoint]).env("CAIRN_ADMIN_TOKEN", token);
         command.args(authority.into_iter().flat_map(|file| ["--ca-cert", text(file)]));
-        Ran::of(&mut command)
+        Outcome::of(&mut command)
     };
     let endpoint = format!("https://{network}");
     for token in [TOKEN, OTHER_TOKEN] {
@@ -386,7 +386,7 @@ async fn connection_errors_explain_the_cause() {
     let file = directory.path().join("token");
     std::fs::write(&file, TOKEN).unwrap();
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
-    let outcome = Ran::of(
+    let outcome = Outcome::of(
         cairn(directory.path()).args(["admin", "zone", "status", "--admin-endpoint", &endpoint, "--token-file"]).arg(&file),
     );
     assert!(outcome.code == 1 && outcome.error.contains("its mode is 0644"), "{}", outcome.error);
@@ -403,10 +403,10 @@ async fn tokens_and_certificates_are_replaced_while_it_serves() {
     let mut stream = BufReader::new(scene.connect(None).await.unwrap());
     let ask = request("GET", "/v1/tenants", &bearer(TOKEN), "");
     stream.write_all(ask.as_bytes()).await.unwrap();
-    assert_eq!(read_answer(&mut stream, false).await.unwrap().status, 200);
+    assert_eq!(read_response(&mut stream, false).await.unwrap().status, 200);
     write_tokens(&scene.tokens, &format!("new {OTHER_TOKEN}\n"));
     stream.write_all(ask.as_bytes()).await.unwrap();
-    assert_eq!(read_answer(&mut stream, false).await.unwrap().status, 401);
+    assert_eq!(read_response(&mut stream, false).await.unwrap().status, 401);
     assert_eq!((status(TOKEN).await, status(OTHER_TOKEN).await), (401, 200));
 
     // An unusable file rejects all tokens instead of keeping the old ones. Certificates still work.
@@ -421,13 +421,13 @@ async fn tokens_and_certificates_are_replaced_while_it_serves() {
     let mut stream = BufReader::new(scene.connect(Some(&scene.client)).await.unwrap());
     let ask = request("GET", "/v1/tenants", "", "");
     stream.write_all(ask.as_bytes()).await.unwrap();
-    assert_eq!(read_answer(&mut stream, false).await.unwrap().status, 200);
+    assert_eq!(read_response(&mut stream, false).await.unwrap().status, 200);
     let old = std::fs::read(&scene.clients.file).unwrap();
     let others = Authority::new(scene.directory.path(), "others");
     let other_client = others.issue("operator", Kind::Client);
     std::fs::copy(&others.file, &scene.clients.file).unwrap();
     stream.write_all(ask.as_bytes()).await.unwrap();
-    let response = read_answer(&mut stream, false).await.unwrap();
+    let response = read_response(&mut stream, false).await.unwrap();
     assert_eq!((response.status, response.header("connection")), (503, Some("close")), "{}", response.text());
     assert_eq!(scene.run_with_certificate("tenant list", &scene.client).code, 1);
     assert_eq!(scene.run_with_certificate("tenant list", &other_client).code, 0);
@@ -453,8 +453,8 @@ fn token_and_pem_files_may_have_a_bom_and_crlf() {
     for file in [&scene.tokens, &scene.authority.file, &scene.client.certificate, &scene.client.key] {
         add_bom_and_crlf(file);
     }
-    let by_variable = Ran::of(scene.bare("tenant list").env("CAIRN_ADMIN_TOKEN", format!("\u{feff}{TOKEN}\r")));
-    let blank_variable = Ran::of(
+    let by_variable = Outcome::of(scene.bare("tenant list").env("CAIRN_ADMIN_TOKEN", format!("\u{feff}{TOKEN}\r")));
+    let blank_variable = Outcome::of(
         (scene.bare("tenant list").env("CAIRN_ADMIN_TOKEN", "").env("CAIRN_ADMIN_CLIENT_CERT", &scene.client.certificate))
             .env("CAIRN_ADMIN_CLIENT_KEY", &scene.client.key),
     );
@@ -482,7 +482,7 @@ fn an_unusable_credential_is_reported_with_its_flag_and_variable() {
         let mut command = cairn(directory.path());
         command.args(["admin", "zone", "status"]).env("CAIRN_ADMIN_ENDPOINT", "https://localhost:1");
         command.env("CAIRN_ADMIN_CLIENT_CERT", &client.certificate).env("CAIRN_ADMIN_CLIENT_KEY", &client.key);
-        let outcome = Ran::of(command.env(variable, value));
+        let outcome = Outcome::of(command.env(variable, value));
         assert!(
             outcome.code == 1 && outcome.error.contains(&format!("{flag} ({variable})")) && outcome.error.contains(cause),
             "{outcome:?}"
@@ -524,7 +524,7 @@ async fn large_requests_and_slow_clients_are_bounded() {
     // An unauthenticated request is rejected before its body is read.
     let mut stream = BufReader::new(scene.connect(None).await.unwrap());
     stream.write_all(b"POST /v1/tenants HTTP/1.1\r\nhost: x\r\ncontent-length: 60000\r\n\r\n").await.unwrap();
-    assert_eq!(read_answer(&mut stream, false).await.unwrap().status, 401);
+    assert_eq!(read_response(&mut stream, false).await.unwrap().status, 401);
 
     // The gateway closes connections that stall before or in the handshake, the headers or the body.
     let mut silent = TcpStream::connect(scene.address()).await.unwrap();
@@ -576,7 +576,7 @@ async fn shutdown_finishes_a_request_in_progress() {
     let mut nothing = Vec::new();
     let _ = idle.read_to_end(&mut nothing).await;
     stream.write_all(rest.as_bytes()).await.unwrap();
-    let response = read_answer(&mut stream, false).await.unwrap();
+    let response = read_response(&mut stream, false).await.unwrap();
     assert_eq!((response.status, response.header("connection")), (200, Some("close")), "{}", response.text());
     let _ = silent.read_to_end(&mut nothing).await;
     assert!(nothing.is_empty());

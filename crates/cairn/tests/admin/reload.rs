@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use cairn_testkit::s3_client::{S3Client, S3Request, http2, path, read_answer};
+use cairn_testkit::s3_client::{S3Client, S3Request, http2, path, read_response};
 use rustix::process::Signal;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -33,7 +33,7 @@ async fn connect(service: &Service, trusted: &Path, protocols: &[&str]) -> io::R
 async fn ask(connection: &mut BufReader<TlsStream<TcpStream>>, client: &S3Client, request: &S3Request) -> u16 {
     connection.get_mut().write_all(&client.signed(request)).await.unwrap();
     connection.get_mut().flush().await.unwrap();
-    read_answer(connection, request.method == "HEAD").await.unwrap().status
+    read_response(connection, request.method == "HEAD").await.unwrap().status
 }
 
 fn replace(own: &Files, by: &Files) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cairn_disk::SystemClock;
 use cairn_testkit::exposition::{self, Exposed};
-use cairn_testkit::s3_client::{Answer, S3Client, S3Request};
+use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse};
 use serde_json::Value;
 
 /// The binary under test.
@@ -166,8 +166,8 @@ impl Service {
     }
 
     /// Runs `cairn admin`.
-    pub fn run(&self, line: &str) -> Ran {
-        Ran::of(&mut self.command(line))
+    pub fn run(&self, line: &str) -> Outcome {
+        Outcome::of(&mut self.command(line))
     }
 
     /// Runs `cairn admin`, asserts success, and returns its output.
@@ -198,7 +198,7 @@ impl Service {
     }
 
     /// Sends a `GET` request to the health address.
-    pub async fn health(&self, path: &str) -> Answer {
+    pub async fn health(&self, path: &str) -> TestResponse {
         let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
         cairn_testkit::s3_client::exchange(self.health, request.as_bytes(), false).await.unwrap()
     }
@@ -234,13 +234,13 @@ pub fn cairn(home: &Path) -> Command {
 
 /// The result of a command.
 #[derive(Debug)]
-pub struct Ran {
+pub struct Outcome {
     pub code: i32,
     pub output: String,
     pub error: String,
 }
 
-impl Ran {
+impl Outcome {
     pub fn of(command: &mut Command) -> Self {
         let Output { status, stdout, stderr } = command.output().unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();

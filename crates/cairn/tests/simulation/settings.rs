@@ -7,9 +7,9 @@ use std::time::Duration;
 use cairn::embedded::{EngineSettings, Supervision};
 use cairn_catalog::Limits;
 use cairn_catalog::embedded::log::applier::ApplierSettings;
-use cairn_catalog::embedded::log::keeper::KeeperSettings;
-use cairn_catalog::embedded::log::replicated::{Settings, ZonePlace};
+use cairn_catalog::embedded::log::replicated::{Settings, ZoneLocation};
 use cairn_catalog::embedded::log::sequencer::SequencerSettings;
+use cairn_catalog::embedded::log::supervisor::SupervisorSettings;
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_catalog::embedded::machine::ReadSettings;
 use cairn_store::StoreConfig;
@@ -24,8 +24,8 @@ pub fn path(zone: usize) -> PathBuf {
     PathBuf::from("/data").join(ZONES[zone])
 }
 
-pub fn places() -> [ZonePlace; 3] {
-    [0, 1, 2].map(|zone| ZonePlace { name: ZONES[zone].parse().unwrap(), path: path(zone) })
+pub fn places() -> [ZoneLocation; 3] {
+    [0, 1, 2].map(|zone| ZoneLocation { name: ZONES[zone].parse().unwrap(), path: path(zone) })
 }
 
 pub fn engines(key_value: SimEngine) -> EngineSettings {
@@ -39,20 +39,20 @@ pub fn engines(key_value: SimEngine) -> EngineSettings {
                 batch_bytes: 32 << 10,
                 recent_bytes_max: 32 << 10,
                 lag_bytes_max: 256 << 10,
-                away_bytes_max: 160 << 10,
+                offline_bytes_max: 160 << 10,
                 hang_after: Duration::from_millis(1500),
                 idle_mark_after: Duration::from_millis(200),
                 ..SequencerSettings::default()
             },
             applier: ApplierSettings { gather: Duration::from_millis(50), checkpoint_bytes: 96 << 10, apply_bytes: 32 << 10 },
-            keeper: KeeperSettings {
+            supervisor: SupervisorSettings {
                 retry_min: Duration::from_millis(20),
                 retry_max: Duration::from_millis(500),
                 source_timeout: Duration::from_secs(1),
-                look_every: Duration::from_millis(500),
+                check_interval: Duration::from_millis(500),
                 copy_bytes: 16 << 10,
                 copy_rows: 50,
-                look_timeout: Duration::from_secs(5),
+                probe_timeout: Duration::from_secs(5),
                 empty_grace: Duration::from_millis(200),
             },
             queue_length: None,
@@ -76,7 +76,7 @@ pub fn engines(key_value: SimEngine) -> EngineSettings {
             enumerate_count_max: 100,
             ..cairn_zone::embedded::Settings::default()
         },
-        supervision: Supervision { look_every: Duration::from_millis(500), retry_after: Duration::from_millis(500) },
+        supervision: Supervision { check_interval: Duration::from_millis(500), retry_after: Duration::from_millis(500) },
     }
 }
 
@@ -103,7 +103,7 @@ pub fn store() -> StoreConfig {
     config.repair.idle_pause = Duration::from_secs(1);
     config.condemned.idle_pause = Duration::from_secs(2);
     config.collector.page = 50;
-    config.collector.look_pause = Duration::from_secs(3);
+    config.collector.session_check_interval = Duration::from_secs(3);
     config.collector.late_after = Duration::from_secs(9);
     config.collector.whole_after = Duration::from_secs(60);
     config.compaction.idle_pause = Duration::from_secs(2);

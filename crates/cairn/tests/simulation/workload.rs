@@ -41,7 +41,7 @@ pub struct Front {
 
 /// A request's outcome as the client sees it.
 enum Told<T> {
-    Answer(T),
+    TestResponse(T),
     /// The request failed and changed nothing.
     Refused(StoreError),
     /// There was no response, or it reported an unknown outcome.
@@ -58,7 +58,7 @@ impl Front {
             return Told::Nothing;
         }
         match answer {
-            Ok(answer) => Told::Answer(answer),
+            Ok(answer) => Told::TestResponse(answer),
             Err(StoreError::OutcomeUnknown(_)) => Told::Nothing,
             Err(
                 error @ (StoreError::Damaged(_) | StoreError::Internal(_) | StoreError::NoSuchBucket | StoreError::QuotaExceeded),
@@ -99,7 +99,7 @@ impl Front {
             GetObject { bucket: self.bucket(place), key: key(place), version_id: version.map(|(_, id)| id), part_number: None };
         let absent = version.map_or(Event::SawCurrent(None), |(number, _)| Event::SawVersion(number, false));
         let opened = match self.tell(self.store.get_object(request).await) {
-            Told::Answer(opened) => opened,
+            Told::TestResponse(opened) => opened,
             Told::Refused(StoreError::NoSuchKey | StoreError::NoSuchVersion) => {
                 self.history.lock().saw(place, begin, absent);
                 return true;
@@ -145,7 +145,7 @@ impl Front {
         };
         while let Some(piece) = stream.next().await {
             match self.tell(piece) {
-                Told::Answer(bytes) => {
+                Told::TestResponse(bytes) => {
                     if expected.get(seen..seen + bytes.len()) != Some(bytes.as_ref()) {
                         let words = format!("{} bytes of {number} are not what was written, from {seen} on", bytes.len());
                         self.history.lock().violation(words);
@@ -171,7 +171,7 @@ impl Front {
         let begin = self.history.lock().tick();
         let request = GetObject { bucket: self.bucket(place), key: key(place), version_id: None, part_number: None };
         let head = match self.tell(self.store.head_object(request).await) {
-            Told::Answer(head) => head,
+            Told::TestResponse(head) => head,
             Told::Refused(StoreError::NoSuchKey | StoreError::IsDeleteMarker { .. }) => {
                 self.history.lock().saw(place, begin, Event::SawCurrent(None));
                 return None;
@@ -191,7 +191,7 @@ impl Front {
             let begin = self.history.lock().tick();
             let position = after.clone().map(ListPosition::Key);
             let request = ListObjects { bucket, prefix: String::new(), delimiter: None, after: position, limit };
-            let Told::Answer(page) = self.tell(self.store.list_objects(request).await) else { return false };
+            let Told::TestResponse(page) = self.tell(self.store.list_objects(request).await) else { return false };
             let mut history = self.history.lock();
             history.count("list");
             let mut shown = Vec::new();
@@ -235,7 +235,7 @@ impl Front {
         let bucket = if is_versioned { self.versioned } else { self.plain };
         let begin = self.history.lock().tick();
         let request = ListVersions { bucket, prefix: String::new(), delimiter: None, after: None, limit: 5000 };
-        let Told::Answer(page) = self.tell(self.store.list_versions(request).await) else { return false };
+        let Told::TestResponse(page) = self.tell(self.store.list_versions(request).await) else { return false };
         let mut history = self.history.lock();
         history.count("list versions");
         let mut all: Vec<(&str, Vec<_>)> = KEYS.map(|key| (key, Vec::new())).into();
@@ -272,15 +272,15 @@ impl Front {
                 Found::Completed(_) => None,
             });
             match self.tell(page) {
-                Told::Answer(Some(page)) => (Told::Answer(page), false),
-                Told::Answer(None) => (Told::Refused(StoreError::NoSuchUpload), false),
+                Told::TestResponse(Some(page)) => (Told::TestResponse(page), false),
+                Told::TestResponse(None) => (Told::Refused(StoreError::NoSuchUpload), false),
                 Told::Refused(error) => (Told::Refused(error), false),
                 Told::Nothing => (Told::Nothing, false),
             }
         };
         let mut history = self.history.lock();
         let parts = match found {
-            Told::Answer(page) => page.entries,
+            Told::TestResponse(page) => page.entries,
             Told::Refused(StoreError::NoSuchUpload) => {
                 if note.state == UploadState::Open {
                     history.violation(format!("an upload is gone: {note:?}, listed: {is_listed}"));
@@ -451,7 +451,7 @@ impl Client {
     fn end(&self, place: &Place, number: Number, condition: Condition, told: Told<cairn_store::api::Written>) {
         let mut history = self.front.history.lock();
         match told {
-            Told::Answer(written) => {
+            Told::TestResponse(written) => {
                 if let Some(made) = history.made.get_mut(&number) {
                     made.version_id = Some(written.version_id);
                 }
@@ -536,7 +536,7 @@ impl Client {
         let told = self.change(store.delete_object(request)).await;
         let mut history = self.front.history.lock();
         match told {
-            Told::Answer(deleted) => {
+            Told::TestResponse(deleted) => {
                 if let Some(made) = history.made.get_mut(&number) {
                     made.version_id = deleted.version_id;
                 }
@@ -562,7 +562,7 @@ impl Client {
         let told = self.change(store.delete_object(DeleteObject { bucket: self.front.bucket(place), target })).await;
         let mut history = self.front.history.lock();
         match told {
-            Told::Answer(_) => {
+            Told::TestResponse(_) => {
                 history.count("remove");
                 history.end(place, number, Some(Event::Remove(gone)));
             }
@@ -627,7 +627,7 @@ impl Client {
             storage_class: StorageClass::Standard,
         };
         let store = self.front.store.clone();
-        let Told::Answer(upload_id) = self.change(store.create_upload(request)).await else { return None };
+        let Told::TestResponse(upload_id) = self.change(store.create_upload(request)).await else { return None };
         let name = UploadName { bucket, key: key(place), upload_id };
         let mut history = self.front.history.lock();
         let state = UploadState::Open;
@@ -651,7 +651,7 @@ impl Client {
         let mut history = self.front.history.lock();
         let parts = history.uploads[index].parts.entry(part_number).or_default();
         match told {
-            Told::Answer(_) => {
+            Told::TestResponse(_) => {
                 parts.retain(|part| part.number == number);
                 if let Some(part) = parts.first_mut() {
                     part.is_acknowledged = true;
@@ -749,7 +749,7 @@ impl Client {
         };
         let store = self.front.store.clone();
         let state = match self.change(store.abort_upload(name)).await {
-            Told::Answer(()) => UploadState::Aborted,
+            Told::TestResponse(()) => UploadState::Aborted,
             Told::Refused(_) => UploadState::Open,
             Told::Nothing => UploadState::Unknown,
         };

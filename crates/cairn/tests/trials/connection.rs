@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use cairn_testkit::s3_client::{Answer, S3Client, S3Request, read_answer};
+use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, read_response};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -44,13 +44,13 @@ impl Connection {
     }
 
     /// Signs and sends a request, and reads the response.
-    pub async fn send(&mut self, request: &S3Request) -> io::Result<Answer> {
+    pub async fn send(&mut self, request: &S3Request) -> io::Result<TestResponse> {
         let bytes = self.client.signed(request);
         self.send_raw(&bytes, request.method == "HEAD").await
     }
 
     /// Sends a raw request and reads the response.
-    pub async fn send_raw(&mut self, bytes: &[u8], is_head: bool) -> io::Result<Answer> {
+    pub async fn send_raw(&mut self, bytes: &[u8], is_head: bool) -> io::Result<TestResponse> {
         let mut halves = match self.open.take() {
             Some(halves) => halves,
             None => Halves::open(self.client.address).await?,
@@ -59,7 +59,7 @@ impl Connection {
         let (reader, writer) = (&mut halves.reader, &mut halves.writer);
         let (answer, sent) = {
             let mut sending = std::pin::pin!(writer.write_all(bytes));
-            let mut reading = std::pin::pin!(read_answer(reader, is_head));
+            let mut reading = std::pin::pin!(read_response(reader, is_head));
             tokio::select! {
                 answer = &mut reading => (answer?, false),
                 sent = &mut sending => {

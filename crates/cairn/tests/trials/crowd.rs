@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_testkit::s3_client::{Answer, S3Client, S3Request, path, read_answer};
+use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, path, read_response};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
@@ -29,7 +29,7 @@ fn raise_open_files() {
     assert!(limit.maximum.is_none_or(|most| most > 3 * HALF as u64), "this machine allows too few open files: {limit:?}");
 }
 
-async fn expect(connection: &mut Connection, request: S3Request, status: u16) -> Answer {
+async fn expect(connection: &mut Connection, request: S3Request, status: u16) -> TestResponse {
     let answer = connection.send(&request).await.unwrap();
     assert_eq!(answer.status, status, "{} {}: {}", request.method, request.path, answer.text());
     answer
@@ -209,7 +209,7 @@ async fn a_burst_of_ten_times_the_capacity_is_told_to_slow_down() {
     assert!((1..BURST / 10).contains(&warnings), "the log has {warnings} lines on it");
     for (mut halves, bytes) in held {
         halves.writer.write_all(&bytes[bytes.len() - 1..]).await.unwrap();
-        assert_eq!(read_answer(&mut halves.reader, false).await.unwrap().status, 200);
+        assert_eq!(read_response(&mut halves.reader, false).await.unwrap().status, 200);
     }
 
     // With free slots, some requests succeed and the rest get SlowDown. Clients that retry all succeed eventually.
@@ -252,9 +252,9 @@ async fn a_burst_of_ten_times_the_capacity_is_told_to_slow_down() {
 }
 
 /// Sends all requests at once, each on its own connection.
-async fn burst(service: &Service, put: impl Fn(usize) -> S3Request) -> Vec<Answer> {
+async fn burst(service: &Service, put: impl Fn(usize) -> S3Request) -> Vec<TestResponse> {
     let all_there = Arc::new(Barrier::new(BURST));
-    let senders: JoinSet<Answer> = (0..BURST)
+    let senders: JoinSet<TestResponse> = (0..BURST)
         .map(|number| {
             let (mut connection, request) = (Connection::new(service.root.clone()), put(number));
             let all_there = all_there.clone();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_testkit::s3_client::{BodyMode, S3Client, S3Request, path, read_answer, read_head};
+use cairn_testkit::s3_client::{BodyMode, S3Client, S3Request, path, read_head, read_response};
 use md5::{Digest, Md5};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
@@ -63,7 +63,7 @@ async fn upload(client: S3Client, bodies: Bodies, object: u64) {
             tokio::time::sleep(pause).await;
         }
     }
-    let answer = read_answer(&mut reader, false).await.unwrap();
+    let answer = read_response(&mut reader, false).await.unwrap();
     assert_eq!(answer.status, 200, "{}", answer.text());
     let etag = digest.finalize().iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
     assert_eq!(answer.header("etag"), Some(format!("\"{etag}\"").as_str()));

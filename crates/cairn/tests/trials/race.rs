@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use cairn_testkit::s3_client::{Answer, S3Client, S3Request, path};
+use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, path};
 use rand::Rng;
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
@@ -42,7 +42,7 @@ impl Field {
     }
 
     /// Sends one request per client at once, and returns the responses in client order.
-    async fn send(&mut self, request: impl Fn(usize) -> S3Request) -> Vec<Answer> {
+    async fn send(&mut self, request: impl Fn(usize) -> S3Request) -> Vec<TestResponse> {
         let requests = (0..RACERS).map(request).collect::<Vec<_>>();
         self.each(requests, |mut connection, request| async move {
             let answer = connection.send(&request).await.unwrap();
@@ -79,14 +79,14 @@ fn lengths(random: &mut seed::Random) -> usize {
     if random.random_ratio(1, 40) { random.random_range(70_000..200_000) } else { random.random_range(0..2000) }
 }
 
-async fn expect(connection: &mut Connection, request: S3Request, status: u16) -> Answer {
+async fn expect(connection: &mut Connection, request: S3Request, status: u16) -> TestResponse {
     let answer = connection.send(&request).await.unwrap();
     assert_eq!(answer.status, status, "{} {:?}: {}", request.path, request.query, answer.text());
     answer
 }
 
 /// Returns the winner's index, and checks that all others failed as AWS documents.
-fn winner(round: u64, answers: &[Answer]) -> usize {
+fn winner(round: u64, answers: &[TestResponse]) -> usize {
     let won: Vec<usize> = (0..RACERS).filter(|racer| answers[*racer].status == 200).collect();
     assert_eq!(
         won.len(),

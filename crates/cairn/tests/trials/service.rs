@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cairn_disk::SystemClock;
 use cairn_testkit::exposition;
-use cairn_testkit::s3_client::{Answer, S3Client, exchange, read_answer};
+use cairn_testkit::s3_client::{S3Client, TestResponse, exchange, read_response};
 use serde_json::Value;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -213,7 +213,7 @@ impl Service {
         let mut stream = BufReader::new(UnixStream::connect(self.data.join("admin.sock")).await.unwrap());
         let request = b"GET /v1/zones HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
         stream.write_all(request).await.unwrap();
-        let answer = read_answer(&mut stream, false).await.unwrap();
+        let answer = read_response(&mut stream, false).await.unwrap();
         assert_eq!(answer.status, 200, "{}", answer.text());
         serde_json::from_slice(&answer.body).unwrap()
     }
@@ -286,7 +286,7 @@ pub fn remove(directory: &Path) {
 }
 
 /// Sends an unsigned GET on a new connection.
-pub async fn get(address: SocketAddr, target: &str) -> Answer {
+pub async fn get(address: SocketAddr, target: &str) -> TestResponse {
     let request = format!("GET {target} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
     exchange(address, request.as_bytes(), false).await.unwrap()
 }

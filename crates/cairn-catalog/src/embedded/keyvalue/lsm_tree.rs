@@ -77,7 +77,7 @@ const WAIT: Duration = Duration::from_millis(50);
 
 /// Bytes reserved for deletions on each zone's disk: enough to flush the memtables of three zones and do some compaction. Neither
 /// client writes nor optional compactions may use them.
-pub const LEFT_FOR_DELETIONS_BYTES: u64 = 256 << 20;
+pub const DELETION_RESERVE_BYTES: u64 = 256 << 20;
 
 /// Shorter values are copied out of the cache, so that a small value does not pin a whole block.
 const COPY_BELOW: usize = 1024;
@@ -109,7 +109,7 @@ pub struct LsmTreeOptions {
     /// The delay between opening a store and its first scrub.
     pub scrub_after: Duration,
     /// The interval between the end of one scrub and the start of the next.
-    pub scrub_rest: Duration,
+    pub scrub_interval: Duration,
     /// The scrub rate of each store.
     pub scrub_bytes_per_second: u32,
     /// Returns the free bytes on the disk of a directory.
@@ -130,7 +130,7 @@ impl Default for LsmTreeOptions {
             table_file_bytes: 16 << 20,
             idle_after: Duration::from_secs(10),
             scrub_after: Duration::from_mins(5),
-            scrub_rest: Duration::from_hours(24),
+            scrub_interval: Duration::from_hours(24),
             scrub_bytes_per_second: 4 << 20,
             free_bytes: free_space::free_bytes,
         }
@@ -547,7 +547,7 @@ impl KeyValue for LsmTreeStore {
     fn trouble(&self) -> Option<KeyValueError> {
         self.inner
             .repairable_corruption()
-            .or_else(|| self.inner.compaction_limit.has_changed().then_some(KeyValueError::RoomChanged))
+            .or_else(|| self.inner.compaction_limit.has_changed().then_some(KeyValueError::FreeSpaceChanged))
     }
 }
 

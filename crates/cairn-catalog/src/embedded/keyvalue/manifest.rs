@@ -145,7 +145,7 @@ fn entries_in(directory: &Path, list: &Path) -> Result<Vec<Entry>, KeyValueError
 
 /// Fuzz target: parses the two halves of `data` as the sections of a manifest, and checks that the entries are bounded by its
 /// size.
-pub fn fuzz_list_of_files(data: &[u8]) {
+pub fn fuzz_manifest(data: &[u8]) {
     let (tables, blobs) = data.split_at(data.len() / 2);
     if let Ok(entries) = entries_of(Path::new(""), Path::new(""), tables, blobs) {
         assert!(entries.len() * size_of::<u128>() < data.len());

@@ -19,7 +19,7 @@ mod manifest;
 pub mod model;
 
 pub use crate::state::{Table, Write};
-pub use manifest::fuzz_list_of_files;
+pub use manifest::fuzz_manifest;
 
 use std::{
     io,
@@ -147,7 +147,7 @@ pub enum KeyValueError {
     },
     /// The free disk space has changed too much since the store was opened. Its data is intact.
     #[error("it must be reopened to adapt compaction to the free disk space")]
-    RoomChanged,
+    FreeSpaceChanged,
 }
 
 /// An open store. See the module's documentation for what it guarantees.
@@ -183,7 +183,7 @@ pub trait KeyValue: Send + Sync + 'static {
     fn statistics(&self) -> Statistics;
 
     /// A background finding that requires closing the store once its zone is not needed: [`KeyValueError::Damaged`] or
-    /// [`KeyValueError::RoomChanged`]. The store keeps serving until then. Never blocks on the disk.
+    /// [`KeyValueError::FreeSpaceChanged`]. The store keeps serving until then. Never blocks on the disk.
     fn trouble(&self) -> Option<KeyValueError> {
         None
     }

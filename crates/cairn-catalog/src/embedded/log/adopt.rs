@@ -25,7 +25,7 @@ use cairn_types::{ZoneIndex, ZoneName};
 
 use super::decide::{Found, Role, Start, decide};
 use super::location::{Location, Probed};
-use super::replicated::ZonePlace;
+use super::replicated::ZoneLocation;
 use super::start::probe_all;
 use super::zone_log::LogSettings;
 
@@ -66,7 +66,7 @@ fn no<T>(message: String) -> Result<T, NotAdopted> {
 /// Checks whether these zones may be admitted without their mounts. Changes nothing.
 pub async fn examine(
     environment: &Environment,
-    places: &[ZonePlace; ZONE_COUNT],
+    places: &[ZoneLocation; ZONE_COUNT],
     adopted: &[ZoneName],
 ) -> Result<Adoption, NotAdopted> {
     let names = places.each_ref().map(|place| place.name.clone());

@@ -75,7 +75,7 @@ pub struct SequencerSettings {
     /// A zone that lags by more bytes than this is unlinked.
     pub lag_bytes_max: u64,
     /// Bytes of log retained for an offline zone. Beyond this, the zone's catalog is rebuilt when it returns.
-    pub away_bytes_max: u64,
+    pub offline_bytes_max: u64,
     /// A zone that does not respond for this long is unlinked.
     pub hang_after: Duration,
     /// Reads and evaluation fail over to another zone if the current one does not respond for this long. It keeps its vote.
@@ -94,7 +94,7 @@ impl Default for SequencerSettings {
             batch_bytes: 2 << 20,
             recent_bytes_max: 16 << 20,
             lag_bytes_max: 64 << 20,
-            away_bytes_max: 1 << 30,
+            offline_bytes_max: 1 << 30,
             hang_after: Duration::from_secs(10),
             failover_after: Duration::from_secs(1),
             quorum_wait: Duration::from_secs(2),
@@ -162,7 +162,7 @@ impl Ended {
         let message = format!("its key-value store failed: {error}");
         match error {
             KeyValueError::Io { .. } | KeyValueError::InUse { .. } | KeyValueError::Stalled { .. } => Self::Away(message),
-            KeyValueError::RoomChanged => Self::Away(format!("its key-value store is being reopened: {error}")),
+            KeyValueError::FreeSpaceChanged => Self::Away(format!("its key-value store is being reopened: {error}")),
             // A committed batch that cannot be applied would be missing permanently.
             KeyValueError::Damaged { .. } | KeyValueError::OutOfOrder { .. } | KeyValueError::TooLong { .. } => {
                 Self::StateLost(message)

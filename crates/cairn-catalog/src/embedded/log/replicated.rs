@@ -15,18 +15,18 @@ use tokio::time::Instant;
 use super::applier::ApplierSettings;
 use super::decide::{Found, Refusal, Role, Start, decide};
 use super::events::{Event, IncarnationState, Machine, SequencerSettings, Shared, Unavailable};
-use super::keeper::{KeeperSettings, Supervisor, Task, ZonePhase, ZoneStatus};
 use super::location::{Location, Probed};
 use super::sequencer::{Dependencies, Sequencer};
 use super::start::{Ready, form, make_ready, newest, probe_all};
 use super::statistics::Statistics;
+use super::supervisor::{Supervisor, SupervisorSettings, Task, ZonePhase, ZoneStatus};
 use super::watchdog::{Slot, watch as run_watchdog};
 use super::zone_log::{Base, LogSettings};
 use crate::embedded::keyvalue::{KeyValue, KeyValueEngine};
 
 /// A zone's name and directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ZonePlace {
+pub struct ZoneLocation {
     /// The name.
     pub name: ZoneName,
     /// The directory.
@@ -43,7 +43,7 @@ pub struct Settings {
     /// Checkpoints.
     pub applier: ApplierSettings,
     /// Zone recovery.
-    pub keeper: KeeperSettings,
+    pub supervisor: SupervisorSettings,
     /// Maximum queued commands. Further callers wait.
     pub queue_length: Option<usize>,
 }
@@ -81,7 +81,7 @@ impl<M: Machine> Replicated<M> {
     /// Opens the store, or initializes it if all three zones are empty (L8). The store is serving when this returns.
     pub async fn open(
         environment: Environment,
-        places: [ZonePlace; ZONE_COUNT],
+        places: [ZoneLocation; ZONE_COUNT],
         settings: Settings,
         engine: Arc<dyn KeyValueEngine>,
         machine: M,
@@ -103,7 +103,7 @@ impl<M: Machine> Replicated<M> {
             let decided = Decided::find(&environment, &places, &settings, excluded).await?;
             let (source, others) = (decided.source, decided.ready.iter().flatten().count() - 1);
             let replicated = Self::spawn(&environment, places, &settings, &engine, machine.clone(), decided);
-            match replicated.establish(source, others >= 2, settings.keeper.look_timeout).await {
+            match replicated.establish(source, others >= 2, settings.supervisor.probe_timeout).await {
                 Established::Yes => return Ok(replicated),
                 Established::No => {
                     return Err(StartError::Failed("no two zones agreed on the log within 60 s".to_owned()));
@@ -167,10 +167,10 @@ impl<M: Machine> Replicated<M> {
             let name = format!("keep {}", place.names[place.zone.get()]);
             let lock = ready.as_ref().map(|(directory, _)| directory.lock().clone()).or(probed.lock);
             let task = first_task(&probed.found, ready, role);
-            let keeper = Supervisor {
+            let supervisor = Supervisor {
                 place,
                 store,
-                settings: settings.keeper,
+                settings: settings.supervisor,
                 applier_settings: settings.applier,
                 engine: engine.clone(),
                 events: events.clone(),
@@ -184,7 +184,7 @@ impl<M: Machine> Replicated<M> {
                 logged_reason: None,
                 directory: None,
             };
-            environment.executor.spawn_worker(&name, Box::pin(keeper.run(task)));
+            environment.executor.spawn_worker(&name, Box::pin(supervisor.run(task)));
         }
         Self { commands, events, shared, zones, store, epoch }
     }
@@ -395,7 +395,7 @@ impl Decided {
         settings: &Settings,
         excluded: [bool; ZONE_COUNT],
     ) -> Result<Self, StartError> {
-        let limit = settings.keeper.look_timeout;
+        let limit = settings.supervisor.probe_timeout;
         let names = &places[0].names;
         let (mut probed, mut mount_points) = probe_all(places, Default::default(), limit).await;
         let mut start = decide(names, &probed.each_ref().map(|probed| probed.found.clone()));

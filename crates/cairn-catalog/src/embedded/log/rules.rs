@@ -44,13 +44,13 @@ mod switch {
     }
 
     /// Disables a rule for this thread (a simulation is single-threaded). `None` enables all rules.
-    pub fn take_out(rule: Option<Rule>) {
+    pub fn disable_rule(rule: Option<Rule>) {
         OUT.set(rule);
     }
 }
 
 #[cfg(feature = "mutation")]
-pub use switch::{holds, take_out};
+pub use switch::{disable_rule, holds};
 
 /// Always true: rules cannot be disabled in this build.
 #[cfg(not(feature = "mutation"))]

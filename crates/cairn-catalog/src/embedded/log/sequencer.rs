@@ -773,7 +773,7 @@ impl<M: Machine> Sequencer<M> {
 
     fn publish_trim_floor(&mut self) {
         let linked = self.links.iter().flatten().map(|link| link.durable).min().unwrap_or(0);
-        let (appended, bound) = (self.appended_bytes, self.settings.away_bytes_max);
+        let (appended, bound) = (self.appended_bytes, self.settings.offline_bytes_max);
         for hold in &mut self.holds {
             *hold = hold.filter(|(_, since)| appended - since <= bound);
         }

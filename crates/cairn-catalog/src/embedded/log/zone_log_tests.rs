@@ -190,10 +190,10 @@ fn synced_batches_survive_crashes_and_stale_frames_never_return() {
 
 #[test]
 fn a_missing_sync_is_noticed() {
-    use super::super::rules::{Rule, take_out};
-    take_out(Some(Rule::Sync));
+    use super::super::rules::{Rule, disable_rule};
+    disable_rule(Some(Rule::Sync));
     let failed = (0..40).filter(|seed| simulate(run(*seed, 12)).is_err()).count();
-    take_out(None);
+    disable_rule(None);
     assert!(failed > 10, "only {failed} of 40 seeds noticed");
 }
 

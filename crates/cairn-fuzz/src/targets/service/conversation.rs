@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 use cairn_catalog::prelude::*;
 use cairn_catalog::{InMemoryCatalog, Limits, RetireIncarnation};
-use cairn_s3::observe::Form;
+use cairn_s3::observe::AccessLogFormat;
 use cairn_s3::serve_connection;
 use cairn_store::administration::Credentials;
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::catalog_invariants::violations;
-use cairn_testkit::s3_client::{Answer, BodyMode, Checksum, S3Request, read_answer};
+use cairn_testkit::s3_client::{BodyMode, Checksum, S3Request, TestResponse, read_response};
 use cairn_testkit::sim_environment::{SimClock, SimRandom, simulate};
 use cairn_types::frame::FRAME_DATA_LENGTH;
 use cairn_types::{Incarnation, ZoneIndex};
@@ -52,7 +52,7 @@ fn examples() -> impl Iterator<Item = (&'static str, &'static str)> {
     include_str!("conversations.txt").split("\n= ").skip(1).filter_map(|example| example.trim_end().split_once('\n'))
 }
 
-async fn converse(text: &str) -> Vec<Answer> {
+async fn converse(text: &str) -> Vec<TestResponse> {
     let mut conversation = Conversation::new().await;
     let retained = conversation.populate().await;
     let (mut listings, mut responses) = (conversation.listings().await, Vec::new());
@@ -113,7 +113,11 @@ impl Conversation {
             .ensure_root(&"default".parse().expect("invalid tenant name"), "root", &root)
             .await
             .expect("cannot add the root key");
-        Self { fixture: Fixture::over(store, clock, Form::Logfmt), catalog, values: [("$R".into(), "\r".into())].into() }
+        Self {
+            fixture: Fixture::over(store, clock, AccessLogFormat::Logfmt),
+            catalog,
+            values: [("$R".into(), "\r".into())].into(),
+        }
     }
 
     /// Creates the buckets and the retained object. Returns the request that reads that object.
@@ -132,7 +136,7 @@ impl Conversation {
         S3Request::new("GET", RETAINED).query("versionId", &self.values["$V"])
     }
 
-    fn remember(&mut self, response: &Answer) {
+    fn remember(&mut self, response: &TestResponse) {
         let header = |name| response.header(name).map(str::to_owned);
         for (name, value) in [
             ("$U", response.element("UploadId")),
@@ -182,18 +186,18 @@ impl Conversation {
         S3Request::new(&request.method, request.path).header("content-type", "multipart/form-data; boundary=x").body(body)
     }
 
-    async fn ask(&self, request: S3Request) -> Answer {
+    async fn ask(&self, request: S3Request) -> TestResponse {
         self.exchange(&self.fixture.client.signed(&request), false).await
     }
 
     /// Sends one request on a new connection. Unlike [`Fixture::exchange`], it does not advance time, so the store's workers
     /// do not run.
-    async fn exchange(&self, bytes: &[u8], is_head: bool) -> Answer {
+    async fn exchange(&self, bytes: &[u8], is_head: bool) -> TestResponse {
         let (mut near, far) = tokio::io::duplex(bytes.len().max(1 << 20));
         near.write_all(bytes).await.expect("the request exceeds the buffer");
         let (_stop, stopped) = watch::channel(false);
         let serving = tokio::spawn(serve_connection(far, None, self.fixture.service.clone(), stopped));
-        let response = tokio::time::timeout(HANG_TIMEOUT, read_answer(&mut BufReader::new(near), is_head)).await;
+        let response = tokio::time::timeout(HANG_TIMEOUT, read_response(&mut BufReader::new(near), is_head)).await;
         let response = response.expect("the connection hangs").expect("malformed response");
         serving.await.expect("the service panicked");
         assert!(response.status < 500 || response.status == 501, "server error without any fault: {}", response.text());
@@ -213,7 +217,7 @@ impl Conversation {
 
     async fn read_versions(&self, bucket: &str, listing: &[String]) {
         for version in listing {
-            let listed = Answer { body: version.clone().into_bytes(), ..Answer::default() };
+            let listed = TestResponse { body: version.clone().into_bytes(), ..TestResponse::default() };
             let [key, id, size] = ["Key", "VersionId", "Size"].map(|name| listed.element(name).unwrap_or_default());
             let request = S3Request::new("GET", format!("{bucket}/{}", key.replace('+', "%20"))).query("versionId", id);
             let read = self.ask(request.header("x-amz-checksum-mode", "ENABLED")).await;
@@ -229,7 +233,7 @@ impl Conversation {
     }
 }
 
-fn etag_in(response: &Answer) -> Option<String> {
+fn etag_in(response: &TestResponse) -> Option<String> {
     response.element("ETag").map(|etag| etag.replace("&quot;", "\""))
 }
 

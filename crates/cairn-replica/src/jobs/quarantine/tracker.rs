@@ -18,7 +18,7 @@ pub(super) enum ScanResult {
     Unread,
 }
 
-/// The limits of a scan. See [`super::SuspectsConfig`].
+/// The limits of a scan. See [`super::QuarantineConfig`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ScanLimits {
     pub(super) volumes_max: usize,

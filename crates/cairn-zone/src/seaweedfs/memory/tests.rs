@@ -26,7 +26,7 @@ struct SharedRecord {
     failing: Mutex<bool>,
 }
 
-impl ClusterMemory for SharedRecord {
+impl ClusterRecordStore for SharedRecord {
     fn load(&self) -> BoxFuture<'_, Result<Option<(u64, Bytes)>, String>> {
         async { Ok(self.record.lock().clone()) }.boxed()
     }

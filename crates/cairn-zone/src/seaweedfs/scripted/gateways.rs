@@ -12,7 +12,7 @@ async fn concurrent_probes_agree() {
     let opening = join_all((0..3).map(|_| async { opened(&fake, settings(), &kept).await.expect("opening") })).await;
     join_all(opening.iter().map(async |zone| {
         for _ in 0..20 {
-            if zone.look(true).await.is_ok_and(|looked| looked.stranger.is_none()) {
+            if zone.probe(true).await.is_ok_and(|probed| probed.unverified.is_none()) {
                 return;
             }
         }
@@ -23,12 +23,12 @@ async fn concurrent_probes_agree() {
     for round in 0..12_u64 {
         let zones: Vec<&SeaweedZone> = opening.iter().collect();
         assign(&fake, &zones, VOLUME + round as u32 % 4);
-        let looking = join_all(opening.iter().map(|zone| zone.look(true)));
+        let looking = join_all(opening.iter().map(|zone| zone.probe(true)));
         let writing = join_all(opening.iter().zip(0_u64..).map(|(zone, number)| write(zone, round * 10 + number)));
-        let (looked, written) = futures::join!(looking, writing);
-        for looked in looked {
-            let looked = looked.expect("looking");
-            assert_eq!((looked.stranger, looked.suspects.len(), looked.ahead.len()), (None, 0, 0));
+        let (probed, written) = futures::join!(looking, writing);
+        for probed in probed {
+            let probed = probed.expect("looking");
+            assert_eq!((probed.unverified, probed.suspects.len(), probed.ahead.len()), (None, 0, 0));
         }
         for (response, number) in written.into_iter().zip(0_u64..) {
             placed.push((id(round * 10 + number), response.expect("writing").locator));
@@ -50,14 +50,14 @@ async fn a_concurrent_seal_does_not_hide_data_loss() {
     write(&first, 1).await.expect("writing");
     let earlier = fake.snapshot();
     let gate = fake.hold_listing();
-    let mut late = pin!(second.look(true));
+    let mut late = pin!(second.probe(true));
     tokio::select! {
-        looked = &mut late => panic!("it did not wait: {looked:?}"),
+        probed = &mut late => panic!("it did not wait: {probed:?}"),
         () = fake.listing_asked() => {}
     }
     // The late probe has loaded the record and done nothing else yet.
     write(&first, 2).await.expect("writing");
-    first.look(true).await.expect("looking");
+    first.probe(true).await.expect("looking");
     let seal = kept.memory().volumes[&VOLUME].seal;
     fake.restore(earlier);
     gate.add_permits(1);
@@ -65,7 +65,7 @@ async fn a_concurrent_seal_does_not_hide_data_loss() {
     assert_eq!(kept.memory().volumes[&VOLUME].seal, seal, "the one of the first");
     assert_eq!(fake.logged("unseal ").len(), 1, "its own is deleted again");
     for _ in 0..2 {
-        second.look(true).await.expect("looking");
+        second.probe(true).await.expect("looking");
     }
     assert_eq!(second.suspects(), BTreeSet::from([VOLUME]));
 }
@@ -77,14 +77,14 @@ async fn the_old_seal_is_checked_after_writing_the_new_one() {
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     let earlier = fake.snapshot();
     write(&zone, 1).await.expect("writing");
-    zone.look(true).await.expect("looking");
+    zone.probe(true).await.expect("looking");
     write(&zone, 2).await.expect("writing");
     fake.clear_log();
     let _ = fake.hold_syncs();
     {
-        let mut looking = pin!(zone.look(true));
+        let mut looking = pin!(zone.probe(true));
         tokio::select! {
-            looked = &mut looking => panic!("it did not wait: {looked:?}"),
+            probed = &mut looking => panic!("it did not wait: {probed:?}"),
             () = fake.sync_asked() => {}
         }
         fake.restore(earlier);
@@ -92,7 +92,7 @@ async fn the_old_seal_is_checked_after_writing_the_new_one() {
         looking.await.expect("looking");
     }
     assert_eq!(fake.logged("seal ").len(), 1);
-    zone.look(true).await.expect("looking");
+    zone.probe(true).await.expect("looking");
     assert_eq!(zone.suspects(), BTreeSet::from([VOLUME]));
 }
 
@@ -111,7 +111,7 @@ async fn a_release_does_not_clear_a_newer_quarantine() {
     fake.clear_log();
     let _ = fake.hold_syncs();
     {
-        let mut acquitting = pin!(zone.acquit(VOLUME));
+        let mut acquitting = pin!(zone.release_quarantine(VOLUME));
         tokio::select! {
             response = &mut acquitting => panic!("it did not wait: {response:?}"),
             () = fake.sync_asked() => {}
@@ -121,7 +121,7 @@ async fn a_release_does_not_clear_a_newer_quarantine() {
         assert!(matches!(acquitting.await, Err(ZoneError::Away(_))));
     }
     assert_eq!(kept.memory().volumes[&VOLUME].suspect.as_deref(), Some("second"));
-    zone.acquit(VOLUME).await.expect("this time");
+    zone.release_quarantine(VOLUME).await.expect("this time");
     assert_eq!(kept.memory().volumes[&VOLUME].suspect, None);
 }
 
@@ -137,25 +137,25 @@ async fn an_earlier_probe_does_not_undo_a_release() {
     write(&zone, 1).await.expect("writing");
     let earlier = fake.snapshot()[&VOLUME].clone();
     write(&zone, 2).await.expect("writing");
-    zone.look(true).await.expect("looking");
+    zone.probe(true).await.expect("looking");
     fake.change(|volume| *volume = earlier);
     for _ in 0..2 {
-        zone.look(true).await.expect("looking");
+        zone.probe(true).await.expect("looking");
     }
     assert_eq!(zone.suspects(), BTreeSet::from([VOLUME]));
     let gate = fake.hold_listing();
     {
-        let mut looking = pin!(zone.look(true));
+        let mut looking = pin!(zone.probe(true));
         tokio::select! {
-            looked = &mut looking => panic!("it did not wait: {looked:?}"),
+            probed = &mut looking => panic!("it did not wait: {probed:?}"),
             () = fake.listing_asked() => {}
         }
-        zone.acquit(VOLUME).await.expect("acquitting");
+        zone.release_quarantine(VOLUME).await.expect("acquitting");
         gate.add_permits(1);
         looking.await.expect("looking");
     }
     assert_eq!(kept.memory().volumes[&VOLUME].suspect, None);
-    assert_eq!(zone.look(true).await.expect("looking").suspects, BTreeSet::new());
+    assert_eq!(zone.probe(true).await.expect("looking").suspects, BTreeSet::new());
 }
 
 /// Two gateways that start an incarnation together, but reach different clusters, start it on only one of them.
@@ -166,7 +166,7 @@ async fn an_incarnation_starts_on_one_cluster() {
     let zones = join_all(fakes.iter().map(|fake| opened(fake, short_timeouts(), &kept))).await;
     let zones: Vec<SeaweedZone> = zones.into_iter().map(|zone| zone.expect("opening")).collect();
     for _ in 0..3 {
-        join_all(zones.iter().map(|zone| zone.look(true))).await;
+        join_all(zones.iter().map(|zone| zone.probe(true))).await;
     }
     assert_eq!(kept.memory().volumes.len(), 1);
     let written = join_all(zones.iter().map(|zone| write(zone, 1))).await;
@@ -182,18 +182,18 @@ async fn a_probe_without_sealing_records_only_data_loss() {
     write(&looking_on, 1).await.expect("writing");
     let (revision, earlier) = (kept.revision(), fake.snapshot());
     fake.clear_log();
-    looking_on.look(false).await.expect("looking");
+    looking_on.probe(false).await.expect("looking");
     assert_eq!((kept.revision(), fake.logged("seal ").len()), (revision, 0));
     write(&looking_on, 2).await.expect("writing");
-    sealing.look(true).await.expect("looking");
+    sealing.probe(true).await.expect("looking");
     assert!(kept.revision() > revision && fake.logged("seal ").len() == 1);
-    looking_on.look(false).await.expect("looking");
+    looking_on.probe(false).await.expect("looking");
     write(&looking_on, 3).await.expect("under the seal of the other");
-    sealing.look(true).await.expect("looking");
+    sealing.probe(true).await.expect("looking");
     fake.end_connections().await;
     fake.restore(earlier);
     for _ in 0..2 {
-        looking_on.look(false).await.expect("looking");
+        looking_on.probe(false).await.expect("looking");
     }
     assert_eq!(kept.memory().volumes[&VOLUME].suspect.as_deref(), Some("its latest seal is missing"));
 }

@@ -10,7 +10,7 @@ fn numbers(volumes: &[u32]) -> BTreeSet<u32> {
 
 fn expect_unavailable<T: std::fmt::Debug>(response: Result<T, ZoneError>) -> String {
     match response {
-        Err(ZoneError::Away(why) | ZoneError::PlaceAway(why)) => why,
+        Err(ZoneError::Away(why) | ZoneError::VolumeUnavailable(why)) => why,
         other => panic!("expected an unavailable zone, got {other:?}"),
     }
 }
@@ -36,7 +36,7 @@ async fn a_volume_is_recorded_before_its_first_write_is_acknowledged() {
     volumes.get_mut(&8).expect("it").unlisted = true;
     fake.restore(volumes);
     let another = opened(&fake, short_timeouts(), &kept).await.expect("opening");
-    assert_eq!(another.look(true).await.expect("looking").missing, numbers(&[8]));
+    assert_eq!(another.probe(true).await.expect("looking").missing, numbers(&[8]));
 }
 
 /// A server that returns with less data takes no write, even before the next probe. The cases: it failed a request here, its
@@ -53,12 +53,12 @@ async fn a_rolled_back_volume_takes_no_writes() {
         write(&zone, 1).await.expect("writing");
         let earlier = fake.snapshot()[&VOLUME].clone();
         write(&zone, 2).await.expect("writing");
-        zone.look(true).await.expect("looking");
+        zone.probe(true).await.expect("looking");
         match way {
             0 => {}
             1 => {
                 fake.change(|volume| volume.unlisted = true);
-                zone.look(true).await.expect("looking");
+                zone.probe(true).await.expect("looking");
             }
             _ => zone = opened(&fake, short_timeouts(), &kept).await.expect("opening"),
         }
@@ -66,16 +66,16 @@ async fn a_rolled_back_volume_takes_no_writes() {
         fake.change(|volume| *volume = earlier);
         if way == 2 {
             // The new process's first probe verifies everything but this volume.
-            assert_eq!(zone.look(true).await.expect("looking").suspects, numbers(&[]));
+            assert_eq!(zone.probe(true).await.expect("looking").suspects, numbers(&[]));
         }
         fake.clear_log();
         expect_unavailable(write(&zone, 3).await);
         assert!(fake.logged("put ").is_empty(), "way {way}: {:?}", fake.log());
         // One miss can be transient. Two are not.
         if way < 2 {
-            assert_eq!(zone.look(true).await.expect("looking").suspects, numbers(&[]));
+            assert_eq!(zone.probe(true).await.expect("looking").suspects, numbers(&[]));
         }
-        assert_eq!(zone.look(true).await.expect("looking").suspects, numbers(&[VOLUME]), "way {way}");
+        assert_eq!(zone.probe(true).await.expect("looking").suspects, numbers(&[VOLUME]), "way {way}");
         expect_unavailable(write(&zone, 3).await);
     }
 }
@@ -128,11 +128,11 @@ async fn the_seal_of_an_unchanged_volume_is_checked() {
     let (fake, kept) = (Fake::start().await, SharedRecord::default());
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     write(&zone, 1).await.expect("writing");
-    zone.look(true).await.expect("looking");
+    zone.probe(true).await.expect("looking");
     fake.change(FakeVolume::lose_last);
     fake.clear_log();
     for _ in 0..2 {
-        zone.look(true).await.expect("looking");
+        zone.probe(true).await.expect("looking");
     }
     assert_eq!((zone.suspects(), fake.logged("seal ").len()), (numbers(&[VOLUME]), 0));
 }
@@ -146,18 +146,18 @@ async fn data_loss_quarantines_the_volume_and_not_the_zone() {
     let first = write(&zone, 1).await.expect("writing");
     let earlier = fake.snapshot();
     let second = write(&zone, 2).await.expect("writing");
-    zone.look(true).await.expect("looking");
+    zone.probe(true).await.expect("looking");
     fake.end_connections().await;
     fake.restore(earlier);
     for _ in 0..2 {
-        let looked = zone.look(true).await.expect("looking");
-        assert_eq!((looked.stranger, looked.missing), (None, numbers(&[])));
+        let probed = zone.probe(true).await.expect("looking");
+        assert_eq!((probed.unverified, probed.missing), (None, numbers(&[])));
     }
     assert_eq!(zone.suspects(), numbers(&[VOLUME]));
-    assert_eq!(zone.suspect_of(&first.locator), Some(VOLUME));
+    assert_eq!(zone.quarantined_volume_of(&first.locator), Some(VOLUME));
     assign(&fake, &[&zone], 8);
     let third = write(&zone, 3).await.expect("writing to another volume");
-    assert_eq!(zone.suspect_of(&third.locator), None);
+    assert_eq!(zone.quarantined_volume_of(&third.locator), None);
     assert_eq!(third.incarnation, Incarnation(1), "the incarnation continues");
     assert_eq!(zone.read(&first.locator, id(1), 0, 4).await.expect("what it has"), Bytes::from_static(b"some"));
     assert!(matches!(zone.read(&second.locator, id(2), 0, 4).await, Err(ZoneError::NotFound)), "a lost chunk needs repair");
@@ -171,9 +171,9 @@ async fn data_loss_quarantines_the_volume_and_not_the_zone() {
     expect_unavailable(write(&another, 4).await);
     // Release it through the `Zone` trait.
     let above: &dyn Zone = &zone;
-    assert!(matches!(above.acquit(8).await, Err(ZoneError::Refused(_))));
-    above.acquit(VOLUME).await.expect("what should be in it was looked through");
-    another.look(true).await.expect("looking");
+    assert!(matches!(above.release_quarantine(8).await, Err(ZoneError::Refused(_))));
+    above.release_quarantine(VOLUME).await.expect("what should be in it was looked through");
+    another.probe(true).await.expect("looking");
     assert_eq!(another.suspects(), numbers(&[]));
     write(&another, 4).await.expect("writing to it again");
 }
@@ -186,12 +186,12 @@ async fn a_vacuum_does_not_hide_data_loss() {
     write(&zone, 1).await.expect("writing");
     let mut earlier = fake.snapshot();
     write(&zone, 2).await.expect("writing");
-    zone.look(true).await.expect("looking");
+    zone.probe(true).await.expect("looking");
     earlier.get_mut(&VOLUME).expect("it").vacuum();
     fake.end_connections().await;
     fake.restore(earlier);
-    zone.look(true).await.expect("looking");
-    assert_eq!(zone.look(true).await.expect("looking").suspects, numbers(&[VOLUME]));
+    zone.probe(true).await.expect("looking");
+    assert_eq!(zone.probe(true).await.expect("looking").suspects, numbers(&[VOLUME]));
 }
 
 /// Vacuums that lose nothing cause no quarantine, even when the revision wraps after 65,535.
@@ -201,13 +201,13 @@ async fn vacuums_cause_no_quarantine() {
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     let placed = write(&zone, 1).await.expect("writing");
     for revision in [1, 65_535, 0] {
-        zone.look(true).await.expect("looking");
+        zone.probe(true).await.expect("looking");
         fake.change(|volume| {
             volume.vacuum();
             volume.revision = revision;
         });
-        let looked = zone.look(true).await.expect("looking");
-        assert_eq!((looked.suspects, looked.unknown.len()), (numbers(&[]), 0));
+        let probed = zone.probe(true).await.expect("looking");
+        assert_eq!((probed.suspects, probed.unknown.len()), (numbers(&[]), 0));
         write(&zone, 2).await.expect("writing on");
     }
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
@@ -221,11 +221,11 @@ async fn a_shortened_read_only_volume_is_quarantined() {
     let earlier = fake.snapshot();
     let placed = write(&zone, 1).await.expect("writing");
     fake.change(|volume| volume.read_only = true);
-    zone.look(true).await.expect("looking");
+    zone.probe(true).await.expect("looking");
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
     let zone = opened(&fake, short_timeouts(), &kept).await.expect("opening");
     fake.restore(earlier);
-    assert_eq!(zone.look(true).await.expect("looking").suspects, numbers(&[VOLUME]));
+    assert_eq!(zone.probe(true).await.expect("looking").suspects, numbers(&[VOLUME]));
 }
 
 /// Another cluster at the same address takes no writes and is not trusted, whatever its volume numbers. The zone recovers when
@@ -249,9 +249,9 @@ async fn another_cluster_at_the_same_address_takes_nothing() {
         expect_unavailable(zone.read(&placed.locator, id(1), 0, 4).await);
         expect_unavailable(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
         for _ in 0..2 {
-            let looked = zone.look(true).await.expect("looking");
-            assert!(looked.stranger.is_some_and(|why| why.contains("none of its 1 recorded volumes")), "{volumes:?}");
-            assert_eq!((looked.missing, looked.suspects), (numbers(&[VOLUME]), numbers(&[])));
+            let probed = zone.probe(true).await.expect("looking");
+            assert!(probed.unverified.is_some_and(|why| why.contains("none of its 1 recorded volumes")), "{volumes:?}");
+            assert_eq!((probed.missing, probed.suspects), (numbers(&[VOLUME]), numbers(&[])));
         }
         fake.clear_log();
         expect_unavailable(write(&zone, 2).await);
@@ -260,7 +260,7 @@ async fn another_cluster_at_the_same_address_takes_nothing() {
         fake.end_connections().await;
         fake.restore(own);
         assign(&fake, &[&zone], VOLUME);
-        assert_eq!(zone.look(true).await.expect("looking").stranger, None);
+        assert_eq!(zone.probe(true).await.expect("looking").unverified, None);
         write(&zone, 2).await.expect("writing on");
         assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
         own = fake.snapshot();
@@ -282,8 +282,8 @@ async fn a_reused_number_is_another_volume() {
         *volume = again;
     });
     for _ in 0..3 {
-        let looked = zone.look(true).await.expect("looking");
-        assert_eq!((looked.stranger, looked.missing, looked.suspects), (None, numbers(&[VOLUME]), numbers(&[])));
+        let probed = zone.probe(true).await.expect("looking");
+        assert_eq!((probed.unverified, probed.missing, probed.suspects), (None, numbers(&[VOLUME]), numbers(&[])));
     }
     expect_unavailable(zone.read(&placed.locator, id(1), 0, 4).await);
     expect_unavailable(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
@@ -291,7 +291,7 @@ async fn a_reused_number_is_another_volume() {
     assign(&fake, &[&zone], VOLUME);
     expect_unavailable(write(&zone, 3).await);
     fake.restore(whole);
-    assert_eq!(zone.look(true).await.expect("looking").missing, numbers(&[]));
+    assert_eq!(zone.probe(true).await.expect("looking").missing, numbers(&[]));
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
     write(&zone, 3).await.expect("writing to it again");
 }
@@ -302,17 +302,17 @@ async fn an_unloaded_volume_is_not_data_loss() {
     let (fake, kept) = (Fake::start().await, SharedRecord::default());
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     let placed = write(&zone, 1).await.expect("writing");
-    zone.look(true).await.expect("looking");
+    zone.probe(true).await.expect("looking");
     fake.change(|volume| volume.closed = true);
     for _ in 0..3 {
-        let looked = zone.look(true).await.expect("looking");
-        assert!(looked.stranger.is_some(), "no volume can be checked");
-        assert_eq!((looked.missing, looked.suspects), (numbers(&[]), numbers(&[])));
+        let probed = zone.probe(true).await.expect("looking");
+        assert!(probed.unverified.is_some(), "no volume can be checked");
+        assert_eq!((probed.missing, probed.suspects), (numbers(&[]), numbers(&[])));
     }
     expect_unavailable(zone.read(&placed.locator, id(1), 0, 4).await);
     expect_unavailable(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
     fake.change(|volume| volume.closed = false);
-    zone.look(true).await.expect("looking");
+    zone.probe(true).await.expect("looking");
     write(&zone, 2).await.expect("writing on");
 }
 
@@ -338,9 +338,9 @@ async fn an_erasure_coded_volume_is_read_only() {
         assert!(!fresh || why.contains("erasure-coded"), "{why}");
         let why = expect_unavailable(zone.enumerate(SessionId(0), None, 10).await);
         assert!(why.contains("erasure-coded"), "{why}");
-        let looked = zone.look(true).await.expect("looking");
-        assert!(looked.unknown[&VOLUME].contains("erasure-coded"));
-        assert_eq!((looked.missing, looked.suspects), (numbers(&[]), numbers(&[])));
+        let probed = zone.probe(true).await.expect("looking");
+        assert!(probed.unknown[&VOLUME].contains("erasure-coded"));
+        assert_eq!((probed.missing, probed.suspects), (numbers(&[]), numbers(&[])));
         write(&zone, 4).await.expect("writing on");
     }
     assert!(fake.logged("delete ").is_empty(), "no deletion was sent to the shards");
@@ -370,7 +370,7 @@ async fn any_volume_number_can_be_declared_lost() {
     assign(&fake, &[&zone], 8);
     write(&zone, 2).await.expect("writing");
     zone.give_up(8).await.expect("giving up");
-    zone.look(true).await.expect("looking");
+    zone.probe(true).await.expect("looking");
     assign(&fake, &[&zone], 8);
     expect_unavailable(write(&zone, 3).await);
 }
@@ -382,10 +382,10 @@ async fn a_master_without_servers_is_not_data_loss() {
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     write(&zone, 1).await.expect("writing");
     fake.hide_servers(true);
-    let looked = zone.look(true).await.expect("looking");
-    assert!(looked.stranger.is_some_and(|why| why.contains("knows no volume server")));
+    let probed = zone.probe(true).await.expect("looking");
+    assert!(probed.unverified.is_some_and(|why| why.contains("knows no volume server")));
     fake.hide_servers(false);
-    assert_eq!(zone.look(true).await.expect("looking").stranger, None);
+    assert_eq!(zone.probe(true).await.expect("looking").unverified, None);
     write(&zone, 2).await.expect("writing on");
 }
 
@@ -395,18 +395,18 @@ async fn a_volume_that_moved_is_synced_before_it_counts() {
     let (fake, kept) = (Fake::start().await, SharedRecord::default());
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     write(&zone, 1).await.expect("writing");
-    zone.look(true).await.expect("looking");
+    zone.probe(true).await.expect("looking");
     fake.change(|volume| volume.read_only = true);
     fake.clear_log();
-    zone.look(true).await.expect("looking");
+    zone.probe(true).await.expect("looking");
     assert!(fake.logged("sync ").is_empty(), "it has not changed");
     fake.rename_server();
     fake.fail_syncs(1);
-    let looked = zone.look(true).await.expect("looking");
-    assert!(looked.unknown.contains_key(&VOLUME));
+    let probed = zone.probe(true).await.expect("looking");
+    assert!(probed.unknown.contains_key(&VOLUME));
     let known = kept.memory().volumes[&VOLUME].servers.clone();
     assert!(known.iter().all(|server| server.starts_with("127.")), "{known:?}");
-    assert!(zone.look(true).await.expect("looking").unknown.is_empty());
+    assert!(zone.probe(true).await.expect("looking").unknown.is_empty());
     assert_eq!(fake.logged("sync "), ["3"]);
     assert!(kept.memory().volumes[&VOLUME].servers.iter().all(|server| server.starts_with("localhost")));
 }
@@ -419,16 +419,16 @@ async fn writes_stop_while_probes_fail() {
         opened(&fake, Settings { probe_age_max: Duration::from_millis(400), ..short_timeouts() }, &kept).await.expect("opening");
     let why = expect_unavailable(write(&zone, 1).await);
     assert!(why.contains("not been probed"), "{why}");
-    zone.look(true).await.expect("looking");
+    zone.probe(true).await.expect("looking");
     let placed = write(&zone, 1).await.expect("writing");
     kept.away(Some("cut off"));
-    expect_unavailable(zone.look(true).await);
+    expect_unavailable(zone.probe(true).await);
     tokio::time::sleep(Duration::from_millis(500)).await;
     let why = expect_unavailable(write(&zone, 2).await);
     assert!(why.contains("no probe of the cluster has succeeded"), "{why}");
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
     kept.away(None);
-    zone.look(true).await.expect("looking");
+    zone.probe(true).await.expect("looking");
     write(&zone, 2).await.expect("writing on");
     zone.close();
     assert!(expect_unavailable(write(&zone, 3).await).contains("was closed"));
@@ -440,16 +440,16 @@ async fn a_restored_record_is_not_a_rolled_back_volume() {
     let (fake, kept) = (Fake::start().await, SharedRecord::default());
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     write(&zone, 8).await.expect("writing");
-    zone.look(true).await.expect("looking");
+    zone.probe(true).await.expect("looking");
     let earlier = kept.0.record.lock().clone();
     for counter in 0..5 {
         write(&zone, counter).await.expect("writing");
-        zone.look(true).await.expect("looking");
+        zone.probe(true).await.expect("looking");
     }
     *kept.0.record.lock() = earlier;
     for _ in 0..2 {
-        let looked = zone.look(true).await.expect("looking");
-        assert_eq!((looked.ahead, looked.suspects), (numbers(&[VOLUME]), numbers(&[])));
+        let probed = zone.probe(true).await.expect("looking");
+        assert_eq!((probed.ahead, probed.suspects), (numbers(&[VOLUME]), numbers(&[])));
     }
     expect_unavailable(write(&zone, 9).await);
 }
@@ -483,13 +483,13 @@ async fn a_zone_does_not_start_on_another_zones_cluster() {
     let (fake, kept) = (Fake::start().await, SharedRecord::default());
     fake.add_collection(&collection("another", StoreId(1), ZoneIndex(2), Incarnation(1)));
     let zone = opened(&fake, short_timeouts(), &kept).await.expect("opening");
-    let looked = zone.look(true).await.expect("looking");
-    assert!(looked.stranger.is_some_and(|why| why.contains("zone number 3")));
+    let probed = zone.probe(true).await.expect("looking");
+    assert!(probed.unverified.is_some_and(|why| why.contains("zone number 3")));
     expect_unavailable(write(&zone, 1).await);
     assert_eq!(kept.revision(), 0, "nothing is recorded");
     let fake = Fake::start().await;
     let zone = open_with(&fake, short_timeouts(), &kept).await;
     fake.add_collection(&collection("cairn", StoreId(1), ZoneIndex(0), Incarnation(2)));
-    let looked = zone.look(true).await.expect("looking");
-    assert!(looked.stranger.is_some_and(|why| why.contains("older than the cluster")));
+    let probed = zone.probe(true).await.expect("looking");
+    assert!(probed.unverified.is_some_and(|why| why.contains("older than the cluster")));
 }

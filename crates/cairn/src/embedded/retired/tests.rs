@@ -18,7 +18,7 @@ use cairn_types::{BucketId, ETag, Incarnation, ObjectMetadata, TenantId};
 
 use super::*;
 use crate::embedded::{EngineSettings, Engines};
-use cairn_catalog::embedded::log::replicated::ZonePlace;
+use cairn_catalog::embedded::log::replicated::ZoneLocation;
 
 const NAMES: [&str; ZONE_COUNT] = ["geneva", "gland", "lucerne"];
 const STORE: StoreId = StoreId(7);
@@ -134,7 +134,7 @@ impl Running {
     async fn start() -> Self {
         let disk = SimDisk::new(3);
         let environment = environment(&disk, Arc::new(SimClock::new()), 3);
-        let places = [0, 1, 2].map(|zone| ZonePlace { name: NAMES[zone].parse().unwrap(), path: path(zone) });
+        let places = [0, 1, 2].map(|zone| ZoneLocation { name: NAMES[zone].parse().unwrap(), path: path(zone) });
         let settings = EngineSettings {
             key_value: Arc::new(SimEngine::new(&disk)),
             segments: cairn_zone::embedded::Settings {
@@ -219,7 +219,7 @@ fn a_nearly_full_disk_accepts_only_deletions() {
             let used: u64 = running.disk.files(&path(zone)).iter().map(|(_, length)| length).sum();
             running.disk.set_capacity(&path(zone), Some(used + more));
         };
-        let little = super::super::space::LEFT_FOR_DELETIONS_BYTES - (8 << 20);
+        let little = super::super::space::DELETION_RESERVE_BYTES - (8 << 20);
         room(0, little);
         tokio::time::sleep(Duration::from_secs(3)).await;
         running.put("two zones have room").await;

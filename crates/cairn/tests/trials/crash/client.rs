@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_testkit::s3_client::{Answer, BodyMode, Checksum, S3Client, S3Request, encode, path};
+use cairn_testkit::s3_client::{BodyMode, Checksum, S3Client, S3Request, TestResponse, encode, path};
 use rand::Rng;
 
 use super::model::{Action, Condition, Moment, Operation, ValueId};
@@ -32,7 +32,7 @@ pub struct Client {
 /// A sent request: its start, and its response if that has a definite outcome.
 struct Asked {
     begun: Moment,
-    answered: Option<(Moment, Answer)>,
+    answered: Option<(Moment, TestResponse)>,
 }
 
 impl Client {
@@ -82,7 +82,7 @@ impl Client {
         Asked { begun, answered }
     }
 
-    fn unexpected(&self, request: &S3Request, answer: &Answer) {
+    fn unexpected(&self, request: &S3Request, answer: &TestResponse) {
         let (status, text) = (answer.status, answer.text());
         self.world.wrong(format!(
             "unexpected: {} {} {:?} {:?}: {status} {text:.600}",
@@ -450,7 +450,7 @@ fn tracing_of(error: &std::io::Error) {
 }
 
 /// Checks a ListParts response against what is known about the upload.
-pub fn judge_parts(values: &Values, upload: &Upload, answer: &Answer) -> Result<(), String> {
+pub fn judge_parts(values: &Values, upload: &Upload, answer: &TestResponse) -> Result<(), String> {
     let numbers = answer.elements("PartNumber");
     let etags = answer.elements("ETag").into_iter().map(|etag| etag.replace("&quot;", "").replace('"', ""));
     let sizes = answer.elements("Size");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cairn_testkit::s3_client::Answer;
+use cairn_testkit::s3_client::TestResponse;
 use md5::{Digest, Md5};
 use parking_lot::Mutex;
 
@@ -104,7 +104,7 @@ impl Values {
     }
 
     /// Returns the value that a GET or HEAD response identifies. Fails if it was never written or has the wrong ETag.
-    pub fn named(&self, answer: &Answer) -> Result<(ValueId, Arc<Value>), String> {
+    pub fn named(&self, answer: &TestResponse) -> Result<(ValueId, Arc<Value>), String> {
         let named = answer.header(NAME).and_then(|text| text.parse().ok());
         let id: ValueId = named.ok_or_else(|| format!("an object without its metadata: {:?}", answer.headers))?;
         let value = self.get(id).ok_or_else(|| format!("the object {id} was never written"))?;
@@ -116,7 +116,7 @@ impl Values {
     }
 
     /// Verifies the bytes, length, ETag and metadata of a GET response. `range` is half-open.
-    pub fn verify(&self, answer: &Answer, range: Option<(usize, usize)>) -> Result<ValueId, String> {
+    pub fn verify(&self, answer: &TestResponse, range: Option<(usize, usize)>) -> Result<ValueId, String> {
         let (id, value) = self.named(answer)?;
         let mut at = 0;
         let mut left = answer.body.as_slice();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_testkit::s3_client::{Answer, S3Request, path};
+use cairn_testkit::s3_client::{S3Request, TestResponse, path};
 use rand::Rng;
 
 use super::client::judge_parts;
@@ -36,7 +36,7 @@ type Verdict<T> = Result<T, String>;
 
 impl Verifier<'_> {
     /// Sends a request, and retries server errors and connection failures.
-    pub async fn ask(&mut self, request: &S3Request) -> Verdict<Answer> {
+    pub async fn ask(&mut self, request: &S3Request) -> Verdict<TestResponse> {
         let end = tokio::time::Instant::now() + PATIENCE;
         loop {
             let answer = match self.connection.send(request).await {
@@ -55,7 +55,7 @@ impl Verifier<'_> {
         }
     }
 
-    async fn ask_well(&mut self, request: S3Request, status: u16) -> Verdict<Answer> {
+    async fn ask_well(&mut self, request: S3Request, status: u16) -> Verdict<TestResponse> {
         let answer = self.ask(&request).await?;
         if answer.status == status {
             return Ok(answer);
@@ -296,7 +296,7 @@ impl Verifier<'_> {
 }
 
 /// Parses versions and delete markers in response order.
-fn parse_versions(answer: &Answer) -> Verdict<Vec<(String, Listed)>> {
+fn parse_versions(answer: &TestResponse) -> Verdict<Vec<(String, Listed)>> {
     let text = answer.text();
     let mut versions = Vec::new();
     for entry in text.split("<Version>").flat_map(|rest| rest.split("<DeleteMarker>")).skip(1) {

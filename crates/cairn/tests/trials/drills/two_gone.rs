@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use cairn_testkit::s3_client::{Answer, S3Client, S3Request, path};
+use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, path};
 use parking_lot::Mutex;
 use rand::Rng;
 use tokio::task::JoinSet;
@@ -181,7 +181,7 @@ async fn writes_are_refused(service: &Service, moment: &str) {
         tokio::spawn(async move { connection.send(&request).await.unwrap() })
     });
     for sent in sending {
-        let answer: Answer = sent.await.unwrap();
+        let answer: TestResponse = sent.await.unwrap();
         assert_eq!((answer.status, answer.code().as_str()), (503, "ServiceUnavailable"), "{}", answer.text());
         let said = answer.text();
         assert!(said.contains("of the three zones can be written, and two are needed"), "{said}");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_testkit::s3_client::{Answer, BodyMode, Checksum, S3Client, S3Request, encode, path};
+use cairn_testkit::s3_client::{BodyMode, Checksum, S3Client, S3Request, TestResponse, encode, path};
 use rand::Rng;
 
 use super::model::{INLINE_BYTES_MAX, Keys, Object, Piece, Version, bare, current, md5_of, pieces, stored_bytes};
@@ -123,7 +123,7 @@ impl Client {
         }
     }
 
-    async fn ask(&mut self, request: &S3Request, sort: Option<Sort>) -> Outcome<Answer> {
+    async fn ask(&mut self, request: &S3Request, sort: Option<Sort>) -> Outcome<TestResponse> {
         let begun = tokio::time::Instant::now();
         let what = || format!("{} {} {:?} {:?}", request.method, request.path, request.query, request.headers);
         match tokio::time::timeout(REQUEST_MAX, self.connection.send(request)).await {
@@ -139,7 +139,7 @@ impl Client {
     }
 
     /// Sends a request that must return `status`.
-    async fn expect(&mut self, request: &S3Request, sort: Option<Sort>, status: u16) -> Outcome<Answer> {
+    async fn expect(&mut self, request: &S3Request, sort: Option<Sort>, status: u16) -> Outcome<TestResponse> {
         let answer = self.ask(request, sort).await?;
         if answer.status == status {
             return Ok(answer);
@@ -149,7 +149,7 @@ impl Client {
     }
 
     /// Updates the model after a write or a delete.
-    fn wrote(&mut self, bucket: usize, key: &str, answer: &Answer, object: Option<Object>) -> Outcome {
+    fn wrote(&mut self, bucket: usize, key: &str, answer: &TestResponse, object: Option<Object>) -> Outcome {
         let id = answer.header("x-amz-version-id").map(str::to_owned);
         if id.is_some() != (bucket == 1) {
             return Err(format!("{key}: the version id is {id:?}"));
@@ -221,7 +221,7 @@ impl Client {
     }
 
     /// Deletes keys and versions with one DeleteObjects request.
-    async fn multi_delete(&mut self, bucket: usize, targets: &[(String, Option<String>)]) -> Outcome<Answer> {
+    async fn multi_delete(&mut self, bucket: usize, targets: &[(String, Option<String>)]) -> Outcome<TestResponse> {
         let mut document = "<Delete>".to_owned();
         for (key, id) in targets {
             let _ = write!(document, "<Object><Key>{key}</Key>");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cairn_testkit::s3_client::Answer;
+use cairn_testkit::s3_client::TestResponse;
 use md5::{Digest, Md5};
 
 use crate::seed;
@@ -64,7 +64,7 @@ impl Object {
     }
 
     /// Verifies the ETag, length and bytes of a GET response. `range` is half-open.
-    pub fn verify(&self, seed: u64, answer: &Answer, range: Option<(usize, usize)>) -> Result<(), String> {
+    pub fn verify(&self, seed: u64, answer: &TestResponse, range: Option<(usize, usize)>) -> Result<(), String> {
         let etag = answer.header("etag").map(bare);
         if etag.as_deref() != Some(&self.etag) {
             return Err(format!("its ETag is {etag:?} and not {}", self.etag));

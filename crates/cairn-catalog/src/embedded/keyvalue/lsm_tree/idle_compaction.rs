@@ -14,7 +14,7 @@ use ::lsm_tree::{
     compaction::{MoveDown, PullDown},
 };
 
-use super::{Inner, LEFT_FOR_DELETIONS_BYTES, guarded, tombstones::Strategies};
+use super::{DELETION_RESERVE_BYTES, Inner, guarded, tombstones::Strategies};
 use crate::embedded::keyvalue::KeyValueError;
 
 /// The upper levels are merged into the last one when they reach its size divided by this. Write amplification from idle
@@ -75,7 +75,7 @@ impl Inner {
     /// Whether the disk has space for a second copy of the store, which a merge may need. An optional compaction must not fill
     /// the disk.
     pub(super) fn has_space_for_a_copy(&self) -> Result<bool, KeyValueError> {
-        let needed = guarded(&self.directory, || Ok(self.tree.disk_space()))?.saturating_add(LEFT_FOR_DELETIONS_BYTES);
+        let needed = guarded(&self.directory, || Ok(self.tree.disk_space()))?.saturating_add(DELETION_RESERVE_BYTES);
         Ok((self.options.free_bytes)(&self.directory).is_ok_and(|free| free >= needed))
     }
 

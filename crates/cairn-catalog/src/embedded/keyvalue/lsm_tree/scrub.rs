@@ -72,7 +72,7 @@ impl Inner {
     pub(super) fn scrub(&self) {
         let mut pause = self.options.scrub_after;
         while self.sleep(pause) {
-            pause = self.options.scrub_rest;
+            pause = self.options.scrub_interval;
             if let Err(error) = self.scrub_once() {
                 tracing::error!(%error, "the scrub could not verify a file of the key-value store");
                 self.record_corruption(&error);

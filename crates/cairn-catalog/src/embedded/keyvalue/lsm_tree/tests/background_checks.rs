@@ -4,8 +4,8 @@ use super::*;
 
 /// An engine that scrubs continuously.
 fn scrubbing() -> LsmTreeEngine {
-    let (scrub_after, scrub_rest) = (Duration::ZERO, Duration::from_millis(1));
-    LsmTreeEngine::new(LsmTreeOptions { scrub_after, scrub_rest, scrub_bytes_per_second: u32::MAX, ..small().options })
+    let (scrub_after, scrub_interval) = (Duration::ZERO, Duration::from_millis(1));
+    LsmTreeEngine::new(LsmTreeOptions { scrub_after, scrub_interval, scrub_bytes_per_second: u32::MAX, ..small().options })
 }
 
 /// Flips a bit in place, without truncating the file.
@@ -67,7 +67,7 @@ fn l11_an_unreadable_sector_is_corruption() {
 
 #[test]
 fn l11_no_rebuild_is_requested_that_could_fill_the_disk() {
-    static FREE_BYTES: AtomicU64 = AtomicU64::new(LEFT_FOR_DELETIONS_BYTES);
+    static FREE_BYTES: AtomicU64 = AtomicU64::new(DELETION_RESERVE_BYTES);
     let directory = tempfile::tempdir().unwrap();
     filled(directory.path(), &small());
     compact_idle(directory.path(), &small());
@@ -78,7 +78,7 @@ fn l11_no_rebuild_is_requested_that_could_fill_the_disk() {
     flip(&victim);
     store.inner.record_corruption(&store.inner.scrub_once().unwrap_err());
     assert!(store.trouble().is_none());
-    FREE_BYTES.store(2 * LEFT_FOR_DELETIONS_BYTES, Ordering::Relaxed);
+    FREE_BYTES.store(2 * DELETION_RESERVE_BYTES, Ordering::Relaxed);
     assert_eq!(corrupt_file(&store), victim);
 }
 
@@ -207,7 +207,7 @@ fn an_idle_store_reclaims_deleted_values() {
 
 #[test]
 fn few_deletions_wake_an_idle_store_whose_disk_is_nearly_full() {
-    let free_bytes = |_: &Path| Ok(LEFT_FOR_DELETIONS_BYTES);
+    let free_bytes = |_: &Path| Ok(DELETION_RESERVE_BYTES);
     let engine = LsmTreeEngine::new(LsmTreeOptions { free_bytes, memtable_bytes: 1 << 20, idle_after: WAIT, ..small().options });
     let directory = tempfile::tempdir().unwrap();
     let store = with_values(&engine, directory.path());
@@ -228,7 +228,7 @@ fn a_nearly_full_disk_is_reclaimed_a_few_files_at_a_time() {
     store.apply(&(0..VALUES).step_by(2).map(delete).collect::<Vec<_>>(), at(VALUES.into())).unwrap();
     store.persist().unwrap();
     run_idle_compaction(&store);
-    assert!(matches!(store.trouble(), Some(KeyValueError::RoomChanged)), "2 MB at once do not fit");
+    assert!(matches!(store.trouble(), Some(KeyValueError::FreeSpaceChanged)), "2 MB at once do not fit");
     drop(store);
     let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
     run_idle_compaction(&store);
@@ -262,7 +262,7 @@ fn on_a_disk_that_was_full_a_merge_rewrites_what_fits() {
     store.inner.check_free_space(None);
     assert!(store.trouble().is_none(), "low disk space matters only once the disk was full");
     store.inner.check_free_space(Some(&KeyValueError::Io { file: blobs.clone(), source: io::ErrorKind::StorageFull.into() }));
-    assert!(matches!(store.trouble(), Some(KeyValueError::RoomChanged)));
+    assert!(matches!(store.trouble(), Some(KeyValueError::FreeSpaceChanged)));
     drop(store);
 
     let store = LsmTreeStore::open(&engine, directory.path()).unwrap();
@@ -272,7 +272,7 @@ fn on_a_disk_that_was_full_a_merge_rewrites_what_fits() {
     assert!(store.trouble().is_none());
     FREE_BYTES.store(1 << 30, Ordering::Relaxed);
     store.inner.check_free_space(None);
-    assert!(matches!(store.trouble(), Some(KeyValueError::RoomChanged)));
+    assert!(matches!(store.trouble(), Some(KeyValueError::FreeSpaceChanged)));
     drop(store);
 
     let store = LsmTreeStore::open(&engine, directory.path()).unwrap();

@@ -119,7 +119,7 @@ impl<M: Machine> Supervisor<M> {
 
     /// Times out, because all zones may be waiting here for each other while they have usable catalogs.
     async fn snapshot(&self) -> Result<(View, Base), Failure> {
-        let end = Instant::now() + self.settings.look_timeout;
+        let end = Instant::now() + self.settings.probe_timeout;
         while Instant::now() < end {
             if let Some(taken) = self.ask(|reply| Event::Snapshot(Source::Newest, reply)).await? {
                 return Ok(taken);

@@ -69,7 +69,7 @@ pub struct ZoneStatus {
 
 /// Intervals and limits of a supervisor.
 #[derive(Debug, Clone, Copy)]
-pub struct KeeperSettings {
+pub struct SupervisorSettings {
     /// The first backoff before an offline zone is retried. It doubles up to `retry_max`.
     pub retry_min: Duration,
     /// The maximum backoff.
@@ -77,28 +77,28 @@ pub struct KeeperSettings {
     /// How long to wait for another zone's log before trying the next zone.
     pub source_timeout: Duration,
     /// How often to check that an idle zone's directory still exists.
-    pub look_every: Duration,
+    pub check_interval: Duration,
     /// Bytes of log that are copied at a time.
     pub copy_bytes: u64,
     /// Rows of a checkpoint that are copied at a time.
     pub copy_rows: usize,
     /// Startup continues without a zone that makes no progress for this long.
-    pub look_timeout: Duration,
+    pub probe_timeout: Duration,
     /// How long a directory must stay empty, or without an identity, before it is rebuilt. This gives a mount, move or restore
     /// time to finish.
     pub empty_grace: Duration,
 }
 
-impl Default for KeeperSettings {
+impl Default for SupervisorSettings {
     fn default() -> Self {
         Self {
             retry_min: Duration::from_millis(100),
             retry_max: Duration::from_secs(5),
             source_timeout: Duration::from_secs(5),
-            look_every: Duration::from_millis(500),
+            check_interval: Duration::from_millis(500),
             copy_bytes: 4 << 20,
             copy_rows: 2000,
-            look_timeout: Duration::from_secs(10),
+            probe_timeout: Duration::from_secs(10),
             empty_grace: Duration::from_secs(2),
         }
     }
@@ -120,7 +120,7 @@ pub(super) enum Task {
 pub(super) struct Supervisor<M: Machine> {
     pub place: Location,
     pub store: StoreId,
-    pub settings: KeeperSettings,
+    pub settings: SupervisorSettings,
     pub applier_settings: ApplierSettings,
     pub engine: Arc<dyn KeyValueEngine>,
     pub events: mpsc::UnboundedSender<Event<M>>,
@@ -499,7 +499,7 @@ impl<M: Machine> Supervisor<M> {
             let probing = async {
                 // L6 for an idle zone: notice a missing directory even if nothing is written.
                 loop {
-                    tokio::time::sleep(self.settings.look_every).await;
+                    tokio::time::sleep(self.settings.check_interval).await;
                     if let Err(error) = directory.check_present().await {
                         return error.to_string();
                     }
@@ -659,7 +659,7 @@ impl<M: Machine> Supervisor<M> {
 
     /// Times out, because the contents of the zone's path may change in the meantime.
     async fn wait_until_serving(&self) -> Result<(), Failure> {
-        let end = Instant::now() + self.settings.look_timeout;
+        let end = Instant::now() + self.settings.probe_timeout;
         while self.shared.reader.read().is_none() {
             if self.events.is_closed() {
                 return Err(gone(()));
@@ -679,7 +679,7 @@ impl<M: Machine> Supervisor<M> {
 
     /// A zone may drop its vote only while the other two form a quorum.
     async fn wait_for_two_voters(&self) -> Result<(), Failure> {
-        let end = Instant::now() + self.settings.look_timeout;
+        let end = Instant::now() + self.settings.probe_timeout;
         while !self.can_be_spared().await? {
             if Instant::now() >= end {
                 return Err(Failure::Retry("it is waiting for the other two zones to vote".to_owned()));
