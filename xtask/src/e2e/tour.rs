@@ -103,7 +103,7 @@ mod tests {
             assert!(is_unsafe(line), "{line}");
         }
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let docs = tree::files(&root.join("docs")).unwrap().into_keys().map(|page| root.join("docs").join(page));
+        let docs = crate::e2e::tree::files(&root.join("docs")).unwrap().into_keys().map(|page| root.join("docs").join(page));
         for page in docs.chain([root.join("README.md"), root.join("charts/cairn/templates/NOTES.txt")]) {
             let text = std::fs::read_to_string(&page).unwrap_or_default();
             assert_eq!(text.lines().find(|line| is_unsafe(line)), None, "{}", page.display());
