@@ -86,8 +86,8 @@ clusters:
     passwordSecret: ""
     # Secret with `ca.crt`, the CA certificate that verifies the existing PostgreSQL.
     caSecret: ""
-    # How long requests wait for a primary during a failover, from `1s` to `1h`. Defaults to `2m` with CloudNativePG and
-    # to the gateway's `45s` otherwise. The shutdown timeout, termination grace period, startup probe and Ingress
+    # How long requests wait for a primary during a failover, from `10s` to `10m`. Defaults to `2m` with CloudNativePG
+    # and to the gateway's `45s` otherwise. The shutdown timeout, termination grace period, startup probe and Ingress
     # timeouts follow it.
     primaryWait: ""
     patroni:

@@ -44,7 +44,7 @@
     {{- fail "clusters.postgresql.patroni.etcd needs clusters.postgresql.connection: the chart's own database runs under CloudNativePG, not Patroni" }}
   {{- end }}
   {{- with include "cairn.primaryWaitSeconds" . }}
-    {{- if or (lt (int .) 1) (gt (int .) 3600) }}{{ fail "clusters.postgresql.primaryWait must be between 1s and 1h" }}{{ end }}
+    {{- if or (lt (int .) 10) (gt (int .) 600) }}{{ fail "clusters.postgresql.primaryWait must be between 10s and 10m" }}{{ end }}
   {{- end }}
 {{- end }}
 

@@ -55,7 +55,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("clusters.zones[0].replication=002", "needs 3 volume servers"),
     ("clusters.seaweedfs.volumeSizeLimitMB=30721", "above 30720"),
     ("clusters.postgresql.patroni.etcd={http://etcd:2379}", "not Patroni"),
-    ("clusters.postgresql.primaryWait=61m", "between 1s and 1h"),
+    ("clusters.postgresql.primaryWait=601s", "between 10s and 10m"),
     ("clusters.cloudNativePG.spec.bootstrap.recovery.database=app", "must be \"cairn\""),
     (
         "clusters.cloudNativePG.spec.bootstrap.recovery.source=a,clusters.cloudNativePG.spec.bootstrap.initdb.encoding=UTF8",
@@ -192,10 +192,11 @@ fn seaweedfs(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
 fn primary_wait(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
     let help = capture(&mut fixture.command(suite, "cairn serve --help"))?;
     ensure!(help.contains(PRIMARY_WAIT), "the gateway does not read {PRIMARY_WAIT}");
+    ensure!(help.contains("10s to 10m"), "the gateway's range for {PRIMARY_WAIT} differs from the chart's");
     let ingress = "ingress.enabled=true,ingress.hosts={s3.example}";
     for (example, settings, wait, shutdown_ms, grace_period, proxy_timeout) in [
         ("trial", "", Some("120s"), Some("120000"), 150, "300"),
-        ("trial", "clusters.postgresql.primaryWait=10m30s", Some("630s"), Some("630000"), 660, "660"),
+        ("trial", "clusters.postgresql.primaryWait=9m30s", Some("570s"), Some("570000"), 600, "600"),
         ("trial", "gateway.environment.CAIRN_POSTGRESQL_PRIMARY_WAIT=5m", Some("5m"), Some("300000"), 330, "330"),
         ("trial", "gateway.environment.CAIRN_SHUTDOWN_TIMEOUT_MS=3000000", Some("120s"), Some("3000000"), 3030, "300"),
         ("existing", "", None, None, 60, "300"),
