@@ -31,81 +31,90 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: An S3 bucket with the resource's name, keys that open it, and Secrets with them.
+        description: >-
+          An S3 bucket with the same name as the resource, its access keys, and Secrets
+          that hold them.
         properties:
           spec:
             default: {}
-            description: "An S3 bucket with the resource's name, keys that open it, and Secrets with them. Nothing has to be said of it: `spec: {}` is enough."
+            description: The desired state of the bucket. All fields are optional.
             properties:
               deletionPolicy:
-                description: What becomes of a bucket whose resource is deleted.
+                description: What happens to a bucket when its resource is deleted.
                 enum:
                 - Delete
                 - Retain
                 type: string
               locking:
-                description: "Whether the bucket has Object Lock: it keeps every version, and nobody can remove one for 365 days (compliance mode). It is said when the bucket is made, and stays."
+                description: "Enables Object Lock in compliance mode: no one can delete a version for 365 days. It cannot change after creation."
                 type: boolean
               quota:
-                description: What the bucket may hold. Where it is not given, anything.
+                description: Limits on the bucket's size and object count. Unlimited if unset.
                 properties:
                   objects:
-                    description: Objects.
+                    description: Maximum number of objects.
                     format: int64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   size:
-                    description: Bytes of all versions and open uploads, as a Kubernetes quantity such as `10Gi`.
+                    description: >-
+                      Maximum size of all versions and incomplete multipart uploads, as a quantity
+                      such as `10Gi`.
                     maxLength: 30
                     nullable: true
                     type: string
                     x-kubernetes-validations:
-                    - message: a quantity such as 10Gi
+                    - message: expected a quantity such as 10Gi
                       rule: >-
                         isQuantity(self) &&
                         self.matches('^[0-9.]+([kMGTPE]|[KMGTPE]i|[eE][+]?[0-9]+)?$')
                 type: object
               storagePool:
                 description: >-
-                  The store that keeps it, by the name that the operator has been given for it.
-                  Nothing has to be said where there is one.
+                  The store that holds the bucket. If set, it must match the operator's storage
+                  pool.
                 type: string
               users:
                 additionalProperties:
-                  description: A further user of a bucket.
+                  description: An additional user of a bucket.
                   properties:
                     readonly:
                       default: false
                       description: >-
-                        Whether the key reads and lists, and changes nothing. Changing this makes a new
+                        Restricts the user to reading and listing. Changing this issues a new access
                         key.
                       type: boolean
                   type: object
-                description: "Further users, by name: each gets a key of its own, in the Secret `BUCKET-USER-credentials`."
+                description: >-
+                  Additional users by name. Each gets its own access key in the Secret
+                  `BUCKET-USER-credentials`.
                 maxProperties: 64
                 type: object
               versioning:
                 description: |-
-                  Whether the bucket keeps every version of its objects. Once they were kept, `false` keeps those that there are and makes no more. Where it is not given, the bucket
-                  stays as it is, and a new one keeps none.
+                  `true` enables versioning. `false` suspends it and keeps existing versions. If unset, the bucket's setting stays as it is,
+                  and a new bucket is unversioned.
                 type: boolean
             type: object
             x-kubernetes-validations:
-            - message: "a bucket with locking keeps versions: leave versioning out, or make it true"
+            - message: "locking requires versioning: omit versioning or set it to true"
               rule: "!has(self.locking) || !self.locking || !has(self.versioning) || self.versioning"
-            - message: "locking is said when the bucket is made: it is neither given nor taken away later"
+            - message: locking cannot be changed after the bucket is created
               rule: (has(oldSelf.locking) && oldSelf.locking) == (has(self.locking) && self.locking)
           status:
-            description: How it stands with a bucket.
+            description: The observed state of the bucket.
             nullable: true
             properties:
               bucketName:
-                description: The bucket's name there.
+                description: Name of the bucket at that endpoint.
                 nullable: true
                 type: string
               conditions:
-                description: "`Ready`: a request with the key of the Secret was answered. `CredentialsReady`: all Secrets are there. `QuotaExceeded`: it holds as much as it may. `Stalled`: somebody has to change something."
+                description: |-
+                  `Ready`: a request with each user's key succeeded. `CredentialsReady`: every user has a Secret. `CozystackSecretsReady`:
+                  the per-user Secrets for Cozystack are up to date. `QuotaExceeded`: the bucket has reached its quota. `Stalled`: the
+                  operator cannot continue until you change something.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -156,32 +165,32 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               endpoint:
-                description: Where S3 is served.
+                description: URL of the S3 endpoint.
                 nullable: true
                 type: string
               observedGeneration:
-                description: The generation of the resource that this status is about.
+                description: The generation of the resource that this status describes.
                 format: int64
                 nullable: true
                 type: integer
               usage:
-                description: What it holds.
+                description: The bucket's object count and size.
                 nullable: true
                 properties:
                   bytes:
-                    description: Bytes, all versions and open uploads with them.
+                    description: Size in bytes, including all versions and incomplete multipart uploads.
                     format: int64
                     type: integer
                   objects:
-                    description: Objects.
+                    description: Number of objects.
                     format: int64
                     type: integer
                   observed:
-                    description: When that was.
+                    description: When the usage was measured.
                     format: date-time
                     type: string
                   size:
-                    description: The same for people.
+                    description: The size in human-readable form.
                     type: string
                 required:
                 - bytes
@@ -193,7 +202,7 @@ spec:
         title: Bucket
         type: object
         x-kubernetes-validations:
-        - message: a bucket's name has 3 to 63 characters
+        - message: a bucket name must have 3 to 63 characters
           rule: self.metadata.name.size() >= 3 && self.metadata.name.size() <= 63
     served: true
     storage: true
