@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 /// The exit code and standard error of a failed start.
 struct Refused {
     code: Option<i32>,
-    words: String,
+    stderr: String,
 }
 
 /// Runs `cairn serve`, which must exit by itself.
@@ -23,95 +23,95 @@ fn serve(directory: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> Re
     }
     let output = command.output().unwrap();
     assert!(output.stdout.is_empty(), "{}", String::from_utf8_lossy(&output.stdout));
-    Refused { code: output.status.code(), words: String::from_utf8(output.stderr).unwrap() }
+    Refused { code: output.status.code(), stderr: String::from_utf8(output.stderr).unwrap() }
 }
 
-fn assert_says(refused: &Refused, code: i32, parts: &[&str]) {
-    assert_eq!(refused.code, Some(code), "{}", refused.words);
-    assert!(!refused.words.contains("panicked"), "{}", refused.words);
+fn assert_fails(refused: &Refused, code: i32, parts: &[&str]) {
+    assert_eq!(refused.code, Some(code), "{}", refused.stderr);
+    assert!(!refused.stderr.contains("panicked"), "{}", refused.stderr);
     for part in parts {
-        assert!(refused.words.contains(part), "it does not say {part:?}: {}", refused.words);
+        assert!(refused.stderr.contains(part), "it does not say {part:?}: {}", refused.stderr);
     }
 }
 
 #[test]
-fn a_command_line_that_is_wrong_is_put_right_in_words() {
+fn an_invalid_command_line_is_explained() {
     let root = tempfile::tempdir().unwrap();
     let serve = |arguments: &[&str]| serve(root.path(), arguments, &[]);
-    assert_says(&serve(&["--lisen", "127.0.0.1:0"]), 2, &["--lisen", "--listen"]);
-    assert_says(&serve(&["--listen", "gateway.invalid:9000"]), 2, &["IP:PORT", "127.0.0.1:9000"]);
-    assert_says(&serve(&["--max-object-size", "5 tons"]), 2, &["expected a size"]);
-    assert_says(&serve(&["--tls-cert", "chain.pem"]), 2, &["--tls-key"]);
-    assert_says(&serve(&["--zone", "geneva"]), 2, &["NAME=DIR"]);
-    assert_says(&serve(&["--zone", "geneva=a", "--zone", "gland=b"]), 1, &["three times or not at all", "2 times"]);
-    assert_says(
+    assert_fails(&serve(&["--lisen", "127.0.0.1:0"]), 2, &["--lisen", "--listen"]);
+    assert_fails(&serve(&["--listen", "gateway.invalid:9000"]), 2, &["IP:PORT", "127.0.0.1:9000"]);
+    assert_fails(&serve(&["--max-object-size", "5 tons"]), 2, &["expected a size"]);
+    assert_fails(&serve(&["--tls-cert", "chain.pem"]), 2, &["--tls-key"]);
+    assert_fails(&serve(&["--zone", "geneva"]), 2, &["NAME=DIR"]);
+    assert_fails(&serve(&["--zone", "geneva=a", "--zone", "gland=b"]), 1, &["three times or not at all", "2 times"]);
+    assert_fails(
         &serve(&["--zone", "geneva=a", "--zone", "gland=a", "--zone", "lucerne=b"]),
         1,
         &["geneva and gland must differ", "--zone NAME=DIR"],
     );
-    assert_says(&serve(&["--tls-cert", "chain.pem", "--tls-key", "key.pem"]), 1, &["chain.pem cannot be read"]);
+    assert_fails(&serve(&["--tls-cert", "chain.pem", "--tls-key", "key.pem"]), 1, &["chain.pem cannot be read"]);
     assert!(!root.path().join("a").exists() && !root.path().join("cairn-data/geneva").exists());
 }
 
 #[test]
-fn a_configuration_that_is_wrong_is_put_right_in_words_and_variables_go_before_it() {
+fn an_invalid_file_is_explained_and_variables_override_the_file() {
     let root = tempfile::tempdir().unwrap();
     std::fs::write(root.path().join("cairn.toml"), "data = \"of-the-file\"\n\n[s3]\nlisen = \"127.0.0.1:0\"\n").unwrap();
     let wrong = serve(root.path(), &["--config", "cairn.toml"], &[]);
-    assert_says(&wrong, 2, &["cairn.toml, line 4: unknown key lisen in [s3]. Did you mean listen?"]);
-    assert_says(&serve(root.path(), &[], &[("CAIRN_CONFIG", "none.toml")]), 2, &["CAIRN_CONFIG: none.toml cannot be read"]);
+    assert_fails(&wrong, 2, &["cairn.toml, line 4: unknown key lisen in [s3]. Did you mean listen?"]);
+    assert_fails(&serve(root.path(), &[], &[("CAIRN_CONFIG", "none.toml")]), 2, &["CAIRN_CONFIG: none.toml cannot be read"]);
     // Each source names a regular file, so the error shows which one took precedence.
     for file in ["of-the-file", "of-the-variable", "of-the-flag"] {
         std::fs::write(root.path().join(file), "mine").unwrap();
     }
     std::fs::write(root.path().join("cairn.toml"), "data = \"of-the-file\"\n").unwrap();
     let arguments = ["--config", "cairn.toml"];
-    assert_says(&serve(root.path(), &arguments, &[]), 1, &["of-the-file cannot be used", "with data."]);
+    assert_fails(&serve(root.path(), &arguments, &[]), 1, &["of-the-file cannot be used", "with data."]);
     let variable = [("CAIRN_DATA", "of-the-variable")];
-    assert_says(&serve(root.path(), &arguments, &variable), 1, &["of-the-variable cannot be used", "with CAIRN_DATA."]);
+    assert_fails(&serve(root.path(), &arguments, &variable), 1, &["of-the-variable cannot be used", "with CAIRN_DATA."]);
     let with_flag = ["--config", "cairn.toml", "--data", "of-the-flag"];
-    assert_says(&serve(root.path(), &with_flag, &variable), 1, &["of-the-flag cannot be used"]);
+    assert_fails(&serve(root.path(), &with_flag, &variable), 1, &["of-the-flag cannot be used"]);
 }
 
 #[test]
-fn a_data_directory_that_cannot_be_one_is_left_as_it_is() {
+fn an_unusable_data_directory_is_not_modified() {
     let root = tempfile::tempdir().unwrap();
     std::fs::write(root.path().join("file"), "mine").unwrap();
-    assert_says(&serve(root.path(), &["--data", "file"], &[]), 1, &["file cannot be used", "Set another directory with --data"]);
-    assert_says(&serve(root.path(), &["--data", "file/below"], &[]), 1, &["file/below cannot be used", "--data"]);
+    assert_fails(&serve(root.path(), &["--data", "file"], &[]), 1, &["file cannot be used", "Set another directory with --data"]);
+    assert_fails(&serve(root.path(), &["--data", "file/below"], &[]), 1, &["file/below cannot be used", "--data"]);
     assert_eq!(std::fs::read(root.path().join("file")).unwrap(), b"mine");
 }
 
 #[test]
-fn an_address_that_is_taken_is_named() {
+fn an_address_in_use_is_reported_with_its_option() {
     let root = tempfile::tempdir().unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
-    assert_says(&serve(root.path(), &["--listen", &address], &[]), 1, &[&address, "--listen"]);
+    assert_fails(&serve(root.path(), &["--listen", &address], &[]), 1, &[&address, "--listen"]);
     let administration = ["--listen", "127.0.0.1:0", "--admin-listen", &address];
-    assert_says(&serve(root.path(), &administration, &[]), 1, &[&address, "--admin-listen"]);
+    assert_fails(&serve(root.path(), &administration, &[]), 1, &[&address, "--admin-listen"]);
     for name in ["CAIRN_HEALTH_LISTEN", "CAIRN_METRICS_LISTEN"] {
-        assert_says(&serve(root.path(), &["--listen", "127.0.0.1:0"], &[(name, &address)]), 1, &[&address, name]);
+        assert_fails(&serve(root.path(), &["--listen", "127.0.0.1:0"], &[(name, &address)]), 1, &[&address, name]);
     }
     assert!(!root.path().join("cairn-data/geneva").exists(), "a store was made by a start that failed");
 }
 
 #[test]
-fn a_root_key_that_cannot_be_used_is_found_before_anything_is_made() {
+fn an_invalid_root_key_is_rejected_before_the_store_is_created() {
     let root = tempfile::tempdir().unwrap();
     let arguments = ["--listen", "127.0.0.1:0"];
     let half = serve(root.path(), &arguments, &[("CAIRN_ROOT_ACCESS_KEY_ID", "A")]);
-    assert_says(&half, 1, &["set both CAIRN_ROOT_ACCESS_KEY_ID and CAIRN_ROOT_SECRET_ACCESS_KEY, or neither"]);
+    assert_fails(&half, 1, &["set both CAIRN_ROOT_ACCESS_KEY_ID and CAIRN_ROOT_SECRET_ACCESS_KEY, or neither"]);
     let short = [("CAIRN_ROOT_ACCESS_KEY_ID", "A"), ("CAIRN_ROOT_SECRET_ACCESS_KEY", "s")];
-    assert_says(&serve(root.path(), &arguments, &short), 1, &["cannot be used", "a secret access key has"]);
+    assert_fails(&serve(root.path(), &arguments, &short), 1, &["cannot be used", "a secret access key has"]);
     std::fs::write(root.path().join("cairn-data/root-credentials"), "nothing").unwrap();
-    assert_says(&serve(root.path(), &arguments, &[]), 1, &["is not a root key", "Restore it, or remove it"]);
+    assert_fails(&serve(root.path(), &arguments, &[]), 1, &["is not a root key", "Restore it, or remove it"]);
     assert!(!root.path().join("cairn-data/geneva").exists());
 }
 
 /// L8: two missing zones are not recreated.
 #[test]
-fn two_zones_that_are_gone_are_asked_for() {
+fn two_missing_zones_prevent_the_start() {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("cairn-data");
     let mut service = Command::new(env!("CARGO_BIN_EXE_cairn"));
@@ -125,14 +125,14 @@ fn two_zones_that_are_gone_are_asked_for() {
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
     // A second gateway cannot use the same directory.
-    assert_says(&serve(root.path(), &["--listen", "127.0.0.1:0"], &[]), 1, &["another process is using", "Stop it first"]);
+    assert_fails(&serve(root.path(), &["--listen", "127.0.0.1:0"], &[]), 1, &["another process is using", "Stop it first"]);
     running.kill().unwrap();
     running.wait().unwrap();
     for zone in ["geneva", "gland"] {
         std::fs::remove_dir_all(data.join(zone)).unwrap();
     }
     let refused = serve(root.path(), &["--listen", "127.0.0.1:0"], &[]);
-    assert_says(&refused, 1, &["needs two zones that can vote, and 1 can", "geneva: empty", "put its directory back"]);
+    assert_fails(&refused, 1, &["needs two zones that can vote, and 1 can", "geneva: empty", "put its directory back"]);
     assert!(!data.join("geneva").exists() && !data.join("admin.sock").exists());
 }
 
@@ -143,7 +143,7 @@ fn administration_over_the_network_is_not_served_openly() {
     let listen = ["--listen", "127.0.0.1:0", "--admin-api-listen", "127.0.0.1:0"];
     let refused = |more: &[&str], variables: &[(&str, &str)], code: i32, parts: &[&str]| {
         let refused = serve(root.path(), &[&listen[..], more].concat(), variables);
-        assert_says(&refused, code, parts);
+        assert_fails(&refused, code, parts);
     };
     let token = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
     let tls = ["--admin-api-tls-cert", "chain.pem", "--admin-api-tls-key", "key.pem"];
@@ -175,7 +175,7 @@ fn administration_over_the_network_is_not_served_openly() {
     refused(&tls, &[("CAIRN_ADMIN_API_TOKEN", "guess-me")], 1, &["CAIRN_ADMIN_API_TOKEN: line 1: a token needs"]);
     refused(&["--admin-api-tls-cert", "chain.pem"], &[], 2, &["--admin-api-tls-key"]);
     let nowhere = serve(root.path(), &["--admin-api-token-file", "tokens"], &[]);
-    assert_says(&nowhere, 2, &["--admin-api-listen"]);
+    assert_fails(&nowhere, 2, &["--admin-api-listen"]);
     assert!(!root.path().join("cairn-data/geneva").exists() && !root.path().join("cairn-data/admin.sock").exists());
 }
 
@@ -186,13 +186,13 @@ fn settings_that_could_have_no_effect_are_refused() {
     std::fs::write(root.path().join("file"), "").unwrap();
     let serve = |flag, value| serve(root.path(), &["--data", "file", flag, value], &[]);
     for domain in ["s3.example:9000", "https://s3.example", "*.s3.example", ".s3.example", "a.example b.example"] {
-        assert_says(&serve("--domain", domain), 2, &["such as s3.example.org"]);
+        assert_fails(&serve("--domain", domain), 2, &["such as s3.example.org"]);
     }
     for flag in ["--postgresql-password-file", "--postgresql-ca", "--patroni-etcd", "--patroni-etcd-ca"] {
-        assert_says(&serve(flag, "something"), 2, &[flag, "without --postgresql"]);
+        assert_fails(&serve(flag, "something"), 2, &[flag, "without --postgresql"]);
     }
     for (flag, value) in [("--domain", "S3.example,my_host,s3.example."), ("--domain", ""), ("--patroni-etcd", "")] {
-        assert_says(&serve(flag, value), 1, &["file cannot be used"]);
+        assert_fails(&serve(flag, value), 1, &["file cannot be used"]);
     }
 }
 
@@ -214,7 +214,7 @@ fn with_json_logs_startup_errors_and_warnings_are_json() {
         (&["--data", "cairn.toml"], &[json, ("CAIRN_LOG", ""), ("CAIRN_REGOIN", "eu")], 1, "Did you mean CAIRN_REGION?"),
     ] {
         let refused = serve(root.path(), arguments, variables);
-        assert!(refused.code == Some(code) && json_messages(&refused.words).contains(expected), "{}", refused.words);
+        assert!(refused.code == Some(code) && json_messages(&refused.stderr).contains(expected), "{}", refused.stderr);
     }
     let mut operator = Command::new(env!("CARGO_BIN_EXE_cairn"));
     operator.args(["operator", "--log-format=json", "--admin-endpoint=none", "--s3-endpoint=none", "--s3-ca-cert=missing.pem"]);

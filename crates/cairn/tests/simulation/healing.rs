@@ -20,48 +20,48 @@ use cairn_types::{BlobId, ChunkId, Locator, SessionId, ZoneIndex};
 use cairn_zone::Zone;
 
 use crate::settings::path;
-use crate::world::Life;
+use crate::world::Process;
 
 /// The deadline for healing, in virtual time. It covers the grace period, a session's lifetime and two sweeps many times over.
-const AT_MOST: Duration = Duration::from_secs(400);
+const HEAL_DEADLINE: Duration = Duration::from_secs(400);
 /// The virtual time between two checks.
-const LOOK_EVERY: Duration = Duration::from_secs(3);
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Waits until the store is healthy. After the deadline, returns what is still wrong.
-pub async fn heal(life: &Life, disk: &SimDisk, engine: &SimEngine) -> Result<(), String> {
-    let end = tokio::time::Instant::now() + AT_MOST;
+pub async fn heal(process: &Process, disk: &SimDisk, engine: &SimEngine) -> Result<(), String> {
+    let end = tokio::time::Instant::now() + HEAL_DEADLINE;
     loop {
-        let reason = match whole(life, engine, disk).await {
+        let reason = match whole(process, engine, disk).await {
             Ok(()) => return Ok(()),
-            Err(Look::Broken(reason)) => return Err(reason),
-            Err(Look::NotYet(reason)) => reason,
+            Err(Unhealthy::Broken(reason)) => return Err(reason),
+            Err(Unhealthy::NotYet(reason)) => reason,
         };
         if tokio::time::Instant::now() > end {
-            return Err(format!("not healthy after {} s: {reason}; {:?}", AT_MOST.as_secs(), life.store.status()));
+            return Err(format!("not healthy after {} s: {reason}; {:?}", HEAL_DEADLINE.as_secs(), process.store.status()));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
-enum Look {
+enum Unhealthy {
     /// Background jobs may still fix this.
     NotYet(String),
     /// Waiting cannot fix this.
     Broken(String),
 }
 
-fn not_yet(reason: impl Into<String>) -> Look {
-    Look::NotYet(reason.into())
+fn not_yet(reason: impl Into<String>) -> Unhealthy {
+    Unhealthy::NotYet(reason.into())
 }
 
-async fn whole(life: &Life, engine: &SimEngine, disk: &SimDisk) -> Result<(), Look> {
-    for zone in life.engines.log.zones() {
+async fn whole(process: &Process, engine: &SimEngine, disk: &SimDisk) -> Result<(), Unhealthy> {
+    for zone in process.engines.log.zones() {
         let phase = zone.borrow().phase.clone();
         if phase != ZonePhase::Voting {
             return Err(not_yet(format!("a zone does not vote: {phase:?}")));
         }
     }
-    let catalog = &life.engines.catalog;
+    let catalog = &process.engines.catalog;
     let view = catalog.zones().await.map_err(|error| not_yet(error.to_string()))?;
     if view.zones.iter().any(|zone| zone.rebuild.is_some()) {
         return Err(not_yet(format!("a zone is being rebuilt: {view:?}")));
@@ -77,7 +77,7 @@ async fn whole(life: &Life, engine: &SimEngine, disk: &SimDisk) -> Result<(), Lo
         }
     }
     let incarnations = view.incarnations();
-    let mut named: [BTreeMap<(ChunkId, Locator), u64>; ZONE_COUNT] = Default::default();
+    let mut referenced: [BTreeMap<(ChunkId, Locator), u64>; ZONE_COUNT] = Default::default();
     for (id, record) in &blobs {
         let missing = record.content.missing(&incarnations);
         if missing != ZoneSet::EMPTY || record.condemned.is_some() {
@@ -86,29 +86,29 @@ async fn whole(life: &Life, engine: &SimEngine, disk: &SimDisk) -> Result<(), Lo
         for (ordinal, chunk) in (0..).zip(&record.content.chunks) {
             for (zone, replica) in chunk.replicas.iter().enumerate() {
                 if let Some(replica) = replica {
-                    named[zone].insert((ChunkId { blob: *id, ordinal }, replica.locator.clone()), 0);
+                    referenced[zone].insert((ChunkId { blob: *id, ordinal }, replica.locator.clone()), 0);
                 }
             }
         }
     }
-    for (zone, named) in life.engines.zones().iter().zip(&mut named) {
-        same_chunks(&**zone, named).await?;
+    for (zone, referenced) in process.engines.zones().iter().zip(&mut referenced) {
+        same_chunks(&**zone, referenced).await?;
     }
-    same_bytes(life, &named).await?;
-    same_rows(life, engine)?;
-    key_shares(life).await?;
+    same_bytes(process, &referenced).await?;
+    same_rows(process, engine)?;
+    key_shares(process).await?;
     leftovers(disk)
 }
 
 /// Checks that the zone holds exactly the referenced chunks, at their recorded locators.
-async fn same_chunks(zone: &dyn Zone, named: &mut BTreeMap<(ChunkId, Locator), u64>) -> Result<(), Look> {
+async fn same_chunks(zone: &dyn Zone, referenced: &mut BTreeMap<(ChunkId, Locator), u64>) -> Result<(), Unhealthy> {
     let mut from = None;
     let mut found = BTreeSet::new();
     loop {
         let page = zone.enumerate(SessionId(0), from, 100).await.map_err(|error| not_yet(error.to_string()))?;
         for chunk in page.found {
             let place = (chunk.id, chunk.locator);
-            match named.get_mut(&place) {
+            match referenced.get_mut(&place) {
                 Some(length) => *length = chunk.length,
                 None => return Err(not_yet(format!("a zone holds the orphan {:?}", place.0))),
             }
@@ -119,17 +119,17 @@ async fn same_chunks(zone: &dyn Zone, named: &mut BTreeMap<(ChunkId, Locator), u
             break;
         }
     }
-    match named.keys().find(|place| !found.contains(place)) {
+    match referenced.keys().find(|place| !found.contains(place)) {
         Some(lost) => Err(not_yet(format!("a zone lacks the referenced chunk {:?}", lost.0))),
         None => Ok(()),
     }
 }
 
 /// Checks that all copies of each chunk are readable and equal. The workload compares what clients read with what they wrote.
-async fn same_bytes(life: &Life, named: &[BTreeMap<(ChunkId, Locator), u64>; ZONE_COUNT]) -> Result<(), Look> {
+async fn same_bytes(process: &Process, referenced: &[BTreeMap<(ChunkId, Locator), u64>; ZONE_COUNT]) -> Result<(), Unhealthy> {
     let mut copies: BTreeMap<ChunkId, Bytes> = BTreeMap::new();
-    for (zone, named) in life.engines.zones().iter().zip(named) {
-        for ((id, locator), length) in named {
+    for (zone, referenced) in process.engines.zones().iter().zip(referenced) {
+        for ((id, locator), length) in referenced {
             let length = usize::try_from(*length).unwrap_or(0);
             let read = zone.read(locator, *id, 0, length).await;
             // The scrub finds and repairs corruption eventually.
@@ -144,15 +144,15 @@ async fn same_bytes(life: &Life, named: &[BTreeMap<(ChunkId, Locator), u64>; ZON
 }
 
 /// Checks that every zone's catalog is consistent and has the same rows.
-fn same_rows(life: &Life, engine: &SimEngine) -> Result<(), Look> {
+fn same_rows(process: &Process, engine: &SimEngine) -> Result<(), Unhealthy> {
     let mut first: Option<Vec<(u8, Bytes, Bytes)>> = None;
-    for zone in life.engines.log.zones() {
+    for zone in process.engines.log.zones() {
         let directory = zone.borrow().directory.clone().ok_or_else(|| not_yet("a zone has no directory"))?;
         let store = engine.store(&directory.checkpoint_path()).ok_or_else(|| not_yet("a zone has no catalog"))?;
         let snapshot = store.snapshot();
         let wrong = violations(&*snapshot);
         if let Some(wrong) = wrong.first() {
-            return Err(Look::Broken(format!("the catalog of {} is wrong: {wrong}", directory.path().display())));
+            return Err(Unhealthy::Broken(format!("the catalog of {} is wrong: {wrong}", directory.path().display())));
         }
         let mut rows = Vec::new();
         for table in Table::MINIMUM..=Table::MAXIMUM {
@@ -172,10 +172,10 @@ fn same_rows(life: &Life, engine: &SimEngine) -> Result<(), Look> {
 }
 
 /// Checks that any two zones can reconstruct the master key (K1).
-async fn key_shares(life: &Life) -> Result<(), Look> {
+async fn key_shares(process: &Process) -> Result<(), Unhealthy> {
     let mut shares: Vec<Vec<KeyShare>> = Vec::new();
     for zone in 0..ZONE_COUNT {
-        let read = read_shares(&*life.environment.disk, &path(zone)).await.map_err(|error| not_yet(error.to_string()))?;
+        let read = read_shares(&*process.environment.disk, &path(zone)).await.map_err(|error| not_yet(error.to_string()))?;
         let of_zone = |share: &KeyShare| share.zone == ZoneIndex::ALL[zone];
         shares.push(read.into_iter().filter_map(|(_, share)| share.ok()).filter(of_zone).collect());
     }
@@ -183,15 +183,15 @@ async fn key_shares(life: &Life) -> Result<(), Look> {
         let two: Vec<KeyShare> = (0..ZONE_COUNT).filter(|zone| *zone != away).flat_map(|zone| shares[zone].clone()).collect();
         let key = recover(&two)
             .map_err(|reason| not_yet(format!("cannot reconstruct the master key without zone {away}: {reason}")))?;
-        if key.key.id() != life.store.master_key_id() {
-            return Err(Look::Broken("the zones hold the shares of another master key".to_owned()));
+        if key.key.id() != process.store.master_key_id() {
+            return Err(Unhealthy::Broken("the zones hold the shares of another master key".to_owned()));
         }
     }
     Ok(())
 }
 
 /// Checks that retired contents are deleted once the zone is healthy.
-fn leftovers(disk: &SimDisk) -> Result<(), Look> {
+fn leftovers(disk: &SimDisk) -> Result<(), Unhealthy> {
     for zone in 0..ZONE_COUNT {
         if let Some((file, _)) = disk.files(&path(zone)).iter().find(|(file, _)| file.to_string_lossy().contains("retired-")) {
             return Err(not_yet(format!("{} is still there", file.display())));

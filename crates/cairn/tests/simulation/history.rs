@@ -76,14 +76,14 @@ impl Content {
 
 /// A key in one of the two buckets.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct ObjectName {
     pub is_versioned: bool,
     pub key: &'static str,
 }
 
 /// The version that a write creates if it takes effect.
 #[derive(Debug, Clone)]
-pub struct Made {
+pub struct WrittenVersion {
     /// `None` for a delete marker.
     pub object: Option<(Content, ETag)>,
     /// Known once a response has revealed it.
@@ -136,7 +136,7 @@ struct Operation {
 /// What the clients know about a multipart upload.
 #[derive(Debug, Clone)]
 pub struct UploadNote {
-    pub place: Place,
+    pub place: ObjectName,
     pub name: cairn_store::api::UploadName,
     /// The write number of the completed object.
     pub number: Number,
@@ -166,15 +166,15 @@ pub enum UploadState {
 /// All operations and their responses.
 #[derive(Default)]
 pub struct History {
-    pub made: BTreeMap<Number, Made>,
+    pub made: BTreeMap<Number, WrittenVersion>,
     pub uploads: Vec<UploadNote>,
     /// Violations, recorded as soon as they are found.
     pub violations: Vec<String>,
     /// Acknowledged operations by kind.
     pub counts: BTreeMap<&'static str, u64>,
-    operations: BTreeMap<Place, Vec<Operation>>,
+    operations: BTreeMap<ObjectName, Vec<Operation>>,
     /// Each key's possible states between two process runs.
-    states: BTreeMap<Place, BTreeSet<Vec<Number>>>,
+    states: BTreeMap<ObjectName, BTreeSet<Vec<Number>>>,
     number_next: Number,
     tick: u64,
     digest: u64,
@@ -199,11 +199,11 @@ impl History {
         self.digest
     }
 
-    pub fn trace(&mut self, words: &str) {
-        for byte in words.bytes() {
+    pub fn trace(&mut self, message: &str) {
+        for byte in message.bytes() {
             self.digest = (self.digest ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
-        tracing::info!("{words}");
+        tracing::info!("{message}");
     }
 
     pub fn count(&mut self, what: &'static str) {
@@ -214,17 +214,17 @@ impl History {
         *self.counts.entry(what).or_default() += count;
     }
 
-    pub fn violation(&mut self, words: String) {
-        self.trace(&words);
-        self.violations.push(words);
+    pub fn violation(&mut self, message: String) {
+        self.trace(&message);
+        self.violations.push(message);
     }
 
     /// Whether the checker can take another operation on this key in this run.
-    pub fn has_room(&self, place: &Place) -> bool {
+    pub fn has_room(&self, place: &ObjectName) -> bool {
         self.operations.get(place).is_none_or(|operations| operations.len() < OPERATIONS_MAX)
     }
 
-    fn push(&mut self, place: &Place, operation: Operation) {
+    fn push(&mut self, place: &ObjectName, operation: Operation) {
         self.trace(&format!("{place:?} {operation:?}"));
         let operations = self.operations.entry(place.clone()).or_default();
         if operations.len() < 128 {
@@ -235,13 +235,13 @@ impl History {
     }
 
     /// Records the call of a mutation. Its outcome is unknown until [`History::end`].
-    pub fn begin(&mut self, place: &Place, number: Number, event: Event) {
+    pub fn begin(&mut self, place: &ObjectName, number: Number, event: Event) {
         let begin = self.tick();
         self.push(place, Operation { number, begin, end: None, event });
     }
 
     /// Records the response with its actual effect or observation; `None` if it had neither.
-    pub fn end(&mut self, place: &Place, number: Number, event: Option<Event>) {
+    pub fn end(&mut self, place: &ObjectName, number: Number, event: Option<Event>) {
         let end = self.tick();
         self.trace(&format!("{place:?} {number} {end} {event:?}"));
         let operations = self.operations.entry(place.clone()).or_default();
@@ -260,13 +260,13 @@ impl History {
     }
 
     /// Records an observation.
-    pub fn saw(&mut self, place: &Place, begin: u64, event: Event) {
+    pub fn saw(&mut self, place: &ObjectName, begin: u64, event: Event) {
         let (number, end) = (self.number(), Some(self.tick()));
         self.push(place, Operation { number, begin, end, event });
     }
 
     /// The acknowledged versions and delete markers of a key, with their ids.
-    pub fn versions_of(&self, place: &Place) -> Vec<(Number, VersionId)> {
+    pub fn versions_of(&self, place: &ObjectName) -> Vec<(Number, VersionId)> {
         let operations = self.operations.get(place).into_iter().flatten().filter(|operation| operation.end.is_some());
         let made = operations.filter(|operation| matches!(operation.event, Event::Put(_) | Event::Delete));
         let mut numbers: BTreeSet<Number> = made.map(|operation| operation.number).collect();
@@ -277,19 +277,19 @@ impl History {
     }
 
     /// Ends the process run, after which none of its operations can take effect, and checks its history.
-    pub fn end_life(&mut self) {
+    pub fn end_run(&mut self) {
         for (place, operations) in std::mem::take(&mut self.operations) {
             let before = self.states.remove(&place).unwrap_or_else(|| BTreeSet::from([Vec::new()]));
-            let judge = Judge { made: &self.made, is_versioned: place.is_versioned, operations: &operations };
-            let after = judge.ends(&before);
+            let checker = Checker { made: &self.made, is_versioned: place.is_versioned, operations: &operations };
+            let after = checker.ends(&before);
             if after.is_empty() {
-                let mut words =
+                let mut message =
                     format!("no order of these operations explains what was seen of {place:?}, which began as {before:?}:");
                 for operation in &operations {
                     let Operation { number, begin, end, event } = operation;
-                    let _ = write!(words, "\n  {number}: {event:?} {begin}..{end:?} made {:?}", self.made.get(number));
+                    let _ = write!(message, "\n  {number}: {event:?} {begin}..{end:?} made {:?}", self.made.get(number));
                 }
-                self.violation(words);
+                self.violation(message);
             }
             self.states.insert(place, after);
         }
@@ -300,13 +300,13 @@ impl History {
 }
 
 /// Finds the states that a key can have after a set of concurrent operations.
-struct Judge<'a> {
-    made: &'a BTreeMap<Number, Made>,
+struct Checker<'a> {
+    made: &'a BTreeMap<Number, WrittenVersion>,
     is_versioned: bool,
     operations: &'a [Operation],
 }
 
-impl Judge<'_> {
+impl Checker<'_> {
     fn ends(&self, before: &BTreeSet<Vec<Number>>) -> BTreeSet<Vec<Number>> {
         let certain = self.mask(|operation| operation.end.is_some());
         let mut seen: HashSet<(u128, Vec<Number>)> = HashSet::new();
@@ -375,23 +375,23 @@ impl Judge<'_> {
 mod tests {
     use super::*;
 
-    const PLACE: Place = Place { is_versioned: false, key: "a" };
+    const PLACE: ObjectName = ObjectName { is_versioned: false, key: "a" };
 
     fn history(events: &[(Number, u64, Option<u64>, Event)]) -> History {
         let mut history = History::default();
         for (number, begin, end, event) in events {
             let etag = ETag::of_bytes([u8::try_from(*number).unwrap(); 16]);
             let object = Some((Content::new(*number, 1), etag));
-            history.made.insert(*number, Made { object, version_id: None });
+            history.made.insert(*number, WrittenVersion { object, version_id: None });
             let operation = Operation { number: *number, begin: *begin, end: *end, event: event.clone() };
             history.operations.entry(PLACE).or_default().push(operation);
         }
-        history.end_life();
+        history.end_run();
         history
     }
 
     #[test]
-    fn the_judge_tells_possible_histories_from_impossible_ones() {
+    fn the_checker_rejects_impossible_histories() {
         let put = || Event::Put(Condition::None);
         let saw = |number: Number| Event::SawCurrent(Some(number));
         let good = |events: &[_]| history(events).violations.is_empty();
@@ -407,12 +407,12 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_outcome_is_decided_at_the_end_of_its_life() {
+    fn an_unknown_outcome_is_decided_at_the_end_of_its_run() {
         let mut history = history(&[(1, 1, None, Event::Put(Condition::None))]);
         let saw = |number, begin, event| Operation { number, begin, end: Some(begin + 1), event };
         let operations = vec![saw(2, 5, Event::SawCurrent(None)), saw(3, 7, Event::SawCurrent(Some(1)))];
         history.operations.insert(PLACE, operations);
-        history.end_life();
+        history.end_run();
         assert!(!history.violations.is_empty(), "a write took effect in a later run");
     }
 

@@ -33,7 +33,7 @@ fn seconds() -> Duration {
 }
 
 #[test]
-fn acknowledged_writes_are_there_and_whole_and_no_others_are_half_there() {
+fn acknowledged_writes_are_intact_and_no_write_is_partial() {
     if let Some(seed) = std::env::var("CAIRN_SEED").ok().and_then(|seed| seed.parse().ok()) {
         let filter = tracing_subscriber::EnvFilter::try_from_env("CAIRN_LOG").unwrap_or_else(|_| "info".into());
         let _ = tracing_subscriber::fmt().without_time().with_env_filter(filter).try_init();
@@ -81,7 +81,7 @@ fn acknowledged_writes_are_there_and_whole_and_no_others_are_half_there() {
 #[test]
 fn a_store_that_has_served_for_a_moment_survives_the_loss_of_a_zone() {
     for operations in 1..250 {
-        if let Err(reason) = world::short_lives(operations, operations) {
+        if let Err(reason) = world::short_runs(operations, operations) {
             panic!("after {operations} operations: {reason}");
         }
     }

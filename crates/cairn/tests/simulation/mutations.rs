@@ -17,7 +17,7 @@ use crate::world;
 /// The most seeds that are tried before a mutation counts as undetected.
 const SEEDS: u64 = 400;
 /// The same limit for the exhaustive test.
-const SEEDS_OF_A_SORT: u64 = 60;
+const SEEDS_PER_CLASS: u64 = 60;
 
 fn file_name(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
@@ -32,90 +32,90 @@ fn is_zone(path: &Path) -> bool {
 }
 
 /// Describes the first seed that fails without these syncs.
-fn notice(ignored: &IsIgnored, seeds: u64) -> Option<String> {
+fn first_failing_seed(ignored: &IsIgnored, seeds: u64) -> Option<String> {
     (0..seeds).find_map(|seed| {
         let outcome = std::panic::catch_unwind(AssertUnwindSafe(|| world::run(seed, Some(ignored.clone()))));
-        let words = match outcome.map(|outcome| outcome.result) {
+        let message = match outcome.map(|outcome| outcome.result) {
             Ok(Ok(())) => return None,
             Ok(Err(reason)) => reason,
             Err(_) => "a panic".to_owned(),
         };
-        let words: String = words.lines().next().unwrap_or_default().chars().take(160).collect();
-        Some(format!("seed {seed}: {words}"))
+        let message: String = message.lines().next().unwrap_or_default().chars().take(160).collect();
+        Some(format!("seed {seed}: {message}"))
     })
 }
 
-fn is_noticed(what: &str, ignored: impl Fn(&Path, &[&str]) -> bool + Send + Sync + 'static) {
-    let noticed = notice(&(Arc::new(ignored) as IsIgnored), SEEDS);
-    println!("without {what}: {}", noticed.unwrap_or_else(|| panic!("no seed of {SEEDS} notices that {what} is left out")));
+fn assert_detected(what: &str, ignored: impl Fn(&Path, &[&str]) -> bool + Send + Sync + 'static) {
+    let detected = first_failing_seed(&(Arc::new(ignored) as IsIgnored), SEEDS);
+    println!("without {what}: {}", detected.unwrap_or_else(|| panic!("no seed of {SEEDS} notices that {what} is left out")));
 }
 
 #[test]
 fn without_the_sync_of_the_log_a_seed_fails() {
-    is_noticed("the sync of the log's files", |path, _| parent_name(path).starts_with("log-"));
+    assert_detected("the sync of the log's files", |path, _| parent_name(path).starts_with("log-"));
 }
 
 #[test]
 fn without_the_sync_of_the_logs_names_a_seed_fails() {
-    is_noticed("the sync of the log's directory", |path, _| file_name(path).starts_with("log-"));
+    assert_detected("the sync of the log's directory", |path, _| file_name(path).starts_with("log-"));
 }
 
 #[test]
 fn without_the_sync_of_segments_a_seed_fails() {
-    is_noticed("the sync of segments", |path, _| file_name(path).starts_with("segment-"));
+    assert_detected("the sync of segments", |path, _| file_name(path).starts_with("segment-"));
 }
 
 #[test]
 fn without_the_sync_of_the_segments_names_a_seed_fails() {
-    is_noticed("the sync of the segments' directory", |path, _| file_name(path) == "segments");
+    assert_detected("the sync of the segments' directory", |path, _| file_name(path) == "segments");
 }
 
 #[test]
 fn without_the_sync_of_the_identity_a_seed_fails() {
-    is_noticed("the sync of the identity", |path, _| file_name(path) == "identity.new");
+    assert_detected("the sync of the identity", |path, _| file_name(path) == "identity.new");
 }
 
 #[test]
 fn without_the_sync_of_the_identitys_name_a_seed_fails() {
-    is_noticed("the sync of the identity's name", |path, names| is_zone(path) && names.contains(&"identity"));
+    assert_detected("the sync of the identity's name", |path, names| is_zone(path) && names.contains(&"identity"));
 }
 
 #[test]
 fn without_the_sync_of_key_shares_a_seed_fails() {
-    is_noticed("the sync of key shares", |path, _| file_name(path).starts_with("key-share-"));
+    assert_detected("the sync of key shares", |path, _| file_name(path).starts_with("key-share-"));
 }
 
 #[test]
 fn without_the_sync_of_the_key_shares_names_a_seed_fails() {
     let is_share = |name: &&str| name.starts_with("key-share-");
-    is_noticed("the sync of key shares' names", move |path, names| is_zone(path) && names.iter().any(is_share));
+    assert_detected("the sync of key shares' names", move |path, names| is_zone(path) && names.iter().any(is_share));
 }
 
 #[test]
 fn without_the_sync_of_the_name_of_a_log_a_seed_fails() {
     let is_log = |name: &&str| name.starts_with("log-");
-    is_noticed("the sync of a log's own name", move |path, names| is_zone(path) && names.iter().any(is_log));
+    assert_detected("the sync of a log's own name", move |path, names| is_zone(path) && names.iter().any(is_log));
 }
 
 #[test]
 fn without_the_sync_of_the_name_of_a_checkpoint_a_seed_fails() {
     let is_checkpoint = |name: &&str| name.starts_with("checkpoint-");
-    is_noticed("the sync of a checkpoint's own name", move |path, names| is_zone(path) && names.iter().any(is_checkpoint));
+    assert_detected("the sync of a checkpoint's own name", move |path, names| is_zone(path) && names.iter().any(is_checkpoint));
 }
 
 #[test]
 fn without_the_sync_of_the_name_of_the_segments_a_seed_fails() {
-    is_noticed("the sync of the segments' own name", |path, names| is_zone(path) && names.contains(&"segments"));
+    assert_detected("the sync of the segments' own name", |path, names| is_zone(path) && names.contains(&"segments"));
 }
 
 #[test]
 fn without_the_sync_of_a_zones_own_name_a_seed_fails() {
-    is_noticed("the sync of a zone's own name", |path, _| path == Path::new("/data") || path == Path::new("/"));
+    assert_detected("the sync of a zone's own name", |path, _| path == Path::new("/data") || path == Path::new("/"));
 }
 
 /// Classifies a sync by its file, or by its directory and new entries, with numbers removed from the names. One class corresponds
 /// to roughly one call site.
-fn sort(path: &Path, names: &[&str]) -> String {
+fn classify_sync(path: &Path, names: &[&str]) -> String {
     let plain = |name: &str| -> String {
         let name = if ZONES.contains(&name) { "ZONE" } else { name };
         // Generations and slots are hexadecimal, either after a dash or as the whole name.
@@ -138,7 +138,7 @@ fn sort(path: &Path, names: &[&str]) -> String {
 
 /// Disables each class of sync that a few seeds encounter. Undetected classes are printed for review.
 #[test]
-fn each_sort_of_sync_is_left_out() {
+fn each_class_of_sync_is_disabled_in_turn() {
     // This runs hundreds of seeds, which takes an hour in an unoptimized build.
     if std::env::var_os("CAIRN_LONG").is_none() {
         return;
@@ -147,18 +147,18 @@ fn each_sort_of_sync_is_left_out() {
     for seed in 0..12 {
         let met = met.clone();
         let note: IsIgnored = Arc::new(move |path, names| {
-            *met.lock().entry(sort(path, names)).or_default() += 1;
+            *met.lock().entry(classify_sync(path, names)).or_default() += 1;
             false
         });
         assert_eq!(world::run(seed, Some(note)).result, Ok(()), "seed {seed}");
     }
-    let mut missed = 0;
+    let mut detected_count = 0;
     for (what, count) in met.lock().iter() {
         let left_out = what.clone();
-        let ignored: IsIgnored = Arc::new(move |path, names| sort(path, names) == left_out);
-        let noticed = notice(&ignored, SEEDS_OF_A_SORT);
-        println!("{count:6} times in 12 seeds: {what}: {}", noticed.as_deref().unwrap_or("NOT NOTICED"));
-        missed += u64::from(noticed.is_some());
+        let ignored: IsIgnored = Arc::new(move |path, names| classify_sync(path, names) == left_out);
+        let detected = first_failing_seed(&ignored, SEEDS_PER_CLASS);
+        println!("{count:6} times in 12 seeds: {what}: {}", detected.as_deref().unwrap_or("NOT NOTICED"));
+        detected_count += u64::from(detected.is_some());
     }
-    assert!(missed >= 8, "only {missed} classes of syncs are detected when they are disabled");
+    assert!(detected_count >= 8, "only {detected_count} classes of syncs are detected when they are disabled");
 }

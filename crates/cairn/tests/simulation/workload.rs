@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use crate::history::{Condition, Content, Event, History, Made, Number, PartNote, Place, UploadNote, UploadState};
+use crate::history::{Condition, Content, Event, History, Number, ObjectName, PartNote, UploadNote, UploadState, WrittenVersion};
 
 /// Sorted by bytes.
 pub const KEYS: [&str; 6] = ["a", "a/", "a/b", "b", "b/c/d", "\u{e9}"];
@@ -29,7 +29,7 @@ pub const INLINE_MAX: usize = 1024;
 
 /// The clients' handle to the store.
 #[derive(Clone)]
-pub struct Front {
+pub struct StoreHandle {
     pub store: Arc<Store>,
     pub account: AccountId,
     pub plain: BucketId,
@@ -40,35 +40,35 @@ pub struct Front {
 }
 
 /// A request's outcome as the client sees it.
-enum Told<T> {
+enum Reply<T> {
     TestResponse(T),
     /// The request failed and changed nothing.
     Refused(StoreError),
     /// There was no response, or it reported an unknown outcome.
-    Nothing,
+    NoResponse,
 }
 
-impl Front {
-    fn bucket(&self, place: &Place) -> BucketId {
+impl StoreHandle {
+    fn bucket(&self, place: &ObjectName) -> BucketId {
         if place.is_versioned { self.versioned } else { self.plain }
     }
 
-    fn tell<T>(&self, answer: StoreResult<T>) -> Told<T> {
+    fn classify<T>(&self, response: StoreResult<T>) -> Reply<T> {
         if !self.disk.is_alive() {
-            return Told::Nothing;
+            return Reply::NoResponse;
         }
-        match answer {
-            Ok(answer) => Told::TestResponse(answer),
-            Err(StoreError::OutcomeUnknown(_)) => Told::Nothing,
+        match response {
+            Ok(response) => Reply::TestResponse(response),
+            Err(StoreError::OutcomeUnknown(_)) => Reply::NoResponse,
             Err(
                 error @ (StoreError::Damaged(_) | StoreError::Internal(_) | StoreError::NoSuchBucket | StoreError::QuotaExceeded),
             ) => {
                 self.history.lock().violation(format!("unexpected error: {error}"));
-                Told::Nothing
+                Reply::NoResponse
             }
             Err(error) => {
                 self.history.lock().trace(&error.to_string());
-                Told::Refused(error)
+                Reply::Refused(error)
             }
         }
     }
@@ -93,23 +93,29 @@ impl Front {
     }
 
     /// Reads an object or a version, whole or a range. Returns whether the store responded.
-    pub async fn get(&self, place: &Place, version: Option<(Number, VersionId)>, random: &mut ChaCha8Rng, whole: bool) -> bool {
+    pub async fn get(
+        &self,
+        place: &ObjectName,
+        version: Option<(Number, VersionId)>,
+        random: &mut ChaCha8Rng,
+        whole: bool,
+    ) -> bool {
         let begin = self.history.lock().tick();
         let request =
             GetObject { bucket: self.bucket(place), key: key(place), version_id: version.map(|(_, id)| id), part_number: None };
         let absent = version.map_or(Event::SawCurrent(None), |(number, _)| Event::SawVersion(number, false));
-        let opened = match self.tell(self.store.get_object(request).await) {
-            Told::TestResponse(opened) => opened,
-            Told::Refused(StoreError::NoSuchKey | StoreError::NoSuchVersion) => {
+        let opened = match self.classify(self.store.get_object(request).await) {
+            Reply::TestResponse(opened) => opened,
+            Reply::Refused(StoreError::NoSuchKey | StoreError::NoSuchVersion) => {
                 self.history.lock().saw(place, begin, absent);
                 return true;
             }
-            Told::Refused(StoreError::IsDeleteMarker { .. }) => {
+            Reply::Refused(StoreError::IsDeleteMarker { .. }) => {
                 let event = version.map_or(absent, |(number, _)| Event::SawVersion(number, true));
                 self.history.lock().saw(place, begin, event);
                 return true;
             }
-            Told::Refused(_) | Told::Nothing => return false,
+            Reply::Refused(_) | Reply::NoResponse => return false,
         };
         let Some((number, content)) = self.identify(&opened.head) else { return true };
         let event = match version {
@@ -144,39 +150,39 @@ impl Front {
             ObjectContent::Chunks(reader) => reader.read(stored),
         };
         while let Some(piece) = stream.next().await {
-            match self.tell(piece) {
-                Told::TestResponse(bytes) => {
+            match self.classify(piece) {
+                Reply::TestResponse(bytes) => {
                     if expected.get(seen..seen + bytes.len()) != Some(bytes.as_ref()) {
-                        let words = format!("{} bytes of {number} are not what was written, from {seen} on", bytes.len());
-                        self.history.lock().violation(words);
+                        let message = format!("{} bytes of {number} are not what was written, from {seen} on", bytes.len());
+                        self.history.lock().violation(message);
                         return true;
                     }
                     seen += bytes.len();
                 }
-                Told::Refused(StoreError::NoSuchVersion) => {
+                Reply::Refused(StoreError::NoSuchVersion) => {
                     self.history.lock().saw(place, began, Event::SawVersion(number, false));
                     return true;
                 }
-                Told::Refused(_) | Told::Nothing => return false,
+                Reply::Refused(_) | Reply::NoResponse => return false,
             }
         }
         if seen != expected.len() && self.disk.is_alive() {
-            let words = format!("{seen} bytes of {number} were read, {} asked for", expected.len());
-            self.history.lock().violation(words);
+            let message = format!("{seen} bytes of {number} were read, {} asked for", expected.len());
+            self.history.lock().violation(message);
         }
         true
     }
 
-    async fn head(&self, place: &Place) -> Option<(ObjectHead, Number, Content)> {
+    async fn head(&self, place: &ObjectName) -> Option<(ObjectHead, Number, Content)> {
         let begin = self.history.lock().tick();
         let request = GetObject { bucket: self.bucket(place), key: key(place), version_id: None, part_number: None };
-        let head = match self.tell(self.store.head_object(request).await) {
-            Told::TestResponse(head) => head,
-            Told::Refused(StoreError::NoSuchKey | StoreError::IsDeleteMarker { .. }) => {
+        let head = match self.classify(self.store.head_object(request).await) {
+            Reply::TestResponse(head) => head,
+            Reply::Refused(StoreError::NoSuchKey | StoreError::IsDeleteMarker { .. }) => {
                 self.history.lock().saw(place, begin, Event::SawCurrent(None));
                 return None;
             }
-            Told::Refused(_) | Told::Nothing => return None,
+            Reply::Refused(_) | Reply::NoResponse => return None,
         };
         let (number, content) = self.identify(&head)?;
         self.history.lock().saw(place, begin, Event::SawCurrent(Some(number)));
@@ -191,7 +197,7 @@ impl Front {
             let begin = self.history.lock().tick();
             let position = after.clone().map(ListPosition::Key);
             let request = ListObjects { bucket, prefix: String::new(), delimiter: None, after: position, limit };
-            let Told::TestResponse(page) = self.tell(self.store.list_objects(request).await) else { return false };
+            let Reply::TestResponse(page) = self.classify(self.store.list_objects(request).await) else { return false };
             let mut history = self.history.lock();
             history.count("list");
             let mut shown = Vec::new();
@@ -213,7 +219,7 @@ impl Front {
             for key in KEYS {
                 let is_covered =
                     after.as_deref().is_none_or(|after| key > after) && last.as_deref().is_none_or(|last| key <= last);
-                let place = Place { is_versioned, key };
+                let place = ObjectName { is_versioned, key };
                 if is_covered && history.has_room(&place) {
                     let found = shown.iter().find(|(shown, _)| shown == key).map(|(_, object)| *object);
                     history.saw(&place, begin, Event::SawShown(found));
@@ -235,7 +241,7 @@ impl Front {
         let bucket = if is_versioned { self.versioned } else { self.plain };
         let begin = self.history.lock().tick();
         let request = ListVersions { bucket, prefix: String::new(), delimiter: None, after: None, limit: 5000 };
-        let Told::TestResponse(page) = self.tell(self.store.list_versions(request).await) else { return false };
+        let Reply::TestResponse(page) = self.classify(self.store.list_versions(request).await) else { return false };
         let mut history = self.history.lock();
         history.count("list versions");
         let mut all: Vec<(&str, Vec<_>)> = KEYS.map(|key| (key, Vec::new())).into();
@@ -251,7 +257,7 @@ impl Front {
             versions.push(version.object.as_ref().map(|object| (object.etag, object.length)));
         }
         for (key, versions) in all {
-            let place = Place { is_versioned, key };
+            let place = ObjectName { is_versioned, key };
             if history.has_room(&place) {
                 history.saw(&place, begin, Event::SawAll(versions));
             }
@@ -264,30 +270,30 @@ impl Front {
         let note = self.history.lock().uploads[index].clone();
         let (found, is_listed) = if note.number.is_multiple_of(2) {
             let request = ListParts { upload: note.name.clone(), after: 0, limit: 1000 };
-            (self.tell(self.store.list_parts(request).await), true)
+            (self.classify(self.store.list_parts(request).await), true)
         } else {
             let state = self.store.upload_for_completion(note.name.clone()).await;
             let page = state.map(|state| match state {
                 Found::Open(_, parts) => Some(cairn_store::api::Page { entries: parts, is_truncated: false }),
                 Found::Completed(_) => None,
             });
-            match self.tell(page) {
-                Told::TestResponse(Some(page)) => (Told::TestResponse(page), false),
-                Told::TestResponse(None) => (Told::Refused(StoreError::NoSuchUpload), false),
-                Told::Refused(error) => (Told::Refused(error), false),
-                Told::Nothing => (Told::Nothing, false),
+            match self.classify(page) {
+                Reply::TestResponse(Some(page)) => (Reply::TestResponse(page), false),
+                Reply::TestResponse(None) => (Reply::Refused(StoreError::NoSuchUpload), false),
+                Reply::Refused(error) => (Reply::Refused(error), false),
+                Reply::NoResponse => (Reply::NoResponse, false),
             }
         };
         let mut history = self.history.lock();
         let parts = match found {
-            Told::TestResponse(page) => page.entries,
-            Told::Refused(StoreError::NoSuchUpload) => {
+            Reply::TestResponse(page) => page.entries,
+            Reply::Refused(StoreError::NoSuchUpload) => {
                 if note.state == UploadState::Open {
                     history.violation(format!("an upload is gone: {note:?}, listed: {is_listed}"));
                 }
                 return None;
             }
-            Told::Refused(_) | Told::Nothing => return None,
+            Reply::Refused(_) | Reply::NoResponse => return None,
         };
         if note.state == UploadState::Aborted {
             history.violation(format!("an aborted upload is there: {note:?}"));
@@ -319,7 +325,7 @@ impl Front {
             unanswered += u64::from(!self.list(is_versioned, 1000).await);
             unanswered += u64::from(!self.list_versions(is_versioned).await);
             for key in KEYS {
-                let place = Place { is_versioned, key };
+                let place = ObjectName { is_versioned, key };
                 unanswered += u64::from(!self.get(&place, None, random, true).await);
                 if is_versioned {
                     let versions = self.history.lock().versions_of(&place);
@@ -339,7 +345,7 @@ impl Front {
 
 /// One of several concurrent clients.
 pub struct Client {
-    pub front: Front,
+    pub front: StoreHandle,
     pub random: ChaCha8Rng,
     pub operations_max: u32,
     /// The client disconnects early in one of this many operations.
@@ -353,7 +359,7 @@ impl Client {
                 return;
             }
             let (is_versioned, key) = (self.random.random_bool(0.4), KEYS[self.random.random_range(0..KEYS.len())]);
-            let place = Place { is_versioned, key };
+            let place = ObjectName { is_versioned, key };
             if self.front.history.lock().has_room(&place) {
                 self.one(&place).await;
             }
@@ -363,7 +369,7 @@ impl Client {
         }
     }
 
-    async fn one(&mut self, place: &Place) {
+    async fn one(&mut self, place: &ObjectName) {
         match self.random.random_range(0..24) {
             0..7 => self.put(place).await,
             7..11 => {
@@ -392,15 +398,15 @@ impl Client {
     }
 
     /// Sends a mutation. The client may disconnect before the response.
-    async fn change<T>(&mut self, request: impl Future<Output = StoreResult<T>>) -> Told<T> {
+    async fn change<T>(&mut self, request: impl Future<Output = StoreResult<T>>) -> Reply<T> {
         if self.random.random_range(0..self.patience) == 0 {
             let patience = Duration::from_micros(self.random.random_range(0..40_000));
             return match tokio::time::timeout(patience, request).await {
-                Ok(answer) => self.front.tell(answer),
-                Err(_) => Told::Nothing,
+                Ok(response) => self.front.classify(response),
+                Err(_) => Reply::NoResponse,
             };
         }
-        self.front.tell(request.await)
+        self.front.classify(request.await)
     }
 
     fn length(&mut self) -> usize {
@@ -424,12 +430,12 @@ impl Client {
         }
     }
 
-    fn version(&mut self, place: &Place) -> Option<(Number, VersionId)> {
+    fn version(&mut self, place: &ObjectName) -> Option<(Number, VersionId)> {
         let versions = self.front.history.lock().versions_of(place);
         (!versions.is_empty()).then(|| versions[self.random.random_range(0..versions.len())])
     }
 
-    async fn condition(&mut self, place: &Place) -> (Condition, WriteCondition) {
+    async fn condition(&mut self, place: &ObjectName) -> (Condition, WriteCondition) {
         match self.random.random_range(0..10) {
             0..2 => (Condition::Absent, WriteCondition::Absent),
             2 => match self.front.head(place).await {
@@ -441,37 +447,37 @@ impl Client {
     }
 
     /// Records the call of a write.
-    fn begin(&self, place: &Place, number: Number, content: Content, etag: ETag, condition: Condition) {
+    fn begin(&self, place: &ObjectName, number: Number, content: Content, etag: ETag, condition: Condition) {
         let mut history = self.front.history.lock();
-        history.made.insert(number, Made { object: Some((content, etag)), version_id: None });
+        history.made.insert(number, WrittenVersion { object: Some((content, etag)), version_id: None });
         history.begin(place, number, Event::Put(condition));
     }
 
     /// Records the outcome of a write.
-    fn end(&self, place: &Place, number: Number, condition: Condition, told: Told<cairn_store::api::Written>) {
+    fn end(&self, place: &ObjectName, number: Number, condition: Condition, reply: Reply<cairn_store::api::Written>) {
         let mut history = self.front.history.lock();
-        match told {
-            Told::TestResponse(written) => {
+        match reply {
+            Reply::TestResponse(written) => {
                 if let Some(made) = history.made.get_mut(&number) {
                     made.version_id = Some(written.version_id);
                 }
                 history.count("write");
                 history.end(place, number, Some(Event::Put(condition)));
             }
-            Told::Refused(StoreError::PreconditionFailed) => {
+            Reply::Refused(StoreError::PreconditionFailed) => {
                 let event = match condition {
                     Condition::Matches(etag) => Event::SawOther(etag),
                     Condition::Absent | Condition::None => Event::SawSome,
                 };
                 history.end(place, number, Some(event));
             }
-            Told::Refused(StoreError::NoSuchKey) => history.end(place, number, Some(Event::SawCurrent(None))),
-            Told::Refused(_) => history.end(place, number, None),
-            Told::Nothing => {}
+            Reply::Refused(StoreError::NoSuchKey) => history.end(place, number, Some(Event::SawCurrent(None))),
+            Reply::Refused(_) => history.end(place, number, None),
+            Reply::NoResponse => {}
         }
     }
 
-    async fn put(&mut self, place: &Place) {
+    async fn put(&mut self, place: &ObjectName) {
         let (condition, asked) = self.condition(place).await;
         let number = self.front.history.lock().number();
         let content = Content::new(number, self.length());
@@ -488,12 +494,12 @@ impl Client {
         };
         self.begin(place, number, content, body.etag, condition);
         let store = self.front.store.clone();
-        let told = self.change(store.put_object(request, &mut body)).await;
-        self.end(place, number, condition, told);
+        let reply = self.change(store.put_object(request, &mut body)).await;
+        self.end(place, number, condition, reply);
     }
 
-    async fn copy(&mut self, place: &Place) {
-        let from = Place { is_versioned: self.random.random_bool(0.4), key: KEYS[self.random.random_range(0..KEYS.len())] };
+    async fn copy(&mut self, place: &ObjectName) {
+        let from = ObjectName { is_versioned: self.random.random_bool(0.4), key: KEYS[self.random.random_range(0..KEYS.len())] };
         if !self.front.history.lock().has_room(&from) {
             return;
         }
@@ -513,19 +519,19 @@ impl Client {
         };
         self.begin(place, number, content, head.etag, condition);
         let store = self.front.store.clone();
-        let told = self.change(store.copy_object(request)).await;
-        self.end(place, number, condition, told);
+        let reply = self.change(store.copy_object(request)).await;
+        self.end(place, number, condition, reply);
     }
 
-    fn source(&self, from: &Place, head: &ObjectHead) -> SourceVersion {
+    fn source(&self, from: &ObjectName, head: &ObjectHead) -> SourceVersion {
         SourceVersion { bucket: self.front.bucket(from), key: key(from), version_id: head.version_id, revision: head.revision }
     }
 
-    async fn delete(&mut self, place: &Place) {
+    async fn delete(&mut self, place: &ObjectName) {
         let number = {
             let mut history = self.front.history.lock();
             let number = history.number();
-            history.made.insert(number, Made { object: None, version_id: None });
+            history.made.insert(number, WrittenVersion { object: None, version_id: None });
             history.begin(place, number, Event::Delete);
             number
         };
@@ -533,22 +539,22 @@ impl Client {
             DeleteTarget { key: key(place), version_id: None, condition: WriteCondition::None, bypasses_governance: false };
         let request = DeleteObject { bucket: self.front.bucket(place), target };
         let store = self.front.store.clone();
-        let told = self.change(store.delete_object(request)).await;
+        let reply = self.change(store.delete_object(request)).await;
         let mut history = self.front.history.lock();
-        match told {
-            Told::TestResponse(deleted) => {
+        match reply {
+            Reply::TestResponse(deleted) => {
                 if let Some(made) = history.made.get_mut(&number) {
                     made.version_id = deleted.version_id;
                 }
                 history.count("delete");
                 history.end(place, number, Some(Event::Delete));
             }
-            Told::Refused(_) => history.end(place, number, None),
-            Told::Nothing => {}
+            Reply::Refused(_) => history.end(place, number, None),
+            Reply::NoResponse => {}
         }
     }
 
-    async fn remove(&mut self, place: &Place) {
+    async fn remove(&mut self, place: &ObjectName) {
         let Some((gone, id)) = self.version(place) else { return };
         let number = {
             let mut history = self.front.history.lock();
@@ -559,20 +565,20 @@ impl Client {
         let target =
             DeleteTarget { key: key(place), version_id: Some(id), condition: WriteCondition::None, bypasses_governance: false };
         let store = self.front.store.clone();
-        let told = self.change(store.delete_object(DeleteObject { bucket: self.front.bucket(place), target })).await;
+        let reply = self.change(store.delete_object(DeleteObject { bucket: self.front.bucket(place), target })).await;
         let mut history = self.front.history.lock();
-        match told {
-            Told::TestResponse(_) => {
+        match reply {
+            Reply::TestResponse(_) => {
                 history.count("remove");
                 history.end(place, number, Some(Event::Remove(gone)));
             }
-            Told::Refused(_) => history.end(place, number, None),
-            Told::Nothing => {}
+            Reply::Refused(_) => history.end(place, number, None),
+            Reply::NoResponse => {}
         }
     }
 
     /// Resumes an open upload or starts one, and runs a few operations on it.
-    async fn upload(&mut self, place: &Place) {
+    async fn upload(&mut self, place: &ObjectName) {
         let left = {
             let mut history = self.front.history.lock();
             let open: Vec<usize> = (0..history.uploads.len())
@@ -612,7 +618,7 @@ impl Client {
         self.front.history.lock().uploads[index].is_taken = false;
     }
 
-    async fn begin_upload(&mut self, place: &Place) -> Option<usize> {
+    async fn begin_upload(&mut self, place: &ObjectName) -> Option<usize> {
         let number = self.front.history.lock().number();
         let bucket = self.front.bucket(place);
         let (metadata, initiator) = (metadata(number), self.front.account);
@@ -627,7 +633,7 @@ impl Client {
             storage_class: StorageClass::Standard,
         };
         let store = self.front.store.clone();
-        let Told::TestResponse(upload_id) = self.change(store.create_upload(request)).await else { return None };
+        let Reply::TestResponse(upload_id) = self.change(store.create_upload(request)).await else { return None };
         let name = UploadName { bucket, key: key(place), upload_id };
         let mut history = self.front.history.lock();
         let state = UploadState::Open;
@@ -641,17 +647,17 @@ impl Client {
         let number = history.number();
         let content = content(number);
         let length = content.length();
-        history.made.insert(number, Made { object: Some((content.clone(), tag(number))), version_id: None });
+        history.made.insert(number, WrittenVersion { object: Some((content.clone(), tag(number))), version_id: None });
         let parts = history.uploads[index].parts.entry(part_number).or_default();
         parts.push(PartNote { number, length, is_acknowledged: false });
         (number, content)
     }
 
-    fn end_part(&self, index: usize, part_number: u32, number: Number, told: &Told<Part>) -> bool {
+    fn end_part(&self, index: usize, part_number: u32, number: Number, reply: &Reply<Part>) -> bool {
         let mut history = self.front.history.lock();
         let parts = history.uploads[index].parts.entry(part_number).or_default();
-        match told {
-            Told::TestResponse(_) => {
+        match reply {
+            Reply::TestResponse(_) => {
                 parts.retain(|part| part.number == number);
                 if let Some(part) = parts.first_mut() {
                     part.is_acknowledged = true;
@@ -659,16 +665,16 @@ impl Client {
                 history.count("part");
                 true
             }
-            Told::Refused(StoreError::NoSuchUpload) => {
-                let words = format!("an upload is gone: {:?}", history.uploads[index]);
-                history.violation(words);
+            Reply::Refused(StoreError::NoSuchUpload) => {
+                let message = format!("an upload is gone: {:?}", history.uploads[index]);
+                history.violation(message);
                 false
             }
-            Told::Refused(_) => {
+            Reply::Refused(_) => {
                 parts.retain(|part| part.number != number);
                 true
             }
-            Told::Nothing => true,
+            Reply::NoResponse => true,
         }
     }
 
@@ -678,12 +684,12 @@ impl Client {
         let mut body = self.body(&content);
         let upload = self.front.history.lock().uploads[index].name.clone();
         let store = self.front.store.clone();
-        let told = self.change(store.upload_part(UploadPart { upload, part_number }, &mut body)).await;
-        self.end_part(index, part_number, number, &told)
+        let reply = self.change(store.upload_part(UploadPart { upload, part_number }, &mut body)).await;
+        self.end_part(index, part_number, number, &reply)
     }
 
     async fn copy_part(&mut self, index: usize) -> bool {
-        let from = Place { is_versioned: self.random.random_bool(0.4), key: KEYS[self.random.random_range(0..KEYS.len())] };
+        let from = ObjectName { is_versioned: self.random.random_bool(0.4), key: KEYS[self.random.random_range(0..KEYS.len())] };
         if !self.front.history.lock().has_room(&from) {
             return true;
         }
@@ -703,8 +709,8 @@ impl Client {
             digests: Digests { etag: tag(number), checksum: None },
         };
         let store = self.front.store.clone();
-        let told = self.change(store.copy_part(request)).await;
-        self.end_part(index, part_number, number, &told)
+        let reply = self.change(store.copy_part(request)).await;
+        self.end_part(index, part_number, number, &reply)
     }
 
     async fn complete(&mut self, index: usize) -> bool {
@@ -733,11 +739,11 @@ impl Client {
         // The state stays unknown if the process dies before it responds.
         self.front.history.lock().uploads[index].state = UploadState::Unknown;
         let store = self.front.store.clone();
-        let told = self.change(store.complete_upload(request)).await;
-        if matches!(told, Told::Refused(_)) {
+        let reply = self.change(store.complete_upload(request)).await;
+        if matches!(reply, Reply::Refused(_)) {
             self.front.history.lock().uploads[index].state = UploadState::Open;
         }
-        self.end(&note.place, note.number, condition, told);
+        self.end(&note.place, note.number, condition, reply);
         self.front.history.lock().uploads[index].state == UploadState::Open
     }
 
@@ -749,16 +755,16 @@ impl Client {
         };
         let store = self.front.store.clone();
         let state = match self.change(store.abort_upload(name)).await {
-            Told::TestResponse(()) => UploadState::Aborted,
-            Told::Refused(_) => UploadState::Open,
-            Told::Nothing => UploadState::Unknown,
+            Reply::TestResponse(()) => UploadState::Aborted,
+            Reply::Refused(_) => UploadState::Open,
+            Reply::NoResponse => UploadState::Unknown,
         };
         self.front.history.lock().uploads[index].state = state;
         false
     }
 }
 
-fn key(place: &Place) -> ObjectKey {
+fn key(place: &ObjectName) -> ObjectKey {
     place.key.parse().unwrap()
 }
 

@@ -23,7 +23,7 @@ use rand_chacha::ChaCha8Rng;
 use crate::healing;
 use crate::history::History;
 use crate::settings::{self, path, places};
-use crate::workload::{Client, Front};
+use crate::workload::{Client, StoreHandle};
 
 pub const ALL: [Operation; 5] = [Operation::Lookup, Operation::Name, Operation::Read, Operation::Write, Operation::Sync];
 
@@ -48,7 +48,7 @@ pub struct World {
     engine: SimEngine,
     history: Arc<Mutex<History>>,
     seed: u64,
-    life: u64,
+    process: u64,
     /// The wall-clock time of the next start, relative to the first.
     wall: Duration,
     /// The only zone that may be erased or corrupted until all three are healthy again.
@@ -65,12 +65,12 @@ enum Fault {
 }
 
 /// One run of the process.
-pub struct Life {
+pub struct Process {
     pub environment: Environment,
     pub clock: Arc<SimClock>,
     pub engines: Engines,
     pub store: Arc<Store>,
-    pub front: Front,
+    pub front: StoreHandle,
 }
 
 /// Why a run ended early.
@@ -78,9 +78,9 @@ enum Ended {
     /// Power loss.
     Dead,
     /// Injected faults legitimately kept the store from starting or serving.
-    Excused(String),
+    Expected(String),
     /// A bug.
-    Wrong(String),
+    Bug(String),
 }
 
 /// Runs one seed, from creating the store to the final check.
@@ -88,28 +88,28 @@ pub fn run(seed: u64, ignored: Option<IsIgnored>) -> Outcome {
     let mut world = World::new(seed, ignored);
     let result = world.live();
     let mut history = world.history.lock();
-    let words = format!("{result:?} after {} operations of the disks", world.disk.operations());
-    history.trace(&words);
+    let message = format!("{result:?} after {} operations of the disks", world.disk.operations());
+    history.trace(&message);
     Outcome { result, digest: history.digest(), counts: history.counts.clone() }
 }
 
 /// Starts a store three times. The first start loses power at disk operation number `operations`. The second ends as soon as it
 /// serves. Before the third, one zone is erased.
-pub fn short_lives(seed: u64, operations: u64) -> Result<(), String> {
+pub fn short_runs(seed: u64, operations: u64) -> Result<(), String> {
     let mut world = World::new(seed, None);
     world.disk.crash_after(operations);
-    for life in 1..=3 {
+    for process in 1..=3 {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-        world.life = life;
+        world.process = process;
         let started = runtime.map_err(|error| error.to_string())?.block_on(world.start(&Arc::new(SimClock::new()))).map(drop);
         if world.disk.is_alive() {
-            started.map_err(|error| format!("life {life}: {error}"))?;
+            started.map_err(|error| format!("run {process}: {error}"))?;
         }
         world.disk.cancel_crash();
         world.disk = if world.disk.is_alive() { world.disk.crash() } else { world.disk.boot() };
         let random = &mut world.random;
         world.engine.crash(|pending| random.random_range(0..=pending));
-        if life == 2 {
+        if process == 2 {
             world.disk.remove_tree(&path(world.victim));
         }
     }
@@ -132,7 +132,7 @@ impl World {
             disk,
             history: Arc::default(),
             seed,
-            life: 0,
+            process: 0,
             wall: Duration::ZERO,
             victim: random.random_range(0..3),
             is_mounted,
@@ -145,19 +145,19 @@ impl World {
         let rounds = if self.random.random_bool(0.15) { 2 } else { 1 };
         for _ in 0..rounds {
             for _ in 0..self.random.random_range(2..5) {
-                self.one_life(false)?;
+                self.run_process(false)?;
             }
-            self.one_life(true)?;
+            self.run_process(true)?;
             self.victim = self.random.random_range(0..3);
         }
         Ok(())
     }
 
     /// Runs the process once. A calm run has no faults and must heal the store.
-    fn one_life(&mut self, calm: bool) -> Result<(), String> {
-        self.life += 1;
-        let life = self.life;
-        self.history.lock().trace(&format!("life {life}, calm: {calm}"));
+    fn run_process(&mut self, calm: bool) -> Result<(), String> {
+        self.process += 1;
+        let process = self.process;
+        self.history.lock().trace(&format!("run {process}, calm: {calm}"));
         // Each run has its own runtime, so none of its tasks outlives it.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.map_err(|error| error.to_string())?;
@@ -165,7 +165,7 @@ impl World {
             let clock = Arc::new(SimClock::new());
             clock.jump_wall(i64::try_from(self.wall.as_secs()).unwrap_or(0));
             let began = clock.monotonic();
-            let ended = if calm { self.calm(&clock).await } else { self.troubled(&clock).await };
+            let ended = if calm { self.calm(&clock).await } else { self.faulty(&clock).await };
             (ended, clock.monotonic().saturating_sub(began))
         });
         drop(runtime);
@@ -182,13 +182,13 @@ impl World {
         self.engine.crash(|pending| random.random_range(0..=pending));
         self.lift_all();
         let mut history = self.history.lock();
-        history.end_life();
+        history.end_run();
         if let Some(violation) = history.violations.first() {
-            return Err(format!("life {life}: {violation}"));
+            return Err(format!("run {process}: {violation}"));
         }
         match ended {
-            Err(Ended::Wrong(reason)) => Err(format!("life {life}: {reason}")),
-            Err(Ended::Excused(reason)) => {
+            Err(Ended::Bug(reason)) => Err(format!("run {process}: {reason}")),
+            Err(Ended::Expected(reason)) => {
                 history.trace(&reason);
                 Ok(())
             }
@@ -196,7 +196,7 @@ impl World {
         }
     }
 
-    async fn troubled(&mut self, clock: &Arc<SimClock>) -> Result<(), Ended> {
+    async fn faulty(&mut self, clock: &Arc<SimClock>) -> Result<(), Ended> {
         let delay_max = if self.random.random_bool(0.5) { 2000 } else { 0 };
         self.disk.set_delay_max(Duration::from_micros(delay_max));
         // Sometimes power is lost at an arbitrary disk operation, even during startup.
@@ -210,21 +210,21 @@ impl World {
             let fault = self.disk.fail(&path(zone), &ALL, ErrorKind::TimedOut, 1);
             self.remember(Fault::Disk(fault), 20_000);
         }
-        let is_struck = !self.faults.is_empty();
-        let life = match self.start(clock).await {
-            Ok(life) => life,
+        let has_fault = !self.faults.is_empty();
+        let process = match self.start(clock).await {
+            Ok(process) => process,
             Err(_) if !self.disk.is_alive() => return Err(Ended::Dead),
-            Err(error) if is_struck => return Err(Ended::Excused(error)),
-            Err(error) => return Err(Ended::Wrong(format!("it did not start: {error}"))),
+            Err(error) if has_fault => return Err(Ended::Expected(error)),
+            Err(error) => return Err(Ended::Bug(format!("it did not start: {error}"))),
         };
         if self.random.random_bool(0.5) {
-            let _ = life.front.check_all(&mut self.random).await;
+            let _ = process.front.check_all(&mut self.random).await;
         }
         let clients = self.random.random_range(2..6);
         let mut working: Vec<tokio::task::JoinHandle<()>> = Vec::new();
         for _ in 0..clients {
             let client = Client {
-                front: life.front.clone(),
+                front: process.front.clone(),
                 random: ChaCha8Rng::seed_from_u64(self.random.random()),
                 operations_max: self.random.random_range(10..40),
                 patience: if self.random.random_bool(0.3) { 4 } else { 40 },
@@ -236,46 +236,46 @@ impl World {
             && self.disk.is_alive()
             && !working.iter().all(tokio::task::JoinHandle::is_finished)
         {
-            self.something_happens(&life);
+            self.inject_fault(&process);
             tokio::time::sleep(Duration::from_millis(self.random.random_range(1..300))).await;
             if !self.history.lock().violations.is_empty() {
                 return Ok(());
             }
         }
-        self.history.lock().count_more("moved", life.store.status().compaction.moved);
+        self.history.lock().count_more("moved", process.store.status().compaction.moved);
         if self.random.random_bool(0.2) && self.disk.is_alive() {
             // A graceful shutdown. Without a quorum it is slow, but it must still finish.
             self.history.lock().trace("stopped");
-            life.store.stop(Duration::from_secs(5)).await;
-            life.engines.close().await;
+            process.store.stop(Duration::from_secs(5)).await;
+            process.engines.close().await;
         }
         if self.random.random_bool(0.2) {
-            self.take_memory();
+            self.erase_or_corrupt_victim();
         }
         Ok(())
     }
 
     async fn calm(&mut self, clock: &Arc<SimClock>) -> Result<(), Ended> {
         self.disk.set_delay_max(Duration::ZERO);
-        let life = self.start(clock).await.map_err(|error| Ended::Wrong(format!("it did not start: {error}")))?;
-        if let Err(unanswered) = life.front.check_all(&mut self.random).await {
-            return Err(Ended::Wrong(format!("{unanswered} requests got no response although there are no faults")));
+        let process = self.start(clock).await.map_err(|error| Ended::Bug(format!("it did not start: {error}")))?;
+        if let Err(unanswered) = process.front.check_all(&mut self.random).await {
+            return Err(Ended::Bug(format!("{unanswered} requests got no response although there are no faults")));
         }
         let mut random = ChaCha8Rng::seed_from_u64(self.random.random());
-        Client { front: life.front.clone(), random: random.clone(), operations_max: 10, patience: 1000 }.run().await;
-        healing::heal(&life, &self.disk, &self.engine.boot(&self.disk)).await.map_err(Ended::Wrong)?;
-        if life.front.check_all(&mut random).await.is_err() {
-            return Err(Ended::Wrong("requests got no response after the store had healed".to_owned()));
+        Client { front: process.front.clone(), random: random.clone(), operations_max: 10, patience: 1000 }.run().await;
+        healing::heal(&process, &self.disk, &self.engine.boot(&self.disk)).await.map_err(Ended::Bug)?;
+        if process.front.check_all(&mut random).await.is_err() {
+            return Err(Ended::Bug("requests got no response after the store had healed".to_owned()));
         }
         let mut history = self.history.lock();
         history.count("healed");
-        history.count_more("moved", life.store.status().compaction.moved);
+        history.count_more("moved", process.store.status().compaction.moved);
         Ok(())
     }
 
-    async fn start(&mut self, clock: &Arc<SimClock>) -> Result<Life, String> {
+    async fn start(&mut self, clock: &Arc<SimClock>) -> Result<Process, String> {
         let executor = SimExecutor::default();
-        let environment = environment_with(&self.disk, clock.clone(), self.seed ^ (self.life << 32), executor);
+        let environment = environment_with(&self.disk, clock.clone(), self.seed ^ (self.process << 32), executor);
         let settings = settings::engines(self.engine.boot(&self.disk));
         let engines = Engines::open(&environment, &places(), settings).await.map_err(|error| error.to_string())?;
         let keys = cairn::master_key::load_or_make(&environment, &engines).await.map_err(|error| error.to_string())?;
@@ -288,8 +288,8 @@ impl World {
         });
         let (account, plain, versioned) = set_up(&store).await.map_err(|error| error.to_string())?;
         let (history, disk) = (self.history.clone(), self.disk.clone());
-        let front = Front { store: store.clone(), account, plain, versioned, history, disk };
-        Ok(Life { environment, clock: clock.clone(), engines, store, front })
+        let front = StoreHandle { store: store.clone(), account, plain, versioned, history, disk };
+        Ok(Process { environment, clock: clock.clone(), engines, store, front })
     }
 
     fn remember(&mut self, fault: Fault, millis: u64) {
@@ -309,7 +309,7 @@ impl World {
         }
     }
 
-    fn something_happens(&mut self, life: &Life) {
+    fn inject_fault(&mut self, process: &Process) {
         let now = tokio::time::Instant::now();
         let (over, going_on) = std::mem::take(&mut self.faults).into_iter().partition(|(_, end)| *end <= now);
         self.faults = going_on;
@@ -340,11 +340,11 @@ impl World {
                 self.trace(&format!("{zone} has room for {more} bytes"));
                 return self.remember(Fault::Full(zone), millis * 3);
             }
-            11 => return self.take_memory(),
+            11 => return self.erase_or_corrupt_victim(),
             12 => {
                 let seconds = self.random.random_range(-100_000..100_000);
                 self.trace(&format!("wall time jumps by {seconds} s"));
-                return life.clock.jump_wall(seconds);
+                return process.clock.jump_wall(seconds);
             }
             _ => return,
         };
@@ -352,12 +352,12 @@ impl World {
         self.remember(Fault::Disk(fault), millis);
     }
 
-    fn trace(&self, words: &str) {
-        self.history.lock().trace(words);
+    fn trace(&self, message: &str) {
+        self.history.lock().trace(message);
     }
 
     /// Erases the victim's directory from outside, or flips a bit in one of its files.
-    fn take_memory(&mut self) {
+    fn erase_or_corrupt_victim(&mut self) {
         let place = path(self.victim);
         if self.random.random_bool(0.4) {
             self.trace(&format!("{} is emptied", self.victim));

@@ -57,22 +57,22 @@ impl Connection {
         };
         // Read while sending: a gateway that rejects a body responds before it has read all of it.
         let (reader, writer) = (&mut halves.reader, &mut halves.writer);
-        let (answer, sent) = {
+        let (response, sent) = {
             let mut sending = std::pin::pin!(writer.write_all(bytes));
             let mut reading = std::pin::pin!(read_response(reader, is_head));
             tokio::select! {
-                answer = &mut reading => (answer?, false),
+                response = &mut reading => (response?, false),
                 sent = &mut sending => {
-                    let answer = reading.await?;
-                    (answer, sent.is_ok())
+                    let response = reading.await?;
+                    (response, sent.is_ok())
                 }
             }
         };
-        let is_closing = answer.header("connection").is_some_and(|value| value.eq_ignore_ascii_case("close"));
+        let is_closing = response.header("connection").is_some_and(|value| value.eq_ignore_ascii_case("close"));
         if sent && !is_closing {
             self.open = Some(halves);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Sends the first `count` bytes of a request and disconnects.

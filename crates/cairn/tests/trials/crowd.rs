@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::connection::{Connection, Halves};
 use crate::seed;
-use crate::service::{AT_LAST, Home, Service, at_last, get, metric};
+use crate::service::{DEADLINE, Service, TestDirectory, eventually, get, metric};
 
 /// The number of normal connections, and also of slow ones.
 const HALF: usize = 1000;
@@ -30,13 +30,13 @@ fn raise_open_files() {
 }
 
 async fn expect(connection: &mut Connection, request: S3Request, status: u16) -> TestResponse {
-    let answer = connection.send(&request).await.unwrap();
-    assert_eq!(answer.status, status, "{} {}: {}", request.method, request.path, answer.text());
-    answer
+    let response = connection.send(&request).await.unwrap();
+    assert_eq!(response.status, status, "{} {}: {}", request.method, request.path, response.text());
+    response
 }
 
 /// Checks that health checks, the admin API and metrics still respond.
-async fn others_answer(service: &Service) {
+async fn assert_other_listeners_respond(service: &Service) {
     assert_eq!(get(service.told("Health is at"), "/healthz").await.text(), "alive\n");
     assert_eq!(get(service.told("Health is at"), "/readyz").await.text(), "ready\n");
     assert_eq!(service.status().await["zones"].as_array().unwrap().len(), 3);
@@ -44,7 +44,7 @@ async fn others_answer(service: &Service) {
 }
 
 /// Misbehaves in one of five ways until the gateway closes the connection.
-async fn burden(client: S3Client, number: usize, all_there: Arc<Barrier>) {
+async fn slow_client(client: S3Client, number: usize, all_there: Arc<Barrier>) {
     let Halves { mut reader, mut writer } = Halves::open(client.address).await.unwrap();
     let put = client.signed(&S3Request::new("PUT", path("crowd", "never")).body(vec![7; 100_000]));
     let read_large = client.signed(&S3Request::new("GET", path("crowd", "large")));
@@ -81,12 +81,12 @@ async fn burden(client: S3Client, number: usize, all_there: Arc<Barrier>) {
     }
 }
 
-fn burdens(client: &S3Client, all_there: &Arc<Barrier>) -> JoinSet<()> {
-    (0..HALF).map(|number| burden(client.clone(), number, all_there.clone())).collect()
+fn slow_clients(client: &S3Client, all_there: &Arc<Barrier>) -> JoinSet<()> {
+    (0..HALF).map(|number| slow_client(client.clone(), number, all_there.clone())).collect()
 }
 
 /// A normal client. Returns the number of its successful requests.
-async fn customer(client: S3Client, seed: u64, number: usize, all_there: Arc<Barrier>) -> usize {
+async fn normal_client(client: S3Client, seed: u64, number: usize, all_there: Arc<Barrier>) -> usize {
     let mut connection = Connection::new(client);
     connection.open().await.unwrap();
     all_there.wait().await;
@@ -103,10 +103,10 @@ async fn customer(client: S3Client, seed: u64, number: usize, all_there: Arc<Bar
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_who_are_slow_or_silent_do_not_stop_a_thousand_others() {
+async fn a_thousand_slow_clients_do_not_block_a_thousand_others() {
     let seed = seed::of_run("crowd");
     raise_open_files();
-    let home = Home::new("crowd");
+    let home = TestDirectory::new("crowd");
     let listen = ["--admin-listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0"];
     // Long timeouts keep the slow connections open for the whole phase.
     let patient = ["--header-timeout-ms", "3600000", "--body-timeout-ms", "3600000", "--idle-timeout-ms", "3600000"];
@@ -116,27 +116,27 @@ async fn a_thousand_who_are_slow_or_silent_do_not_stop_a_thousand_others() {
     expect(&mut one, S3Request::new("PUT", path("crowd", "large")).body(vec![7; LARGE_BYTES]), 200).await;
 
     let all_there = Arc::new(Barrier::new(2 * HALF + 1));
-    let mut burdens_now = burdens(&service.root, &all_there);
-    let customers: JoinSet<usize> =
-        (0..HALF).map(|number| customer(service.root.clone(), seed, number, all_there.clone())).collect();
+    let mut slow_now = slow_clients(&service.root, &all_there);
+    let normal_clients: JoinSet<usize> =
+        (0..HALF).map(|number| normal_client(service.root.clone(), seed, number, all_there.clone())).collect();
     let start = tokio::time::Instant::now();
     all_there.wait().await;
-    others_answer(&service).await;
-    let answered: usize = tokio::time::timeout(AT_LAST, customers.join_all()).await.unwrap().iter().sum();
+    assert_other_listeners_respond(&service).await;
+    let answered: usize = tokio::time::timeout(DEADLINE, normal_clients.join_all()).await.unwrap().iter().sum();
     assert_eq!(answered, HALF * REQUESTS_EACH);
     println!(
         "crowd: {answered} requests on {HALF} connections in {:.1} s beside {HALF} slow ones",
         start.elapsed().as_secs_f64()
     );
-    assert!(burdens_now.try_join_next().is_none(), "a slow connection was closed early");
-    at_last("only slow connections remain", async || metric(&service, "cairn_s3_connections", &[]).await <= HALF as u64 + 1)
+    assert!(slow_now.try_join_next().is_none(), "a slow connection was closed early");
+    eventually("only slow connections remain", async || metric(&service, "cairn_s3_connections", &[]).await <= HALF as u64 + 1)
         .await;
     let run = async || metric(&service, "cairn_s3_requests_running", &[]).await == 3 * HALF as u64 / 5;
-    at_last("only slow requests are in progress", run).await;
+    eventually("only slow requests are in progress", run).await;
     assert_eq!(metric(&service, "cairn_s3_requests_slowed_down_total", &[]).await, 0);
-    burdens_now.abort_all();
+    slow_now.abort_all();
     drop(one);
-    at_last("all have gone", async || metric(&service, "cairn_s3_requests_running", &[]).await == 0).await;
+    eventually("all have gone", async || metric(&service, "cairn_s3_requests_running", &[]).await == 0).await;
     service.stop().await;
 
     // With short timeouts, every slow connection is closed.
@@ -144,9 +144,9 @@ async fn a_thousand_who_are_slow_or_silent_do_not_stop_a_thousand_others() {
         ["--header-timeout-ms", "2000", "--body-timeout-ms", "3000", "--idle-timeout-ms", "2000", "--min-body-rate", "1000"];
     let service = Service::start_with(&home, &[&listen[..], &strict[..]].concat()).await;
     let all_there = Arc::new(Barrier::new(HALF));
-    let given_up = tokio::time::timeout(AT_LAST, burdens(&service.root, &all_there).join_all()).await;
+    let given_up = tokio::time::timeout(DEADLINE, slow_clients(&service.root, &all_there).join_all()).await;
     assert!(given_up.is_ok(), "some are still there");
-    at_last("none is open", async || metric(&service, "cairn_s3_connections", &[]).await == 0).await;
+    eventually("none is open", async || metric(&service, "cairn_s3_connections", &[]).await == 0).await;
     for (waited_for, kinds) in [("head", 2), ("body", 2), ("reader", 1)] {
         // If the machine stalls, a connection may time out in an earlier phase than intended.
         let count = metric(&service, "cairn_s3_timeouts_total", &[("waited_for", waited_for)]).await;
@@ -166,10 +166,10 @@ const RUNNING_OF_ONE: usize = RUNNING - 1;
 const BURST: usize = 10 * 2 * RUNNING;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_burst_of_ten_times_the_capacity_is_told_to_slow_down() {
+async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
     let seed = seed::of_run("burst");
     raise_open_files();
-    let home = Home::new("burst");
+    let home = TestDirectory::new("burst");
     let running = RUNNING.to_string();
     let service = Service::start_with(
         &home,
@@ -195,16 +195,16 @@ async fn a_burst_of_ten_times_the_capacity_is_told_to_slow_down() {
         halves.writer.write_all(&bytes[..bytes.len() - 1]).await.unwrap();
         held.push((halves, bytes));
     }
-    at_last("all run", async || metric(&service, "cairn_s3_requests_running", &[]).await == RUNNING_OF_ONE as u64).await;
-    let mut answers = BTreeMap::<String, usize>::new();
-    for answer in burst(&service, put).await {
-        assert_eq!((answer.status, answer.header("retry-after")), (503, Some("1")), "{}", answer.text());
-        *answers.entry(answer.code()).or_default() += 1;
+    eventually("all run", async || metric(&service, "cairn_s3_requests_running", &[]).await == RUNNING_OF_ONE as u64).await;
+    let mut responses = BTreeMap::<String, usize>::new();
+    for response in burst(&service, put).await {
+        assert_eq!((response.status, response.header("retry-after")), (503, Some("1")), "{}", response.text());
+        *responses.entry(response.code()).or_default() += 1;
     }
-    assert_eq!(answers, BTreeMap::from([("SlowDown".to_owned(), BURST)]));
-    others_answer(&service).await;
+    assert_eq!(responses, BTreeMap::from([("SlowDown".to_owned(), BURST)]));
+    assert_other_listeners_respond(&service).await;
     let slowed_down = async || metric(&service, "cairn_s3_requests_slowed_down_total", &[]).await == BURST as u64;
-    at_last("all are counted", slowed_down).await;
+    eventually("all are counted", slowed_down).await;
     let warnings = home.log().matches("told to slow down").count();
     assert!((1..BURST / 10).contains(&warnings), "the log has {warnings} lines on it");
     for (mut halves, bytes) in held {
@@ -215,16 +215,16 @@ async fn a_burst_of_ten_times_the_capacity_is_told_to_slow_down() {
     // With free slots, some requests succeed and the rest get SlowDown. Clients that retry all succeed eventually.
     let (mut done, mut told) = (0, 0);
     for _ in 0..5 {
-        let answers = burst(&service, put).await;
-        let well = answers.iter().filter(|answer| answer.status == 200).count();
+        let responses = burst(&service, put).await;
+        let well = responses.iter().filter(|response| response.status == 200).count();
         // Whether queued requests are admitted in time depends on the disk.
         assert!(well >= RUNNING_OF_ONE, "{well} of {BURST}");
-        for answer in answers.iter().filter(|answer| answer.status != 200) {
-            assert_eq!((answer.status, answer.code().as_str(), answer.header("retry-after")), (503, "SlowDown", Some("1")));
+        for response in responses.iter().filter(|response| response.status != 200) {
+            assert_eq!((response.status, response.code().as_str(), response.header("retry-after")), (503, "SlowDown", Some("1")));
         }
         done += well;
         told += BURST - well;
-        others_answer(&service).await;
+        assert_other_listeners_respond(&service).await;
     }
     println!("burst: of {} requests {done} were done, {told} told to slow down", 5 * BURST);
     let mut clients: JoinSet<()> = (0..BURST)
@@ -242,12 +242,12 @@ async fn a_burst_of_ten_times_the_capacity_is_told_to_slow_down() {
             one.unwrap();
         }
     };
-    tokio::time::timeout(AT_LAST, all).await.unwrap();
+    tokio::time::timeout(DEADLINE, all).await.unwrap();
     for number in (0..BURST).step_by(7) {
         let got = expect(&mut one, S3Request::new("GET", path("burst", &format!("key-{number}"))), 200).await;
         assert!(got.body == seed::body(seed, number as u64, 20_000), "{number}");
     }
-    at_last("nothing is held", async || metric(&service, "cairn_s3_body_memory_bytes", &[]).await == 0).await;
+    eventually("nothing is held", async || metric(&service, "cairn_s3_body_memory_bytes", &[]).await == 0).await;
     service.stop().await;
 }
 

@@ -9,14 +9,14 @@ use tokio::task::JoinSet;
 
 use crate::connection::{Connection, Halves};
 use crate::seed;
-use crate::service::{Home, Service};
+use crate::service::{Service, TestDirectory};
 
 /// Concurrent connections.
 const CONNECTIONS: u64 = 64;
 /// The object size in a long run. With three copies, the objects take 19 GB of disk.
 const OBJECT_MIB_LONG: u64 = 100;
 /// The object size in the default run. The total is still more than twice the memory limit.
-const OBJECT_MIB_GATE: u64 = 18;
+const OBJECT_MIB_DEFAULT: u64 = 18;
 /// The limit on resident memory.
 const RESIDENT_KIB_MAX: u64 = 512 << 10;
 const MIB: usize = 1 << 20;
@@ -63,10 +63,10 @@ async fn upload(client: S3Client, bodies: Bodies, object: u64) {
             tokio::time::sleep(pause).await;
         }
     }
-    let answer = read_response(&mut reader, false).await.unwrap();
-    assert_eq!(answer.status, 200, "{}", answer.text());
+    let response = read_response(&mut reader, false).await.unwrap();
+    assert_eq!(response.status, 200, "{}", response.text());
     let etag = digest.finalize().iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
-    assert_eq!(answer.header("etag"), Some(format!("\"{etag}\"").as_str()));
+    assert_eq!(response.header("etag"), Some(format!("\"{etag}\"").as_str()));
 }
 
 async fn download(client: S3Client, bodies: Bodies, object: u64, slow: Duration) {
@@ -89,9 +89,9 @@ async fn download(client: S3Client, bodies: Bodies, object: u64, slow: Duration)
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sixty_four_uploads_and_slow_readers_fit_into_half_a_gigabyte() {
     let seed = seed::of_run("memory");
-    let blocks = if seed::is_long() { OBJECT_MIB_LONG } else { OBJECT_MIB_GATE };
+    let blocks = if seed::is_long() { OBJECT_MIB_LONG } else { OBJECT_MIB_DEFAULT };
     let bodies = Bodies { block: seed::body(seed, 1, MIB), blocks };
-    let home = Home::new("memory");
+    let home = TestDirectory::new("memory");
     let service = Service::start(&home).await;
     let made = Connection::new(service.root.clone()).send(&S3Request::new("PUT", path("large", ""))).await.unwrap();
     assert_eq!(made.status, 200, "{}", made.text());

@@ -12,27 +12,27 @@ use tokio::task::JoinSet;
 
 use crate::connection::Connection;
 use crate::seed;
-use crate::service::{Home, Service};
+use crate::service::{Service, TestDirectory};
 
 /// Concurrent clients.
 const RACERS: usize = 64;
 /// Rounds of PUT and upload races in a long run.
 const ROUNDS: u64 = 1000;
 /// Rounds of PUT races in the default run.
-const PUT_ROUNDS_GATE: u64 = 100;
+const PUT_ROUNDS_DEFAULT: u64 = 100;
 /// Rounds of upload races in the default run. Each takes at least three requests per client.
-const UPLOAD_ROUNDS_GATE: u64 = 15;
+const UPLOAD_ROUNDS_DEFAULT: u64 = 15;
 /// Rounds of overwrite races in the default run.
-const CHAIN_ROUNDS_GATE: u64 = 5;
+const CHAIN_ROUNDS_DEFAULT: u64 = 5;
 /// Overwrites that each client attempts per round.
 const CHAIN_TRIES: usize = 8;
 
 /// The clients' connections, reused across rounds.
-struct Field {
+struct Racers {
     connections: Vec<Connection>,
 }
 
-impl Field {
+impl Racers {
     async fn new(client: &S3Client) -> Self {
         let mut connections: Vec<_> = (0..RACERS).map(|_| Connection::new(client.clone())).collect();
         for connection in &mut connections {
@@ -45,8 +45,8 @@ impl Field {
     async fn send(&mut self, request: impl Fn(usize) -> S3Request) -> Vec<TestResponse> {
         let requests = (0..RACERS).map(request).collect::<Vec<_>>();
         self.each(requests, |mut connection, request| async move {
-            let answer = connection.send(&request).await.unwrap();
-            (connection, answer)
+            let response = connection.send(&request).await.unwrap();
+            (connection, response)
         })
         .await
     }
@@ -80,49 +80,49 @@ fn lengths(random: &mut seed::Random) -> usize {
 }
 
 async fn expect(connection: &mut Connection, request: S3Request, status: u16) -> TestResponse {
-    let answer = connection.send(&request).await.unwrap();
-    assert_eq!(answer.status, status, "{} {:?}: {}", request.path, request.query, answer.text());
-    answer
+    let response = connection.send(&request).await.unwrap();
+    assert_eq!(response.status, status, "{} {:?}: {}", request.path, request.query, response.text());
+    response
 }
 
 /// Returns the winner's index, and checks that all others failed as AWS documents.
-fn winner(round: u64, answers: &[TestResponse]) -> usize {
-    let won: Vec<usize> = (0..RACERS).filter(|racer| answers[*racer].status == 200).collect();
+fn winner(round: u64, responses: &[TestResponse]) -> usize {
+    let won: Vec<usize> = (0..RACERS).filter(|racer| responses[*racer].status == 200).collect();
     assert_eq!(
         won.len(),
         1,
         "round {round}: {won:?} won, of {:?}",
-        answers.iter().map(|answer| answer.status).collect::<Vec<_>>()
+        responses.iter().map(|response| response.status).collect::<Vec<_>>()
     );
-    for answer in answers.iter().filter(|answer| answer.status != 200) {
-        let lost = (answer.status, answer.code());
+    for response in responses.iter().filter(|response| response.status != 200) {
+        let lost = (response.status, response.code());
         let documented = [(412, "PreconditionFailed".to_owned()), (409, "ConditionalRequestConflict".to_owned())];
-        assert!(documented.contains(&lost), "round {round}: {lost:?}: {}", answer.text());
+        assert!(documented.contains(&lost), "round {round}: {lost:?}: {}", response.text());
     }
     won[0]
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_racing_first_writes_one_wins() {
+async fn one_of_many_conditional_puts_wins() {
     let seed = seed::of_run("race");
     let mut random = seed::random(seed, 1);
-    let home = Home::new("race-put");
+    let home = TestDirectory::new("race-put");
     let service = Service::start(&home).await;
     let mut one = Connection::new(service.root.clone());
     expect(&mut one, S3Request::new("PUT", path("race", "")), 200).await;
-    let mut field = Field::new(&service.root).await;
+    let mut field = Racers::new(&service.root).await;
     let start = tokio::time::Instant::now();
-    let rounds = if seed::is_long() { ROUNDS } else { PUT_ROUNDS_GATE };
+    let rounds = if seed::is_long() { ROUNDS } else { PUT_ROUNDS_DEFAULT };
     for round in 0..rounds {
         let key = format!("key-{}", round % 8);
         let length = lengths(&mut random);
         let body = |racer: usize| seed::body(seed, round << 8 | racer as u64, length);
         let put = |racer| S3Request::new("PUT", path("race", &key)).header("if-none-match", "*").body(body(racer));
-        let answers = field.send(put).await;
-        let winner = winner(round, &answers);
+        let responses = field.send(put).await;
+        let winner = winner(round, &responses);
         let got = expect(&mut one, S3Request::new("GET", path("race", &key)), 200).await;
         assert!(got.body == body(winner), "round {round}: not the body of the winner, {winner}");
-        assert_eq!(got.header("etag"), answers[winner].header("etag"));
+        assert_eq!(got.header("etag"), responses[winner].header("etag"));
         expect(&mut one, S3Request::new("DELETE", path("race", &key)), 204).await;
     }
     println!("race: {rounds} rounds of {RACERS} in {:.1} s, one winner in each", start.elapsed().as_secs_f64());
@@ -130,21 +130,21 @@ async fn of_racing_first_writes_one_wins() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_racing_first_completions_one_wins() {
+async fn one_of_many_conditional_completions_wins() {
     let seed = seed::of_run("race of uploads");
-    let home = Home::new("race-upload");
+    let home = TestDirectory::new("race-upload");
     let service = Service::start(&home).await;
     let mut one = Connection::new(service.root.clone());
     expect(&mut one, S3Request::new("PUT", path("race", "")), 200).await;
-    let mut field = Field::new(&service.root).await;
-    let rounds = if seed::is_long() { ROUNDS } else { UPLOAD_ROUNDS_GATE };
+    let mut field = Racers::new(&service.root).await;
+    let rounds = if seed::is_long() { ROUNDS } else { UPLOAD_ROUNDS_DEFAULT };
     let start = tokio::time::Instant::now();
     for round in 0..rounds {
         let key = format!("key-{}", round % 8);
         let target = path("race", &key);
         let body = |racer: usize| seed::body(seed, round << 8 | racer as u64, 1000);
         let created = field.send(|_| S3Request::new("POST", target.clone()).query("uploads", "")).await;
-        let ids: Vec<String> = created.iter().map(|answer| answer.element("UploadId").unwrap()).collect();
+        let ids: Vec<String> = created.iter().map(|response| response.element("UploadId").unwrap()).collect();
         let part = |racer: usize| {
             S3Request::new("PUT", target.clone()).query("partNumber", "1").query("uploadId", &ids[racer]).body(body(racer))
         };
@@ -156,15 +156,15 @@ async fn of_racing_first_completions_one_wins() {
             );
             S3Request::new("POST", target.clone()).query("uploadId", &ids[racer]).header("if-none-match", "*").body(document)
         };
-        let answers = field.send(complete).await;
-        let winner = winner(round, &answers);
+        let responses = field.send(complete).await;
+        let winner = winner(round, &responses);
         let got = expect(&mut one, S3Request::new("GET", target.clone()), 200).await;
         assert!(got.body == body(winner), "round {round}: not the body of the winner, {winner}");
         // The losers' uploads still exist with their parts, and the winner's is gone.
         let listed = field.send(|racer| S3Request::new("GET", target.clone()).query("uploadId", &ids[racer])).await;
-        for (racer, answer) in listed.iter().enumerate() {
-            assert_eq!(answer.status, if racer == winner { 404 } else { 200 }, "round {round}, {racer}: {}", answer.text());
-            assert_eq!(answer.elements("PartNumber").len(), usize::from(racer != winner));
+        for (racer, response) in listed.iter().enumerate() {
+            assert_eq!(response.status, if racer == winner { 404 } else { 200 }, "round {round}, {racer}: {}", response.text());
+            assert_eq!(response.elements("PartNumber").len(), usize::from(racer != winner));
         }
         let abort = |racer: usize| S3Request::new("DELETE", target.clone()).query("uploadId", &ids[racer]);
         field.send(abort).await;
@@ -179,12 +179,12 @@ async fn of_racing_first_completions_one_wins() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn racing_overwrites_form_one_chain() {
     let seed = seed::of_run("race of overwrites");
-    let home = Home::new("race-chain");
+    let home = TestDirectory::new("race-chain");
     let service = Service::start(&home).await;
     let mut one = Connection::new(service.root.clone());
     expect(&mut one, S3Request::new("PUT", path("race", "")), 200).await;
-    let mut field = Field::new(&service.root).await;
-    let rounds = if seed::is_long() { ROUNDS / 10 } else { CHAIN_ROUNDS_GATE };
+    let mut field = Racers::new(&service.root).await;
+    let rounds = if seed::is_long() { ROUNDS / 10 } else { CHAIN_ROUNDS_DEFAULT };
     let start = tokio::time::Instant::now();
     let mut links = 0;
     for round in 0..rounds {
@@ -199,11 +199,11 @@ async fn racing_overwrites_form_one_chain() {
                 let seen = head.header("etag").unwrap().to_owned();
                 let body = seed::body(seed, round << 16 | (racer as u64) << 8 | number as u64, 500);
                 let put = S3Request::new("PUT", target.clone()).header("if-match", &seen).body(body);
-                let answer = connection.send(&put).await.unwrap();
-                match (answer.status, answer.code().as_str()) {
-                    (200, _) => succeeded.push((seen, answer.header("etag").unwrap().to_owned())),
+                let response = connection.send(&put).await.unwrap();
+                match (response.status, response.code().as_str()) {
+                    (200, _) => succeeded.push((seen, response.header("etag").unwrap().to_owned())),
                     (412, "PreconditionFailed") | (409, "ConditionalRequestConflict") => {}
-                    other => panic!("{other:?}: {}", answer.text()),
+                    other => panic!("{other:?}: {}", response.text()),
                 }
             }
             (connection, succeeded)

@@ -19,9 +19,9 @@ pub const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
 /// How long the gateway may take to print its banner.
 const START_MAX: Duration = Duration::from_secs(90);
 /// How long the store may take to become fully replicated again.
-const WHOLE_MAX: Duration = Duration::from_secs(180);
+const REPLICATION_DEADLINE: Duration = Duration::from_secs(180);
 /// The deadline for anything that must happen eventually.
-pub const AT_LAST: Duration = Duration::from_secs(300);
+pub const DEADLINE: Duration = Duration::from_secs(300);
 
 /// The binary under test.
 pub fn binary() -> PathBuf {
@@ -29,13 +29,13 @@ pub fn binary() -> PathBuf {
 }
 
 /// A test's directory, which outlives gateway restarts. It is deleted on drop, unless the test failed.
-pub struct Home {
+pub struct TestDirectory {
     path: PathBuf,
     /// Serializes concurrent runs of the same test.
     _lock: std::fs::File,
 }
 
-impl Home {
+impl TestDirectory {
     /// Creates an empty directory, deleting what an earlier run of the test left.
     pub fn new(trial: &str) -> Self {
         let parent = std::env::var_os("CAIRN_TRIALS_DIRECTORY").map_or_else(|| env!("CARGO_TARGET_TMPDIR").into(), PathBuf::from);
@@ -87,7 +87,7 @@ impl Home {
     }
 }
 
-impl Drop for Home {
+impl Drop for TestDirectory {
     fn drop(&mut self) {
         if std::thread::panicking() {
             println!("the failed test's files are in {}", self.path.display());
@@ -104,23 +104,23 @@ pub struct Service {
     /// A client with the root key.
     pub root: S3Client,
     /// The startup banner.
-    pub said: String,
+    pub output: String,
     data: PathBuf,
     child: Child,
 }
 
 impl Service {
     /// Starts a gateway. If that fails, returns its log.
-    pub async fn try_start(home: &Home) -> Result<Self, String> {
+    pub async fn try_start(home: &TestDirectory) -> Result<Self, String> {
         Self::try_start_with(home, &[]).await
     }
 
     /// Starts a gateway with extra arguments, and panics if that fails.
-    pub async fn start_with(home: &Home, arguments: &[&str]) -> Self {
-        Self::try_start_with(home, arguments).await.unwrap_or_else(|said| panic!("it does not start: {said}"))
+    pub async fn start_with(home: &TestDirectory, arguments: &[&str]) -> Self {
+        Self::try_start_with(home, arguments).await.unwrap_or_else(|output| panic!("it does not start: {output}"))
     }
 
-    async fn try_start_with(home: &Home, arguments: &[&str]) -> Result<Self, String> {
+    async fn try_start_with(home: &TestDirectory, arguments: &[&str]) -> Result<Self, String> {
         let data = home.data();
         let log = File::options().append(true).create(true).open(home.beside("log")).unwrap();
         let logged_before = log.metadata().unwrap().len();
@@ -133,18 +133,18 @@ impl Service {
             .stderr(log)
             .spawn()
             .unwrap();
-        let mut service = Self { root: client("127.0.0.1:1".parse().unwrap(), "", ""), said: String::new(), data, child };
+        let mut service = Self { root: client("127.0.0.1:1".parse().unwrap(), "", ""), output: String::new(), data, child };
         let end = tokio::time::Instant::now() + START_MAX;
-        while !service.said.contains("Ctrl-C") {
+        while !service.output.contains("Ctrl-C") {
             if let Some(status) = service.child.try_wait().unwrap() {
                 assert_eq!(status.code(), Some(1), "it ended badly");
                 return Err(home.log().split_off(usize::try_from(logged_before).unwrap()));
             }
             assert!(tokio::time::Instant::now() < end, "not started within {START_MAX:?}");
             tokio::time::sleep(Duration::from_millis(5)).await;
-            service.said = std::fs::read_to_string(&output).unwrap();
+            service.output = std::fs::read_to_string(&output).unwrap();
         }
-        let rest = service.said.split("Cairn serves S3 at http://").nth(1).unwrap();
+        let rest = service.output.split("Cairn serves S3 at http://").nth(1).unwrap();
         let address: SocketAddr = rest.split(' ').next().unwrap().parse().unwrap();
         let credentials = std::fs::read_to_string(service.data.join("root-credentials")).unwrap();
         let half = |name: &str| {
@@ -156,13 +156,13 @@ impl Service {
     }
 
     /// Starts a gateway, and panics if that fails.
-    pub async fn start(home: &Home) -> Self {
-        Self::try_start(home).await.unwrap_or_else(|said| panic!("it does not start: {said}"))
+    pub async fn start(home: &TestDirectory) -> Self {
+        Self::try_start(home).await.unwrap_or_else(|output| panic!("it does not start: {output}"))
     }
 
     /// The metrics address. Requires `--metrics-listen`.
     pub fn metrics(&self) -> SocketAddr {
-        let rest = self.said.split("Metrics are at http://").nth(1).expect("it tells no metrics");
+        let rest = self.output.split("Metrics are at http://").nth(1).expect("the banner has no metrics address");
         rest.split('/').next().unwrap().parse().unwrap()
     }
 
@@ -191,8 +191,8 @@ impl Service {
     }
 
     /// The address that follows this text in the banner.
-    pub fn told(&self, words: &str) -> SocketAddr {
-        let rest = self.said.split(words).nth(1).and_then(|rest| rest.split("http://").nth(1)).unwrap();
+    pub fn told(&self, message: &str) -> SocketAddr {
+        let rest = self.output.split(message).nth(1).and_then(|rest| rest.split("http://").nth(1)).unwrap();
         rest.split(['/', ' ', '\n']).next().unwrap().parse().unwrap()
     }
 
@@ -213,22 +213,22 @@ impl Service {
         let mut stream = BufReader::new(UnixStream::connect(self.data.join("admin.sock")).await.unwrap());
         let request = b"GET /v1/zones HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
         stream.write_all(request).await.unwrap();
-        let answer = read_response(&mut stream, false).await.unwrap();
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        serde_json::from_slice(&answer.body).unwrap()
+        let response = read_response(&mut stream, false).await.unwrap();
+        assert_eq!(response.status, 200, "{}", response.text());
+        serde_json::from_slice(&response.body).unwrap()
     }
 
     /// Waits for the state in which the documentation allows another zone to be lost: three zones voting and nothing to repair.
     /// Each zone must have at least the given incarnation. Returns the time taken.
-    pub async fn until_whole(&self, lives: [u64; 3]) -> Duration {
+    pub async fn until_replicated(&self, incarnations: [u64; 3]) -> Duration {
         let start = tokio::time::Instant::now();
         loop {
             let status = self.status().await;
-            let is_alive = |zone: usize| status["zones"][zone]["incarnation"].as_u64() >= Some(lives[zone]);
+            let is_alive = |zone: usize| status["zones"][zone]["incarnation"].as_u64() >= Some(incarnations[zone]);
             if is_whole(&status) && (0..3).all(is_alive) {
                 return start.elapsed();
             }
-            assert!(start.elapsed() < WHOLE_MAX, "not fully replicated within {WHOLE_MAX:?}: {status:#}");
+            assert!(start.elapsed() < REPLICATION_DEADLINE, "not fully replicated within {REPLICATION_DEADLINE:?}: {status:#}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -293,18 +293,18 @@ pub async fn get(address: SocketAddr, target: &str) -> TestResponse {
 
 /// The value of one metric series.
 pub async fn metric(service: &Service, name: &str, labels: &[(&str, &str)]) -> u64 {
-    let answer = get(service.told("Metrics are at"), "/metrics").await;
-    assert_eq!(answer.status, 200);
+    let response = get(service.told("Metrics are at"), "/metrics").await;
+    assert_eq!(response.status, 200);
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is a count")]
-    let value = exposition::parse(&answer.text()).unwrap().value(name, labels) as u64;
+    let value = exposition::parse(&response.text()).unwrap().value(name, labels) as u64;
     value
 }
 
 /// Waits until a condition holds.
-pub async fn at_last(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let end = tokio::time::Instant::now() + AT_LAST;
+pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let end = tokio::time::Instant::now() + DEADLINE;
     while !holds().await {
-        assert!(tokio::time::Instant::now() < end, "{what}: not within {AT_LAST:?}");
+        assert!(tokio::time::Instant::now() < end, "{what}: not within {DEADLINE:?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

@@ -3,14 +3,14 @@
 use cairn_testkit::s3_client::{S3Request, path};
 
 use crate::seed;
-use crate::service::{Home, Service};
+use crate::service::{Service, TestDirectory};
 
 /// Keys in listing order, with sizes: one object that is stored in chunks, and one that is stored inline in the catalog.
 const OBJECTS: [(&str, usize); 2] = [("chunked", 9 << 20), ("inline", 100)];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn objects_can_be_put_listed_read_and_deleted() {
-    let home = Home::new("smoke");
+    let home = TestDirectory::new("smoke");
     let service = Service::start(&home).await;
     let send = async |request: S3Request, status: u16| {
         let response = service.root.send(&request).await.unwrap();

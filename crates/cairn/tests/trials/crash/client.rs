@@ -10,7 +10,7 @@ use rand::Rng;
 
 use super::model::{Action, Condition, Moment, Operation, ValueId};
 use super::values::{NAME, Values};
-use super::world::{BUCKETS, Fate, KEYS, Piece, Place, Upload, World, key};
+use super::world::{BUCKETS, KEYS, Piece, Place, Upload, UploadState, World, key};
 use crate::connection::Connection;
 use crate::seed::Random;
 
@@ -30,7 +30,7 @@ pub struct Client {
 }
 
 /// A sent request: its start, and its response if that has a definite outcome.
-struct Asked {
+struct Exchange {
     begun: Moment,
     answered: Option<(Moment, TestResponse)>,
 }
@@ -57,20 +57,20 @@ impl Client {
         }
     }
 
-    async fn ask(&mut self, request: &S3Request) -> Asked {
+    async fn ask(&mut self, request: &S3Request) -> Exchange {
         let begun = self.world.now();
         let answered = match tokio::time::timeout(REQUEST_MAX, self.connection.send(request)).await {
-            Ok(Ok(answer)) if answer.status >= 500 => {
-                self.world.count(&format!("answered {} {}", answer.status, answer.code()));
+            Ok(Ok(response)) if response.status >= 500 => {
+                self.world.count(&format!("answered {} {}", response.status, response.code()));
                 None
             }
-            Ok(Ok(answer)) => Some((self.world.now(), answer)),
+            Ok(Ok(response)) => Some((self.world.now(), response)),
             Ok(Err(_)) if self.world.is_over() => None,
             Ok(Err(error)) => {
                 self.world.count("connections lost");
                 // This is most likely the moment of the kill. The count shows if it happens more often.
                 tokio::time::sleep(Duration::from_millis(5)).await;
-                tracing_of(&error);
+                log_connection_failure(&error);
                 None
             }
             Err(_) => {
@@ -79,11 +79,11 @@ impl Client {
                 None
             }
         };
-        Asked { begun, answered }
+        Exchange { begun, answered }
     }
 
-    fn unexpected(&self, request: &S3Request, answer: &TestResponse) {
-        let (status, text) = (answer.status, answer.text());
+    fn unexpected(&self, request: &S3Request, response: &TestResponse) {
+        let (status, text) = (response.status, response.text());
         self.world.wrong(format!(
             "unexpected: {} {} {:?} {:?}: {status} {text:.600}",
             request.method, request.path, request.query, request.headers
@@ -126,21 +126,21 @@ impl Client {
     }
 
     /// Records the outcome of a write.
-    fn wrote(&self, place: &Place, request: &S3Request, asked: &Asked, condition: Condition, value: ValueId) {
+    fn wrote(&self, place: &Place, request: &S3Request, asked: &Exchange, condition: Condition, value: ValueId) {
         let operation = |action, version| Operation { begun: asked.begun, ended: None, action, version };
-        let Some((ended, answer)) = &asked.answered else {
+        let Some((ended, response)) = &asked.answered else {
             self.world.record(place, operation(Action::Put(condition, value), None));
             return;
         };
         let conditional = condition != Condition::Always;
-        let version = answer.header("x-amz-version-id").map(str::to_owned);
-        let action = match (answer.status, answer.code().as_str()) {
+        let version = response.header("x-amz-version-id").map(str::to_owned);
+        let action = match (response.status, response.code().as_str()) {
             (200, _) => {
                 let expected = self.world.values.get(value).map(|value| value.etag.clone());
-                let etag = answer.element("ETag").or_else(|| answer.header("etag").map(str::to_owned));
+                let etag = response.element("ETag").or_else(|| response.header("etag").map(str::to_owned));
                 let etag = etag.map(|etag| etag.replace("&quot;", "").replace('"', ""));
                 if etag != expected || version.is_some() != (place.0 == 1) {
-                    self.unexpected(request, answer);
+                    self.unexpected(request, response);
                 }
                 let mut known = self.world.known.lock();
                 let entry = known.entry(place.clone()).or_default();
@@ -151,7 +151,7 @@ impl Client {
             (412, "PreconditionFailed") if conditional => Action::PutRefused(condition),
             (404, "NoSuchKey") if matches!(condition, Condition::IfIs(_)) => Action::PutMissed,
             (409, "ConditionalRequestConflict") if conditional => return,
-            _ => return self.unexpected(request, answer),
+            _ => return self.unexpected(request, response),
         };
         self.world.record(place, Operation { ended: Some(*ended), ..operation(action, version) });
     }
@@ -181,14 +181,14 @@ impl Client {
 
     async fn delete(&mut self, place: Place) {
         let request = S3Request::new("DELETE", path(BUCKETS[place.0], &place.1));
-        let Asked { begun, answered } = self.ask(&request).await;
+        let Exchange { begun, answered } = self.ask(&request).await;
         let (mut ended, mut version) = (None, None);
-        if let Some((moment, answer)) = answered {
-            if answer.status != 204 {
-                return self.unexpected(&request, &answer);
+        if let Some((moment, response)) = answered {
+            if response.status != 204 {
+                return self.unexpected(&request, &response);
             }
             ended = Some(moment);
-            version = answer.header("x-amz-version-id").map(str::to_owned);
+            version = response.header("x-amz-version-id").map(str::to_owned);
             if let Some(version) = &version {
                 self.world.known.lock().entry(place.clone()).or_default().1.push(version.clone());
             }
@@ -205,9 +205,9 @@ impl Client {
             versions.swap_remove(index)
         };
         let request = S3Request::new("DELETE", path(BUCKETS[place.0], &place.1)).query("versionId", &version);
-        let Asked { begun, answered } = self.ask(&request).await;
-        if let Some((_, answer)) = answered.as_ref().filter(|(_, answer)| answer.status != 204) {
-            return self.unexpected(&request, answer);
+        let Exchange { begun, answered } = self.ask(&request).await;
+        if let Some((_, response)) = answered.as_ref().filter(|(_, response)| response.status != 204) {
+            return self.unexpected(&request, response);
         }
         self.world.count("deletes of versions");
         let ended = answered.map(|(ended, _)| ended);
@@ -222,8 +222,8 @@ impl Client {
         if is_ranged {
             request = request.header("range", format!("bytes={from}-{}", to - 1));
         }
-        let Asked { begun, answered: Some((ended, answer)) } = self.ask(&request).await else { return };
-        let range = match answer.status {
+        let Exchange { begun, answered: Some((ended, response)) } = self.ask(&request).await else { return };
+        let range = match response.status {
             200 => None,
             206 if is_ranged => Some((from, to)),
             416 if is_ranged => return,
@@ -231,10 +231,10 @@ impl Client {
                 self.world.record(&place, Operation { begun, ended: Some(ended), action: Action::Saw(None), version: None });
                 return;
             }
-            _ => return self.unexpected(&request, &answer),
+            _ => return self.unexpected(&request, &response),
         };
         self.world.count("reads");
-        match self.world.values.verify(&answer, range) {
+        match self.world.values.verify(&response, range) {
             Ok(id) => {
                 self.world.known.lock().entry(place.clone()).or_default().0 = id;
                 self.world.record(&place, Operation { begun, ended: Some(ended), action: Action::Saw(Some(id)), version: None });
@@ -257,7 +257,7 @@ impl Client {
             .header("x-amz-metadata-directive", "REPLACE")
             .header(NAME, copied.to_string());
         let asked = self.ask(&request).await;
-        let action = match asked.answered.as_ref().map(|(_, answer)| answer.status) {
+        let action = match asked.answered.as_ref().map(|(_, response)| response.status) {
             // The source matched its condition at the time of the copy.
             Some(200) => Some(Action::Listed(Some(super::model::class(id)))),
             Some(412) => Some(Action::SawOther(id)),
@@ -268,7 +268,7 @@ impl Client {
         if let (Some(action), Some((ended, _))) = (action, &asked.answered) {
             self.world.record(&source, Operation { begun: asked.begun, ended: Some(*ended), action, version: None });
         }
-        if !matches!(asked.answered.as_ref().map(|(_, answer)| answer.status), Some(412 | 404)) {
+        if !matches!(asked.answered.as_ref().map(|(_, response)| response.status), Some(412 | 404)) {
             self.wrote(&place, &request, &asked, Condition::Always, copied);
         }
     }
@@ -289,13 +289,13 @@ impl Client {
             }
             let asked = self.ask(&request).await;
             begun = begun.or(Some(asked.begun));
-            let Some((ended, answer)) = asked.answered else { return };
-            if answer.status != 200 {
-                return self.unexpected(&request, &answer);
+            let Some((ended, response)) = asked.answered else { return };
+            if response.status != 200 {
+                return self.unexpected(&request, &response);
             }
-            let etags = answer.elements("ETag").into_iter().map(|etag| etag.replace("&quot;", "").replace('"', ""));
-            listed.extend(answer.elements("Key").into_iter().zip(etags));
-            token = answer.element("NextContinuationToken");
+            let etags = response.elements("ETag").into_iter().map(|etag| etag.replace("&quot;", "").replace('"', ""));
+            listed.extend(response.elements("Key").into_iter().zip(etags));
+            token = response.element("NextContinuationToken");
             if token.is_none() {
                 break ended;
             }
@@ -322,7 +322,7 @@ impl Client {
     async fn upload(&mut self, place: Place) {
         let taken = {
             let mut uploads = self.world.uploads.lock();
-            let open: Vec<usize> = (0..uploads.len()).filter(|index| uploads[*index].fate == Fate::Open).collect();
+            let open: Vec<usize> = (0..uploads.len()).filter(|index| uploads[*index].state == UploadState::Open).collect();
             let is_new = open.is_empty() || (open.len() < UPLOADS_MAX && self.random.random_ratio(1, 3));
             (!is_new).then(|| uploads.swap_remove(open[self.random.random_range(0..open.len())]))
         };
@@ -344,13 +344,13 @@ impl Client {
             None => {
                 self.world.uploads_unknown.fetch_add(1, Ordering::SeqCst);
             }
-            Some((_, answer)) => match answer.element("UploadId") {
-                Some(id) if answer.status == 200 => {
+            Some((_, response)) => match response.element("UploadId") {
+                Some(id) if response.status == 200 => {
                     self.world.count("uploads");
-                    let upload = Upload { place, id, value, parts: std::collections::BTreeMap::new(), fate: Fate::Open };
+                    let upload = Upload { place, id, value, parts: std::collections::BTreeMap::new(), state: UploadState::Open };
                     self.world.uploads.lock().push(upload);
                 }
-                _ => self.unexpected(&request, &answer),
+                _ => self.unexpected(&request, &response),
             },
         }
     }
@@ -374,21 +374,21 @@ impl Client {
         let part = upload.parts.entry(number).or_default();
         match asked.answered {
             None => part.unknown.push(piece),
-            Some((_, answer)) if answer.status == 200 => {
+            Some((_, response)) if response.status == 200 => {
                 self.world.count("parts");
                 part.acknowledged = Some(piece);
             }
-            Some((_, answer)) => self.unexpected(&request, &answer),
+            Some((_, response)) => self.unexpected(&request, &response),
         }
     }
 
     async fn list_parts(&mut self, upload: &Upload) {
         let request = Self::to(upload, "GET");
-        let Some((_, answer)) = self.ask(&request).await.answered else { return };
-        if answer.status != 200 {
-            return self.unexpected(&request, &answer);
+        let Some((_, response)) = self.ask(&request).await.answered else { return };
+        if response.status != 200 {
+            return self.unexpected(&request, &response);
         }
-        if let Err(what) = judge_parts(&self.world.values, upload, &answer) {
+        if let Err(what) = check_parts(&self.world.values, upload, &response) {
             self.world.wrong(what);
         }
     }
@@ -396,12 +396,12 @@ impl Client {
     async fn abort(&mut self, upload: &mut Upload) {
         let request = Self::to(upload, "DELETE");
         match self.ask(&request).await.answered {
-            None => upload.fate = Fate::Aborting,
-            Some((_, answer)) if answer.status == 204 => {
+            None => upload.state = UploadState::Aborting,
+            Some((_, response)) if response.status == 204 => {
                 self.world.count("aborts");
-                upload.fate = Fate::Aborted;
+                upload.state = UploadState::Aborted;
             }
-            Some((_, answer)) => self.unexpected(&request, &answer),
+            Some((_, response)) => self.unexpected(&request, &response),
         }
     }
 
@@ -431,10 +431,10 @@ impl Client {
             request = request.header(name, value);
         }
         let asked = self.ask(&request).await;
-        upload.fate = match asked.answered.as_ref().map(|(_, answer)| answer.status) {
-            None => Fate::Completing,
-            Some(200) => Fate::Completed,
-            Some(_) => Fate::Open,
+        upload.state = match asked.answered.as_ref().map(|(_, response)| response.status) {
+            None => UploadState::Completing,
+            Some(200) => UploadState::Completed,
+            Some(_) => UploadState::Open,
         };
         self.world.count("completions");
         let place = upload.place.clone();
@@ -443,17 +443,17 @@ impl Client {
 }
 
 /// Connection failures are only counted. Verbose mode prints them.
-fn tracing_of(error: &std::io::Error) {
+fn log_connection_failure(error: &std::io::Error) {
     if std::env::var_os("CAIRN_TRIALS_VERBOSE").is_some() {
         println!("a connection failed: {error}");
     }
 }
 
 /// Checks a ListParts response against what is known about the upload.
-pub fn judge_parts(values: &Values, upload: &Upload, answer: &TestResponse) -> Result<(), String> {
-    let numbers = answer.elements("PartNumber");
-    let etags = answer.elements("ETag").into_iter().map(|etag| etag.replace("&quot;", "").replace('"', ""));
-    let sizes = answer.elements("Size");
+pub fn check_parts(values: &Values, upload: &Upload, response: &TestResponse) -> Result<(), String> {
+    let numbers = response.elements("PartNumber");
+    let etags = response.elements("ETag").into_iter().map(|etag| etag.replace("&quot;", "").replace('"', ""));
+    let sizes = response.elements("Size");
     let listed: Vec<_> = numbers.into_iter().zip(etags.zip(sizes)).collect();
     for (number, part) in &upload.parts {
         let shown = listed.iter().find(|(listed, _)| *listed == number.to_string()).map(|(_, shown)| shown);

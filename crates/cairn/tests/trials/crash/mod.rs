@@ -26,14 +26,14 @@ use world::{BUCKETS, World};
 
 use crate::connection::Connection;
 use crate::seed::{self, Random};
-use crate::service::{Home, Service, ZONES, remove};
+use crate::service::{Service, TestDirectory, ZONES, remove};
 
 /// Concurrent clients.
 const CLIENTS: u64 = 24;
 /// Rounds in a long run.
 const ROUNDS_LONG: u64 = 200;
 /// How long the default run starts new rounds.
-const GATE_TIME: Duration = Duration::from_secs(30);
+const DEFAULT_DURATION: Duration = Duration::from_secs(30);
 /// How long the load runs before the kill.
 const LOAD_MS: std::ops::Range<u64> = 20..1500;
 /// A store that grows beyond this is replaced with a new one.
@@ -100,18 +100,26 @@ async fn take(directory: PathBuf, at_once: bool, attic: PathBuf) {
 struct Run {
     seed: u64,
     random: Random,
-    home: Home,
+    home: TestDirectory,
     world: Arc<World>,
     /// The incarnation that each zone must reach. The gateway notices a removal only after a moment.
-    lives: [u64; 3],
+    incarnations: [u64; 3],
     round: u64,
     stores: u64,
 }
 
 impl Run {
     fn new(seed: u64) -> Self {
-        let home = Home::new("crash");
-        Self { seed, random: seed::random(seed, 1), home, world: Arc::new(World::new(seed)), lives: [1; 3], round: 0, stores: 1 }
+        let home = TestDirectory::new("crash");
+        Self {
+            seed,
+            random: seed::random(seed, 1),
+            home,
+            world: Arc::new(World::new(seed)),
+            incarnations: [1; 3],
+            round: 0,
+            stores: 1,
+        }
     }
 
     async fn make_buckets(&self, service: &Service) {
@@ -127,20 +135,20 @@ impl Run {
     /// Prepares a round: the gateway runs, and the store is healthy if the plan requires it.
     async fn prepare(&mut self, service: Service, plan: &Plan) -> Service {
         if plan.waits {
-            service.until_whole(self.lives).await;
+            service.until_replicated(self.incarnations).await;
         }
         if let Some(removal) = &plan.removal {
             let status = service.status().await;
-            self.lives[removal.zone] = status["zones"][removal.zone]["incarnation"].as_u64().unwrap_or_default() + 1;
+            self.incarnations[removal.zone] = status["zones"][removal.zone]["incarnation"].as_u64().unwrap_or_default() + 1;
         }
         if bytes_below(&self.home.data()) < HOME_BYTES_MAX {
             return service;
         }
         service.kill();
         self.home.empty();
-        self.lives = [1; 3];
+        self.incarnations = [1; 3];
         if let Some(removal) = &plan.removal {
-            self.lives[removal.zone] = 2;
+            self.incarnations[removal.zone] = 2;
         }
         let counts = std::mem::take(&mut *self.world.counts.lock());
         // A new store gets different bodies.
@@ -194,7 +202,7 @@ impl Run {
         if let Some(removal) = plan.removal.as_ref().filter(|removal| removal.when == When::Stopped) {
             taking(removal).await;
         }
-        let service = Service::try_start(&self.home).await.map_err(|said| format!("it does not start: {said}"))?;
+        let service = Service::try_start(&self.home).await.map_err(|output| format!("it does not start: {output}"))?;
         let back = async {
             if let Some((removal, When::Back(after))) = plan.removal.as_ref().map(|removal| (removal, removal.when)) {
                 tokio::time::sleep(after).await;
@@ -223,7 +231,7 @@ fn bytes_below(directory: &Path) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_survives_kills_and_a_lost_zone() {
+async fn acknowledged_writes_survive_kills_and_a_lost_zone() {
     let seed = seed::of_run("crash");
     let mut run = Run::new(seed);
     let mut service = Service::start(&run.home).await;
@@ -231,7 +239,7 @@ async fn what_was_acknowledged_survives_kills_and_a_lost_zone() {
     let start = tokio::time::Instant::now();
     let rounds: Option<u64> = std::env::var("CAIRN_TRIALS_ROUNDS").ok().and_then(|text| text.parse().ok());
     let rounds = rounds.or(seed::is_long().then_some(ROUNDS_LONG));
-    let is_due = |round: u64| rounds.map_or_else(|| start.elapsed() < GATE_TIME, |rounds| round < rounds);
+    let is_due = |round: u64| rounds.map_or_else(|| start.elapsed() < DEFAULT_DURATION, |rounds| round < rounds);
     let mut removals = 0;
     while is_due(run.round) {
         let plan = Plan::draw(&mut run.random);
@@ -248,7 +256,7 @@ async fn what_was_acknowledged_survives_kills_and_a_lost_zone() {
         }
         run.round += 1;
     }
-    let waited = service.until_whole(run.lives).await;
+    let waited = service.until_replicated(run.incarnations).await;
     let mut text = format!(
         "crash: {} kills, {removals} zones removed, {} stores, in {:.0} s\n",
         run.round,

@@ -129,11 +129,11 @@ pub fn explain(first: &State, operations: &[Operation], last: &State, is_version
     if search.from(&none, first) {
         return Ok(());
     }
-    let mut words = format!("no order of these requests leads from {first:?}\nto {last:?}\n");
+    let mut message = format!("no order of these requests leads from {first:?}\nto {last:?}\n");
     for operation in operations {
-        let _ = writeln!(words, "  {operation:?}");
+        let _ = writeln!(message, "  {operation:?}");
     }
-    Err(words)
+    Err(message)
 }
 
 struct Search<'a> {
@@ -171,7 +171,7 @@ impl Search<'_> {
 
 /// Tests the checker on small histories that each contain one violation.
 #[test]
-fn the_judge_sees_what_cannot_be() {
+fn the_checker_rejects_impossible_histories() {
     let put = |begun, ended, id| Operation { begun, ended, action: Action::Put(Condition::Always, id), version: None };
     let saw = |begun, ended, seen| Operation { begun, ended: Some(ended), action: Action::Saw(seen), version: None };
     let holds = |id: ValueId| vec![Version { id: None, content: Content::Value(id) }];

@@ -104,11 +104,11 @@ impl Values {
     }
 
     /// Returns the value that a GET or HEAD response identifies. Fails if it was never written or has the wrong ETag.
-    pub fn named(&self, answer: &TestResponse) -> Result<(ValueId, Arc<Value>), String> {
-        let named = answer.header(NAME).and_then(|text| text.parse().ok());
-        let id: ValueId = named.ok_or_else(|| format!("an object without its metadata: {:?}", answer.headers))?;
+    pub fn named(&self, response: &TestResponse) -> Result<(ValueId, Arc<Value>), String> {
+        let named = response.header(NAME).and_then(|text| text.parse().ok());
+        let id: ValueId = named.ok_or_else(|| format!("an object without its metadata: {:?}", response.headers))?;
         let value = self.get(id).ok_or_else(|| format!("the object {id} was never written"))?;
-        let etag = answer.header("etag").map(|etag| etag.trim_matches('"'));
+        let etag = response.header("etag").map(|etag| etag.trim_matches('"'));
         if etag != Some(value.etag.as_str()) {
             return Err(format!("the object {id} has the ETag {etag:?} and not {}", value.etag));
         }
@@ -116,10 +116,10 @@ impl Values {
     }
 
     /// Verifies the bytes, length, ETag and metadata of a GET response. `range` is half-open.
-    pub fn verify(&self, answer: &TestResponse, range: Option<(usize, usize)>) -> Result<ValueId, String> {
-        let (id, value) = self.named(answer)?;
+    pub fn verify(&self, response: &TestResponse, range: Option<(usize, usize)>) -> Result<ValueId, String> {
+        let (id, value) = self.named(response)?;
         let mut at = 0;
-        let mut left = answer.body.as_slice();
+        let mut left = response.body.as_slice();
         for (number, length) in &value.pieces {
             let (from, to) = range.unwrap_or((0, usize::MAX));
             let (from, to) = (from.clamp(at, at + length) - at, to.clamp(at, at + length) - at);

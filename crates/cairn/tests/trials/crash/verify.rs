@@ -7,14 +7,14 @@ use std::time::Duration;
 use cairn_testkit::s3_client::{S3Request, TestResponse, path};
 use rand::Rng;
 
-use super::client::judge_parts;
+use super::client::check_parts;
 use super::model::{Action, Content, State, Version, explain};
-use super::world::{BUCKETS, Fate, KEYS, Part, Place, World, key};
+use super::world::{BUCKETS, KEYS, Part, Place, UploadState, World, key};
 use crate::connection::Connection;
 use crate::seed::Random;
 
 /// How long a request is retried after a start with only two zones.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_DEADLINE: Duration = Duration::from_secs(30);
 /// The most versions of a key that are kept for the next round.
 const VERSIONS_MAX: usize = 12;
 
@@ -37,17 +37,17 @@ type Verdict<T> = Result<T, String>;
 impl Verifier<'_> {
     /// Sends a request, and retries server errors and connection failures.
     pub async fn ask(&mut self, request: &S3Request) -> Verdict<TestResponse> {
-        let end = tokio::time::Instant::now() + PATIENCE;
+        let end = tokio::time::Instant::now() + RETRY_DEADLINE;
         loop {
-            let answer = match self.connection.send(request).await {
-                Ok(answer) if answer.status < 500 => return Ok(answer),
-                Ok(answer) => format!("{} {}", answer.status, answer.text()),
+            let response = match self.connection.send(request).await {
+                Ok(response) if response.status < 500 => return Ok(response),
+                Ok(response) => format!("{} {}", response.status, response.text()),
                 Err(error) => error.to_string(),
             };
             self.world.count("retries after the restart");
             if tokio::time::Instant::now() > end {
                 return Err(format!(
-                    "still failing after {PATIENCE:?}: {} {} {:?}: {answer}",
+                    "still failing after {RETRY_DEADLINE:?}: {} {} {:?}: {response}",
                     request.method, request.path, request.query
                 ));
             }
@@ -55,12 +55,12 @@ impl Verifier<'_> {
         }
     }
 
-    async fn ask_well(&mut self, request: S3Request, status: u16) -> Verdict<TestResponse> {
-        let answer = self.ask(&request).await?;
-        if answer.status == status {
-            return Ok(answer);
+    async fn expect_status(&mut self, request: S3Request, status: u16) -> Verdict<TestResponse> {
+        let response = self.ask(&request).await?;
+        if response.status == status {
+            return Ok(response);
         }
-        Err(format!("{} {} {:?}: {} {}", request.method, request.path, request.query, answer.status, answer.text()))
+        Err(format!("{} {} {:?}: {} {}", request.method, request.path, request.query, response.status, response.text()))
     }
 
     /// Checks everything. The observed state becomes the initial state of the next round.
@@ -80,7 +80,7 @@ impl Verifier<'_> {
             let first = states.get(&place).unwrap_or(&nothing);
             let last = seen.get(&place).unwrap_or(&nothing);
             let operations = history.get(&place).map(Vec::as_slice).unwrap_or_default();
-            explain(first, operations, last, place.0 == 1).map_err(|words| format!("{place:?}: {words}"))?;
+            explain(first, operations, last, place.0 == 1).map_err(|message| format!("{place:?}: {message}"))?;
         }
         self.trim(&mut seen).await?;
         *self.world.states.lock() = seen;
@@ -97,10 +97,10 @@ impl Verifier<'_> {
             if !token.is_empty() {
                 request = request.query("continuation-token", &token);
             }
-            let answer = self.ask_well(request, 200).await?;
-            let etags = answer.elements("ETag").into_iter().map(|etag| etag.replace("&quot;", "").replace('"', ""));
-            listed.extend(answer.elements("Key").into_iter().zip(etags.zip(answer.elements("Size"))));
-            match answer.element("NextContinuationToken") {
+            let response = self.expect_status(request, 200).await?;
+            let etags = response.elements("ETag").into_iter().map(|etag| etag.replace("&quot;", "").replace('"', ""));
+            listed.extend(response.elements("Key").into_iter().zip(etags.zip(response.elements("Size"))));
+            match response.element("NextContinuationToken") {
                 Some(next) => token = next,
                 None => break,
             }
@@ -116,12 +116,12 @@ impl Verifier<'_> {
         if let Some(version) = version {
             request = request.query("versionId", version);
         }
-        let answer = self.ask_well(request, 200).await?;
+        let response = self.expect_status(request, 200).await?;
         let wrong = |what: String| format!("{place:?} {version:?}: {what}");
-        let id = self.world.values.verify(&answer, None).map_err(wrong)?;
-        let etag = answer.header("etag").unwrap_or_default().trim_matches('"').to_owned();
-        if *listed != (etag, answer.body.len().to_string()) {
-            return Err(wrong(format!("listed as {listed:?}, and read with {:?}", answer.headers)));
+        let id = self.world.values.verify(&response, None).map_err(wrong)?;
+        let etag = response.header("etag").unwrap_or_default().trim_matches('"').to_owned();
+        if *listed != (etag, response.body.len().to_string()) {
+            return Err(wrong(format!("listed as {listed:?}, and read with {:?}", response.headers)));
         }
         self.world.count("objects read whole after a restart");
         Ok(id)
@@ -136,7 +136,7 @@ impl Verifier<'_> {
                 let id = self.read(&place, None, listed).await?;
                 states.push((place.1, vec![Version { id: None, content: Content::Value(id) }]));
             } else {
-                self.ask_well(S3Request::new("GET", path(BUCKETS[0], &place.1)), 404).await?;
+                self.expect_status(S3Request::new("GET", path(BUCKETS[0], &place.1)), 404).await?;
             }
         }
         if states.len() == listed.len() { Ok(states) } else { Err(format!("a listing has unknown keys: {listed:?}")) }
@@ -151,12 +151,12 @@ impl Verifier<'_> {
             if let Some((key, version)) = &marker {
                 request = request.query("key-marker", key).query("version-id-marker", version);
             }
-            let answer = self.ask_well(request, 200).await?;
-            versions.extend(parse_versions(&answer)?);
-            if answer.element("IsTruncated").as_deref() != Some("true") {
+            let response = self.expect_status(request, 200).await?;
+            versions.extend(parse_versions(&response)?);
+            if response.element("IsTruncated").as_deref() != Some("true") {
                 break;
             }
-            marker = answer.element("NextKeyMarker").zip(answer.element("NextVersionIdMarker"));
+            marker = response.element("NextKeyMarker").zip(response.element("NextVersionIdMarker"));
             if marker.is_none() {
                 return Err("a truncated version listing has no markers".to_owned());
             }
@@ -177,7 +177,7 @@ impl Verifier<'_> {
                     return Err(format!("{key}: {:?} of versions, {:?} of objects", listed.object, objects.get(&key)));
                 }
                 if listed.object.is_none() {
-                    self.ask_well(S3Request::new("GET", path(BUCKETS[1], &key)), 404).await?;
+                    self.expect_status(S3Request::new("GET", path(BUCKETS[1], &key)), 404).await?;
                 }
                 states.push((key.clone(), State::new()));
             }
@@ -201,7 +201,7 @@ impl Verifier<'_> {
                     versions.retain(|known| *known != id);
                 }
                 let request = S3Request::new("DELETE", path(BUCKETS[place.0], &place.1)).query("versionId", &id);
-                self.ask_well(request, 204).await?;
+                self.expect_status(request, 204).await?;
             }
         }
         Ok(())
@@ -216,13 +216,13 @@ impl Verifier<'_> {
             if let Some((key, upload)) = &marker {
                 request = request.query("key-marker", key).query("upload-id-marker", upload);
             }
-            let answer = self.ask_well(request, 200).await?;
-            let places = answer.elements("Key").into_iter().map(|key| (bucket, key));
-            listed.extend(places.zip(answer.elements("UploadId")));
-            if answer.element("IsTruncated").as_deref() != Some("true") {
+            let response = self.expect_status(request, 200).await?;
+            let places = response.elements("Key").into_iter().map(|key| (bucket, key));
+            listed.extend(places.zip(response.elements("UploadId")));
+            if response.element("IsTruncated").as_deref() != Some("true") {
                 return Ok(listed);
             }
-            marker = answer.element("NextKeyMarker").zip(answer.element("NextUploadIdMarker"));
+            marker = response.element("NextKeyMarker").zip(response.element("NextUploadIdMarker"));
         }
     }
 
@@ -242,22 +242,22 @@ impl Verifier<'_> {
                 _ => return Err(format!("listed twice: {upload:?}")),
             };
             let request = S3Request::new("GET", path(BUCKETS[upload.place.0], &upload.place.1)).query("uploadId", &upload.id);
-            let answer = self.ask(&request).await?;
-            if answer.status != if is_there { 200 } else { 404 } {
-                return Err(format!("in the list of uploads: {is_there}, its own answer: {}; {upload:?}", answer.status));
+            let response = self.ask(&request).await?;
+            if response.status != if is_there { 200 } else { 404 } {
+                return Err(format!("in the list of uploads: {is_there}, its own answer: {}; {upload:?}", response.status));
             }
-            match (upload.fate, is_there) {
-                (Fate::Open, false) => return Err(format!("an upload is gone: {upload:?}")),
-                (Fate::Completed | Fate::Aborted, true) => return Err(format!("an upload is back: {upload:?}")),
-                (Fate::Completing, _) => self.settle(&upload.place, upload.value, !is_there),
+            match (upload.state, is_there) {
+                (UploadState::Open, false) => return Err(format!("an upload is gone: {upload:?}")),
+                (UploadState::Completed | UploadState::Aborted, true) => return Err(format!("an upload is back: {upload:?}")),
+                (UploadState::Completing, _) => self.settle(&upload.place, upload.value, !is_there),
                 _ => {}
             }
             if is_there {
-                judge_parts(&self.world.values, &upload, &answer)?;
-                upload.fate = Fate::Open;
+                check_parts(&self.world.values, &upload, &response)?;
+                upload.state = UploadState::Open;
                 for (number, part) in &mut upload.parts {
-                    let shown = answer.elements("PartNumber").iter().position(|shown| *shown == number.to_string());
-                    let etag = shown.and_then(|index| answer.elements("ETag").get(index).cloned()).unwrap_or_default();
+                    let shown = response.elements("PartNumber").iter().position(|shown| *shown == number.to_string());
+                    let etag = shown.and_then(|index| response.elements("ETag").get(index).cloned()).unwrap_or_default();
                     let is = |piece: &(u64, usize)| etag.contains(&self.world.values.piece_etag(piece.0, piece.1));
                     *part = Part {
                         acknowledged: part.acknowledged.iter().chain(&part.unknown).copied().find(is),
@@ -275,7 +275,7 @@ impl Verifier<'_> {
         }
         for ((bucket, key), id) in listed {
             let request = S3Request::new("DELETE", path(BUCKETS[bucket], &key)).query("uploadId", id);
-            self.ask_well(request, 204).await?;
+            self.expect_status(request, 204).await?;
         }
         *self.world.uploads.lock() = kept;
         Ok(())
@@ -296,8 +296,8 @@ impl Verifier<'_> {
 }
 
 /// Parses versions and delete markers in response order.
-fn parse_versions(answer: &TestResponse) -> Verdict<Vec<(String, Listed)>> {
-    let text = answer.text();
+fn parse_versions(response: &TestResponse) -> Verdict<Vec<(String, Listed)>> {
+    let text = response.text();
     let mut versions = Vec::new();
     for entry in text.split("<Version>").flat_map(|rest| rest.split("<DeleteMarker>")).skip(1) {
         let element = |name: &str| {

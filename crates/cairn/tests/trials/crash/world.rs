@@ -41,7 +41,7 @@ pub struct Part {
 
 /// The state of a multipart upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum UploadState {
     Open,
     /// A completion has an unknown outcome.
     Completing,
@@ -59,7 +59,7 @@ pub struct Upload {
     /// The value of the completed object.
     pub value: ValueId,
     pub parts: BTreeMap<u32, Part>,
-    pub fate: Fate,
+    pub state: UploadState,
 }
 
 pub struct World {

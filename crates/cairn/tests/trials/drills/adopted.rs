@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::Output;
 
 use super::LENGTHS;
-use super::scene::{Scene, contents, copy, replace, zone};
-use crate::service::{Home, Service, ZONES, remove};
+use super::scene::{Fixture, contents, copy, replace, zone};
+use crate::service::{Service, TestDirectory, ZONES, remove};
 
 /// Marks these zones as mount points in an identity file, since a test cannot mount file systems.
 fn note_mounts(directory: &Path, mounted: &[usize]) {
@@ -20,32 +20,32 @@ fn note_mounts(directory: &Path, mounted: &[usize]) {
     std::fs::write(&path, format!("{body}\ncrc32c {:08x}\n", crc32c::crc32c(body.as_bytes()))).unwrap();
 }
 
-fn note_everywhere(home: &Home, mounted: &[usize]) {
+fn note_everywhere(home: &TestDirectory, mounted: &[usize]) {
     (0..3).map(|zone| home.zone(zone)).filter(|zone| zone.join("identity").exists()).for_each(|zone| note_mounts(&zone, mounted));
 }
 
-fn adopt(home: &Home, line: &str) -> Output {
+fn adopt(home: &TestDirectory, line: &str) -> Output {
     home.run_admin(&format!("zone adopt-directory {line}"))
 }
 
 /// Checks that the command fails with this message and changes nothing.
-fn is_refused(home: &Home, line: &str, words: &str) {
+fn is_refused(home: &TestDirectory, line: &str, message: &str) {
     let before = contents(&home.data());
     let Output { status, stdout, stderr } = adopt(home, line);
-    let said = String::from_utf8(stderr).unwrap();
-    assert_eq!((status.code(), stdout.len()), (Some(1), 0), "{line}: {said}");
-    assert!(said.contains(words) && said.contains("Nothing was changed."), "{line}: {words:?} is missing in:\n{said}");
+    let output = String::from_utf8(stderr).unwrap();
+    assert_eq!((status.code(), stdout.len()), (Some(1), 0), "{line}: {output}");
+    assert!(output.contains(message) && output.contains("Nothing was changed."), "{line}: {message:?} is missing in:\n{output}");
     assert!(contents(&home.data()) == before, "{line}: refused, and something was changed");
 }
 
 /// Checks that the command is a dry run without `--confirm`, and changes only identity files with it.
-fn is_done(home: &Home, line: &str, words: &str) {
+fn is_done(home: &TestDirectory, line: &str, message: &str) {
     let before = contents(&home.data());
-    let said = home.admin(&format!("zone adopt-directory {line}"));
-    assert!(said.contains(words) && said.contains("Nothing was changed. To proceed"), "{said}");
+    let output = home.admin(&format!("zone adopt-directory {line}"));
+    assert!(output.contains(message) && output.contains("Nothing was changed. To proceed"), "{output}");
     assert!(contents(&home.data()) == before, "the dry run changed something");
-    let said = home.admin(&format!("zone adopt-directory {line} --confirm"));
-    assert!(said.contains(words) && said.contains("Done: the directory no longer has to be a mount point."), "{said}");
+    let output = home.admin(&format!("zone adopt-directory {line} --confirm"));
+    assert!(output.contains(message) && output.contains("Done: the directory no longer has to be a mount point."), "{output}");
     let after = contents(&home.data());
     let differs = |path: &&std::path::PathBuf| before.get(*path) != after.get(*path);
     let changed: Vec<_> = before.keys().chain(after.keys()).filter(differs).collect();
@@ -56,8 +56,8 @@ const OFF_ITS_MOUNT: &str =
     "its file system is not mounted: the directory used to be a mount point and is now on its parent's file system";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_zone_that_left_its_mount_is_let_in_again() {
-    let (mut scene, service) = Scene::new("adopted").await;
+async fn a_zone_that_left_its_mount_can_be_adopted() {
+    let (mut scene, service) = Fixture::new("adopted").await;
     service.stop().await;
     let gland = zone("gland");
     is_refused(&scene.home, "gland", "was not a mount point when it was last used");
@@ -71,36 +71,36 @@ async fn a_zone_that_left_its_mount_is_let_in_again() {
     is_done(&scene.home, "gland", "which matches the other zones' records. The zone resumes from there");
     let service = Service::start(&scene.home).await;
     scene.until_status("gland    voting  incarnation 1").await;
-    scene.whole_in_three(service, gland).await;
+    scene.assert_replicated(service, gland).await;
 }
 
-fn is_refused_while_it_serves(home: &Home) {
-    let said = adopt(home, "gland --confirm");
-    assert_eq!(said.status.code(), Some(1));
-    let said = String::from_utf8(said.stderr).unwrap();
-    assert!(said.contains("another process is using"), "{said}");
+fn is_refused_while_it_serves(home: &TestDirectory) {
+    let output = adopt(home, "gland --confirm");
+    assert_eq!(output.status.code(), Some(1));
+    let output = String::from_utf8(output.stderr).unwrap();
+    assert!(output.contains("another process is using"), "{output}");
 }
 
 /// All three zones were moved together.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_that_left_its_mounts_is_let_in_again() {
-    let (mut scene, service) = Scene::new("adopted-all").await;
+async fn a_store_that_left_its_mounts_can_be_adopted() {
+    let (mut scene, service) = Fixture::new("adopted-all").await;
     service.stop().await;
     note_everywhere(&scene.home, &[0, 1, 2]);
-    let said = Service::try_start(&scene.home).await.err().unwrap();
-    assert_eq!(said.matches(OFF_ITS_MOUNT).count(), 3, "{said}");
+    let output = Service::try_start(&scene.home).await.err().unwrap();
+    assert_eq!(output.matches(OFF_ITS_MOUNT).count(), 3, "{output}");
     is_refused(&scene.home, "geneva gland --confirm", &format!("lucerne: {OFF_ITS_MOUNT}"));
     is_done(&scene.home, "geneva gland lucerne", "geneva: ");
     let service = Service::start(&scene.home).await;
     scene.write(&service, "later", &LENGTHS).await;
-    scene.whole_in_three(service, zone("lucerne")).await;
+    scene.assert_replicated(service, zone("lucerne")).await;
 }
 
 /// Adoption must reject an old copy, another zone's or store's directory, and a directory that the other zones cannot vouch for.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_zones_own_and_newest_directory_is_let_in() {
-    let (mut scene, service) = Scene::new("adopted-hostile").await;
-    let home = Home::new("adopted-stranger");
+async fn only_a_zones_own_and_newest_directory_can_be_adopted() {
+    let (mut scene, service) = Fixture::new("adopted-hostile").await;
+    let home = TestDirectory::new("adopted-stranger");
     Service::start(&home).await.stop().await;
     let (gland, lucerne) = (zone("gland"), zone("lucerne"));
     service.stop().await;
@@ -110,7 +110,7 @@ async fn only_a_zones_own_and_newest_directory_is_let_in() {
     copy(&scene.home.zone(lucerne), &older);
     let service = Service::start(&scene.home).await;
     scene.write(&service, "later", &LENGTHS).await;
-    service.until_whole(scene.lives).await;
+    service.until_replicated(scene.incarnations).await;
     service.stop().await;
     note_everywhere(&scene.home, &[gland]);
     let own = scene.home.beside("own");
@@ -152,8 +152,8 @@ async fn only_a_zones_own_and_newest_directory_is_let_in() {
     is_done(&scene.home, "gland", "is empty, so the zone will be rebuilt from the other two.");
     assert!(!place.exists());
     let service = Service::start(&scene.home).await;
-    scene.lives[gland] = 2;
+    scene.incarnations[gland] = 2;
     scene.until_status("gland    voting  incarnation 2").await;
-    scene.whole_in_three(service, gland).await;
+    scene.assert_replicated(service, gland).await;
     assert_eq!(ZONES.len(), 3);
 }

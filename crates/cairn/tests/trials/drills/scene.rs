@@ -9,32 +9,32 @@ use md5::{Digest, Md5};
 
 use crate::connection::Connection;
 use crate::seed;
-use crate::service::{Home, Service, ZONES, at_last, remove};
+use crate::service::{Service, TestDirectory, ZONES, eventually, remove};
 
 /// How long a message may take to appear.
-const WORDS_MAX: Duration = Duration::from_secs(30);
+const MESSAGE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// The store of one drill.
-pub struct Scene {
-    pub home: Home,
+pub struct Fixture {
+    pub home: TestDirectory,
     seed: u64,
     /// The acknowledged objects: each key's body number and length.
     objects: BTreeMap<String, (u64, usize)>,
     /// The expected incarnation of each zone.
-    pub lives: [u64; 3],
+    pub incarnations: [u64; 3],
     number: u64,
 }
 
-impl Scene {
+impl Fixture {
     /// Creates a store with inline, single-chunk and multi-chunk objects.
     pub async fn new(drill: &str) -> (Self, Service) {
-        let home = Home::new(drill);
+        let home = TestDirectory::new(drill);
         let service = Service::start(&home).await;
-        let mut scene = Self { home, seed: seed::of_run(drill), objects: BTreeMap::new(), lives: [1; 3], number: 0 };
+        let mut scene = Self { home, seed: seed::of_run(drill), objects: BTreeMap::new(), incarnations: [1; 3], number: 0 };
         let made = Connection::new(service.root.clone()).send(&S3Request::new("PUT", path("drill", ""))).await.unwrap();
         assert_eq!(made.status, 200, "{}", made.text());
         scene.write(&service, "first", &[0, 10, 4000, 70_000, 300_000, 9_000_000]).await;
-        service.until_whole(scene.lives).await;
+        service.until_replicated(scene.incarnations).await;
         (scene, service)
     }
 
@@ -45,8 +45,8 @@ impl Scene {
             self.number += 1;
             let key = format!("{name}/{length}");
             let put = S3Request::new("PUT", path("drill", &key)).body(seed::body(self.seed, self.number, *length));
-            let answer = connection.send(&put).await.unwrap();
-            assert_eq!(answer.status, 200, "{key}: {}", answer.text());
+            let response = connection.send(&put).await.unwrap();
+            assert_eq!(response.status, 200, "{key}: {}", response.text());
             self.objects.insert(key, (self.number, *length));
         }
     }
@@ -55,10 +55,10 @@ impl Scene {
     pub async fn read(&self, service: &Service) {
         let mut connection = Connection::new(service.root.clone());
         for (key, (number, length)) in &self.objects {
-            let answer = connection.send(&S3Request::new("GET", path("drill", key))).await;
-            let answer = answer.unwrap_or_else(|error| panic!("{key}: {error}\n{}", self.home.log()));
-            assert_eq!(answer.status, 200, "{key}: {}", answer.text());
-            assert!(answer.body == seed::body(self.seed, *number, *length), "{key} has other bytes");
+            let response = connection.send(&S3Request::new("GET", path("drill", key))).await;
+            let response = response.unwrap_or_else(|error| panic!("{key}: {error}\n{}", self.home.log()));
+            assert_eq!(response.status, 200, "{key}: {}", response.text());
+            assert!(response.body == seed::body(self.seed, *number, *length), "{key} has other bytes");
         }
         let listed = connection.send(&S3Request::new("GET", path("drill", "")).query("list-type", "2")).await.unwrap();
         assert_eq!(listed.elements("Key"), self.objects.keys().cloned().collect::<Vec<_>>());
@@ -66,17 +66,17 @@ impl Scene {
 
     /// Checks that all objects are readable, that `zone status` reports a healthy store with equal chunk counts, and that the
     /// drilled zone alone can serve everything.
-    pub async fn whole_in_three(&self, service: Service, drilled: usize) {
+    pub async fn assert_replicated(&self, service: Service, drilled: usize) {
         self.read(&service).await;
-        service.until_whole(self.lives).await;
+        service.until_replicated(self.incarnations).await;
         let status = service.status().await;
         let counts: Vec<_> = status["zones"].as_array().unwrap().iter().map(|zone| zone["chunks"]["count"].clone()).collect();
         assert!(counts.iter().all(|count| *count == counts[0]), "{status:#}");
-        self.stands_alone(service, drilled).await;
+        self.assert_zone_serves_alone(service, drilled).await;
     }
 
     /// Corrupts every chunk in the other two zones and reads everything from the drilled one.
-    pub async fn stands_alone(&self, service: Service, drilled: usize) {
+    pub async fn assert_zone_serves_alone(&self, service: Service, drilled: usize) {
         service.stop().await;
         for other in (0..3).filter(|other| *other != drilled) {
             assert!(flip(&self.home.zone(other).join("segments"), 16 << 10) > 100);
@@ -90,13 +90,13 @@ impl Scene {
     ///
     /// A zone that serves no reads applies its log lazily, and shutdown does not wait for that. After a short run the object may
     /// be only in the log, and the next start applies it.
-    pub async fn stop_and_rot_small_object(&self, service: Service, zone: usize) {
+    pub async fn stop_and_corrupt_inline_object(&self, service: Service, zone: usize) {
         service.stop().await;
         let bodies = self.home.zone(zone).join("checkpoint-0/tree/blobs");
-        at_last("the small object is in the checkpoint", async || {
+        eventually("the small object is in the checkpoint", async || {
             if files(&bodies).is_empty() {
                 let service = Service::start(&self.home).await;
-                service.until_whole(self.lives).await;
+                service.until_replicated(self.incarnations).await;
                 service.stop().await;
             }
             !files(&bodies).is_empty()
@@ -106,23 +106,23 @@ impl Scene {
     }
 
     /// Waits until the gateway's log contains the text.
-    pub async fn until_logged(&self, words: &str) {
-        let end = tokio::time::Instant::now() + WORDS_MAX;
-        while !self.home.log().contains(words) {
-            assert!(tokio::time::Instant::now() < end, "never logged: {words}\n{}", self.home.log());
+    pub async fn until_logged(&self, message: &str) {
+        let end = tokio::time::Instant::now() + MESSAGE_DEADLINE;
+        while !self.home.log().contains(message) {
+            assert!(tokio::time::Instant::now() < end, "never logged: {message}\n{}", self.home.log());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
     /// Waits until `cairn admin zone status` contains the text, and returns its output.
-    pub async fn until_status(&self, words: &str) -> String {
-        let end = tokio::time::Instant::now() + WORDS_MAX;
+    pub async fn until_status(&self, message: &str) -> String {
+        let end = tokio::time::Instant::now() + MESSAGE_DEADLINE;
         loop {
             let text = self.home.admin("zone status");
-            if text.contains(words) {
+            if text.contains(message) {
                 return text;
             }
-            assert!(tokio::time::Instant::now() < end, "never shown: {words}\n{text}\n{}", self.home.log());
+            assert!(tokio::time::Instant::now() < end, "never shown: {message}\n{text}\n{}", self.home.log());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }

@@ -12,10 +12,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::LENGTHS;
-use super::scene::{Scene, contents, zone};
+use super::scene::{Fixture, contents, zone};
 use crate::connection::Connection;
 use crate::seed;
-use crate::service::{Home, Service};
+use crate::service::{Service, TestDirectory};
 
 /// Concurrent clients.
 const CLIENTS: u64 = 6;
@@ -64,9 +64,9 @@ impl Load {
                     let (key, length) = (number.to_string(), LOAD_LENGTHS[random.random_range(0..LOAD_LENGTHS.len())]);
                     let request = S3Request::new("PUT", path("load", &key)).body(seed::body(seed, number, length));
                     let sent = Instant::now();
-                    let answer = connection.send(&request).await;
+                    let response = connection.send(&request).await;
                     let (status, text) =
-                        answer.map_or_else(|error| (0, error.to_string()), |answer| (answer.status, answer.text()));
+                        response.map_or_else(|error| (0, error.to_string()), |response| (response.status, response.text()));
                     puts.lock().push(Put { key, number, length, sent, answered: Instant::now(), status, text });
                     let read = {
                         let puts = puts.lock();
@@ -75,10 +75,10 @@ impl Load {
                     };
                     let Some((key, number, length)) = read else { continue };
                     // A read may return the right bytes, an error or a truncated body, but never wrong bytes or 404.
-                    if let Ok(answer) = connection.send(&S3Request::new("GET", path("load", &key))).await {
-                        let is_right = answer.status == 200 && answer.body == seed::body(seed, number, length);
-                        if !is_right && !(500..=503).contains(&answer.status) {
-                            wrong.lock().push(format!("{key}: {} with {} bytes", answer.status, answer.body.len()));
+                    if let Ok(response) = connection.send(&S3Request::new("GET", path("load", &key))).await {
+                        let is_right = response.status == 200 && response.body == seed::body(seed, number, length);
+                        if !is_right && !(500..=503).contains(&response.status) {
+                            wrong.lock().push(format!("{key}: {} with {} bytes", response.status, response.body.len()));
                         }
                     }
                 }
@@ -111,18 +111,18 @@ impl Load {
 async fn judge(service: &Service, seed: u64, puts: &[Put]) {
     let mut connection = Connection::new(service.root.clone());
     for put in puts {
-        let answer = connection.send(&S3Request::new("GET", path("load", &put.key))).await.unwrap();
+        let response = connection.send(&S3Request::new("GET", path("load", &put.key))).await.unwrap();
         let Put { key, number, length, status, text, .. } = put;
-        match (*status, answer.status) {
+        match (*status, response.status) {
             (503, 200) => panic!("{key} was refused ({text}), and is there"),
-            (_, 200) => assert!(answer.body == seed::body(seed, *number, *length), "{key}: {status}, and other bytes"),
-            (200, other) => panic!("{key} was acknowledged and is lost: {other}: {}", answer.text()),
+            (_, 200) => assert!(response.body == seed::body(seed, *number, *length), "{key}: {status}, and other bytes"),
+            (200, other) => panic!("{key} was acknowledged and is lost: {other}: {}", response.text()),
             (_, other) => assert_eq!(other, 404, "{key}"),
         }
     }
 }
 
-fn two_gone(home: &Home) -> [(PathBuf, PathBuf); 2] {
+fn two_gone(home: &TestDirectory) -> [(PathBuf, PathBuf); 2] {
     ["geneva", "gland"].map(|name| (home.zone(zone(name)), home.beside(&format!("gone-{name}"))))
 }
 
@@ -139,17 +139,17 @@ fn put_back(gone: &[(PathBuf, PathBuf)]) {
 }
 
 /// Checks that a start with one zone fails with an explanation and changes nothing.
-async fn is_refused(scene: &Scene) {
+async fn is_refused(scene: &Fixture) {
     let before = contents(&scene.home.data());
     for _ in 0..2 {
-        let said = Service::try_start(&scene.home).await.err().unwrap();
-        for words in [
+        let output = Service::try_start(&scene.home).await.err().unwrap();
+        for message in [
             "The store needs two zones that can vote, and 1 can. Nothing was changed.",
             "geneva: empty",
             "gland: empty",
             "lucerne: has a log up to batch ",
         ] {
-            assert!(said.contains(words), "{words:?} is missing in:\n{said}");
+            assert!(output.contains(message), "{message:?} is missing in:\n{output}");
         }
         assert!(contents(&scene.home.data()) == before, "a refused start has changed something");
     }
@@ -157,7 +157,7 @@ async fn is_refused(scene: &Scene) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_zones_are_gone_while_nothing_runs() {
-    let (mut scene, service) = Scene::new("two-gone").await;
+    let (mut scene, service) = Fixture::new("two-gone").await;
     service.stop().await;
     let gone = two_gone(&scene.home);
     take_away(&gone);
@@ -165,7 +165,7 @@ async fn two_zones_are_gone_while_nothing_runs() {
     put_back(&gone);
     let service = Service::start(&scene.home).await;
     scene.write(&service, "later", &LENGTHS).await;
-    scene.whole_in_three(service, zone("geneva")).await;
+    scene.assert_replicated(service, zone("geneva")).await;
 }
 
 /// Checks that an inline PUT, a chunked PUT and a DELETE all fail with an explanation.
@@ -181,16 +181,16 @@ async fn writes_are_refused(service: &Service, moment: &str) {
         tokio::spawn(async move { connection.send(&request).await.unwrap() })
     });
     for sent in sending {
-        let answer: TestResponse = sent.await.unwrap();
-        assert_eq!((answer.status, answer.code().as_str()), (503, "ServiceUnavailable"), "{}", answer.text());
-        let said = answer.text();
-        assert!(said.contains("of the three zones can be written, and two are needed"), "{said}");
+        let response: TestResponse = sent.await.unwrap();
+        assert_eq!((response.status, response.code().as_str()), (503, "ServiceUnavailable"), "{}", response.text());
+        let output = response.text();
+        assert!(output.contains("of the three zones can be written, and two are needed"), "{output}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_zones_go_while_it_serves_and_come_back() {
-    let (scene, service) = Scene::new("two-gone-running").await;
+    let (scene, service) = Fixture::new("two-gone-running").await;
     let gone = two_gone(&scene.home);
     let load = Load::start(seed::of_run("two-gone load"), &service.root).await;
     load.until_acknowledged(Instant::now(), 20).await;
@@ -214,7 +214,7 @@ async fn two_zones_go_while_it_serves_and_come_back() {
     put_back(&gone);
     load.until_acknowledged(back, 20).await;
     // The incarnations are unchanged: no zone lost data or was rebuilt.
-    service.until_whole(scene.lives).await;
+    service.until_replicated(scene.incarnations).await;
     let status = service.status().await;
     assert!((0..3).all(|zone| status["zones"][zone]["incarnation"] == 1), "{status:#}");
     let (seed, puts) = load.stop().await;
@@ -227,12 +227,12 @@ async fn two_zones_go_while_it_serves_and_come_back() {
     judge(&service, seed, &puts).await;
     // Rejected writes left orphans in the remaining zone, so the chunk counts differ until they are collected.
     scene.read(&service).await;
-    scene.stands_alone(service, zone("gland")).await;
+    scene.assert_zone_serves_alone(service, zone("gland")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_zones_go_while_it_serves_and_it_is_killed() {
-    let (mut scene, service) = Scene::new("two-gone-killed").await;
+    let (mut scene, service) = Fixture::new("two-gone-killed").await;
     let gone = two_gone(&scene.home);
     let load = Load::start(seed::of_run("two-gone load"), &service.root).await;
     load.until_acknowledged(Instant::now(), 20).await;
@@ -247,8 +247,8 @@ async fn two_zones_go_while_it_serves_and_it_is_killed() {
     let service = Service::start(&scene.home).await;
     judge(&service, seed, &puts).await;
     scene.write(&service, "later", &LENGTHS).await;
-    service.until_whole(scene.lives).await;
+    service.until_replicated(scene.incarnations).await;
     let status = service.status().await;
     assert!((0..3).all(|zone| status["zones"][zone]["incarnation"] == 1), "{status:#}");
-    scene.stands_alone(service, zone("geneva")).await;
+    scene.assert_zone_serves_alone(service, zone("geneva")).await;
 }

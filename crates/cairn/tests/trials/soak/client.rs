@@ -9,7 +9,7 @@ use cairn_testkit::s3_client::{BodyMode, Checksum, S3Client, S3Request, TestResp
 use rand::Rng;
 
 use super::model::{INLINE_BYTES_MAX, Keys, Object, Piece, Version, bare, current, md5_of, pieces, stored_bytes};
-use super::world::{Sort, World};
+use super::world::{RequestKind, World};
 use crate::connection::Connection;
 use crate::seed::{self, Random};
 
@@ -123,15 +123,15 @@ impl Client {
         }
     }
 
-    async fn ask(&mut self, request: &S3Request, sort: Option<Sort>) -> Outcome<TestResponse> {
+    async fn ask(&mut self, request: &S3Request, sort: Option<RequestKind>) -> Outcome<TestResponse> {
         let begun = tokio::time::Instant::now();
         let what = || format!("{} {} {:?} {:?}", request.method, request.path, request.query, request.headers);
         match tokio::time::timeout(REQUEST_MAX, self.connection.send(request)).await {
-            Ok(Ok(answer)) => {
+            Ok(Ok(response)) => {
                 if let Some(sort) = sort {
                     self.world.took(sort, begun.elapsed());
                 }
-                Ok(answer)
+                Ok(response)
             }
             Ok(Err(error)) => Err(format!("{}: {error}", what())),
             Err(_) => Err(format!("{}: no answer within {REQUEST_MAX:?}", what())),
@@ -139,18 +139,18 @@ impl Client {
     }
 
     /// Sends a request that must return `status`.
-    async fn expect(&mut self, request: &S3Request, sort: Option<Sort>, status: u16) -> Outcome<TestResponse> {
-        let answer = self.ask(request, sort).await?;
-        if answer.status == status {
-            return Ok(answer);
+    async fn expect(&mut self, request: &S3Request, sort: Option<RequestKind>, status: u16) -> Outcome<TestResponse> {
+        let response = self.ask(request, sort).await?;
+        if response.status == status {
+            return Ok(response);
         }
         let S3Request { method, path, query, headers, .. } = request;
-        Err(format!("{method} {path} {query:?} {headers:?}: {} and not {status}: {:.600}", answer.status, answer.text()))
+        Err(format!("{method} {path} {query:?} {headers:?}: {} and not {status}: {:.600}", response.status, response.text()))
     }
 
     /// Updates the model after a write or a delete.
-    fn wrote(&mut self, bucket: usize, key: &str, answer: &TestResponse, object: Option<Object>) -> Outcome {
-        let id = answer.header("x-amz-version-id").map(str::to_owned);
+    fn wrote(&mut self, bucket: usize, key: &str, response: &TestResponse, object: Option<Object>) -> Outcome {
+        let id = response.header("x-amz-version-id").map(str::to_owned);
         if id.is_some() != (bucket == 1) {
             return Err(format!("{key}: the version id is {id:?}"));
         }
@@ -185,21 +185,21 @@ impl Client {
         }
         let sort = match length {
             _ if status != 200 || length > 262_144 => None,
-            ..=INLINE_BYTES_MAX => Some(Sort::PutInline),
-            _ => Some(Sort::PutChunk),
+            ..=INLINE_BYTES_MAX => Some(RequestKind::PutInline),
+            _ => Some(RequestKind::PutChunk),
         };
-        let answer = self.expect(&request, sort, status).await?;
+        let response = self.expect(&request, sort, status).await?;
         self.world.written_bytes.fetch_add(length as u64, Ordering::Relaxed);
         if status != 200 {
             self.world.count("writes refused by their condition");
             return Ok(());
         }
         self.world.count("writes");
-        let etag = answer.header("etag").map(bare);
+        let etag = response.header("etag").map(bare);
         if etag.as_deref() != Some(&object.etag) {
             return Err(format!("{key}: written as {etag:?} and not {}", object.etag));
         }
-        self.wrote(bucket, &key, &answer, Some(object))?;
+        self.wrote(bucket, &key, &response, Some(object))?;
         self.trim(bucket, &key).await
     }
 
@@ -214,9 +214,9 @@ impl Client {
 
     async fn delete(&mut self, bucket: usize, key: &str) -> Outcome {
         let request = S3Request::new("DELETE", path(BUCKETS[bucket], key));
-        let answer = self.expect(&request, None, 204).await?;
+        let response = self.expect(&request, None, 204).await?;
         self.world.count("deletes");
-        self.wrote(bucket, key, &answer, None)?;
+        self.wrote(bucket, key, &response, None)?;
         self.trim(bucket, key).await
     }
 
@@ -236,12 +236,12 @@ impl Client {
             .query("delete", "")
             .header(checksum.header(), checksum.value(document.as_bytes()))
             .body(document);
-        let answer = self.expect(&request, None, 200).await?;
-        let deleted = answer.text().matches("<Deleted>").count();
+        let response = self.expect(&request, None, 200).await?;
+        let deleted = response.text().matches("<Deleted>").count();
         if deleted != targets.len() {
-            return Err(format!("{deleted} of {} deleted: {:.600}", targets.len(), answer.text()));
+            return Err(format!("{deleted} of {} deleted: {:.600}", targets.len(), response.text()));
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Deletes several keys of the unversioned bucket, or all versions of several keys of the versioned one.
@@ -321,9 +321,9 @@ impl Client {
             request = request.header("range", format!("bytes={from}-{}", to - 1));
         }
         let (from, to) = range.unwrap_or((0, length));
-        let sort = (to - from <= 64 << 10).then_some(Sort::Get);
-        let answer = self.expect(&request, sort, if range.is_some() { 206 } else { 200 }).await?;
-        object.verify(self.world.seed, &answer, range).map_err(|what| format!("{key} {range:?}: {what}"))?;
+        let sort = (to - from <= 64 << 10).then_some(RequestKind::Get);
+        let response = self.expect(&request, sort, if range.is_some() { 206 } else { 200 }).await?;
+        object.verify(self.world.seed, &response, range).map_err(|what| format!("{key} {range:?}: {what}"))?;
         self.world.count(if range.is_some() { "ranges read" } else { "reads" });
         Ok(())
     }
@@ -337,14 +337,14 @@ impl Client {
         let request = S3Request::new("PUT", path(BUCKETS[bucket], &key))
             .header("x-amz-copy-source", format!("/{}/{}", BUCKETS[from], encode(&source, true)))
             .header("x-amz-copy-source-if-match", format!("\"{}\"", object.etag));
-        let answer = self.expect(&request, None, 200).await?;
-        let etag = answer.element("ETag").map(|etag| bare(&etag)).unwrap_or_default();
+        let response = self.expect(&request, None, 200).await?;
+        let etag = response.element("ETag").map(|etag| bare(&etag)).unwrap_or_default();
         // A copy of a multipart object may get a different ETag.
         if etag != object.etag && !object.is_of_parts() {
             return Err(format!("{source}: copied as {etag} and not {}", object.etag));
         }
         self.world.count("copies");
-        self.wrote(bucket, &key, &answer, Some(Object { etag, ..object }))?;
+        self.wrote(bucket, &key, &response, Some(Object { etag, ..object }))?;
         self.trim(bucket, &key).await
     }
 
@@ -365,11 +365,11 @@ impl Client {
             if let Some(token) = &token {
                 request = request.query("continuation-token", token);
             }
-            let answer = self.expect(&request, Some(Sort::List), 200).await?;
-            let etags = answer.elements("ETag").into_iter().map(|etag| bare(&etag));
-            let sizes = answer.elements("Size");
-            listed.extend(answer.elements("Key").into_iter().zip(etags.zip(sizes)));
-            token = answer.element("NextContinuationToken");
+            let response = self.expect(&request, Some(RequestKind::List), 200).await?;
+            let etags = response.elements("ETag").into_iter().map(|etag| bare(&etag));
+            let sizes = response.elements("Size");
+            listed.extend(response.elements("Key").into_iter().zip(etags.zip(sizes)));
+            token = response.element("NextContinuationToken");
             if token.is_none() {
                 break;
             }
@@ -401,8 +401,8 @@ impl Client {
             if let Some((key, id)) = &marker {
                 request = request.query("key-marker", key).query("version-id-marker", id);
             }
-            let answer = self.expect(&request, None, 200).await?;
-            let text = answer.text();
+            let response = self.expect(&request, None, 200).await?;
+            let text = response.text();
             for entry in text.split("<Version>").flat_map(|rest| rest.split("<DeleteMarker>")).skip(1) {
                 let element = |name: &str| {
                     let rest = entry.split(&format!("<{name}>")).nth(1)?;
@@ -410,10 +410,10 @@ impl Client {
                 };
                 listed.push((element("Key"), element("VersionId"), element("ETag").map(|etag| bare(&etag))));
             }
-            if answer.element("IsTruncated").as_deref() != Some("true") {
+            if response.element("IsTruncated").as_deref() != Some("true") {
                 break;
             }
-            marker = answer.element("NextKeyMarker").zip(answer.element("NextVersionIdMarker"));
+            marker = response.element("NextKeyMarker").zip(response.element("NextVersionIdMarker"));
         }
         self.world.count("lists of versions");
         let expected: Vec<_> = self.buckets[1]
@@ -437,8 +437,8 @@ impl Client {
             self.abort(bucket, &key, &id).await?;
         }
         let create = S3Request::new("POST", path(BUCKETS[bucket], &key)).query("uploads", "");
-        let answer = self.expect(&create, None, 200).await?;
-        let id = answer.element("UploadId").ok_or("an upload without an id")?;
+        let response = self.expect(&create, None, 200).await?;
+        let id = response.element("UploadId").ok_or("an upload without an id")?;
         let mut parts: Vec<(Piece, String)> = Vec::new();
         let count = self.random.random_range(1..=3_u32);
         for number in 1..=count {
@@ -453,9 +453,9 @@ impl Client {
                     .query("uploadId", &id)
                     .mode(self.mode())
                     .body(body);
-                let answer = self.expect(&put, None, 200).await?;
-                if answer.header("etag").map(bare).as_deref() != Some(&etag) {
-                    return Err(format!("{key}: a part was written as {:?} and not {etag}", answer.header("etag")));
+                let response = self.expect(&put, None, 200).await?;
+                if response.header("etag").map(bare).as_deref() != Some(&etag) {
+                    return Err(format!("{key}: a part was written as {:?} and not {etag}", response.header("etag")));
                 }
                 self.world.written_bytes.fetch_add(length as u64, Ordering::Relaxed);
                 self.world.count("parts");
@@ -483,14 +483,14 @@ impl Client {
         }
         document.push_str("</CompleteMultipartUpload>");
         let complete = S3Request::new("POST", path(BUCKETS[bucket], &key)).query("uploadId", id).body(document);
-        let answer = self.expect(&complete, None, 200).await?;
+        let response = self.expect(&complete, None, 200).await?;
         let object = Object::of_parts(named);
-        let etag = answer.element("ETag").map(|etag| bare(&etag));
+        let etag = response.element("ETag").map(|etag| bare(&etag));
         if etag.as_deref() != Some(&object.etag) {
-            return Err(format!("{key}: completed as {etag:?} and not {}: {:.600}", object.etag, answer.text()));
+            return Err(format!("{key}: completed as {etag:?} and not {}: {:.600}", object.etag, response.text()));
         }
         self.world.count("uploads completed");
-        self.wrote(bucket, &key, &answer, Some(object))?;
+        self.wrote(bucket, &key, &response, Some(object))?;
         self.trim(bucket, &key).await
     }
 
@@ -513,8 +513,8 @@ impl Client {
                     if let Some(id) = &id {
                         request = request.query("versionId", id);
                     }
-                    let answer = self.expect(&request, None, 200).await?;
-                    object.verify(self.world.seed, &answer, None).map_err(|what| format!("{key} {id:?}: {what}"))?;
+                    let response = self.expect(&request, None, 200).await?;
+                    object.verify(self.world.seed, &response, None).map_err(|what| format!("{key} {id:?}: {what}"))?;
                     objects += 1;
                     bytes += object.length() as u64;
                 }

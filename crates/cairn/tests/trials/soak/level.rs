@@ -61,7 +61,7 @@ fn samples(value: impl Fn(f64) -> f64) -> Vec<Sample> {
 const NOISE: Allowance = Allowance { percent: 50, ratio: 1.1, more: 0.0, most: 1000.0 };
 
 #[test]
-fn what_fills_and_stays_full_has_levelled_off() {
+fn a_value_that_saturates_has_levelled_off() {
     let filling = samples(|at| 100.0 * (1.0 - (-at / 15.0).exp()) + if at.rem_euclid(10.0) < 1.0 { 90.0 } else { 0.0 });
     assert!(judge(&filling, 0, NOISE).is_ok(), "{:?}", judge(&filling, 0, NOISE));
     let falling = samples(|at| 200.0 - at);
@@ -69,7 +69,7 @@ fn what_fills_and_stays_full_has_levelled_off() {
 }
 
 #[test]
-fn what_goes_on_growing_has_not() {
+fn a_value_that_keeps_growing_has_not_levelled_off() {
     for growing in [samples(|at| at), samples(|at| 0.001 * at), samples(|at| 50.0 + at), samples(|at| at * at / 20.0)] {
         let judged = judge(&growing, 0, NOISE);
         assert!(judged.as_ref().is_err_and(|what| what.contains("in the last")), "{judged:?}");
@@ -88,7 +88,7 @@ fn noise_that_comes_and_goes_is_not_growth() {
 }
 
 #[test]
-fn what_was_too_high_once_or_never_looked_at_is_told() {
+fn a_peak_or_a_missing_measurement_fails() {
     let peak = samples(|at| if (30.0..31.0).contains(&at) { 1001.0 } else { 10.0 });
     assert_eq!(judge(&peak, 0, NOISE), Err("1001.0 exceeds the limit of 1000".to_owned()));
     assert!(judge(&samples(|_| f64::NAN), 0, NOISE).is_err());

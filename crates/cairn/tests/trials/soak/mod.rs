@@ -25,18 +25,18 @@ use model::{pieces, stored_bytes};
 use sample::{Sample, names};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
-use world::{Sort, World};
+use world::{RequestKind, World};
 
 use crate::connection::Connection;
 use crate::seed;
-use crate::service::{Home, Service, ZONES};
+use crate::service::{Service, TestDirectory, ZONES};
 
 /// The size of a run.
 struct Plan {
     /// The duration of the load.
     load: Duration,
     /// The sampling interval.
-    look_every: Duration,
+    sample_interval: Duration,
     /// Concurrent clients.
     clients: u64,
     /// Keys per client and bucket.
@@ -55,7 +55,7 @@ impl Plan {
         if seed::is_long() {
             return Self {
                 load: Duration::from_secs(seconds.unwrap_or(3600)),
-                look_every: Duration::from_secs(20),
+                sample_interval: Duration::from_secs(20),
                 clients: 8,
                 keys: 190,
                 requests_per_second: 120.0,
@@ -65,7 +65,7 @@ impl Plan {
         }
         Self {
             load: Duration::from_secs(seconds.unwrap_or(20)),
-            look_every: Duration::from_secs(1),
+            sample_interval: Duration::from_secs(1),
             clients: 6,
             keys: 12,
             requests_per_second: 120.0,
@@ -117,7 +117,7 @@ fn judge(samples: &[Sample]) -> Result<Vec<String>, Vec<String>> {
 }
 
 /// Measures the machine's own latency by repeatedly writing and syncing 4 KiB beside the store.
-async fn probe(home: &Home, world: Arc<World>) {
+async fn probe(home: &TestDirectory, world: Arc<World>) {
     let file = Arc::new(std::fs::File::create(home.beside("probe")).unwrap());
     while !world.is_over() {
         let (file, begun) = (file.clone(), tokio::time::Instant::now());
@@ -127,7 +127,7 @@ async fn probe(home: &Home, world: Arc<World>) {
             file.sync_data().unwrap();
         });
         writing.await.unwrap();
-        world.took(Sort::Probe, begun.elapsed());
+        world.took(RequestKind::Probe, begun.elapsed());
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -143,7 +143,7 @@ async fn make_buckets(client: &S3Client) {
 }
 
 /// Saves the samples as a tab-separated file beside the store.
-fn show(home: &Home, samples: &[Sample]) {
+fn show(home: &TestDirectory, samples: &[Sample]) {
     let mut text = format!("seconds\t{}\n", names().join("\t"));
     for sample in samples {
         let numbers: Vec<String> = sample.numbers.iter().map(|number| format!("{number:.1}")).collect();
@@ -153,7 +153,7 @@ fn show(home: &Home, samples: &[Sample]) {
 }
 
 /// Runs the load. Returns the clients with their models, and the samples.
-async fn load(plan: &Plan, home: &Home, service: &Service, world: &Arc<World>) -> (Vec<Client>, Vec<Sample>) {
+async fn load(plan: &Plan, home: &TestDirectory, service: &Service, world: &Arc<World>) -> (Vec<Client>, Vec<Sample>) {
     #[allow(clippy::cast_precision_loss, reason = "few")]
     let interval = Duration::from_secs_f64(plan.clients as f64 / plan.requests_per_second);
     let clients = (1..=plan.clients).map(|number| Client::new(number, world.clone(), service.root.clone(), plan.keys));
@@ -162,7 +162,7 @@ async fn load(plan: &Plan, home: &Home, service: &Service, world: &Arc<World>) -
     let mut samples = Vec::new();
     let looking = async {
         while begun.elapsed() < plan.load && !world.is_over() {
-            let next = begun + plan.look_every * u32::try_from(samples.len() + 1).unwrap();
+            let next = begun + plan.sample_interval * u32::try_from(samples.len() + 1).unwrap();
             while tokio::time::Instant::now() < next && !world.is_over() {
                 tokio::time::sleep_until(next.min(tokio::time::Instant::now() + Duration::from_millis(100))).await;
             }
@@ -180,14 +180,14 @@ async fn load(plan: &Plan, home: &Home, service: &Service, world: &Arc<World>) -
 }
 
 /// The polling interval for the zones' stored bytes.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until each zone stores exactly `bytes`: every live piece once, and nothing that was deleted, overwritten, aborted,
 /// truncated or moved. The deadline is a number of polls, so time in which the machine stalls does not count.
 async fn until_nothing_else_is_stored(service: &Service, bytes: u64, at_most: Duration) -> Duration {
     let begun = tokio::time::Instant::now();
     let mut stored = [sample::NONE; ZONES.len()];
-    for _ in 0..at_most.as_millis() / LOOK_AGAIN.as_millis() {
+    for _ in 0..at_most.as_millis() / POLL_INTERVAL.as_millis() {
         let exposed = sample::metrics(service.metrics()).await;
         stored = ZONES.map(|zone| sample::stored(&exposed, zone));
         #[allow(clippy::cast_precision_loss, reason = "2^53 bytes are many")]
@@ -195,13 +195,13 @@ async fn until_nothing_else_is_stored(service: &Service, bytes: u64, at_most: Du
         if is_all {
             return begun.elapsed();
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     panic!("{stored:?} bytes are stored in the zones {:?} after the load, and {bytes} are in use", begun.elapsed());
 }
 
 /// Checks that the store holds exactly the clients' data, using reads, listings, the zones' stored bytes and the store's audit.
-async fn look_at_everything(plan: &Plan, home: &Home, service: &Service, clients: &mut [Client]) {
+async fn verify_everything(plan: &Plan, home: &TestDirectory, service: &Service, clients: &mut [Client]) {
     let (mut objects, mut bytes) = (0, 0);
     for client in clients.iter_mut() {
         let read = client.read_everything(service.root.clone()).await.unwrap_or_else(|what| panic!("{what}"));
@@ -240,10 +240,10 @@ async fn look_at_everything(plan: &Plan, home: &Home, service: &Service, clients
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_it_takes_levels_off_and_everything_is_there_afterwards() {
+async fn resource_use_levels_off_and_the_data_is_intact() {
     let plan = Plan::new();
     let world = Arc::new(World::new(seed::of_run("soak")));
-    let home = Home::new("soak");
+    let home = TestDirectory::new("soak");
     let grace = plan.grace_s.to_string();
     // A small cache fills within minutes, so that any further growth shows.
     let options = ["--metrics-listen", "127.0.0.1:0", "--garbage-grace-s", &grace, "--catalog-cache-mib", "32"];
@@ -262,12 +262,12 @@ async fn what_it_takes_levels_off_and_everything_is_there_afterwards() {
         counts.iter().map(|(what, count)| format!("{count} {what}")).collect::<Vec<_>>().join(", ")
     );
 
-    look_at_everything(&plan, &home, &service, &mut clients).await;
+    verify_everything(&plan, &home, &service, &mut clients).await;
     let service = if plan.levels {
         // A restart sweeps everything and must find nothing more to delete.
         service.stop().await;
         let service = Service::start_with(&home, &options).await;
-        look_at_everything(&plan, &home, &service, &mut clients).await;
+        verify_everything(&plan, &home, &service, &mut clients).await;
         service
     } else {
         service

@@ -64,16 +64,16 @@ impl Object {
     }
 
     /// Verifies the ETag, length and bytes of a GET response. `range` is half-open.
-    pub fn verify(&self, seed: u64, answer: &TestResponse, range: Option<(usize, usize)>) -> Result<(), String> {
-        let etag = answer.header("etag").map(bare);
+    pub fn verify(&self, seed: u64, response: &TestResponse, range: Option<(usize, usize)>) -> Result<(), String> {
+        let etag = response.header("etag").map(bare);
         if etag.as_deref() != Some(&self.etag) {
             return Err(format!("its ETag is {etag:?} and not {}", self.etag));
         }
         let (from, to) = range.unwrap_or((0, self.length()));
-        if answer.body.len() != to - from {
-            return Err(format!("{} bytes came, and not {}", answer.body.len(), to - from));
+        if response.body.len() != to - from {
+            return Err(format!("{} bytes came, and not {}", response.body.len(), to - from));
         }
-        let (mut at, mut left) = (0, answer.body.as_slice());
+        let (mut at, mut left) = (0, response.body.as_slice());
         for (number, length) in &self.pieces {
             let (begin, end) = (from.clamp(at, at + length) - at, to.clamp(at, at + length) - at);
             if begin < end {

@@ -7,8 +7,8 @@ use std::path::Path;
 use cairn_testkit::exposition::{self, Exposed};
 use cairn_testkit::s3_client::exchange;
 
-use super::world::{SORTS, World};
-use crate::service::{Home, Service, ZONES};
+use super::world::{REQUEST_KINDS, World};
+use crate::service::{Service, TestDirectory, ZONES};
 
 /// A missing measurement.
 pub const NONE: f64 = f64::NAN;
@@ -20,7 +20,7 @@ pub fn names() -> Vec<String> {
         names.extend(["segments", "log", "checkpoint", "stored"].map(|what| format!("{zone} {what} MiB")));
     }
     names.push("live MiB".to_owned());
-    for sort in SORTS {
+    for sort in REQUEST_KINDS {
         names.extend(["p50", "p99"].map(|what| format!("{sort} {what} ms")));
     }
     names
@@ -58,9 +58,9 @@ pub fn zone_bytes(zone: &Path) -> [u64; 3] {
 /// Scrapes the gateway's metrics.
 pub async fn metrics(address: SocketAddr) -> Exposed {
     let request = b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
-    let answer = exchange(address, request, false).await.unwrap();
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    exposition::parse(&answer.text()).unwrap()
+    let response = exchange(address, request, false).await.unwrap();
+    assert_eq!(response.status, 200, "{}", response.text());
+    exposition::parse(&response.text()).unwrap()
 }
 
 /// The stored bytes that a zone reports.
@@ -80,7 +80,7 @@ fn percentile(sorted: &[u64], percent: usize) -> f64 {
 }
 
 impl Sample {
-    pub async fn take(at: f64, home: &Home, service: &Service, world: &World) -> Self {
+    pub async fn take(at: f64, home: &TestDirectory, service: &Service, world: &World) -> Self {
         let exposed = metrics(service.metrics()).await;
         let mut numbers = vec![
             mebibytes(service.kibibytes("VmRSS") << 10),

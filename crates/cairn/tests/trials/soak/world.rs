@@ -7,11 +7,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 /// The kinds of requests whose latency is measured.
-pub const SORTS: [&str; 5] = ["PUT inline", "PUT chunk", "GET", "LIST", "probe"];
+pub const REQUEST_KINDS: [&str; 5] = ["PUT inline", "PUT chunk", "GET", "LIST", "probe"];
 
-/// An index into [`SORTS`].
+/// An index into [`REQUEST_KINDS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sort {
+pub enum RequestKind {
     /// A body that is stored inline.
     PutInline,
     /// A body of one chunk, up to 256 KiB.
@@ -38,7 +38,7 @@ pub struct World {
     /// The stored bytes of each client's live data.
     pub live_bytes: Mutex<BTreeMap<u64, u64>>,
     /// Latencies in microseconds since the previous sample.
-    times: Mutex<[Vec<u64>; SORTS.len()]>,
+    times: Mutex<[Vec<u64>; REQUEST_KINDS.len()]>,
 }
 
 impl World {
@@ -70,12 +70,12 @@ impl World {
     }
 
     /// Records a request's latency.
-    pub fn took(&self, sort: Sort, time: Duration) {
+    pub fn took(&self, sort: RequestKind, time: Duration) {
         self.times.lock()[sort as usize].push(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
     }
 
     /// Returns the sorted latencies since the previous call.
-    pub fn take_times(&self) -> [Vec<u64>; SORTS.len()] {
+    pub fn take_times(&self) -> [Vec<u64>; REQUEST_KINDS.len()] {
         let mut times = std::mem::take(&mut *self.times.lock());
         for times in &mut times {
             times.sort_unstable();
