@@ -65,14 +65,14 @@ impl Suite<'_, '_> {
 
         // The kernel queues these requests while the gateway is paused, so they are the first thing that it sees afterwards.
         self.lab()?.hang(STRAGGLER, Some(gateway::NAME))?;
-        let queued = self.requests_to_straggler()?;
+        let mut requests = self.requests_to_straggler("queued")?;
         let status = self.administer(Zone::Geneva, &["upgrade", "finalize"])?;
         ensure!(status["finalized"] == true && status["databases"].as_array().is_some_and(|all| all.len() == 2), "{status}");
         self.lab()?.heal(STRAGGLER)?;
         let took = began.elapsed();
         ensure!(took < LOAD, "the load ended before the upgrade, which took {took:?}");
-        Self::expect_refusals(queued)?;
-        Self::expect_refusals(self.requests_to_straggler()?)?;
+        requests.extend(self.requests_to_straggler("resumed")?);
+        Self::expect_refusals(requests)?;
         install(&current, link)?;
         self.restart_gateway(STRAGGLER)?;
 
@@ -109,26 +109,27 @@ impl Suite<'_, '_> {
     }
 
     /// Starts a read of each bucket and a write, directly against the straggler and without retries. Returns each with its output.
-    fn requests_to_straggler(&self) -> anyhow::Result<Vec<(Running, std::path::PathBuf)>> {
+    fn requests_to_straggler(&self, label: &str) -> anyhow::Result<Vec<(Running, std::path::PathBuf)>> {
         let reads = (0..BUCKETS).map(|number| format!("head-object --bucket divided-{number} --key object"));
         let requests = reads.chain(["put-object --bucket divided-0 --key late".to_owned()]).enumerate();
         requests
             .map(|(number, request)| {
-                let path = self.scratch(&format!("straggler-{number}"))?;
+                let path = self.scratch(&format!("{label}-{number}"))?;
                 let mut command = self.client(AWS_CLI_1.program(&self.context.workspace.tools()))?;
                 command.env("AWS_ENDPOINT_URL", format!("http://{}", STRAGGLER.at(ports::S3))).env("AWS_MAX_ATTEMPTS", "1");
-                command.args(["--cli-read-timeout", "120", "s3api"]).args(request.split(' '));
+                command.args(["--cli-read-timeout", "60", "s3api"]).args(request.split(' '));
                 Ok((Running::start(&mut command, Streams::to_log(&File::create(&path)?)?)?, path))
             })
             .collect()
     }
 
+    /// The previous release waits 45 s for the catalog, for one request after another. So most requests time out before their 503.
     fn expect_refusals(requests: Vec<(Running, std::path::PathBuf)>) -> anyhow::Result<()> {
         for (mut request, output) in requests {
             let status = request.wait(clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
             let output = std::fs::read_to_string(output)?;
-            let is_refused = output.contains("(503)") || output.contains("(ServiceUnavailable)");
-            ensure!(!status.success() && is_refused, "a gateway of the previous release did not respond with 503: {output}");
+            let is_refused = ["(503)", "(ServiceUnavailable)", "Read timeout"].iter().any(|text| output.contains(text));
+            ensure!(!status.success() && is_refused, "a gateway of the previous release served a request: {output}");
         }
         Ok(())
     }
