@@ -6,6 +6,7 @@
 //! intact and that no other write is partly visible (invariants 1 to 4). `CAIRN_SEED=n` runs one seed with a full trace,
 //! `CAIRN_LONG=1` runs 2,000 seeds, and `CAIRN_SIMULATION_SECONDS=n` runs as many as fit.
 
+mod body;
 mod healing;
 mod history;
 mod mutations;

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_store::Store;
 use cairn_store::api::{
-    BodyFailed, CompleteUpload, CopyObject, CopyPart, CreateUpload, DeleteObject, DeleteTarget, Digests, GetObject, ListEntry,
-    ListObjects, ListParts, ListPosition, ListVersions, ObjectBody, ObjectContent, ObjectHead, ObjectStore, Part, PutObject,
-    SourceVersion, StorageClass, StoreError, StoreResult, UploadName, UploadPart, UploadState as Found, WriteCondition,
+    CompleteUpload, CopyObject, CopyPart, CreateUpload, DeleteObject, DeleteTarget, Digests, GetObject, ListEntry, ListObjects,
+    ListParts, ListPosition, ListVersions, ObjectContent, ObjectHead, ObjectStore, Part, PutObject, SourceVersion, StorageClass,
+    StoreError, StoreResult, UploadName, UploadPart, UploadState as Found, WriteCondition,
 };
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_types::{AccountId, BucketId, ETag, ObjectKey, ObjectMetadata, VersionId};
@@ -19,6 +18,7 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
+use crate::body::Body;
 use crate::history::{Condition, Content, Event, History, Number, ObjectName, PartNote, UploadNote, UploadState, WrittenVersion};
 
 /// Sorted by bytes.
@@ -776,30 +776,4 @@ pub fn tag(number: Number) -> ETag {
 fn metadata(number: Number) -> ObjectMetadata {
     let user = vec![(Bytes::from_static(b"number"), Bytes::from(number.to_string()))];
     ObjectMetadata { user, ..ObjectMetadata::default() }
-}
-
-/// A request body in pieces, which may fail its final integrity check.
-struct Body {
-    bytes: Bytes,
-    length: u64,
-    piece: usize,
-    etag: ETag,
-    fails: bool,
-}
-
-impl ObjectBody for Body {
-    fn poll_next(&mut self, _: &mut Context<'_>) -> Poll<Option<Result<Bytes, BodyFailed>>> {
-        if self.bytes.is_empty() {
-            return Poll::Ready(None);
-        }
-        Poll::Ready(Some(Ok(self.bytes.split_to(self.piece.min(self.bytes.len())))))
-    }
-
-    fn poll_finish(&mut self, _: &mut Context<'_>) -> Poll<Result<Digests, BodyFailed>> {
-        Poll::Ready(if self.fails { Err(BodyFailed) } else { Ok(Digests { etag: self.etag, checksum: None }) })
-    }
-
-    fn length(&self) -> u64 {
-        self.length
-    }
 }
