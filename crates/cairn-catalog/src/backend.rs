@@ -35,12 +35,16 @@ pub trait Backend: Send + Sync + 'static {
 
     /// See [`MaintenanceCatalog::note_restored`].
     fn note_restored(&self) -> CatalogFuture<'_, ()> {
-        Box::pin(std::future::ready(Err(CatalogError::Refused("this catalog is not one that is restored by itself".to_owned()))))
+        Box::pin(std::future::ready(Err(CatalogError::Refused(
+            "this catalog cannot be restored separately from its zones".to_owned(),
+        ))))
     }
 
     /// See [`MaintenanceCatalog::note_reviewed`].
     fn note_reviewed(&self, _seen: Generations) -> CatalogFuture<'_, ()> {
-        Box::pin(std::future::ready(Err(CatalogError::Refused("this catalog has forgotten nothing".to_owned()))))
+        Box::pin(std::future::ready(Err(CatalogError::Refused(
+            "this catalog has lost no commits, so there is nothing to review".to_owned(),
+        ))))
     }
 
     /// Which binaries may use the stored rows (U2).

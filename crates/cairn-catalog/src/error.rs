@@ -1,37 +1,37 @@
-//! Why the catalog did not do what was asked.
+//! Errors of catalog operations.
 
 use cairn_types::codec::DecodeError;
 use cairn_types::records::{Kind, LockRefusal};
 use cairn_types::{AccountId, BlobId, VersionId, WallTime};
 
-/// Why an operation was not done. Except for [`CatalogError::OutcomeUnknown`], nothing changed.
+/// Why an operation failed. Except after [`CatalogError::OutcomeUnknown`], nothing has changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CatalogError {
-    // -- what S3 clients are told -----------------------------------------------------------------------------------------------
-    /// The bucket does not exist (any more).
+    // -- errors for S3 clients --------------------------------------------------------------------------------------------------
+    /// The bucket does not exist.
     #[error("the bucket does not exist")]
     NoSuchBucket,
     /// The tenant has a bucket of that name.
-    #[error("the bucket exists, of account {owner}")]
+    #[error("the bucket already exists and belongs to account {owner}")]
     BucketExists {
-        /// Whose it is.
+        /// The bucket's owner.
         owner: AccountId,
     },
-    /// The bucket holds versions, delete markers or (where they keep it) open uploads.
+    /// The bucket holds versions or delete markers, or open uploads that the request does not abort.
     #[error("the bucket is not empty")]
     BucketNotEmpty,
-    /// The key has no version at all, or none that was asked for by condition.
+    /// The key has no version, or a precondition needs a current version and there is none.
     #[error("the key does not exist")]
     NoSuchKey,
     /// The key has no such version.
     #[error("the version does not exist")]
     NoSuchVersion,
-    /// The version asked for, or the newest one, is a delete marker.
+    /// The requested version, or the newest one, is a delete marker.
     #[error("the version is a delete marker")]
     IsDeleteMarker {
-        /// Its name.
+        /// The delete marker's version id.
         version_id: VersionId,
-        /// When it was made.
+        /// When the delete marker was created.
         last_modified: WallTime,
     },
     /// The object has no such part.
@@ -40,89 +40,89 @@ pub enum CatalogError {
     /// There is no such open upload.
     #[error("the upload does not exist")]
     NoSuchUpload,
-    /// The condition does not hold.
-    #[error("the condition does not hold")]
+    /// A write's precondition is false.
+    #[error("the precondition failed")]
     PreconditionFailed,
-    /// A part that a completion names is not there.
-    #[error("part {0} is not there")]
+    /// A completion lists a part that does not exist.
+    #[error("part {0} does not exist")]
     InvalidPart(u32),
-    /// The numbers in a completion do not rise.
-    #[error("the numbers of the parts do not rise")]
+    /// The part numbers of a completion are not in ascending order.
+    #[error("the parts are not in ascending order")]
     InvalidPartOrder,
-    /// A part but the last is too short.
-    #[error("part {part_number} of {length} bytes is too short")]
+    /// A part other than the last is too small.
+    #[error("part {part_number} is too small: {length} bytes")]
     EntityTooSmall {
-        /// Which.
+        /// The part's number.
         part_number: u32,
-        /// Its bytes.
+        /// The part's size in bytes.
         length: u64,
     },
-    /// The parts together are too long.
-    #[error("the object would have {length} bytes, too many")]
+    /// The parts add up to more than the maximum object size.
+    #[error("the object would be too large: {length} bytes")]
     EntityTooLarge {
-        /// Its bytes.
+        /// The total size in bytes.
         length: u64,
     },
 
-    /// Object Lock stands in the way (K3).
+    /// Object Lock forbids the operation (K3).
     #[error(transparent)]
     ObjectLock(#[from] LockRefusal),
-    /// What the bucket is set to stands in the way.
+    /// The bucket's settings forbid the operation.
     #[error("{0}")]
     BucketState(&'static str),
-    /// The bucket holds as much as it may.
-    #[error("the bucket's quota is used up")]
+    /// The operation would exceed a quota.
+    #[error("the bucket's quota is exceeded")]
     QuotaExceeded,
     /// The request uses a feature that the store's format does not allow yet (U1).
     #[error("{} needs store format {}", .0.name, .0.since)]
     UpgradeRequired(Kind),
 
-    // -- what the caller settles: read again, try again ---------------------------------------------------------------------------
-    /// The source of a copy is no longer there as described: read it again (B5).
+    // -- errors that the caller handles by retrying -----------------------------------------------------------------------------
+    /// The source of a copy was replaced or deleted. Read it again (B5).
     #[error("the source of the copy has changed")]
     SourceChanged,
-    /// The source's bytes are in too many pieces to be copied by reference: copy the bytes.
-    #[error("the source is in too many pieces to be copied by reference")]
+    /// The source has too many extents to be copied by reference. Copy its data instead.
+    #[error("the source has too many extents to be copied by reference")]
     SourceTooScattered,
-    /// A part is not what it was: read them again.
+    /// A part was replaced. List the parts again.
     #[error("part {0} has changed")]
     PartsChanged(u32),
-    /// The writer session is closed (S2): open another one and write the bytes again under it.
+    /// The writer session is closed (S2). Open a new one and write the data again.
     #[error("the writer session is closed")]
     SessionClosed,
-    /// Fewer zones than the layout's write quorum have a chunk of this blob in their present incarnations (B3): write the bytes again.
-    #[error("too few zones hold blob {0:?} in their present incarnations")]
+    /// A chunk of this blob is in fewer current zone incarnations than the write quorum (B3). Write the data again.
+    #[error("too few zones hold blob {0:?} in their current incarnations")]
     QuorumLost(BlobId),
 
     // -- administration -----------------------------------------------------------------------------------------------------------
-    /// No tenant, account or access key of that name.
+    /// The tenant, account or access key does not exist.
     #[error("no such {0}")]
     NotFound(&'static str),
-    /// There is a tenant, account or access key of that name.
-    #[error("that {0} exists")]
+    /// The tenant, account or access key already exists.
+    #[error("the {0} already exists")]
     Exists(&'static str),
-    /// A tenant or account that still holds something.
+    /// The tenant or account still owns something.
     #[error("the {0} is in use")]
     InUse(&'static str),
-    /// A request that no state of the catalog could satisfy: a bug of the caller, or a limit of [`crate::Limits`].
+    /// The request is invalid in every state: the caller has a bug, or exceeded one of the [`crate::Limits`].
     #[error("refused: {0}")]
     Refused(String),
 
     // -- the catalog itself -------------------------------------------------------------------------------------------------------
-    /// More to do than it can: try again later.
+    /// The catalog is overloaded. Retry later.
     #[error("too busy: {0}")]
     Busy(String),
-    /// Fewer than two zones, starting, stopping: try again later. The text holds no secrets and no paths.
+    /// The catalog has no quorum, or is starting or stopping. Retry later. The text holds no secrets and no paths.
     #[error("unavailable: {0}")]
     Unavailable(String),
     /// The change may or may not have been made.
     #[error("the outcome is unknown: {0}")]
     OutcomeUnknown(String),
-    /// No zone has room for the metadata.
+    /// No zone has free space for metadata.
     #[error("no space left: {0}")]
     OutOfSpace(String),
-    /// A row is not what it should be.
-    #[error("damaged: {0}")]
+    /// A row is corrupt or inconsistent with other rows.
+    #[error("the catalog is corrupt: {0}")]
     Damaged(String),
 }
 

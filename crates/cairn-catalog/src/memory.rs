@@ -12,10 +12,10 @@ use crate::embedded::keyvalue::{Applied, KeyValue, Snapshot};
 use crate::state::{Answer, Command, Outcome, Overlay, Query, StateReader, Transaction, Write, answer, sequence};
 use crate::{Backend, BackendCatalog, CatalogFuture, CatalogResult, Fence, Limits};
 
-/// A catalog in memory, without a log: nothing survives the process. For tests, and for those who build on [`Catalog`].
+/// A catalog in memory, without a log, for tests. Nothing survives the process.
 pub type InMemoryCatalog = BackendCatalog<MemoryMachine>;
 
-/// The machine behind [`InMemoryCatalog`].
+/// The backend of [`InMemoryCatalog`].
 pub struct MemoryMachine {
     limits: Limits,
     clock: Arc<dyn Clock>,
@@ -32,7 +32,7 @@ struct MemoryState {
     fence: Option<StoreFormat>,
 }
 
-/// Batches after which the model's record of what a crash would lose is dropped.
+/// The number of batches after which the model persists, which frees its record of unpersisted writes.
 const PERSIST_EVERY: u64 = 1024;
 
 impl InMemoryCatalog {
@@ -42,7 +42,8 @@ impl InMemoryCatalog {
         Self::in_memory_with_lag(limits, clock, 0)
     }
 
-    /// As [`InMemoryCatalog::in_memory`]; the last `lag` commands' rows are always still on their way to the store, as they are behind a log.
+    /// Like [`InMemoryCatalog::in_memory`], but the writes of the last `lag` commands always stay in the overlay, as they do
+    /// behind a log.
     #[must_use]
     pub fn in_memory_with_lag(limits: Limits, clock: Arc<dyn Clock>, lag: usize) -> Self {
         Self::new(MemoryMachine { limits, clock, lag, state: Mutex::default() })
@@ -55,7 +56,7 @@ impl MemoryMachine {
         Now { catalog: CatalogTime(milliseconds), wall: WallTime(milliseconds) }
     }
 
-    /// All rows as they are now, for checkers. Applies what is still on its way.
+    /// Applies all pending writes and returns a snapshot of the rows, for invariant checks.
     pub fn snapshot(&self) -> CatalogResult<Box<dyn Snapshot>> {
         let mut state = self.state.lock();
         state.apply_all_but(0)?;
@@ -117,7 +118,7 @@ impl Backend for MemoryMachine {
             let state = self.state.lock();
             let snapshot = state.store.snapshot();
             let now = self.now();
-            // A transaction that writes nothing shows what is on its way, too.
+            // A read-only transaction also sees the writes in the overlay.
             let view = Transaction::new(&snapshot, &state.overlay, &self.limits, now)?;
             let reader: &dyn StateReader = &view;
             answer(reader, &self.limits, now.catalog, query)

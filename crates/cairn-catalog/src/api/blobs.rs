@@ -54,123 +54,123 @@ pub trait ChunkCatalog {
     fn advance_rebuild(&self, request: AdvanceRebuild) -> CatalogFuture<'_, RebuildProgress>;
 }
 
-/// A blob as it was found.
+/// A blob's id and record.
 pub type FoundBlob = (BlobId, BlobRecord);
 
-/// Copies that were made of chunks of one blob in one zone, to be named on its record (B4).
+/// New copies of one blob's chunks in one zone, to be added to the blob's record (B4).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddLocators {
     /// The blob.
     pub blob: BlobId,
     /// The zone.
     pub zone: ZoneIndex,
-    /// Ordinals of chunks, and where they are.
+    /// The ordinal and location of each chunk.
     pub places: Vec<(u32, Replica)>,
 }
 
 /// See [`crate::ChunkCatalog::add_locators`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddLocatorsBatch {
-    /// The copier's own session (B4).
+    /// The session under which the copies were written (B4).
     pub session: SessionId,
-    /// What was copied.
+    /// The new copies.
     pub additions: Vec<AddLocators>,
 }
 
-/// What became of [`AddLocators`]: all of its places or none.
+/// The result of one [`AddLocators`], which adds all of its locators or none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AddOutcome {
-    /// The record names these very places (now, or already before).
+    /// The record references exactly these locators, now or from an earlier request.
     Added,
-    /// The record does not name them and never will by this request: the copier deletes its copies.
+    /// The record does not reference the locators, and this request will never add them. The caller deletes its copies.
     Refused,
 }
 
-/// Places found damaged, to be taken off a blob's record.
+/// Corrupt copies to remove from a blob's record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClearLocators {
     /// The blob.
     pub blob: BlobId,
     /// The zone.
     pub zone: ZoneIndex,
-    /// Ordinals of chunks, and the places that are not to be trusted.
+    /// The ordinal and location of each corrupt copy.
     pub places: Vec<(u32, Replica)>,
 }
 
 /// See [`crate::ChunkCatalog::clear_locators`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClearLocatorsBatch {
-    /// What was found.
+    /// The corrupt copies, by blob and zone.
     pub clearances: Vec<ClearLocators>,
 }
 
-/// A copy that was made from another one in the same zone, to be named in its stead (B4).
+/// A copy that replaces another copy in the same zone (B4).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MoveLocator {
-    /// Which chunk.
+    /// The chunk.
     pub chunk: ChunkId,
-    /// In which zone.
+    /// The zone.
     pub zone: ZoneIndex,
-    /// The place that the record must name.
+    /// The location that the record must currently reference.
     pub from: Replica,
-    /// The place that it is to name.
+    /// The new location.
     pub to: Replica,
 }
 
 /// See [`crate::ChunkCatalog::move_locators`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MoveLocatorsBatch {
-    /// The mover's own session (B4).
+    /// The session under which the new copies were written (B4).
     pub session: SessionId,
-    /// What was moved.
+    /// The replacements.
     pub moves: Vec<MoveLocator>,
 }
 
-/// A place where a zone keeps a chunk.
+/// The location of one copy of a chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkPlace {
-    /// Which chunk.
+    /// The chunk.
     pub chunk: ChunkId,
-    /// In which zone.
+    /// The zone.
     pub zone: ZoneIndex,
-    /// Where there.
+    /// The locator and incarnation within the zone.
     pub replica: Replica,
 }
 
-/// A page of blobs, and where the next one goes on.
+/// A page of blobs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BlobPage<Position> {
-    /// In the list's own order.
+    /// The blobs, in the order of the listing.
     pub blobs: Vec<FoundBlob>,
-    /// Where the next page starts; `None` when this was the last.
+    /// The start of the next page; `None` on the last page.
     pub next: Option<Position>,
 }
 
 /// See [`crate::ChunkCatalog::blob_page`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListBlobs {
-    /// Only blobs above this one.
+    /// Lists only blobs with a higher id.
     pub after: Option<BlobId>,
-    /// Look at no more than so many.
+    /// The maximum number of blobs to examine.
     pub limit: u32,
 }
 
 /// See [`crate::ChunkCatalog::incomplete_blobs`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListIncomplete {
-    /// Only blobs that lack one of these zones: those that can be written to now. A zone that is away for long does not stand in the way of
-    /// the others' repair.
+    /// Lists only blobs that are missing from one of these zones. The caller passes the writable zones, so that a long outage of
+    /// one zone does not delay the repair of the others.
     pub zones: ZoneSet,
-    /// Where to go on.
+    /// The position at which to resume.
     pub from: Option<IncompletePosition>,
-    /// At most so many.
+    /// The maximum number of blobs.
     pub limit: u32,
 }
 
-/// A place in the index of incomplete blobs: by the zones that are missing, then by blob.
+/// A position in the index of under-replicated blobs, which is ordered by missing zones and then by blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IncompletePosition {
-    /// The zones that the blob lacks.
+    /// The zones that do not have the blob.
     pub missing: ZoneSet,
     /// The blob.
     pub blob: BlobId,
@@ -179,20 +179,20 @@ pub struct IncompletePosition {
 /// See [`crate::ChunkCatalog::condemned_blobs`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListCondemned {
-    /// Only blobs whose deletion one of these zones has yet to confirm.
+    /// Lists only blobs whose deletion one of these zones has not confirmed.
     pub zones: ZoneSet,
-    /// Where to go on.
+    /// The position at which to resume.
     pub from: Option<CondemnedPosition>,
-    /// At most so many.
+    /// The maximum number of blobs.
     pub limit: u32,
 }
 
-/// A place in the queue of condemned blobs: by the zones that have yet to confirm, then by the time from which on they may delete.
+/// A position in the deletion queue, which is ordered by unconfirmed zones and then by due time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CondemnedPosition {
-    /// The zones that have yet to confirm.
+    /// The zones that have not confirmed the deletion.
     pub remaining: ZoneSet,
-    /// From when on the blob's chunks may be deleted.
+    /// The end of the grace period, after which the chunks may be deleted.
     pub due: CatalogTime,
     /// The blob.
     pub blob: BlobId,
@@ -201,39 +201,39 @@ pub struct CondemnedPosition {
 /// See [`crate::ChunkCatalog::confirm_deletions`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfirmDeletions {
-    /// Blobs of which the zones keep nothing any more that their records name.
+    /// Each blob, with the zones that have deleted all of its referenced chunks.
     pub confirmed: Vec<(BlobId, ZoneSet)>,
 }
 
 /// See [`crate::ChunkCatalog::reap`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reap {
-    /// Take no more than so many parts and records apart in this commit.
+    /// The maximum number of parts and records to release in this commit.
     pub limit: u32,
 }
 
-/// What a round of [`crate::ChunkCatalog::reap`] did.
+/// The result of one call of [`crate::ChunkCatalog::reap`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Reaped {
-    /// Parts whose bytes were let go.
+    /// The number of parts whose data was released.
     pub parts: u64,
-    /// Records of completed uploads that had served their time.
+    /// The number of expired completion records that were removed.
     pub completions: u64,
-    /// Whether there is more to do at once.
+    /// Whether more work is already due.
     pub more: bool,
 }
 
-/// The zones as the catalog knows them.
+/// The catalog's records of the zones.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ZoneView {
-    /// One record each.
+    /// One record for each zone.
     pub zones: [ZoneRecord; ZONE_COUNT],
-    /// How often the catalog has forgotten something that it had acknowledged (P5). What was judged in one generation is judged anew in the next.
+    /// How often the catalog has lost acknowledged commits (P5). A decision made in one generation must be repeated in the next.
     pub generation: u64,
 }
 
 impl ZoneView {
-    /// The zones' present lives.
+    /// The zones' current incarnations.
     #[must_use]
     pub fn incarnations(&self) -> [Incarnation; ZONE_COUNT] {
         [self.zones[0].incarnation, self.zones[1].incarnation, self.zones[2].incarnation]
@@ -243,34 +243,35 @@ impl ZoneView {
 /// See [`crate::ChunkCatalog::retire_incarnation`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetireIncarnation {
-    /// Of which zone.
+    /// The zone.
     pub zone: ZoneIndex,
     /// The new incarnation.
     pub incarnation: Incarnation,
-    /// Whether it is refused where another zone lacks a copy, whose only ones may be in this one, or is being rebuilt itself: for whoever could as well wait.
+    /// Refuses the request if this zone may hold the last copy of a chunk: another zone is missing a copy or is being rebuilt.
+    /// Set by callers that can wait.
     pub spares_last_copies: bool,
 }
 
 /// See [`crate::ChunkCatalog::advance_rebuild`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AdvanceRebuild {
-    /// Of which zone.
+    /// The zone.
     pub zone: ZoneIndex,
-    /// Passed over when this is not its present incarnation.
+    /// The request is ignored unless this is the zone's current incarnation.
     pub incarnation: Incarnation,
-    /// No further than to this blob, itself included; `None` to the end.
+    /// The last blob to examine; `None` for no bound.
     pub to: Option<BlobId>,
-    /// Look at no more than so many blobs in this commit.
+    /// The maximum number of blobs to examine in this commit.
     pub limit: u32,
 }
 
-/// What a round of [`crate::ChunkCatalog::advance_rebuild`] did.
+/// The result of one call of [`crate::ChunkCatalog::advance_rebuild`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RebuildProgress {
-    /// Blobs that were looked at.
+    /// The number of blobs examined.
     pub examined: u64,
-    /// Those of them that came into the index of incomplete blobs, or to another place in it.
+    /// How many of them entered the index of under-replicated blobs or moved within it.
     pub indexed: u64,
-    /// Whether the cursor is gone: every blob that lacks the zone stands in the index.
+    /// Whether the cursor has reached the end, so that the index has every blob that the zone is missing.
     pub finished: bool,
 }

@@ -82,184 +82,185 @@ pub trait DirectoryCatalog {
 /// See [`crate::DirectoryCatalog::create_tenant`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateTenant {
-    /// Its name.
+    /// The tenant's name.
     pub name: TenantName,
-    /// The identity behind the name.
+    /// The external identity that owns the name.
     pub uid: Option<String>,
 }
 
 /// See [`crate::DirectoryCatalog::adopt_tenant`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AdoptTenant {
-    /// Which.
+    /// The tenant.
     pub tenant: TenantId,
-    /// The new identity behind its name.
+    /// The new external identity.
     pub uid: Option<String>,
 }
 
 /// See [`crate::DirectoryCatalog::limit_tenant`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LimitTenant {
-    /// Which.
+    /// The tenant.
     pub tenant: TenantId,
-    /// How many buckets it may have; as many as it likes where this is not given.
+    /// The maximum number of buckets; `None` for no limit.
     pub buckets_max: Option<u64>,
 }
 
 /// A tenant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundTenant {
-    /// Its id.
+    /// The tenant's id.
     pub id: TenantId,
-    /// The rest.
+    /// The stored record.
     pub record: TenantRecord,
 }
 
 /// See [`crate::DirectoryCatalog::create_account`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateAccount {
-    /// Its id: random, or another store's.
+    /// The account's id: random, or imported from another store.
     pub id: AccountId,
-    /// Its tenant.
+    /// The tenant that the account belongs to.
     pub tenant: TenantId,
-    /// Its name for people.
+    /// The display name.
     pub name: String,
 }
 
 /// An account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundAccount {
-    /// Its id.
+    /// The account's id.
     pub id: AccountId,
-    /// The rest.
+    /// The stored record.
     pub record: AccountRecord,
 }
 
 /// See [`crate::DirectoryCatalog::create_access_key`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateAccessKey {
-    /// The public half, 1 to 128 characters that are visible in ASCII.
+    /// The access key id: 1 to 128 visible ASCII characters.
     pub access_key_id: String,
-    /// Who it acts for; its tenant is the key's.
+    /// The account that the key acts for. The key belongs to that account's tenant.
     pub account: AccountId,
-    /// The secret half, encrypted (K1).
+    /// The encrypted secret access key (K1).
     pub sealed_secret: Bytes,
-    /// What it opens.
+    /// The key's permissions.
     pub grants: Vec<Grant>,
-    /// From then on it opens nothing.
+    /// When the key expires.
     pub expires: Option<CatalogTime>,
-    /// For people.
+    /// A free-text description.
     pub description: String,
 }
 
-/// See [`crate::DirectoryCatalog::update_access_key`]. What is `None` stays.
+/// See [`crate::DirectoryCatalog::update_access_key`]. A field that is `None` is left unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpdateAccessKey {
-    /// Which.
+    /// The key to change.
     pub access_key_id: String,
-    /// What it opens.
+    /// The new permissions.
     pub grants: Option<Vec<Grant>>,
-    /// Whether it opens anything.
+    /// Whether the key is enabled.
     pub enabled: Option<bool>,
-    /// From when on it opens nothing, or never.
+    /// The new expiry time; `Some(None)` for no expiry.
     pub expires: Option<Option<CatalogTime>>,
-    /// The secret half, encrypted anew (rotation of the master key, K1).
+    /// The secret access key, re-encrypted during a rotation of the master key (K1).
     pub sealed_secret: Option<Bytes>,
 }
 
 /// An access key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundAccessKey {
-    /// The public half.
+    /// The access key id.
     pub access_key_id: String,
-    /// The rest.
+    /// The stored record.
     pub record: AccessKeyRecord,
-    /// Its account's name for people.
+    /// The display name of the key's account.
     pub account_name: String,
 }
 
-/// Names an access key.
+/// Identifies an access key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessKeyName {
-    /// The public half.
+    /// The access key id.
     pub access_key_id: String,
 }
 
 /// See [`crate::DirectoryCatalog::list_access_keys`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListAccessKeys {
-    /// Only of this account.
+    /// Lists only the keys of this account.
     pub account: Option<AccountId>,
-    /// Only ids behind this one.
+    /// Lists only ids after this one.
     pub after: Option<String>,
-    /// At most so many.
+    /// The maximum number of keys.
     pub limit: u32,
 }
 
 /// See [`crate::DirectoryCatalog::list_tenants`] and [`crate::DirectoryCatalog::list_accounts`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListAfter<Id> {
-    /// Only ids behind this one.
+    /// Lists only ids after this one.
     pub after: Option<Id>,
-    /// At most so many.
+    /// The maximum number of entries.
     pub limit: u32,
 }
 
 /// See [`crate::DirectoryCatalog::create_bucket`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateBucket {
-    /// The scope of its name.
+    /// The tenant, within which the name is unique.
     pub tenant: TenantId,
-    /// Its name.
+    /// The bucket's name.
     pub name: BucketName,
-    /// Who will own it.
+    /// The owning account.
     pub owner: AccountId,
-    /// Whether it keeps versions from the start.
+    /// The initial versioning state.
     pub versioning: Versioning,
-    /// Its tags from the start.
+    /// The initial tags.
     pub tags: Tags,
-    /// What its ownership controls say from the start.
+    /// The initial Object Ownership setting.
     pub object_ownership: ObjectOwnership,
-    /// Object Lock from the start: only where it keeps versions.
+    /// The initial Object Lock configuration, which requires versioning.
     pub lock: Option<LockConfiguration>,
-    /// What of it stands in this catalog.
+    /// The part of the bucket that this catalog stores.
     pub part: BucketPart,
 }
 
-/// What of a bucket stands in one of a store's several catalogs (ADR 16). Its name and its body are made by two commits, the body first; with its name it is there.
+/// The part of a bucket that one database of a sharded store holds (ADR 16). Two commits create the body and then the name. The
+/// bucket exists once its name does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum BucketPart {
-    /// All of it: the store has one catalog, or this is the first.
+    /// The whole bucket: the store has one database, or the bucket is in the first.
     #[default]
     Whole,
-    /// Its settings and what is in it, in the catalog of this number, which knows neither tenants nor accounts.
+    /// The settings and contents, in the database of this number. That database has no tenants or accounts.
     Body(usize),
-    /// Its name, in the first catalog, which judges tenant and account. The rest stands where this id says.
+    /// The name, in the first database, which validates the tenant and account. The id identifies the database of the body.
     Name(BucketId),
 }
 
 /// See [`crate::DirectoryCatalog::delete_bucket`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeleteBucket {
-    /// Which.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Whether open uploads keep it, or are aborted with it (as AWS does).
+    /// Whether open uploads are aborted, as on AWS. Otherwise they prevent the deletion.
     pub abort_uploads: bool,
 }
 
 /// See [`crate::DirectoryCatalog::restore_bucket`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreBucket {
-    /// Which.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Its name from now on; `None` for the one that it had.
+    /// The new name; `None` for its former name.
     pub name: Option<BucketName>,
 }
 
 /// See [`crate::DirectoryCatalog::set_versioning`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SetVersioning {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
     /// [`Versioning::Unversioned`] is refused once versioning was enabled.
     pub versioning: Versioning,
@@ -268,9 +269,9 @@ pub struct SetVersioning {
 /// See [`crate::DirectoryCatalog::configure_bucket`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigureBucket {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// What to set.
+    /// The setting to change.
     pub setting: BucketSetting,
 }
 
@@ -282,49 +283,49 @@ pub const BUCKET_CONFIG_LENGTH_MAX: usize = 1024 * 1024;
 pub enum BucketSetting {
     /// One kind of its configuration, of at most [`BUCKET_CONFIG_LENGTH_MAX`] bytes.
     Config(BucketConfigChange),
-    /// What of public access it is told to block; `None` where that is deleted.
+    /// The Block Public Access settings; `None` deletes them.
     PublicAccessBlock(Option<PublicAccessBlock>),
-    /// What its ownership controls say.
+    /// The Object Ownership setting.
     ObjectOwnership(ObjectOwnership),
-    /// Its Object Lock, which no bucket loses again.
+    /// The Object Lock configuration. Object Lock cannot be disabled again.
     ObjectLock(LockConfiguration),
-    /// What it may hold.
+    /// The quota.
     Quota(Quota),
 }
 
 /// A bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundBucket {
-    /// Its id; never used again.
+    /// The bucket's id, which is never reused.
     pub id: BucketId,
-    /// The rest.
+    /// The stored record.
     pub record: BucketRecord,
     /// Its configuration: CORS, tags and every other registered kind.
     pub config: BucketConfig,
-    /// Its owner's name for people.
+    /// The owner's display name.
     pub owner_name: String,
 }
 
 /// See [`crate::DirectoryCatalog::list_buckets`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListBuckets {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Only names that start so; empty for all.
+    /// Lists only names with this prefix; empty for all.
     pub prefix: String,
-    /// Only names behind this one.
+    /// Lists only names after this one.
     pub after: Option<String>,
-    /// At most so many.
+    /// The maximum number of buckets.
     pub limit: u32,
 }
 
 /// See [`crate::DirectoryCatalog::confirm_settings`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConfirmedSettings {
-    /// The epoch of settings.
+    /// The settings epoch.
     pub epoch: u64,
-    /// When it was still that, at least: the catalog was asked then. One second later it is not to be relied upon any more (R3).
+    /// When the catalog was queried, so the epoch was current at this instant. The confirmation is valid for one second (R3).
     pub confirmed: tokio::time::Instant,
-    /// Catalog time then, or a little later.
+    /// The catalog time at that instant, or slightly later.
     pub time: CatalogTime,
 }

@@ -1,100 +1,100 @@
-//! Listings. A page is short only because of its limit, or it is an error (R2).
+//! Listings. A page is cut short only by its limit; anything else is an error (R2).
 
 use cairn_types::records::{MarkerRecord, VersionSummary};
 use cairn_types::{BucketId, ObjectKey, UploadId, VersionId};
 
 use super::FoundUpload;
 
-/// A piece of a longer list.
+/// One page of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page<T> {
-    /// In order.
+    /// The entries, in order.
     pub entries: Vec<T>,
-    /// Whether at least one more follows behind the last one.
+    /// Whether at least one more entry follows.
     pub is_truncated: bool,
 }
 
-/// One line of a listing with a delimiter.
+/// One entry of a listing with a delimiter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListEntry<T> {
     /// A key, version or upload.
     Item(T),
-    /// The keys that start so, rolled up.
+    /// A common prefix.
     Prefix(String),
 }
 
-/// Where a listing goes on. Everything at or before it is left out, rolled-up prefixes included: a listing that goes on inside a folder
-/// does not show that folder.
+/// The position after which a listing resumes. Everything at or before it is omitted, including common prefixes: a listing that
+/// resumes inside a common prefix does not return that prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListPosition {
-    /// Behind this text (a key or not).
+    /// After this string, which need not be an existing key.
     Key(String),
-    /// Behind every key that starts so.
+    /// After every key with this prefix.
     Prefix(String),
 }
 
-/// What all listings of keys have in common.
+/// The parameters that all key listings share.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListScope {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Only keys that start so; empty for all.
+    /// Lists only keys with this prefix; empty for all.
     pub prefix: String,
-    /// Keys that contain this behind the prefix are rolled up to where it ends; `None` or empty for a flat listing.
+    /// Keys that contain the delimiter after the prefix are rolled up into common prefixes. `None` or empty for a flat listing.
     pub delimiter: Option<String>,
-    /// At most so many entries, items and prefixes together.
+    /// The maximum number of entries, counting items and common prefixes.
     pub limit: u32,
 }
 
 /// See [`crate::ObjectCatalog::list_objects`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListObjects {
-    /// Of what.
+    /// What to list.
     pub scope: ListScope,
-    /// Where to go on.
+    /// The position after which to resume.
     pub after: Option<ListPosition>,
 }
 
 /// A current version in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedObject {
-    /// Its key.
+    /// The object key.
     pub key: ObjectKey,
-    /// What is shown of it.
+    /// The fields that a listing shows.
     pub version: VersionSummary,
 }
 
 /// See [`crate::ObjectCatalog::list_versions`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListVersions {
-    /// Of what.
+    /// What to list.
     pub scope: ListScope,
-    /// Where to go on.
+    /// The position after which to resume.
     pub after: Option<VersionPosition>,
 }
 
-/// Where a listing of versions goes on.
+/// The position after which a listing of versions resumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VersionPosition {
-    /// As for objects.
+    /// After a key or common prefix.
     Name(ListPosition),
-    /// Behind this version of this key. Where the version is gone and its place cannot be told from its id (a `null` version), the key's
-    /// versions are listed from the newest on: some may be shown twice, none is missed (R2).
+    /// After this version of this key. The id of a `null` version does not reveal its position. If such a version has been
+    /// deleted, the listing restarts at the key's newest version, so it may repeat versions but never skips one (R2).
     Version(ObjectKey, VersionId),
 }
 
 /// A version or delete marker in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedVersion {
-    /// Its key.
+    /// The object key.
     pub key: ObjectKey,
-    /// Whether it is the key's newest.
+    /// Whether this is the key's newest version.
     pub is_latest: bool,
-    /// What is shown of it.
+    /// The fields that a listing shows.
     pub row: ListedRow,
 }
 
-/// What is shown of a version or delete marker.
+/// The listed fields of a version or delete marker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListedRow {
     /// A version.
@@ -104,7 +104,7 @@ pub enum ListedRow {
 }
 
 impl ListedRow {
-    /// The version's or marker's name.
+    /// The id of the version or delete marker.
     #[must_use]
     pub fn version_id(&self) -> VersionId {
         match self {
@@ -117,18 +117,18 @@ impl ListedRow {
 /// See [`crate::UploadCatalog::list_uploads`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListUploads {
-    /// Of what.
+    /// What to list.
     pub scope: ListScope,
-    /// Where to go on.
+    /// The position after which to resume.
     pub after: Option<UploadPosition>,
 }
 
-/// Where a listing of uploads goes on.
+/// The position after which a listing of uploads resumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UploadPosition {
-    /// As for objects.
+    /// After a key or common prefix.
     Name(ListPosition),
-    /// Behind this upload of this key (which may have ended since).
+    /// After this upload of this key. The upload need not be open any more.
     Upload(ObjectKey, UploadId),
 }
 

@@ -63,19 +63,19 @@ pub struct Fence {
     pub has_older_gateways: bool,
 }
 
-/// What a catalog may have forgotten (P5), for an administrator to look at.
+/// Whether the catalog may have lost acknowledged commits (P5).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Generations {
-    /// Rises whenever the catalog is found to have forgotten something that it had acknowledged.
+    /// The current generation. It rises whenever a loss is detected or a restore is recorded.
     pub now: i64,
-    /// The one that an administrator has looked at.
+    /// The latest generation that an administrator has reviewed.
     pub reviewed: i64,
-    /// The latest of the timelines of which no gateway could say that it has what the one before it had acknowledged.
+    /// The latest timeline for which no gateway could confirm that it has every commit of the previous timeline.
     pub unattested: Option<i64>,
 }
 
 impl Generations {
-    /// Whether the catalog may lack something, and nobody has looked: until somebody has, nothing is collected, and no chunk is moved.
+    /// Whether a possible loss has not been reviewed. Garbage collection and chunk moves are paused until it is.
     #[must_use]
     pub fn may_lack(&self) -> bool {
         self.now > self.reviewed || self.unattested.is_some()

@@ -1,4 +1,4 @@
-//! Rows as they stand: how a store moves from one pair of engines to another. Both keep the same rows (ADR 13), so nothing has to be told in other words.
+//! Raw rows, for migrating a store to another deployment. Both backends store the same rows (ADR 13), so nothing is converted.
 
 use bytes::Bytes;
 use cairn_types::records::{BlobRecord, UsageRecord};
@@ -6,28 +6,29 @@ use cairn_types::{BlobId, BucketId, SessionId};
 
 use crate::state::Table;
 
-/// Bytes of rows at which a page of [`crate::MaintenanceCatalog::rows`] ends.
+/// The size in bytes at which a page of [`crate::MaintenanceCatalog::rows`] ends.
 pub const ROW_PAGE_BYTES: usize = 2 * 1024 * 1024;
 
-/// The note by which a store says that it is moved to other engines.
+/// The name of the note that records a store's migration state.
 pub const MOVING_NOTE: &str = "moving";
-/// What it says of a store that was moved away: nobody is given a session any more.
+/// The note's text in a store that has been migrated. No session can be opened any more.
 pub const MOVED_AWAY: &str = "moved";
-/// What it begins with while the last rows are compared, before the session of whoever does: nobody else is given one.
+/// The prefix of the note's text during the final comparison, followed by the migration's session. No other session can be
+/// opened.
 pub const MOVE_ENDING: &str = "ending ";
 
 /// See [`crate::MaintenanceCatalog::rows`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListRows {
-    /// Which table.
+    /// The table.
     pub table: Table,
-    /// The key behind which to begin; `None`: at the first.
+    /// The key after which to resume; `None` to start at the first.
     pub after: Option<Bytes>,
-    /// The most rows.
+    /// The maximum number of rows.
     pub limit: u32,
 }
 
-/// Some rows of a table, keys and values, in the order of their keys.
+/// A page of a table's keys and values, in key order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RowPage {
     /// The rows.
@@ -36,51 +37,51 @@ pub struct RowPage {
     pub is_truncated: bool,
 }
 
-/// The numbers that a catalog has given out: no other catalog that goes on with its rows may give them again.
+/// The highest numbers that a catalog has assigned. A catalog that imports its rows must not assign them again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct GivenNumbers {
-    /// The highest of versions, parts, uploads, buckets, tenants (R2).
+    /// The highest sequence number of a version, part, upload, bucket or tenant (R2).
     pub sequence: u64,
     /// The newest session (S1).
     pub session: u64,
 }
 
-/// A row that is to be as it is in another catalog.
+/// A change that makes a row equal to the source catalog's row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ImportedRow {
-    /// A row that stands alone; `None`: there is to be none.
+    /// A row that has no index.
     Plain {
-        /// Its table.
+        /// The table.
         table: Table,
-        /// Its key.
+        /// The key.
         key: Bytes,
-        /// Its value.
+        /// The value; `None` deletes the row.
         value: Option<Bytes>,
     },
-    /// A blob, with its place in the index of incomplete ones.
+    /// A blob. Its index entries are updated with it.
     Blob {
-        /// Its name.
+        /// The blob's id.
         id: BlobId,
-        /// What it is to be.
+        /// The record; `None` deletes it.
         record: Option<BlobRecord>,
     },
-    /// What a bucket holds, by how it changes.
+    /// A bucket's usage, which is applied as a difference.
     Usage {
         /// The bucket.
         bucket: BucketId,
-        /// As it was found here.
+        /// The usage that was read from the target.
         found: Option<UsageRecord>,
-        /// As it is to be.
+        /// The usage in the source.
         wanted: Option<UsageRecord>,
     },
-    /// Numbers above which this catalog goes on.
+    /// The numbers above which this catalog continues.
     Numbers(GivenNumbers),
 }
 
 /// See [`crate::MaintenanceCatalog::import_rows`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImportRows {
-    /// The open session that chunks were written under which these rows name (S2).
+    /// The open session under which the chunks that these rows reference were written (S2).
     pub session: SessionId,
     /// The rows, each at most once.
     pub rows: Vec<ImportedRow>,

@@ -43,245 +43,245 @@ pub trait ObjectCatalog {
     fn list_versions(&self, request: ListVersions) -> CatalogFuture<'_, VersionPage>;
 }
 
-/// Under which condition a write takes effect. What counts is the key's current version, and a delete marker counts as absent (AWS,
-/// "How to prevent object overwrites with conditional writes").
+/// The precondition of a write. It applies to the key's current version, and a delete marker counts as absent (AWS, "How to
+/// prevent object overwrites with conditional writes").
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum WriteCondition {
-    /// Always.
+    /// No condition.
     #[default]
     None,
-    /// The key is absent, else [`crate::CatalogError::PreconditionFailed`] (`If-None-Match: *`).
+    /// `If-None-Match: *`. Fails with [`crate::CatalogError::PreconditionFailed`] if the key exists.
     Absent,
-    /// The key is present, else [`crate::CatalogError::NoSuchKey`] (`If-Match: *`).
+    /// `If-Match: *`. Fails with [`crate::CatalogError::NoSuchKey`] if the key does not exist.
     Present,
-    /// The current version's entity tag is one of these, else [`crate::CatalogError::PreconditionFailed`]; absent:
-    /// [`crate::CatalogError::NoSuchKey`] (`If-Match`).
+    /// `If-Match`. Fails with [`crate::CatalogError::PreconditionFailed`] unless the current version has one of these ETags, and
+    /// with [`crate::CatalogError::NoSuchKey`] if the key does not exist.
     Matches(Vec<ETag>),
 }
 
-/// The bytes of a version or part.
+/// The data of a version or part.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NewContent {
-    /// Up to [`crate::Limits::inline_length_max`] bytes that the catalog itself keeps. Empty for an empty object.
+    /// Up to [`crate::Limits::inline_length_max`] bytes, stored in the catalog. Empty for an empty object.
     Inline(Bytes),
-    /// Blobs that this session has written, one after the other; each is used whole and committed by this request.
+    /// Blobs that this session has written, in order. The request commits them and uses each in full.
     Blobs(Vec<NewBlob>),
 }
 
-/// A blob to commit: it becomes known to the catalog with this request.
+/// A blob that a request adds to the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewBlob {
-    /// Its name; of the request's session.
+    /// The blob's id, which belongs to the request's session.
     pub id: BlobId,
-    /// Its chunks, and which zones have confirmed them. Places of other than current incarnations are dropped (B3).
+    /// The chunks and their acknowledged copies. Copies in a former incarnation of a zone are dropped (B3).
     pub content: BlobContent,
 }
 
-/// What a version has beside its bytes.
+/// Everything that a version stores besides its data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionAttributes {
-    /// The entity tag.
+    /// The ETag.
     pub etag: ETag,
-    /// The checksum to keep.
+    /// The checksum.
     pub checksum: Option<Checksum>,
-    /// The headers to keep.
+    /// The stored headers.
     pub metadata: ObjectMetadata,
-    /// The tags to keep, in the order of their names.
+    /// The tags, sorted by name.
     pub tags: Tags,
     /// The storage class.
     pub storage_class: StorageClass,
-    /// How it is locked. For a retention that is not named the bucket's default counts.
+    /// The Object Lock state. Without an explicit retention, the bucket's default applies.
     pub lock: Option<ObjectLock>,
 }
 
 /// See [`crate::ObjectCatalog::put_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutVersion {
-    /// Whose commit this is (S2).
+    /// The writer session (S2).
     pub session: SessionId,
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Under which key.
+    /// The object key.
     pub key: ObjectKey,
-    /// The bytes.
+    /// The data.
     pub content: NewContent,
-    /// The rest.
+    /// The metadata.
     pub attributes: VersionAttributes,
-    /// Under which condition.
+    /// The precondition.
     pub condition: WriteCondition,
 }
 
 /// A version that was committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Written {
-    /// Its name; [`VersionId::Null`] where the bucket's versioning is not enabled.
+    /// The version id; [`VersionId::Null`] unless versioning is enabled.
     pub version_id: VersionId,
-    /// The bucket's versioning as it was in that commit: S3 shows version ids only where it was ever enabled.
+    /// The bucket's versioning state at the commit. S3 returns version ids only if versioning has ever been enabled.
     pub versioning: Versioning,
-    /// The catalog's sequence ([`cairn_types::records::VersionSummary::sequence`]).
+    /// The sequence number ([`cairn_types::records::VersionSummary::sequence`]).
     pub sequence: u64,
-    /// The commit's time, as clients see it.
+    /// The commit's wall-clock time.
     pub last_modified: WallTime,
-    /// Bytes.
+    /// The size in bytes.
     pub length: u64,
-    /// The entity tag.
+    /// The ETag.
     pub etag: ETag,
     /// The checksum.
     pub checksum: Option<Checksum>,
 }
 
-/// A version, told from every other content that its key ever had under this id. The source of a copy.
+/// The source of a copy. The sequence number distinguishes it from other versions that had the same key and version id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceVersion {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Which key.
+    /// The object key.
     pub key: ObjectKey,
-    /// Which version.
+    /// The version id.
     pub version_id: VersionId,
-    /// Its sequence.
+    /// The version's sequence number.
     pub sequence: u64,
 }
 
 /// See [`crate::ObjectCatalog::copy_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyVersion {
-    /// Whose commit this is (S2).
+    /// The writer session (S2).
     pub session: SessionId,
-    /// The bytes. Source and target may be the same key.
+    /// The source, which may have the same key as the destination.
     pub source: SourceVersion,
-    /// Where to.
+    /// The destination bucket.
     pub bucket: BucketId,
-    /// Under which key.
+    /// The destination key.
     pub key: ObjectKey,
-    /// What the new version has beside its bytes.
+    /// The metadata of the new version.
     pub attributes: VersionAttributes,
-    /// Under which condition.
+    /// The precondition on the destination.
     pub condition: WriteCondition,
 }
 
 /// See [`crate::ObjectCatalog::get_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetVersion {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Which key.
+    /// The object key.
     pub key: ObjectKey,
-    /// Which version; `None` for the current one.
+    /// The version; `None` for the current one.
     pub version_id: Option<VersionId>,
-    /// Tell where this part lies too (1 to 10,000).
+    /// Also locates this part (1 to 10,000).
     pub part_number: Option<u32>,
-    /// Whether to give what is needed to read its bytes.
+    /// Whether to return the locations of the data.
     pub with_content: bool,
 }
 
-/// A version as it was found.
+/// The result of [`crate::ObjectCatalog::get_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundVersion {
     /// The version.
     pub version: VersionRecord,
-    /// The bucket's versioning.
+    /// The bucket's versioning state.
     pub versioning: Versioning,
-    /// The part that was asked for.
+    /// The requested part.
     pub part: Option<FoundPart>,
-    /// What is needed to read its bytes, where asked for.
+    /// The locations of the data, if requested.
     pub content: Option<FoundContent>,
 }
 
-/// Where a part lies in its object. An object that was written in one piece has one part, number 1, which is all of it.
+/// The position of a part in its object. An object from a single PUT has one part, number 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundPart {
-    /// Where. The ordinal counts, not the number in the upload: after completion S3 counts parts from 1 without gaps.
+    /// The part's byte range and ordinal. After completion, S3 numbers parts from 1 without gaps, whatever their numbers in the
+    /// upload.
     pub span: PartSpan,
-    /// How many parts the object has.
+    /// The number of parts in the object.
     pub part_count: u32,
     /// The part's own checksum.
     pub checksum: Option<Checksum>,
 }
 
-/// What is needed to read a version's bytes.
+/// A version's data, or its locations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FoundContent {
-    /// The bytes.
+    /// The data.
     Inline(Bytes),
-    /// Runs of bytes, one after the other, and the blobs that they name.
+    /// The extents and the blobs that they reference.
     Extents(FoundExtents),
-    /// Parts, to be asked for by [`crate::UploadCatalog::manifest_parts`].
+    /// A multipart object. [`crate::UploadCatalog::manifest_parts`] returns its parts.
     Manifest(ManifestId),
 }
 
-/// Runs of bytes with what is needed to read them.
+/// Extents with everything that is needed to read them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FoundExtents {
-    /// The runs, one after the other.
+    /// The extents, in order.
     pub extents: Vec<Extent>,
-    /// The blobs that they name, each once, in the order of their names.
+    /// The referenced blobs, each once, sorted by id.
     pub blobs: Vec<(BlobId, BlobRecord)>,
-    /// The inline bodies that they name, one for each inline extent, in order.
+    /// The inline bodies, one for each inline extent, in order.
     pub inline: Vec<Bytes>,
 }
 
 /// See [`crate::ObjectCatalog::change_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeVersion {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Which key.
+    /// The object key.
     pub key: ObjectKey,
-    /// Which version; `None` for the current one.
+    /// The version; `None` for the current one.
     pub version_id: Option<VersionId>,
-    /// What becomes of it.
+    /// The change to apply.
     pub change: VersionChange,
 }
 
 /// A version that was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Changed {
-    /// Which version.
+    /// The version id.
     pub version_id: VersionId,
-    /// The bucket's versioning.
+    /// The bucket's versioning state.
     pub versioning: Versioning,
 }
 
 /// See [`crate::ObjectCatalog::delete_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteVersion {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// What.
+    /// What to delete.
     pub target: DeleteTarget,
 }
 
 /// See [`crate::ObjectCatalog::delete_versions`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteVersions {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// What, at most [`crate::Limits::delete_count_max`] of them.
+    /// At most [`crate::Limits::delete_count_max`] objects or versions.
     pub targets: Vec<DeleteTarget>,
 }
 
 /// One object or version to delete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteTarget {
-    /// Which key.
+    /// The object key.
     pub key: ObjectKey,
-    /// This version for good; `None` to delete as the bucket's versioning prescribes.
+    /// The version to delete permanently; `None` to delete as the bucket's versioning state prescribes.
     pub version_id: Option<VersionId>,
-    /// Under which condition on the current version.
+    /// The precondition on the current version.
     pub condition: WriteCondition,
-    /// Whether it goes although it is retained in governance mode.
+    /// Whether to bypass a retention in governance mode.
     pub bypasses_governance: bool,
 }
 
-/// What a deletion did.
+/// The result of a deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Deleted {
-    /// The version that was removed, or the delete marker that was made; `None` where the bucket was never versioned and no version was
-    /// named.
+    /// The removed version or the new delete marker; `None` if the bucket was never versioned and the request had no version id.
     pub version_id: Option<VersionId>,
-    /// Whether that is (was) a delete marker.
+    /// Whether that id belongs to a delete marker.
     pub is_delete_marker: bool,
-    /// Whether anything changed: S3 answers the deletion of what is not there with success.
+    /// Whether anything changed. In S3, deleting a missing object succeeds.
     pub changed: bool,
 }

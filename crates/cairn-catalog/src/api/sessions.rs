@@ -49,82 +49,84 @@ pub trait SessionCatalog {
 /// See [`crate::SessionCatalog::take_lease`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TakeLease {
-    /// Of which work: up to [`LEASE_NAME_LENGTH_MAX`] bytes, by those who do it.
+    /// The name of the background job, up to [`LEASE_NAME_LENGTH_MAX`] bytes.
     pub name: String,
-    /// For the gateway of this session.
+    /// The session of the gateway that wants the lease.
     pub session: SessionId,
-    /// A holder that has not been heard of for so long, in catalog time, holds nothing any more.
+    /// The holder loses the lease after this much catalog time without a heartbeat.
     pub silent_for: Duration,
 }
 
-/// The longest name of a lease, bytes.
+/// The maximum length of a lease name, in bytes.
 pub const LEASE_NAME_LENGTH_MAX: usize = 128;
 
 /// See [`crate::SessionCatalog::release_lease`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReleaseLease {
-    /// Of which work.
+    /// The name of the background job.
     pub name: String,
-    /// By the gateway of this session.
+    /// The holder's session.
     pub session: SessionId,
 }
 
 /// See [`crate::SessionCatalog::open_session`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenSession {
-    /// Which gateway, for people.
+    /// The gateway's display name.
     pub gateway: String,
 }
 
 /// See [`crate::SessionCatalog::close_silent_sessions`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CloseSilentSessions {
-    /// Close those that have not been heard of for so long, in catalog time. Zero closes all: at start-up, by an engine whose process is
-    /// the only writer there can be (L10).
+    /// Closes the sessions that have had no heartbeat for this much catalog time. Zero closes all of them, which the embedded
+    /// catalog does at start-up because its process is the only writer (L10).
     pub silent_for: Duration,
 }
 
-/// Which sessions may still commit, at one moment.
+/// A snapshot of the sessions that may still commit.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SessionView {
-    /// Those that are open, in rising order.
+    /// The open sessions, sorted by id.
     pub open: Vec<(SessionId, SessionRecord)>,
-    /// The highest ever opened; 0 while the catalog may lack something that it had acknowledged, and no administrator has looked (P5): none is closed then.
+    /// The highest id ever opened. It is 0 while a possible loss of commits has not been reviewed (P5), so that no session counts
+    /// as closed.
     pub newest: SessionId,
-    /// How often the catalog has forgotten something (P5). What was closed in a view of one generation may be open in the next.
+    /// How often the catalog has lost acknowledged commits (P5). A session that is closed in one generation may be open in the
+    /// next.
     pub generation: u64,
 }
 
 impl SessionView {
-    /// Whether the session can commit nothing any more. One above [`SessionView::newest`] was opened after this view was taken, or by a later
-    /// life of a catalog that was restored from a backup (P5): it is not closed.
+    /// Whether the session can never commit again. A session above [`SessionView::newest`] is not closed: it was opened after
+    /// this snapshot, or after the backup from which the catalog was restored (P5).
     #[must_use]
     pub fn is_closed(&self, session: SessionId) -> bool {
         session <= self.newest && self.open.binary_search_by_key(&session, |(id, _)| *id).is_err()
     }
 }
 
-/// The longest name of a note, bytes.
+/// The maximum length of a note's name, in bytes.
 pub const NOTE_NAME_LENGTH_MAX: usize = 128;
-/// The longest text of a note, bytes: it has to fit in one commit.
+/// The maximum length of a note's text, in bytes. It must fit in one commit.
 pub const NOTE_LENGTH_MAX: usize = 7 * 1024 * 1024;
 
-/// A note as it was found.
+/// A stored note.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundNote {
-    /// How often it was saved, from 1 on.
+    /// How often the note has been saved, starting at 1.
     pub revision: u64,
-    /// What it says. The catalog does not look into it.
+    /// The contents, which are opaque to the catalog.
     pub text: Bytes,
 }
 
 /// See [`crate::SessionCatalog::save_note`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SaveNote {
-    /// Which: up to [`NOTE_NAME_LENGTH_MAX`] bytes.
+    /// The name, up to [`NOTE_NAME_LENGTH_MAX`] bytes.
     pub name: String,
-    /// The revision that the new text was made from; 0 where there was none.
+    /// The expected current revision; 0 if the note does not exist.
     pub revision: u64,
-    /// What it is to say: up to [`NOTE_LENGTH_MAX`] bytes.
+    /// The new contents, up to [`NOTE_LENGTH_MAX`] bytes.
     pub text: Bytes,
 }

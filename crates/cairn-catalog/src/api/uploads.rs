@@ -43,57 +43,57 @@ pub trait UploadCatalog {
     fn manifest_parts(&self, request: ManifestParts) -> CatalogFuture<'_, ManifestPage>;
 }
 
-/// Names an upload as clients do. One of another bucket or key does not exist.
+/// Identifies an upload as S3 clients do. The upload is found only if the bucket and key match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UploadName {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Under which key.
+    /// The object key.
     pub key: ObjectKey,
-    /// Which one.
+    /// The upload id.
     pub upload_id: UploadId,
 }
 
 /// See [`crate::UploadCatalog::create_upload`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateUpload {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Under which key.
+    /// The object key.
     pub key: ObjectKey,
-    /// Who begins it.
+    /// The account that starts the upload.
     pub initiator: AccountId,
-    /// 64 random bits: makes the upload's id not guessable. (The catalog's commands are deterministic.)
+    /// 64 random bits that make the upload id unguessable. The caller supplies them because commands are deterministic.
     pub nonce: [u8; 8],
-    /// What it gives to its version.
+    /// The metadata of the future version.
     pub attributes: UploadAttributes,
 }
 
 /// An open upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundUpload {
-    /// Its name.
+    /// The bucket, key and upload id.
     pub name: UploadName,
-    /// Who began it.
+    /// The account that started the upload.
     pub initiator: AccountId,
-    /// When.
+    /// When the upload started.
     pub initiated: Now,
-    /// What it gives to its version.
+    /// The metadata of the future version.
     pub attributes: UploadAttributes,
 }
 
 /// See [`crate::UploadCatalog::put_part`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutPart {
-    /// Whose commit this is (S2).
+    /// The writer session (S2).
     pub session: SessionId,
-    /// Of which upload.
+    /// The upload.
     pub upload: UploadName,
     /// 1 to 10,000.
     pub part_number: u32,
-    /// The bytes.
+    /// The data.
     pub content: NewContent,
-    /// The entity tag.
+    /// The ETag.
     pub etag: ETag,
     /// The checksum.
     pub checksum: Option<Checksum>,
@@ -102,17 +102,17 @@ pub struct PutPart {
 /// See [`crate::UploadCatalog::copy_part`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyPart {
-    /// Whose commit this is (S2).
+    /// The writer session (S2).
     pub session: SessionId,
-    /// Of which upload.
+    /// The upload.
     pub upload: UploadName,
     /// 1 to 10,000.
     pub part_number: u32,
-    /// The bytes.
+    /// The source version.
     pub source: SourceVersion,
-    /// Which of them.
+    /// The byte range of the source.
     pub range: Range<u64>,
-    /// The entity tag.
+    /// The ETag.
     pub etag: ETag,
     /// The checksum.
     pub checksum: Option<Checksum>,
@@ -123,20 +123,20 @@ pub struct CopyPart {
 pub struct FoundUploadPart {
     /// 1 to 10,000.
     pub part_number: u32,
-    /// Tells this part from others that had its number.
+    /// Distinguishes this part from earlier parts with the same number.
     pub sequence: u64,
-    /// Bytes.
+    /// The size in bytes.
     pub length: u64,
-    /// Its entity tag.
+    /// The ETag.
     pub etag: ETag,
-    /// Its checksum.
+    /// The checksum.
     pub checksum: Option<Checksum>,
-    /// When it was committed.
+    /// When the part was committed.
     pub last_modified: WallTime,
 }
 
 impl FoundUploadPart {
-    /// What clients see of a part.
+    /// Extracts the fields that clients see.
     #[must_use]
     pub fn new(part_number: u32, part: &PartRecord) -> Self {
         Self {
@@ -153,24 +153,24 @@ impl FoundUploadPart {
 /// See [`crate::UploadCatalog::list_parts`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListParts {
-    /// Of which upload.
+    /// The upload.
     pub upload: UploadName,
-    /// Only numbers above this one; 0 for all.
+    /// Lists only higher part numbers; 0 for all.
     pub after: u32,
-    /// At most so many, at least 1.
+    /// The maximum number of parts, at least 1.
     pub limit: u32,
 }
 
 /// See [`crate::UploadCatalog::upload_for_completion`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UploadState {
-    /// It is open and has these parts, in the order of their numbers.
+    /// The upload is open and has these parts, sorted by part number.
     Open(Box<FoundUpload>, Vec<FoundUploadPart>),
-    /// It has become this version.
+    /// The upload was completed as this version.
     Completed(Written),
 }
 
-/// A part named in a completion.
+/// A part that a completion lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NamedPart {
     /// 1 to 10,000.
@@ -182,50 +182,50 @@ pub struct NamedPart {
 /// See [`crate::UploadCatalog::complete_upload`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompleteUpload {
-    /// Which upload.
+    /// The upload.
     pub upload: UploadName,
-    /// The parts that make the object, numbers rising, at least one.
+    /// The parts of the object, in ascending order. There must be at least one.
     pub parts: Vec<NamedPart>,
-    /// The shortest that a part but the last may be, bytes (AWS: 5 MiB).
+    /// The minimum size in bytes of every part but the last (AWS: 5 MiB).
     pub part_length_min: u64,
-    /// The longest that the object may be, bytes.
+    /// The maximum size of the object in bytes.
     pub object_length_max: u64,
-    /// The object's entity tag, made from the parts'.
+    /// The object's ETag, computed from those of the parts.
     pub etag: ETag,
-    /// The object's checksum, made from the parts'.
+    /// The object's checksum, computed from those of the parts.
     pub checksum: Option<Checksum>,
-    /// Under which condition.
+    /// The precondition.
     pub condition: WriteCondition,
 }
 
 /// See [`crate::UploadCatalog::manifest_parts`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ManifestParts {
-    /// Which manifest.
+    /// The manifest.
     pub manifest: ManifestId,
-    /// From which part on.
+    /// The first part to return.
     pub from: ManifestPosition,
-    /// At most so many parts, at least 1.
+    /// The maximum number of parts, at least 1.
     pub limit: u32,
-    /// Whether to give what is needed to read their bytes.
+    /// Whether to return the locations of the parts' data.
     pub with_content: bool,
 }
 
-/// A place in a manifest.
+/// A position in a manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ManifestPosition {
     /// The part that holds this byte of the object.
     Offset(u64),
-    /// The part of this ordinal, from 0.
+    /// The part with this zero-based ordinal.
     Ordinal(u32),
 }
 
-/// Some parts of a manifest, in order.
+/// A page of a manifest's parts, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ManifestPage {
     /// The parts.
     pub parts: Vec<ManifestPart>,
-    /// The blobs that their extents name, each once, in the order of their names.
+    /// The blobs that the parts reference, each once, sorted by id.
     pub blobs: Vec<(BlobId, BlobRecord)>,
     /// Whether more parts follow.
     pub is_truncated: bool,
@@ -234,12 +234,12 @@ pub struct ManifestPage {
 /// A part of a completed upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ManifestPart {
-    /// Where it lies.
+    /// The part's position in the object.
     pub span: PartSpan,
-    /// Its entity tag.
+    /// The ETag.
     pub etag: ETag,
-    /// Its checksum.
+    /// The checksum.
     pub checksum: Option<Checksum>,
-    /// Its bytes. The blobs stand on the page.
+    /// The part's extents. Their blobs are in [`ManifestPage::blobs`].
     pub content: FoundExtents,
 }

@@ -1,47 +1,47 @@
-//! Whether a thread that has not come back from a zone's store is at work there, or waits for a disk.
+//! Detects whether a thread in a long call to a zone's key-value store is computing or waiting for a disk.
 //!
-//! The store tells of no step while it walks over dead rows, and there may be millions. Every zone has the same: to give up such a call and make it again in
-//! another would never end. So the thread's processor time is looked at, of which one that waits takes none. Where the system does not tell it (it is
-//! read from Linux's `/proc`), no thread counts as at work.
+//! The store reports no progress while it skips tombstones, and there may be millions. Every zone has the same tombstones, so
+//! retrying such a call in another zone would never finish. This module therefore checks the thread's CPU time, which does not
+//! grow while it waits. The time comes from Linux's `/proc`; where that is unavailable, no thread counts as busy.
 
 use std::time::Duration;
 
-/// A call that is at work is waited for so many times as long as one that is not, and no longer: it may be going round in circles.
-const PATIENCE: u32 = 30;
+/// A busy call may take this many times the hang timeout. The limit catches an endless loop.
+const BUSY_TIMEOUT_FACTOR: u32 = 30;
 
-/// A thread that computes for less than one part in so many waits for a disk, even if that answers now and then.
-const SHARE: u32 = 10;
+/// A thread that computes for less than 1/10 of the time is waiting for a disk, even if the disk responds occasionally.
+const BUSY_SHARE_DIVISOR: u32 = 10;
 
-/// The processor time of one thread, as others see it.
+/// Samples one thread's CPU time from other threads.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Effort {
     thread: Option<u32>,
-    /// How long the call had taken at the last look, and how long the thread had computed.
-    seen: Option<(Duration, Duration)>,
+    /// The call's duration and the thread's CPU time at the last sample.
+    last_sample: Option<(Duration, Duration)>,
 }
 
 impl Effort {
-    /// Of the thread that calls this; nothing is read but the first time in each.
+    /// Observes the calling thread. Only the first call in each thread reads `/proc`.
     pub(super) fn of_this_thread() -> Self {
         thread_local! {
             static THREAD: Option<u32> =
                 std::fs::read_link("/proc/thread-self").ok().and_then(|path| path.file_name()?.to_str()?.parse().ok());
         }
-        Self { thread: THREAD.with(|thread| *thread), seen: None }
+        Self { thread: THREAD.with(|thread| *thread), last_sample: None }
     }
 
-    /// Whether the thread is at work, in a call that has taken so long and would else hang after `hangs_after`.
+    /// Whether the thread is busy, in a call that has run for `taken` and would otherwise count as hung after `hangs_after`.
     pub(super) fn goes_on(&mut self, taken: Duration, hangs_after: Duration) -> bool {
-        let Some((is_runnable, computed)) = self.thread.and_then(look_at) else { return false };
-        let has_computed = self.seen.replace((taken, computed)).is_some_and(|(taken_then, computed_then)| {
-            computed.saturating_sub(computed_then) > taken.saturating_sub(taken_then) / SHARE
+        let Some((is_runnable, computed)) = self.thread.and_then(read_thread_stat) else { return false };
+        let has_computed = self.last_sample.replace((taken, computed)).is_some_and(|(taken_then, computed_then)| {
+            computed.saturating_sub(computed_then) > taken.saturating_sub(taken_then) / BUSY_SHARE_DIVISOR
         });
-        (is_runnable || has_computed) && taken < hangs_after * PATIENCE
+        (is_runnable || has_computed) && taken < hangs_after * BUSY_TIMEOUT_FACTOR
     }
 }
 
-/// Whether it waits for nothing but a processor, and its `utime` (proc_pid_stat(5), in ticks of 10 ms).
-fn look_at(thread: u32) -> Option<(bool, Duration)> {
+/// Whether the thread is runnable, and its `utime` (proc_pid_stat(5), in ticks of 10 ms).
+fn read_thread_stat(thread: u32) -> Option<(bool, Duration)> {
     let status = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")).ok()?;
     let mut fields = status.rsplit_once(')')?.1.split_whitespace();
     Some((fields.next()? == "R", Duration::from_millis(10 * fields.nth(10)?.parse::<u64>().ok()?)))

@@ -1,9 +1,9 @@
-//! The catalog's state machine on the replicated log: the embedded catalog as it serves.
+//! The embedded backend: the catalog's state machine on the replicated log.
 
+mod permits;
 mod reads;
 #[cfg(test)]
 mod tests;
-mod turns;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,10 +15,10 @@ use cairn_types::{CatalogTime, Incarnation, Now, SessionId, StoreFormat, WallTim
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
+pub use self::permits::ReadSettings;
+use self::permits::{HangDetector, PendingRead, Progress, StorePermits};
 pub use self::reads::Unreadable;
-use self::reads::{PointRoom, ScanRoom, Watched, is_point_read};
-pub use self::turns::ReadSettings;
-use self::turns::{Progress, Reading, StoreTurns, Watch};
+use self::reads::{MonitoredSnapshot, PointReadPool, ScanPool, is_point_read};
 use super::keyvalue::{KeyValue, KeyValueError, Write};
 use super::log::replicated::Replicated;
 use super::log::sequencer::{Context, Machine, Unavailable};
@@ -26,45 +26,45 @@ use super::log::writes::encoded_length;
 use crate::state::{Answer, Command, Outcome, Overlay, Query, answer, sequence};
 use crate::{Backend, BackendCatalog, CatalogError, CatalogFuture, CatalogResult, Fence, Limits, RetireIncarnation};
 
-/// How often it is looked for another zone to read from, while a read hangs.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(10);
+/// How often a hung read checks whether reads have failed over to another zone.
+const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The catalog on a replicated log.
 pub type LogCatalog = BackendCatalog<LogMachine>;
 
-/// What the log replicates: the writes of catalog commands.
+/// Turns catalog commands into the writes that the log replicates.
 pub struct CatalogMachine {
     limits: Limits,
 }
 
-/// What the log is asked.
+/// A request to the log.
 #[derive(Clone)]
-#[allow(clippy::large_enum_variant, reason = "nearly all are of the large one")]
-pub enum Asked {
-    /// A change.
+#[allow(clippy::large_enum_variant, reason = "nearly all values are the large variant")]
+pub enum LogRequest {
+    /// A catalog command.
     Change(Command),
-    /// To read from another zone's state: this one could not be read.
-    Suspect(Arc<dyn KeyValue>, Unreadable),
+    /// Reports that this zone's state is unreadable, so that reads fail over to another zone.
+    Failover(Arc<dyn KeyValue>, Unreadable),
 }
 
-/// The writes of one batch in the making.
-pub struct Making {
+/// A batch that is being built.
+pub struct PendingBatch {
     state: Arc<dyn KeyValue>,
-    view: Watched,
+    view: MonitoredSnapshot,
     pending: Overlay,
     size_bytes: usize,
     now: Now,
 }
 
 impl CatalogMachine {
-    /// A machine that works within these bounds.
+    /// Creates a state machine that enforces `limits`.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         Self { limits }
     }
 
-    /// An error is about the state's store, and leaves nothing of the command in the batch.
-    fn run(&self, batch: &mut Making, command: Command) -> Result<CatalogResult<Outcome>, KeyValueError> {
+    /// The outer error is a failure of the key-value store. It leaves none of the command's writes in the batch.
+    fn run(&self, batch: &mut PendingBatch, command: Command) -> Result<CatalogResult<Outcome>, KeyValueError> {
         let sequenced = sequence(&batch.view, &batch.pending, &self.limits, batch.now, command);
         if let Some(unreadable) = batch.view.failure() {
             return Err(unreadable.into());
@@ -76,56 +76,58 @@ impl CatalogMachine {
 }
 
 impl Machine for CatalogMachine {
-    type Command = Asked;
+    type Command = LogRequest;
     type Outcome = CatalogResult<Outcome>;
-    type Batch = Making;
+    type Batch = PendingBatch;
 
-    fn begin(&self, state: Arc<dyn KeyValue>, context: Context) -> Making {
+    fn begin(&self, state: Arc<dyn KeyValue>, context: Context) -> PendingBatch {
         let now = Now { catalog: CatalogTime(context.time_ms), wall: WallTime(context.wall_ms) };
-        let view = Watched::new(state.snapshot(), Arc::default());
-        Making { state, view, pending: Overlay::default(), size_bytes: 0, now }
+        let view = MonitoredSnapshot::new(state.snapshot(), Arc::default());
+        PendingBatch { state, view, pending: Overlay::default(), size_bytes: 0, now }
     }
 
-    fn evaluate(&self, batch: &mut Making, asked: &Asked) -> Result<CatalogResult<Outcome>, KeyValueError> {
-        match asked {
-            Asked::Change(command) => self.run(batch, command.clone()),
-            Asked::Suspect(state, unreadable) if Arc::ptr_eq(state, &batch.state) => Err(unreadable.clone().into()),
-            Asked::Suspect(..) => Ok(Err(CatalogError::Refused("reads come from another zone already".to_owned()))),
+    fn evaluate(&self, batch: &mut PendingBatch, request: &LogRequest) -> Result<CatalogResult<Outcome>, KeyValueError> {
+        match request {
+            LogRequest::Change(command) => self.run(batch, command.clone()),
+            LogRequest::Failover(state, unreadable) if Arc::ptr_eq(state, &batch.state) => Err(unreadable.clone().into()),
+            LogRequest::Failover(..) => {
+                Ok(Err(CatalogError::Refused("reads have already failed over to another zone".to_owned())))
+            }
         }
     }
 
-    fn retire(&self, batch: &mut Making, zone: ZoneIndex, incarnation: Incarnation) -> Result<(), KeyValueError> {
-        // The marks and the rows must say the same, or lost copies would count as present (B2): both or neither.
+    fn retire(&self, batch: &mut PendingBatch, zone: ZoneIndex, incarnation: Incarnation) -> Result<(), KeyValueError> {
+        // The log's marks and the rows must change together, or lost copies would count as present (B2).
         let note = Command::RetireIncarnation(RetireIncarnation { zone, incarnation, spares_last_copies: false });
         self.run(batch, note)?.map(|_| ()).map_err(|error| KeyValueError::Stalled { detail: error.to_string() })
     }
 
-    fn size_bytes(&self, batch: &Making) -> usize {
+    fn size_bytes(&self, batch: &PendingBatch) -> usize {
         batch.size_bytes
     }
 
-    fn finish(&self, batch: Making) -> Vec<Write> {
+    fn finish(&self, batch: PendingBatch) -> Vec<Write> {
         batch.pending.into_writes()
     }
 }
 
-/// A state that could not be read, and what is wrong with it.
-type Suspect = Option<(Arc<dyn KeyValue>, Unreadable)>;
+/// A state that could not be read, with the reason.
+type Failover = Option<(Arc<dyn KeyValue>, Unreadable)>;
 
 /// [`Backend`] on the log.
 pub struct LogMachine {
     log: Arc<Replicated<CatalogMachine>>,
     limits: Limits,
-    /// How long a request waits for two zones, and a scan for its turn.
+    /// How long a request waits for two zones, and a scan for a permit.
     wait_max: Duration,
     reads: ReadSettings,
-    scans: ScanRoom,
-    points: PointRoom,
+    scans: ScanPool,
+    points: PointReadPool,
     has_room: Arc<AtomicBool>,
 }
 
 impl LogMachine {
-    /// Over an open log; scans run on this executor. Tells the state the zones' incarnations, where it does not know them yet.
+    /// Wraps an open log and records the zones' incarnations in the state if they are not there yet. Scans run on `executor`.
     pub async fn new(
         log: Arc<Replicated<CatalogMachine>>,
         limits: Limits,
@@ -133,18 +135,18 @@ impl LogMachine {
         reads: ReadSettings,
         executor: Arc<dyn Executor>,
     ) -> CatalogResult<Self> {
-        let reads = reads.bounded();
-        let (scans, points) = (ScanRoom::new(executor.clone(), reads), PointRoom::new(executor, reads));
+        let reads = reads.clamped();
+        let (scans, points) = (ScanPool::new(executor.clone(), reads), PointReadPool::new(executor, reads));
         let machine = Self { log, limits, wait_max, reads, scans, points, has_room: Arc::new(AtomicBool::new(true)) };
         for zone in ZoneIndex::ALL {
             loop {
                 let incarnation = machine.log.incarnation(zone);
                 let note = Command::RetireIncarnation(RetireIncarnation { zone, incarnation, spares_last_copies: false });
                 match machine.send(note).await {
-                    // The zone's keeper has begun another life of it in this moment: the state knows of that one by the same batch.
+                    // The zone's supervisor has just started a newer incarnation, and the same batch recorded it in the state.
                     Err(CatalogError::Refused(_)) if machine.log.incarnation(zone) > incarnation => {}
-                    told => {
-                        told?;
+                    result => {
+                        result?;
                         break;
                     }
                 }
@@ -158,7 +160,7 @@ impl LogMachine {
         &self.log
     }
 
-    /// Whether the disks have room for more, which whoever looks after them says here. Without, nothing new is kept.
+    /// Whether the disks have free space. The disk monitor sets it. While it is false, commands that add data are rejected.
     #[must_use]
     pub fn has_room(&self) -> &Arc<AtomicBool> {
         &self.has_room
@@ -166,102 +168,103 @@ impl LogMachine {
 
     async fn send(&self, command: Command) -> CatalogResult<Outcome> {
         if command.keeps_more() && !self.has_room.load(Ordering::Relaxed) {
-            return Err(CatalogError::OutOfSpace("what is left on the zones' disks is for deletions".to_owned()));
+            return Err(CatalogError::OutOfSpace("the remaining space on the zones' disks is reserved for deletions".to_owned()));
         }
-        match tokio::time::timeout(self.wait_max, self.log.submit(Asked::Change(command))).await {
+        match tokio::time::timeout(self.wait_max, self.log.submit(LogRequest::Change(command))).await {
             Ok(Ok(result)) => result,
             Ok(Err(Unavailable::Refused(reason))) => Err(CatalogError::Unavailable(reason)),
             Ok(Err(Unavailable::Unknown(reason))) => Err(CatalogError::OutcomeUnknown(reason)),
-            Err(_) => Err(CatalogError::OutcomeUnknown("two zones did not answer in time".to_owned())),
+            Err(_) => Err(CatalogError::OutcomeUnknown("two zones did not respond in time".to_owned())),
         }
     }
 
-    /// Answers from the state that reads come from now, and gives that state back where it could not be read. `None`: it hung, and reads come
-    /// from another one now.
-    async fn ask_once(&self, query: Query) -> CatalogResult<Option<(CatalogResult<Answer>, Suspect)>> {
-        let give_up_at = Instant::now() + self.wait_max;
-        let (state, turn) = if is_point_read(&query) {
+    /// Runs the query on the state that currently serves reads, and also returns that state if it was unreadable. Returns `None`
+    /// if the read hung and reads have failed over.
+    async fn query_once(&self, query: Query) -> CatalogResult<Option<(CatalogResult<Answer>, Failover)>> {
+        let deadline = Instant::now() + self.wait_max;
+        let (state, permit) = if is_point_read(&query) {
             (self.reader().await?, None)
         } else {
-            let (state, turn) = self.turn(give_up_at).await?;
-            (state, Some(turn))
+            let (state, permit) = self.permit(deadline).await?;
+            (state, Some(permit))
         };
         let (limits, now) = (self.limits.clone(), CatalogTime(self.log.time_ms()));
         let progress = Arc::<Progress>::default();
         let (read, steps) = (state.clone(), progress.clone());
-        let walk = move || {
-            let view = Watched::new(read.snapshot(), steps);
+        let scan = move || {
+            let view = MonitoredSnapshot::new(read.snapshot(), steps);
             let answer = answer(&view, &limits, now, query);
             (answer, view.failure().map(|detail| (read, detail)))
         };
-        match turn {
-            None => self.wait_for(&state, self.points.start(&state, progress, walk), give_up_at, false).await,
-            Some(turn) => self.wait_for(&state, self.scans.start(turn, progress, walk), give_up_at, true).await,
+        match permit {
+            None => self.wait_for(&state, self.points.start(&state, progress, scan), deadline, false).await,
+            Some(permit) => self.wait_for(&state, self.scans.start(permit, progress, scan), deadline, true).await,
         }
     }
 
-    /// A turn to walk over the rows of the state that reads come from, and that state: it shows all that was acknowledged before the question (R1).
-    async fn turn(&self, give_up_at: Instant) -> CatalogResult<(Arc<dyn KeyValue>, (Arc<StoreTurns>, OwnedSemaphorePermit))> {
+    /// Acquires a scan permit for the state that serves reads. That state includes every commit acknowledged before the query
+    /// (R1).
+    async fn permit(&self, deadline: Instant) -> CatalogResult<(Arc<dyn KeyValue>, (Arc<StorePermits>, OwnedSemaphorePermit))> {
         loop {
             let state = self.reader().await?;
-            let turns = self.scans.turns(&state);
-            let mut watch = Watch::new(None, turns.clone(), self.reads.hangs_after);
-            let mut turn = std::pin::pin!(turns.free.clone().acquire_owned());
+            let permits = self.scans.permits(&state);
+            let mut detector = HangDetector::new(None, permits.clone(), self.reads.hangs_after);
+            let mut permit = std::pin::pin!(permits.free.clone().acquire_owned());
             loop {
                 tokio::select! {
                     biased;
-                    turn = &mut turn => {
-                        let turn = turn.map_err(|error| CatalogError::Unavailable(error.to_string()))?;
-                        return Ok((state, (turns, turn)));
+                    permit = &mut permit => {
+                        let permit = permit.map_err(|error| CatalogError::Unavailable(error.to_string()))?;
+                        return Ok((state, (permits, permit)));
                     }
-                    () = tokio::time::sleep(self.reads.look_after()) => {}
+                    () = tokio::time::sleep(self.reads.check_interval()) => {}
                 }
-                if self.is_left(&state) {
+                if self.has_failed_over(&state) {
                     break;
                 }
-                if Instant::now() >= give_up_at {
-                    return Err(CatalogError::Busy("too many listings at once".to_owned()));
+                if Instant::now() >= deadline {
+                    return Err(CatalogError::Busy("too many concurrent listings".to_owned()));
                 }
-                if watch.hangs() {
-                    // Those who hold the turns may have been given up by whoever asked for them: nobody else tells.
+                if detector.hangs() {
+                    // The callers of the scans that hold the permits may have gone, so this waiter must report the hang.
                     self.log.read_hangs(&state);
                 }
             }
         }
     }
 
-    /// Whether reads come from another state now.
-    fn is_left(&self, state: &Arc<dyn KeyValue>) -> bool {
+    /// Whether reads have failed over from this state.
+    fn has_failed_over(&self, state: &Arc<dyn KeyValue>) -> bool {
         self.log.reader().is_ok_and(|reader| !Arc::ptr_eq(&reader, state))
     }
 
-    /// Waits for a read. Where it hangs, the log is told, and once reads come from another zone the answer is that this state is to be left. A
-    /// walk that goes on is waited for, wherever reads come from meanwhile.
+    /// Waits for a read. A hang is reported to the log, and the result is `None` once reads have failed over. A scan that makes
+    /// progress is awaited even after a failover.
     async fn wait_for<T>(
         &self,
         state: &Arc<dyn KeyValue>,
-        mut reading: Reading<T>,
-        give_up_at: Instant,
-        is_walk: bool,
+        mut reading: PendingRead<T>,
+        deadline: Instant,
+        is_scan: bool,
     ) -> CatalogResult<Option<T>> {
-        let mut limit = self.reads.look_after();
+        let mut limit = self.reads.check_interval();
         loop {
             if let Ok(answered) = reading.wait(limit).await {
                 return answered.map(Some);
             }
             let hangs = reading.hangs();
-            if is_walk && !hangs {
+            if is_scan && !hangs {
                 continue;
             }
-            if self.is_left(state) {
+            if self.has_failed_over(state) {
                 return Ok(None);
             }
-            if Instant::now() >= give_up_at {
-                return Err(CatalogError::Unavailable("the catalog's store does not answer".to_owned()));
+            if Instant::now() >= deadline {
+                return Err(CatalogError::Unavailable("the catalog's key-value store does not respond".to_owned()));
             }
             if hangs {
                 self.log.read_hangs(state);
-                limit = LOOK_AGAIN_AFTER;
+                limit = FAILOVER_POLL_INTERVAL;
             }
         }
     }
@@ -283,8 +286,8 @@ impl Backend for LogMachine {
     fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
         Box::pin(async move {
             if matches!(command, Command::RetireIncarnation(_)) {
-                // The log's marks and the state must say the same: only the log's own way changes both.
-                return Err(CatalogError::Refused("zones' lives are ended by the log".to_owned()));
+                // The log's marks and the state must agree, and only the log changes both together.
+                return Err(CatalogError::Refused("only the log can retire a zone's incarnation".to_owned()));
             }
             self.send(command).await
         })
@@ -302,22 +305,22 @@ impl Backend for LogMachine {
     }
 
     fn settled(&self) -> CatalogFuture<'_, ()> {
-        // Commands are evaluated in their order, and answered once they are durable with all before them.
+        // Commands are evaluated in order, and each returns only when it and all earlier ones are durable.
         Box::pin(async move { self.send(Command::HeartbeatSession(SessionId(0))).await.map(drop) })
     }
 
     fn ask(&self, query: Query) -> CatalogFuture<'_, Answer> {
         Box::pin(async move {
             for _ in 0..ZONE_COUNT {
-                let Some((answer, suspect)) = self.ask_once(query.clone()).await? else { continue };
-                let Some((state, unreadable)) = suspect else { return answer };
-                // R2: complete or an error. Another zone holds the same, and may be whole.
-                tracing::error!(detail = unreadable.detail, "a zone's state of the catalog cannot be read");
-                let _ = tokio::time::timeout(self.wait_max, self.log.submit(Asked::Suspect(state, unreadable))).await;
+                let Some((answer, failover)) = self.query_once(query.clone()).await? else { continue };
+                let Some((state, unreadable)) = failover else { return answer };
+                // A read is complete or an error (R2). Another zone has the same rows and may be intact.
+                tracing::error!(detail = unreadable.detail, "cannot read a zone's copy of the catalog");
+                let _ = tokio::time::timeout(self.wait_max, self.log.submit(LogRequest::Failover(state, unreadable))).await;
             }
-            match self.ask_once(query).await? {
+            match self.query_once(query).await? {
                 Some((answer, _)) => answer,
-                None => Err(CatalogError::Unavailable("the catalog's stores do not answer".to_owned())),
+                None => Err(CatalogError::Unavailable("no zone's key-value store responds".to_owned())),
             }
         })
     }

@@ -1,4 +1,4 @@
-//! The embedded engine: a replicated log in three zones, whose checkpoint is a key-value store.
+//! The embedded backend: a log that is replicated in three zones, with a key-value store as its checkpoint.
 
 mod effort;
 pub mod keyvalue;

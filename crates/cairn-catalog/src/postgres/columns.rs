@@ -1,4 +1,4 @@
-//! Records as columns: what statements judge by stands in columns of its own, the rest in its encoding.
+//! Maps records to columns. Fields that SQL evaluates get their own columns, and the rest stay encoded.
 
 use bytes::Bytes;
 use cairn_types::codec::{Field, Problem, Record};
@@ -12,21 +12,21 @@ use tokio_postgres::Row;
 use crate::state::version_id;
 use crate::{CatalogError, CatalogResult};
 
-/// Columns of a version, in the order of the tables.
+/// The columns of a version, in table order.
 pub(super) const VERSION: &str = "key, sequence, has_id, modified_ms, created_ms, length, etag, checksum, storage_class, body, owner, \
     part_count, extents, blobs, attributes, object_lock";
 
-/// Columns of a blob.
+/// The columns of a blob.
 pub(super) const BLOB: &str = "key, refs, due_ms, remaining, missing, content";
 
-/// Columns of usage behind the key and the stripe, in the order of [`usage_fields`].
+/// The usage columns after the key and the stripe, in the order of [`usage_fields`].
 pub(super) const USAGE: [&str; 8] =
     ["objects", "object_bytes", "noncurrent_versions", "noncurrent_bytes", "delete_markers", "uploads", "parts", "part_bytes"];
 
-/// The format of `attributes`.
+/// The format version of the `attributes` column.
 const ATTRIBUTES_FORMAT: u8 = 1;
 
-/// The bits of a number as PostgreSQL's whole numbers hold them.
+/// Reinterprets a number as a PostgreSQL `bigint`.
 pub(super) fn signed(number: u64) -> i64 {
     number.cast_signed()
 }
@@ -35,8 +35,8 @@ pub(super) fn unsigned(number: i64) -> u64 {
     number.cast_unsigned()
 }
 
-fn damaged(what: &str) -> CatalogError {
-    CatalogError::Damaged(format!("{what} is not one"))
+fn corrupt(what: &str) -> CatalogError {
+    CatalogError::Damaged(format!("{what} cannot be decoded"))
 }
 
 pub(super) fn encode(field: &impl Field) -> Vec<u8> {
@@ -47,7 +47,7 @@ pub(super) fn encode(field: &impl Field) -> Vec<u8> {
 
 fn decode<T: Field>(bytes: &[u8], what: &str) -> CatalogResult<T> {
     let mut from = Bytes::copy_from_slice(bytes);
-    T::read(&mut from).ok().filter(|_| from.is_empty()).ok_or_else(|| damaged(what))
+    T::read(&mut from).ok().filter(|_| from.is_empty()).ok_or_else(|| corrupt(what))
 }
 
 /// A row of `current_versions` or `other_versions`, without its key.
@@ -70,7 +70,7 @@ pub(super) struct VersionColumns {
     pub object_lock: Option<Vec<u8>>,
 }
 
-/// Metadata and tags, in one column.
+/// Encodes metadata and tags for the `attributes` column.
 pub(super) fn attributes(metadata: &cairn_types::ObjectMetadata, tags: &[(String, String)]) -> Vec<u8> {
     let mut attributes = vec![ATTRIBUTES_FORMAT];
     metadata.write(&mut attributes);
@@ -78,7 +78,7 @@ pub(super) fn attributes(metadata: &cairn_types::ObjectMetadata, tags: &[(String
     attributes
 }
 
-/// The blobs that extents name, one behind the other; `None` where some are inline.
+/// The concatenated ids of the extents' blobs; `None` if an extent is inline.
 pub(super) fn blob_ids(extents: &[Extent]) -> Option<Vec<u8>> {
     let mut ids = Vec::with_capacity(extents.len() * 16);
     for extent in extents {
@@ -132,7 +132,7 @@ impl VersionColumns {
         }
     }
 
-    /// From a row of [`VERSION`], whose first column is at `first`.
+    /// Reads the [`VERSION`] columns, starting at column `first`.
     pub(super) fn read(row: &Row, first: usize) -> Self {
         Self {
             sequence: row.get(first + 1),
@@ -157,21 +157,21 @@ impl VersionColumns {
         if self.has_id { version_id(bucket, key, unsigned(self.sequence)) } else { VersionId::Null }
     }
 
-    /// What listings show; `None` for a delete marker.
+    /// The fields that listings show; `None` for a delete marker.
     pub(super) fn summary(&self, bucket: BucketId, key: &[u8]) -> CatalogResult<Option<VersionSummary>> {
         let (length, etag, storage_class) = match (self.length, &self.etag, self.storage_class) {
             (Some(length), Some(etag), Some(storage_class)) => (length, etag, storage_class),
             (None, None, None) if self.body.is_none() => return Ok(None),
-            _ => return Err(damaged("a version")),
+            _ => return Err(corrupt("a version")),
         };
-        let class = [u8::try_from(storage_class).map_err(|_| damaged("a storage class"))?];
+        let class = [u8::try_from(storage_class).map_err(|_| corrupt("a storage class"))?];
         Ok(Some(VersionSummary {
             sequence: unsigned(self.sequence),
             id: self.id(bucket, key),
             last_modified: WallTime(unsigned(self.modified_ms)),
             created: CatalogTime(unsigned(self.created_ms)),
             length: unsigned(length),
-            etag: decode(etag, "an entity tag")?,
+            etag: decode(etag, "an ETag")?,
             checksum: self.checksum.as_deref().map(|bytes| decode(bytes, "a checksum")).transpose()?,
             storage_class: decode(&class, "a storage class")?,
         }))
@@ -192,10 +192,10 @@ impl VersionColumns {
             (Some(1), Some(id)) => Body::Inline(InlineId(unsigned(id))),
             (Some(2), _) => Body::Extents(decode(self.extents.as_deref().unwrap_or_default(), "a list of extents")?),
             (Some(3), Some(id)) => {
-                let part_count = self.part_count.ok_or_else(|| damaged("a manifest"))?.cast_unsigned();
+                let part_count = self.part_count.ok_or_else(|| corrupt("a manifest"))?.cast_unsigned();
                 Body::Manifest { id: ManifestId(unsigned(id)), part_count }
             }
-            _ => return Err(damaged("a body")),
+            _ => return Err(corrupt("a body")),
         };
         let mut rest = Bytes::copy_from_slice(self.attributes.as_deref().unwrap_or_default());
         let mut read = || {
@@ -212,12 +212,12 @@ impl VersionColumns {
     }
 }
 
-/// A blob's columns behind its key: references, due, remaining, missing, content.
+/// A blob's columns after its key: references, due, remaining, missing, content.
 pub(super) type BlobColumns = (i64, Option<i64>, Option<i16>, i16, Vec<u8>);
 
 pub(super) fn blob_columns(blob: BlobRecord) -> BlobColumns {
     let (refs, condemned, missing) = (blob.references, blob.condemned, blob.indexed_missing);
-    // The columns are the truth: what the record says of the same is of no account.
+    // The columns are authoritative, so these fields are zeroed in the encoded record.
     let content = BlobRecord { references: 0, condemned: None, indexed_missing: ZoneSet::EMPTY, content: blob.content };
     (
         signed(refs),
@@ -228,9 +228,9 @@ pub(super) fn blob_columns(blob: BlobRecord) -> BlobColumns {
     )
 }
 
-/// From a row of [`BLOB`], whose first column is at `first`.
+/// Reads the [`BLOB`] columns, starting at column `first`.
 pub(super) fn blob_record(row: &Row, first: usize) -> CatalogResult<BlobRecord> {
-    let zones = |bits: i16| u8::try_from(bits).ok().and_then(ZoneSet::from_bits).ok_or_else(|| damaged("a set of zones"));
+    let zones = |bits: i16| u8::try_from(bits).ok().and_then(ZoneSet::from_bits).ok_or_else(|| corrupt("a set of zones"));
     let content: &[u8] = row.get(first + 5);
     let record = BlobRecord::decode(&Bytes::copy_from_slice(content))?;
     let due: Option<i64> = row.get(first + 2);
@@ -247,7 +247,7 @@ pub(super) fn blob_record(row: &Row, first: usize) -> CatalogResult<BlobRecord> 
     })
 }
 
-/// The numbers of [`USAGE`].
+/// The values of the [`USAGE`] columns.
 pub(super) fn usage_fields(usage: &UsageRecord) -> [u64; 8] {
     [
         usage.objects,

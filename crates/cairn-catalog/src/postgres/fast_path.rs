@@ -1,7 +1,7 @@
-//! What is written all the time, in one round trip each: a write, a copy by reference, a deletion, a part.
+//! The write fast path: PUT, copy by reference, DELETE and UploadPart in one round trip each.
 //!
-//! Each does what the state machine would do, in one prepared statement that is its own commit, or says that the case is another one: then the state
-//! machine does it. The conformance suite and the invariants between rows hold both ways to the same.
+//! Each is one prepared statement that commits itself and does what the state machine would do. In unusual cases it falls back to
+//! the state machine. The conformance suite and the row invariants check that both paths agree.
 
 use cairn_types::codec::Record;
 use cairn_types::records::{AbandonedRecord, Extent, PartRecord, Versioning};
@@ -11,8 +11,8 @@ use tokio::time::Instant;
 use super::columns::{BlobColumns, attributes, blob_columns, encode, signed, unsigned};
 use super::failure::Failure;
 use super::locks::Locks;
-use super::machine::{Asked, Inner, Settled};
-use super::pool::Taken;
+use super::machine::{Cancellation, Inner, ResolvedCommit};
+use super::pool::PooledConnection;
 use super::rows::{Parameters, USAGE_STRIPES};
 use crate::state::blobs::{RELEASE_AT_ONCE_EXTENTS_MAX, new_record};
 use crate::state::tables::{blob_key, bucket_key, current_key, part_key, rows_of_key, session_key, upload_key};
@@ -23,92 +23,91 @@ use crate::{
     VersionAttributes, WriteCondition, Written,
 };
 
-/// Attempts of a statement that others keep getting in the way of, before the state machine has its turn.
+/// The maximum number of attempts under contention, before the command falls back to the state machine.
 const ATTEMPTS_MAX: u32 = 4;
 
-/// A command as a statement: what is behind lane, number, stripe and locks among its parameters.
-struct Hot {
+/// An SQL function and its parameters after the lane, commit number, stripe and locks.
+struct FastPathCall {
     function: &'static str,
     parameters: Parameters,
 }
 
-/// What a statement has answered, now or as its lane remembers it.
+/// A statement's result, as returned or as recorded in its lane.
 #[derive(Debug, Clone, Copy)]
 struct Done {
-    /// `None`: there was nothing to do, and nothing was committed.
+    /// `None` if there was nothing to do and nothing was committed.
     sequence: Option<i64>,
     is_changed: bool,
     wall_ms: i64,
-    kept: i16,
+    versioning: i16,
     length: i64,
 }
 
-/// How a statement ended.
-enum Ended {
+enum StatementResult {
     Done(Done),
     Refused(CatalogError),
-    OtherCase,
+    Fallback,
 }
 
 impl Inner {
-    /// Runs a command that is one statement; `None` where it is none, or not in this case.
-    pub(super) async fn run_in_one_statement(
+    /// Runs a command on the fast path. Returns `None` if the state machine must run it.
+    pub(super) async fn run_fast_path(
         &self,
         command: &Command,
         until: Instant,
-        asked: &Asked,
+        cancellation: &Cancellation,
     ) -> Option<CatalogResult<Outcome>> {
         let locks = Locks::of(command, self.lock_seed);
         for _ in 0..ATTEMPTS_MAX {
-            // Anew each time: the zones' incarnations may have changed.
-            let hot = self.hot(command)?;
+            // Rebuilt for each attempt, because the zones' incarnations may have changed.
+            let call = self.to_call(command)?;
             let mut connection = match self.pool.take(true, until).await {
                 Ok(connection) => connection,
                 Err(error) => return Some(Err(error)),
             };
-            if let Err(error) = asked.check() {
-                self.pool.give_back(connection);
+            if let Err(error) = cancellation.check() {
+                self.pool.release(connection);
                 return Some(Err(error));
             }
             let (lane, number) = (connection.lane, connection.next_number());
-            let failure = match self.pool.counted(&connection, run(&connection, &hot, &locks, number)).await {
-                Ok(Ok(Ended::OtherCase)) => {
-                    self.pool.give_back(connection);
+            let failure = match self.pool.under_lease(&connection, run(&connection, &call, &locks, number)).await {
+                Ok(Ok(StatementResult::Fallback)) => {
+                    self.pool.release(connection);
                     return None;
                 }
-                Ok(Ok(Ended::Done(done))) => {
+                Ok(Ok(StatementResult::Done(done))) => {
                     if done.is_changed {
                         self.pool.acknowledged(lane, number);
                     }
-                    self.pool.give_back(connection);
+                    self.pool.release(connection);
                     return Some(answer(command, done));
                 }
-                // It judged, and wrote nothing: there is no transaction to be rolled back.
-                Ok(Ok(Ended::Refused(error))) => {
-                    self.pool.give_back(connection);
+                // The statement wrote nothing, and there is no transaction to roll back.
+                Ok(Ok(StatementResult::Refused(error))) => {
+                    self.pool.release(connection);
                     return Some(Err(error));
                 }
                 Ok(Err(failure)) => failure,
-                // What a server acknowledges that may be a thing of the past, those who do so with it may throw away.
+                // The server may have been replaced, in which case its acknowledged commit may be discarded.
                 Err(reason) => Failure::Unknown(reason.to_owned()),
             };
             match &failure {
-                // The statement was its own transaction: there is nothing to be rolled back.
-                Failure::Again(_) | Failure::Answer(CatalogError::Busy(_) | CatalogError::OutOfSpace(_)) => {
-                    self.pool.give_back(connection);
+                // The statement was its own transaction, so there is nothing to roll back.
+                Failure::Retry(_) | Failure::Rejected(CatalogError::Busy(_) | CatalogError::OutOfSpace(_)) => {
+                    self.pool.release(connection);
                 }
-                _ => self.leave(connection, &failure).await,
+                _ => self.release_after_failure(connection, &failure).await,
             }
             match failure {
-                Failure::Answer(error) => return Some(Err(error)),
-                Failure::Again(_) | Failure::Gone(_) => {}
+                Failure::Rejected(error) => return Some(Err(error)),
+                Failure::Retry(_) | Failure::Unreachable(_) => {}
                 Failure::Unknown(reason) => {
-                    tracing::warn!(lane, number, reason, "a write's outcome is unknown");
-                    match self.settle(lane, number, until).await {
+                    tracing::warn!(lane, number, reason, "the outcome of a write is unknown");
+                    match self.resolve_commit(lane, number, until).await {
                         None => return Some(Err(CatalogError::OutcomeUnknown(reason))),
-                        // Nothing else can have been this lane's last commit: it was not used again.
-                        Some(settled) if settled.is_done => {
-                            return Some(remembered(&settled).and_then(|done| answer(command, done)));
+                        // The lane was not used again, so its last commit is this one.
+                        Some(resolved) if resolved.is_done => {
+                            return Some(recorded_result(&resolved).and_then(|done| answer(command, done)));
                         }
                         Some(_) => {}
                     }
@@ -118,10 +117,10 @@ impl Inner {
         None
     }
 
-    /// The command as a statement; `None` where it is none.
-    fn hot(&self, command: &Command) -> Option<Hot> {
+    /// Translates a command; `None` if it has no fast path.
+    fn to_call(&self, command: &Command) -> Option<FastPathCall> {
         match command {
-            // What is locked is judged by the bucket's Object Lock.
+            // The state machine validates locks against the bucket's Object Lock configuration.
             Command::PutVersion(PutVersion { attributes, .. }) | Command::CopyVersion(CopyVersion { attributes, .. })
                 if attributes.lock.is_some() =>
             {
@@ -141,19 +140,19 @@ impl Inner {
                 let mut parameters = self.target(request.bucket, request.key.as_bytes(), &request.condition);
                 self.version(&mut parameters, request.session, &request.attributes);
                 body.push(&mut parameters);
-                Some(Hot { function: "put_version", parameters })
+                Some(FastPathCall { function: "put_version", parameters })
             }
             Command::CopyVersion(request) => {
                 let body = NewBody { source: Some(source(&request.source)?), ..NewBody::default() };
                 let mut parameters = self.target(request.bucket, request.key.as_bytes(), &request.condition);
                 self.version(&mut parameters, request.session, &request.attributes);
                 body.push(&mut parameters);
-                Some(Hot { function: "put_version", parameters })
+                Some(FastPathCall { function: "put_version", parameters })
             }
             Command::DeleteVersion(request) if request.target.version_id.is_none() => {
                 let target = &request.target;
                 let parameters = self.target(request.bucket, target.key.as_bytes(), &target.condition);
-                Some(Hot { function: "delete_key", parameters })
+                Some(FastPathCall { function: "delete_key", parameters })
             }
             Command::PutPart(request) => {
                 let NewContent::Blobs(blobs) = &request.content else { return None };
@@ -165,7 +164,7 @@ impl Inner {
                 let (nonce, owner) = read_upload_id(upload.upload_id);
                 let extents = blobs.extents.clone();
                 let (etag, checksum) = (request.etag, request.checksum);
-                // What stands in columns is of no account here.
+                // These fields are stored in columns, so they are zero here.
                 let written = Now { catalog: CatalogTime(0), wall: WallTime(0) };
                 let part = PartRecord { sequence: 0, written, length: 0, etag, checksum, extents };
                 let mut parameters: Parameters = vec![
@@ -179,13 +178,13 @@ impl Inner {
                     Box::new(part.encode().to_vec()),
                 ];
                 blobs.push(&mut parameters);
-                Some(Hot { function: "put_part", parameters })
+                Some(FastPathCall { function: "put_part", parameters })
             }
             _ => None,
         }
     }
 
-    /// Blobs as they come into the state, as far as this gateway can judge; `None` where the state machine has to.
+    /// Validates new blobs against the cached incarnations; `None` if the state machine must decide.
     fn new_blobs(&self, session: cairn_types::SessionId, blobs: &[NewBlob]) -> Option<Blobs> {
         let chunks: usize = blobs.iter().map(|blob| blob.content.chunks.len()).sum();
         if blobs.is_empty() || blobs.len() > self.limits.extents_max || chunks > self.limits.content_chunks_max {
@@ -203,7 +202,7 @@ impl Inner {
         Some(new)
     }
 
-    /// What is written or deleted, and under which condition.
+    /// The parameters for the key and its precondition.
     fn target(&self, bucket: cairn_types::BucketId, key: &[u8], condition: &WriteCondition) -> Parameters {
         let (condition, etags): (i16, &[ETag]) = match condition {
             WriteCondition::None => (0, &[]),
@@ -212,7 +211,7 @@ impl Inner {
             WriteCondition::Matches(etags) => (3, etags),
         };
         let grace_ms = i64::try_from(self.limits.garbage_grace.as_millis()).unwrap_or(i64::MAX / 2);
-        // As many blobs as the state machine would count at once, and whose records it could read.
+        // The number of blobs that the state machine would release at once and whose records it could read.
         let pieces = RELEASE_AT_ONCE_EXTENTS_MAX.min(self.limits.content_chunks_max / self.limits.blob_chunks_max.max(1));
         vec![
             Box::new(bucket_key(bucket).to_vec()),
@@ -226,7 +225,7 @@ impl Inner {
         ]
     }
 
-    /// What a version has beside its bytes.
+    /// Appends the parameters for the version's session and metadata.
     fn version(&self, parameters: &mut Parameters, session: cairn_types::SessionId, attributes_of: &VersionAttributes) {
         let class = encode(&attributes_of.storage_class).first().map_or(0, |byte| i16::from(*byte));
         parameters.push(Box::new(session_key(session).to_vec()));
@@ -238,7 +237,7 @@ impl Inner {
     }
 }
 
-/// New blobs: by which incarnations they were judged, and their rows.
+/// The rows of new blobs, and the incarnations against which they were validated.
 #[derive(Default)]
 struct Blobs {
     incarnations: Vec<i64>,
@@ -271,7 +270,7 @@ struct NewBody {
     source: Option<Source>,
 }
 
-/// The row of a copy's source among current versions, where its rows among the others begin, its sequence, and whether it has an id.
+/// A copy's source: its key in `current_versions`, its key prefix in `other_versions`, its sequence, and whether it has an id.
 type Source = (Vec<u8>, Vec<u8>, i64, bool);
 
 impl NewBody {
@@ -296,7 +295,7 @@ impl NewBody {
     }
 }
 
-/// A copy's source; `None` where its id cannot be that of its sequence.
+/// Returns `None` if the source's version id does not match its sequence.
 fn source(source: &SourceVersion) -> Option<Source> {
     let SourceVersion { bucket, key, version_id: id, sequence } = source;
     let key = key.as_bytes();
@@ -307,71 +306,71 @@ fn source(source: &SourceVersion) -> Option<Source> {
     Some((row.to_vec(), others.to_vec(), signed(*sequence), *id != VersionId::Null))
 }
 
-/// Runs the statement, which is its own commit.
-async fn run(connection: &Taken, hot: &Hot, locks: &Locks, number: i64) -> Result<Ended, Failure> {
-    let places = (1..=hot.parameters.len() + 5).map(|place| format!("${place}")).collect::<Vec<_>>().join(", ");
-    let statement = connection.statement(&format!("SELECT * FROM {}({places})", hot.function)).await?;
+/// Runs the statement, which commits itself.
+async fn run(connection: &PooledConnection, call: &FastPathCall, locks: &Locks, number: i64) -> Result<StatementResult, Failure> {
+    let placeholders = (1..=call.parameters.len() + 5).map(|index| format!("${index}")).collect::<Vec<_>>().join(", ");
+    let statement = connection.statement(&format!("SELECT * FROM {}({placeholders})", call.function)).await?;
     let (ids, are_shared) = locks.arguments();
     let stripe = i16::try_from(connection.lane.rem_euclid(USAGE_STRIPES)).unwrap_or_default();
     let mut parameters: Vec<&(dyn tokio_postgres::types::ToSql + Sync)> =
         vec![&connection.lane, &number, &stripe, &ids, &are_shared];
-    parameters.extend(hot.parameters.iter().map(|parameter| &**parameter as &(dyn tokio_postgres::types::ToSql + Sync)));
+    parameters.extend(call.parameters.iter().map(|parameter| &**parameter as &(dyn tokio_postgres::types::ToSql + Sync)));
     connection.has_warned();
     let row = match connection.client().query_one(&statement, &parameters).await {
         Ok(row) => row,
-        Err(error) if error.code().is_some_and(|code| code.code() == OTHER_CASE) => return Ok(Ended::OtherCase),
+        Err(error) if error.code().is_some_and(|code| code.code() == FALLBACK_SQLSTATE) => return Ok(StatementResult::Fallback),
         Err(error) => return Err(Failure::of_commit(&error)),
     };
     if connection.has_warned() {
-        return Err(Failure::Unknown("the database warned while it committed".to_owned()));
+        return Err(Failure::Unknown("the database sent a warning during the commit".to_owned()));
     }
-    let number = |place: usize| row.get::<_, Option<i64>>(place);
+    let number = |index: usize| row.get::<_, Option<i64>>(index);
     let status = row.get::<_, i16>(0);
     match status {
-        0 | 1 => Ok(Ended::Done(Done {
+        0 | 1 => Ok(StatementResult::Done(Done {
             sequence: number(1),
             is_changed: status == 0,
             wall_ms: number(2).unwrap_or_default(),
-            kept: row.get::<_, Option<i16>>(3).unwrap_or_default(),
+            versioning: row.get::<_, Option<i16>>(3).unwrap_or_default(),
             length: number(4).unwrap_or_default(),
         })),
-        2 => Ok(Ended::Refused(CatalogError::NoSuchBucket)),
-        3 => Ok(Ended::Refused(CatalogError::SessionClosed)),
-        4 => Ok(Ended::Refused(CatalogError::PreconditionFailed)),
-        5 => Ok(Ended::Refused(CatalogError::NoSuchKey)),
-        6 => Ok(Ended::Refused(CatalogError::SourceChanged)),
-        _ => Err(CatalogError::Damaged("a write has no such status".to_owned()).into()),
+        2 => Ok(StatementResult::Refused(CatalogError::NoSuchBucket)),
+        3 => Ok(StatementResult::Refused(CatalogError::SessionClosed)),
+        4 => Ok(StatementResult::Refused(CatalogError::PreconditionFailed)),
+        5 => Ok(StatementResult::Refused(CatalogError::NoSuchKey)),
+        6 => Ok(StatementResult::Refused(CatalogError::SourceChanged)),
+        _ => Err(CatalogError::Damaged("a write returned an unknown status".to_owned()).into()),
     }
 }
 
-/// What the functions raise where the state machine has to judge.
-const OTHER_CASE: &str = "CN003";
+/// The SQLSTATE with which the functions fall back to the state machine.
+const FALLBACK_SQLSTATE: &str = "CN003";
 
-fn forgotten() -> CatalogError {
-    CatalogError::Damaged("a lane has forgotten its answer".to_owned())
+fn missing_result() -> CatalogError {
+    CatalogError::Damaged("a lane has no result for its last commit".to_owned())
 }
 
-fn remembered(settled: &Settled) -> CatalogResult<Done> {
-    match (settled.wall_ms, settled.kept, settled.length) {
-        (Some(wall_ms), Some(kept), Some(length)) => {
-            Ok(Done { sequence: settled.sequence, is_changed: true, wall_ms, kept, length })
+fn recorded_result(resolved: &ResolvedCommit) -> CatalogResult<Done> {
+    match (resolved.wall_ms, resolved.versioning, resolved.length) {
+        (Some(wall_ms), Some(versioning), Some(length)) => {
+            Ok(Done { sequence: resolved.sequence, is_changed: true, wall_ms, versioning, length })
         }
-        _ => Err(forgotten()),
+        _ => Err(missing_result()),
     }
 }
 
-/// What the command answers.
+/// Builds the command's outcome.
 fn answer(command: &Command, done: Done) -> CatalogResult<Outcome> {
-    let versioning = match done.kept {
+    let versioning = match done.versioning {
         0 => Versioning::Unversioned,
         1 => Versioning::Enabled,
         2 => Versioning::Suspended,
-        _ => return Err(CatalogError::Damaged("the versioning of a bucket is none".to_owned())),
+        _ => return Err(CatalogError::Damaged("invalid versioning state".to_owned())),
     };
     let id = |bucket, key: &[u8], sequence| {
         if versioning == Versioning::Enabled { version_id(bucket, key, sequence) } else { VersionId::Null }
     };
-    let sequence = || done.sequence.map(unsigned).ok_or_else(forgotten);
+    let sequence = || done.sequence.map(unsigned).ok_or_else(missing_result);
     let last_modified = WallTime(unsigned(done.wall_ms));
     let length = unsigned(done.length);
     let written = |bucket, key: &[u8], attributes: &VersionAttributes| {
@@ -400,6 +399,6 @@ fn answer(command: &Command, done: Done) -> CatalogResult<Outcome> {
             checksum: request.checksum,
             last_modified,
         })),
-        _ => Err(CatalogError::Damaged("an answer to no such command".to_owned())),
+        _ => Err(CatalogError::Damaged("a fast path result for a command without a fast path".to_owned())),
     }
 }

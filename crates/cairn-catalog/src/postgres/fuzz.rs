@@ -1,5 +1,5 @@
-//! Entry points for fuzzing what is read of PostgreSQL, of etcd, and of how to reach them. They panic when a property does not hold that callers
-//! rely on; `cairn-fuzz` runs them.
+//! Fuzz targets for rows from PostgreSQL, responses from etcd, and connection strings. Each panics if a property that callers
+//! rely on is violated. `cairn-fuzz` runs them.
 
 use bytes::Bytes;
 use cairn_types::BucketId;
@@ -12,30 +12,32 @@ use super::columns::VersionColumns;
 pub use super::patroni::fuzz_etcd as etcd;
 use super::{ConnectionString, PostgresSettings, connection};
 
-/// A version's record. Its columns are read as they were written; with one of them gone or replaced, it is never taken for a delete marker.
+/// A version record round-trips through its columns, and a missing or corrupt column never turns it into a delete marker.
 pub fn version_columns(data: &[u8]) {
     let Ok(row) = VersionRow::decode(&Bytes::copy_from_slice(data)) else { return };
     let read = |columns: &VersionColumns| columns.row(BucketId(1), b"key");
     let whole = VersionColumns::of(&row);
     assert_eq!(read(&whole).ok().map(|again| VersionColumns::of(&again)), Some(whole));
     let VersionRow::Version(version) = &row else { return };
-    // Any bytes that the fuzzer has a say in.
+    // Arbitrary bytes that the fuzzer controls.
     let noise = version.details.tags.first().map(|(_, value)| value.as_bytes().to_vec());
-    for damaged in [
+    for corrupt in [
         VersionColumns { length: None, ..VersionColumns::of(&row) },
         VersionColumns { storage_class: None, ..VersionColumns::of(&row) },
         VersionColumns { etag: noise.clone(), ..VersionColumns::of(&row) },
         VersionColumns { extents: noise.clone(), ..VersionColumns::of(&row) },
         VersionColumns { attributes: noise, ..VersionColumns::of(&row) },
     ] {
-        assert!(!matches!(read(&damaged), Ok(VersionRow::Marker(_))), "a version that is damaged counts as deleted");
+        assert!(!matches!(read(&corrupt), Ok(VersionRow::Marker(_))), "a corrupt version counts as deleted");
     }
 }
 
-/// A connection string, without an authority. It is taken only where it names a host and allows a connection in the clear.
+/// Without a CA certificate, a connection string is accepted only if it has a host and allows plain text.
 pub fn connection_string(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     if let Ok(hosts) = connection::hosts(&PostgresSettings::new(ConnectionString::new(&*text))) {
-        assert!(!hosts.is_empty() && text.parse::<Config>().is_ok_and(|said| said.get_ssl_mode() != SslMode::Require));
+        assert!(
+            !hosts.is_empty() && text.parse::<Config>().is_ok_and(|configured| configured.get_ssl_mode() != SslMode::Require)
+        );
     }
 }

@@ -1,9 +1,10 @@
-//! The connections that heartbeats go over.
+//! Sends the heartbeats and manages their connections.
 //!
-//! A heartbeat is sent every half second, whether or not the last one has come back: over another connection then, of which there are a few. So a server that takes two seconds for a commit is still
-//! believed, and one that hangs is found out by the next. Opening a connection has a time of its own, for a server that is slow to let somebody in is no reason to give up another one. Each host is asked at the
-//! same time, and by one attempt at a time, which is left to itself: an old primary that lets connections in and acknowledges nothing keeps nobody from finding the new one, and is not
-//! filled with attempts that hang.
+//! A heartbeat is sent every half second. If the previous one is still in flight, it uses another of a few connections. A server
+//! that takes two seconds per commit therefore keeps its lease, and the next heartbeat detects a hung one. Connecting has a
+//! separate timeout, so one slow server does not affect another. All hosts are tried concurrently, with one attempt per host at a
+//! time. An old primary that accepts connections but acknowledges nothing neither delays finding the new one nor fills up with
+//! hung attempts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,24 +14,24 @@ use cairn_disk::Clock;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::connection::{Connection, Wanted, address, hosts};
+use super::connection::{Connection, ExpectedServer, address, hosts};
 use super::failure::Failure;
-use super::primary_monitor::{COUNTS_FOR, EVERY, Pulse};
+use super::primary_monitor::{HEARTBEAT_INTERVAL, LEASE_DURATION, PrimaryMonitor};
 use super::settings::PostgresSettings;
 use crate::CatalogError;
 
-/// How many heartbeats may be under way.
-const HEARTS_MAX: usize = 4;
-/// How long one attempt to open a connection may take.
-const OPENING_MAX: Duration = Duration::from_secs(30);
-/// How often lanes are forgotten that nobody uses any more.
-const FORGET_EVERY: Duration = Duration::from_mins(1);
+/// The maximum number of heartbeats in flight.
+const IN_FLIGHT_MAX: usize = 4;
+/// The timeout of one connection attempt.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often expired lanes are deleted.
+const LANE_EXPIRY_INTERVAL: Duration = Duration::from_mins(1);
 
-/// How an attempt to open a connection to a host of this place in the string ended.
+/// A host's index in the connection string, and the result of connecting to it.
 type Opened = (usize, Result<Connection, Failure>);
 
-struct Hearts {
-    pulse: Arc<Pulse>,
+struct Heartbeats {
+    monitor: Arc<PrimaryMonitor>,
     settings: PostgresSettings,
     clock: Arc<dyn Clock>,
     hosts: Vec<tokio_postgres::Config>,
@@ -38,22 +39,22 @@ struct Hearts {
     beats: JoinSet<Result<Connection, Failure>>,
     openings: JoinSet<Opened>,
     opening: BTreeSet<usize>,
-    /// Why the last attempt at each host failed, where an administrator has to settle it.
+    /// The hosts whose last attempt failed, with the error if an administrator must resolve it.
     failed: BTreeMap<usize, Option<CatalogError>>,
     /// The latest connection failure of each host, for the log.
     reasons: BTreeMap<usize, String>,
-    forget_next: Instant,
+    next_lane_expiry: Instant,
 }
 
-/// Beats until it is over.
-pub(super) async fn beat_on(pulse: Arc<Pulse>, settings: PostgresSettings, clock: Arc<dyn Clock>) {
+/// Sends heartbeats until the monitor stops.
+pub(super) async fn run(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, clock: Arc<dyn Clock>) {
     let hosts = match hosts(&settings) {
         Ok(hosts) => hosts,
-        Err(Failure::Answer(error)) => return pulse.refuse(Some(error)),
+        Err(Failure::Rejected(error)) => return monitor.refuse(Some(error)),
         Err(_) => return,
     };
-    let mut hearts = Hearts {
-        pulse,
+    let mut heartbeats = Heartbeats {
+        monitor,
         settings,
         clock,
         hosts,
@@ -63,107 +64,107 @@ pub(super) async fn beat_on(pulse: Arc<Pulse>, settings: PostgresSettings, clock
         opening: BTreeSet::new(),
         failed: BTreeMap::new(),
         reasons: BTreeMap::new(),
-        forget_next: Instant::now() + FORGET_EVERY,
+        next_lane_expiry: Instant::now() + LANE_EXPIRY_INTERVAL,
     };
     let mut next = Instant::now();
-    while !hearts.pulse.is_over() {
+    while !heartbeats.monitor.is_stopped() {
         tokio::select! {
             biased;
-            Some(ended) = hearts.beats.join_next() => if let Ok(ended) = ended { hearts.ended(ended) },
-            Some(opened) = hearts.openings.join_next() => if let Ok(opened) = opened { hearts.opened(opened) },
+            Some(ended) = heartbeats.beats.join_next() => if let Ok(ended) = ended { heartbeats.ended(ended) },
+            Some(opened) = heartbeats.openings.join_next() => if let Ok(opened) = opened { heartbeats.opened(opened) },
             () = tokio::time::sleep_until(next) => {
-                // By turns a little sooner or later than others do: those that have lost the same server do not all come to the next one at the same moment.
-                let jitter = hearts.idle.last().map_or(0, |heart| heart.lane.rem_euclid(50).unsigned_abs());
-                next = Instant::now() + EVERY - Duration::from_millis(jitter);
-                match hearts.idle.pop() {
-                    Some(heart) => hearts.beat(heart),
-                    None => hearts.open(),
+                // Jitter keeps gateways that lost the same server from all reconnecting at once.
+                let jitter = heartbeats.idle.last().map_or(0, |connection| connection.lane.rem_euclid(50).unsigned_abs());
+                next = Instant::now() + HEARTBEAT_INTERVAL - Duration::from_millis(jitter);
+                match heartbeats.idle.pop() {
+                    Some(connection) => heartbeats.beat(connection),
+                    None => heartbeats.open(),
                 }
             }
         }
     }
 }
 
-impl Hearts {
-    fn beat(&mut self, mut heart: Connection) {
-        let (pulse, settings, clock) = (self.pulse.clone(), self.settings.clone(), self.clock.clone());
-        let is_forgetting = Instant::now() >= self.forget_next;
-        if is_forgetting {
-            self.forget_next = Instant::now() + FORGET_EVERY;
+impl Heartbeats {
+    fn beat(&mut self, mut connection: Connection) {
+        let (monitor, settings, clock) = (self.monitor.clone(), self.settings.clone(), self.clock.clone());
+        let expires_lanes = Instant::now() >= self.next_lane_expiry;
+        if expires_lanes {
+            self.next_lane_expiry = Instant::now() + LANE_EXPIRY_INTERVAL;
         }
         self.beats.spawn(async move {
-            match tokio::time::timeout(COUNTS_FOR, pulse.beat(&settings, &*clock, &mut heart)).await {
-                Ok(beaten) => beaten?,
-                Err(_) => return Err(Failure::Gone("the catalog database does not acknowledge a heartbeat".to_owned())),
+            match tokio::time::timeout(LEASE_DURATION, monitor.beat(&settings, &*clock, &mut connection)).await {
+                Ok(result) => result?,
+                Err(_) => return Err(Failure::Unreachable("the catalog database does not acknowledge a heartbeat".to_owned())),
             }
-            if is_forgetting { forget_lanes(heart).await } else { Ok(heart) }
+            if expires_lanes { forget_lanes(connection).await } else { Ok(connection) }
         });
     }
 
     fn ended(&mut self, ended: Result<Connection, Failure>) {
         match ended {
-            Ok(heart) => {
-                self.pulse.refuse(None);
-                self.idle.push(heart);
+            Ok(connection) => {
+                self.monitor.refuse(None);
+                self.idle.push(connection);
             }
             Err(failure) => {
                 tracing::warn!(error = %failure, "a heartbeat to the catalog database failed");
-                if let Failure::Answer(error) = failure {
-                    self.pulse.refuse(Some(error));
+                if let Failure::Rejected(error) = failure {
+                    self.monitor.refuse(Some(error));
                 }
             }
         }
     }
 
-    /// Asks all hosts at once that are not being asked already.
+    /// Starts a connection attempt to every host that has none in progress.
     fn open(&mut self) {
-        if self.beats.len() >= HEARTS_MAX {
+        if self.beats.len() >= IN_FLIGHT_MAX {
             return;
         }
-        for (place, host) in self.hosts.iter().enumerate() {
-            if !self.opening.insert(place) {
+        for (index, host) in self.hosts.iter().enumerate() {
+            if !self.opening.insert(index) {
                 continue;
             }
-            self.failed.remove(&place);
-            let (pulse, settings, host) = (self.pulse.clone(), self.settings.clone(), host.clone());
+            self.failed.remove(&index);
+            let (monitor, settings, host) = (self.monitor.clone(), self.settings.clone(), host.clone());
             self.openings.spawn(async move {
-                let open = Connection::open(&settings, &host, Wanted::AnyThat(&pulse));
-                let opened = tokio::time::timeout(OPENING_MAX, open).await;
+                let open = Connection::open(&settings, &host, ExpectedServer::AnyAdmittedBy(&monitor));
+                let opened = tokio::time::timeout(CONNECT_TIMEOUT, open).await;
                 (
-                    place,
+                    index,
                     opened.unwrap_or_else(|_| {
-                        Err(Failure::Gone("the connection attempt timed out".to_owned()).at(&address(&host)))
+                        Err(Failure::Unreachable("the connection attempt timed out".to_owned()).at(&address(&host)))
                     }),
                 )
             });
         }
     }
 
-    fn opened(&mut self, (place, opened): Opened) {
-        self.opening.remove(&place);
+    fn opened(&mut self, (index, opened): Opened) {
+        self.opening.remove(&index);
         match opened {
-            Ok(heart) => {
-                self.failed.remove(&place);
-                self.reasons.remove(&place);
-                if self.beats.len() + self.idle.len() < HEARTS_MAX {
-                    self.beat(heart);
+            Ok(connection) => {
+                self.failed.remove(&index);
+                self.reasons.remove(&index);
+                if self.beats.len() + self.idle.len() < IN_FLIGHT_MAX {
+                    self.beat(connection);
                 }
             }
             Err(failure) => {
                 tracing::debug!(error = %failure, "cannot open a heartbeat connection");
-                self.reasons.insert(place, failure.to_string());
+                self.reasons.insert(index, failure.to_string());
                 let is_last = self.failed.len() + 1 >= self.hosts.len() && self.beats.is_empty() && self.idle.is_empty();
                 if is_last {
                     let error = self.reasons.values().cloned().collect::<Vec<_>>().join("; ");
                     tracing::warn!(error, "cannot reach a PostgreSQL primary");
                 }
-                let error = if let Failure::Answer(error) = failure { Some(error) } else { None };
-                self.failed.insert(place, error);
-                // Where one of them may yet be the one, nobody is told.
+                let error = if let Failure::Rejected(error) = failure { Some(error) } else { None };
+                self.failed.insert(index, error);
+                // Requests fail only once every host has failed.
                 if self.failed.len() == self.hosts.len() {
                     let error = self.failed.values().flatten().next().cloned();
                     if error.is_some() {
-                        self.pulse.refuse(error);
+                        self.monitor.refuse(error);
                     }
                 }
             }
@@ -171,14 +172,14 @@ impl Hearts {
     }
 }
 
-/// Forgets lanes of connections that are gone; a connection on which that hangs is left.
-async fn forget_lanes(heart: Connection) -> Result<Connection, Failure> {
-    match tokio::time::timeout(EVERY, heart.forget_lanes()).await {
+/// Deletes expired lanes. The connection is dropped if that times out.
+async fn forget_lanes(connection: Connection) -> Result<Connection, Failure> {
+    match tokio::time::timeout(HEARTBEAT_INTERVAL, connection.forget_lanes()).await {
         Ok(Ok(count)) => {
-            tracing::debug!(count, "lanes of connections that are gone were forgotten");
-            Ok(heart)
+            tracing::debug!(count, "deleted expired lanes");
+            Ok(connection)
         }
         Ok(Err(error)) => Err(error.into()),
-        Err(_) => Err(Failure::Gone("lanes are not forgotten in time".to_owned())),
+        Err(_) => Err(Failure::Unreachable("deleting expired lanes timed out".to_owned())),
     }
 }

@@ -42,8 +42,8 @@ pub struct InactiveSlot {
 /// Asks the first server that takes writes, keeps what it acknowledges, and is not known to be replaced. Changes nothing. Errors: what would keep a gateway from serving.
 pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
     let line = schema::open(settings).await.map_err(|failure| match failure {
-        Failure::Answer(error) => error,
-        Failure::Again(reason) | Failure::Gone(reason) | Failure::Unknown(reason) => CatalogError::Unavailable(reason),
+        Failure::Rejected(error) => error,
+        Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason) => CatalogError::Unavailable(reason),
     })?;
     let failed = |error: tokio_postgres::Error| CatalogError::Unavailable(describe(&error));
     let text = "SELECT current_setting('server_version'), host(inet_server_addr()), current_setting('synchronous_standby_names'), \

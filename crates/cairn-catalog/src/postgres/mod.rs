@@ -1,13 +1,12 @@
-//! The PostgreSQL engine: the same rows as the embedded one's, in tables, changed by the same state machine (ADR 13).
+//! The PostgreSQL backend: the same rows and the same state machine as the embedded backend, stored in SQL tables (ADR 13).
 //!
-//! What every engine promises stands in the crate's documentation; how it is kept here:
+//! It keeps the guarantees in the crate's documentation as follows:
 //!
-//! - **A command is one transaction** at read committed, under locks that are taken before anything is read (`locks`): everything that it judges
-//!   is locked, so the state machine's answer holds at the moment of the commit.
-//! - **An acknowledged commit is durable** because the server says so under settings that every connection makes for itself and looks at
-//!   (`connection`), P3.
-//! - **A commit whose answer is lost is settled** by the row of its connection's lane (P2).
-//! - **A question is one snapshot**, taken after it was asked, on a server that has just committed (R1, P4).
+//! - **A command is one transaction** at READ COMMITTED. It takes its locks before it reads (`locks`), so its result still holds
+//!   when it commits.
+//! - **An acknowledged commit is durable**, because every connection sets and checks the settings for that (`connection`, P3).
+//! - **A commit whose response is lost is resolved** from the row of its connection's lane (P2).
+//! - **A query is one snapshot**, taken after the call, on a server that has recently committed a heartbeat (R1, P4).
 
 mod acked_commits;
 mod columns;

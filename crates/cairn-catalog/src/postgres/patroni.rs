@@ -1,13 +1,16 @@
-//! Patroni as the witness (P4), by the lock that it keeps in etcd.
+//! A witness (P4) that reads Patroni's leader lock from etcd.
 //!
-//! Not by Patroni's own interface: what that says comes from a manager that may hang, or that may not have renewed the lock for a while, and says so in no field (ADR 13). etcd says whose the leader key is, where that member's
-//! server listens, and for how long the key's lease lasts whatever happens. Two questions, in this order:
+//! Patroni's REST API is not used: the process may hang or may have stopped renewing the lock, and no field shows that (ADR 13).
+//! etcd reports who holds the leader key, where that member's server listens, and how long the key's lease lasts at least. The
+//! witness sends two requests, in this order:
 //!
-//! 1. for how long does the lease last that had the leader key when it was asked last;
-//! 2. in a read that a quorum has confirmed: who has the leader key, by which lease, where is he, and does anybody need the key at all?
+//! 1. The remaining time of the lease that held the leader key at the last check.
+//! 2. A linearizable read of the leader key, its lease, the leader's address and Patroni's `pause` setting.
 //!
-//! The second confirms the first: where both were answered in one term of etcd's, whoever answered the first was still etcd's leader afterwards, so it was not one that had been cut off and knew of no renewal's end. A lease
-//! ends no sooner than said; a new leader of etcd's only makes leases longer. The key itself goes before its lease only when a member gives it up, which it does behind stopping its server.
+//! The second confirms the first. If both responses have the same Raft term, the member that served the first was still etcd's
+//! leader afterwards, and not a partitioned one with stale lease data. A lease never ends earlier than reported, and a new etcd
+//! leader only extends leases. The key is deleted before its lease ends only when the holder releases it, which Patroni does
+//! after stopping its server.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,23 +33,23 @@ use tokio_postgres::config::Host;
 use super::settings::{Primary, Witness};
 use super::tls::TlsSettings;
 
-/// How long one endpoint may take before the next is asked.
-const ANSWER_WITHIN: Duration = Duration::from_millis(800);
-/// For the difference of two clocks' pace, and what is lost by whole seconds.
+/// The timeout for one endpoint, after which the next is tried.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(800);
+/// Allows for clock drift and for rounding to whole seconds.
 const MARGIN: Duration = Duration::from_secs(1);
-/// The longest answer that is read, bytes.
-const ANSWER_MAX: usize = 1 << 20;
+/// The maximum size of a response, in bytes.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// Where the lock is kept.
+/// Where Patroni keeps its leader lock.
 #[derive(Debug, Clone)]
 pub struct PatroniSettings {
-    /// etcd's members, `http://host:port` or `https://host:port`, the nearest first.
+    /// The etcd members as `http://host:port` or `https://host:port`, nearest first.
     pub endpoints: Vec<String>,
-    /// Patroni's `namespace`: `service` where it does not say.
+    /// Patroni's `namespace`, which defaults to `service`.
     pub namespace: String,
     /// Patroni's `scope`: the cluster's name.
     pub scope: String,
-    /// Whom to trust about `https` endpoints.
+    /// The CA certificates for `https` endpoints.
     pub tls: Option<TlsSettings>,
 }
 
@@ -56,127 +59,127 @@ struct Endpoint {
     host: String,
     port: u16,
     is_https: bool,
-    /// The connection that was used last, where it may be used again.
-    kept: Mutex<Option<SendRequest<Full<Bytes>>>>,
+    /// The last connection, if it can be reused.
+    cached: Mutex<Option<SendRequest<Full<Bytes>>>>,
 }
 
-/// See the module's documentation.
+/// The [`Witness`] for a PostgreSQL cluster that Patroni manages.
 pub struct Patroni {
     endpoints: Vec<Endpoint>,
-    /// The one that has answered last.
+    /// The index of the endpoint that responded last.
     first: AtomicUsize,
-    /// The beginning of all of its keys.
+    /// The prefix of Patroni's keys.
     prefix: String,
     tls: Option<TlsSettings>,
-    /// The lease that had the leader key when it was asked last.
+    /// The lease that held the leader key at the last check.
     lease: Mutex<Option<String>>,
 }
 
-/// What is kept in etcd, as a quorum has confirmed it.
+/// Patroni's leader, from a linearizable read.
 #[derive(Debug, PartialEq, Eq)]
-struct Kept {
-    /// etcd's term.
+struct LeaderState {
+    /// etcd's Raft term.
     term: String,
-    /// The leader's name, and the lease of his key.
+    /// The leader's member name, and the lease of its key.
     leader: String,
     lease: String,
-    /// Where his server listens, as a connection string.
+    /// The connection string of the leader's server.
     connection: String,
-    /// The timeline that he last said to write.
+    /// The timeline that the leader last reported.
     timeline: Option<i64>,
 }
 
 impl Patroni {
-    /// A witness by these. Errors: a text that says which endpoint is none, or does not go with `tls`.
+    /// Returns an error message if an endpoint is invalid or its scheme does not match `tls`.
     pub fn new(settings: PatroniSettings) -> Result<Self, String> {
         let PatroniSettings { endpoints, namespace, scope, tls } = settings;
         let checked = |text: &String| {
             let endpoint = Endpoint::of(text)?;
             match (endpoint.is_https, &tls) {
-                (false, Some(_)) => {
-                    Err(format!("an authority is named, and {text} would be asked in the clear: write https://, or name none"))
-                }
+                (false, Some(_)) => Err(format!(
+                    "a CA certificate is configured, but {text} is not encrypted: use https://, or remove the certificate"
+                )),
                 (true, None) => Err(format!(
-                    "no authority is named to check {text} by: name its certificate as patroni.etcd_ca (patroni_etcd_ca, for a further database)"
+                    "no CA certificate is configured to verify {text}: set patroni.etcd_ca (or patroni_etcd_ca, for an additional database)"
                 )),
                 _ => Ok(endpoint),
             }
         };
         let endpoints = endpoints.iter().map(checked).collect::<Result<Vec<_>, _>>()?;
         if endpoints.is_empty() {
-            return Err("no endpoint of etcd is named".to_owned());
+            return Err("no etcd endpoint is configured".to_owned());
         }
         let prefix = format!("/{}/{scope}/", namespace.trim_matches('/'));
         Ok(Self { endpoints, first: AtomicUsize::new(0), prefix, tls, lease: Mutex::default() })
     }
 
-    async fn right_of(&self, primary: &Primary) -> Result<Duration, String> {
+    async fn lease_remaining(&self, primary: &Primary) -> Result<Duration, String> {
         let Some(address) = primary.place.address else {
-            return Err("a server that is reached over a socket of this machine has no address that a lock could name".to_owned());
+            return Err("a server on a Unix socket has no address to compare with Patroni's leader".to_owned());
         };
-        // Once more where the lease is another one than it was: a member that has lost its lease takes a new one.
+        // Tries twice, because a member that has lost its lease takes a new one.
         for _ in 0..2 {
             let known = self.lease.lock().clone();
-            let lasting = match &known {
-                Some(lease) => Some(self.ask("/v3/lease/timetolive", json!({ "ID": lease })).await?),
+            let ttl = match &known {
+                Some(lease) => Some(self.post("/v3/lease/timetolive", json!({ "ID": lease })).await?),
                 None => None,
             };
-            let kept = read(&self.ask("/v3/kv/txn", self.question()).await?, &self.prefix)?;
-            *self.lease.lock() = Some(kept.lease.clone());
-            let Some(lasting) = lasting.filter(|_| known.as_ref() == Some(&kept.lease)) else { continue };
-            let (term, seconds) = (text(&lasting, "/header/raft_term")?, text(&lasting, "/TTL")?);
-            if term != kept.term {
+            let state = read(&self.post("/v3/kv/txn", self.query()).await?, &self.prefix)?;
+            *self.lease.lock() = Some(state.lease.clone());
+            let Some(ttl) = ttl.filter(|_| known.as_ref() == Some(&state.lease)) else { continue };
+            let (term, seconds) = (text(&ttl, "/header/raft_term")?, text(&ttl, "/TTL")?);
+            if term != state.term {
                 continue;
             }
-            if !leads_to(&kept.connection, address).await {
-                return Err(format!("{} has the lock, and is somewhere else", kept.leader));
+            if !points_to(&state.connection, address).await {
+                return Err(format!("{} holds the leader lock and has another address", state.leader));
             }
-            if kept.timeline.is_some_and(|timeline| timeline > primary.life.timeline) {
-                return Err(format!("{} writes a later timeline", kept.leader));
+            if state.timeline.is_some_and(|timeline| timeline > primary.life.timeline) {
+                return Err(format!("{} is on a later timeline", state.leader));
             }
-            let seconds: i64 = seconds.parse().map_err(|_| odd("a lease's time"))?;
+            let seconds: i64 = seconds.parse().map_err(|_| parse_error("the lease's TTL"))?;
             return Ok(Duration::from_secs(u64::try_from(seconds).unwrap_or(0)).saturating_sub(MARGIN));
         }
-        Err("the lock changes hands, or etcd its leader".to_owned())
+        Err("the leader lock or etcd's own leader is changing".to_owned())
     }
 
-    /// The leader, the settings, and all members, in one transaction.
-    fn question(&self) -> Value {
+    /// A transaction that reads the leader key, the configuration and all members.
+    fn query(&self) -> Value {
         let key = |name: &str| STANDARD.encode(format!("{}{name}", self.prefix));
         let get =
             |key: String, end: Option<String>| json!({ "requestRange": { "key": key, "range_end": end.unwrap_or_default() } });
         json!({ "success": [
             get(key("leader"), None),
             get(key("config"), None),
-            // '0' is the character behind '/'.
+            // '0' is the character after '/'.
             get(key("members/"), Some(key("members0"))),
         ] })
     }
 
-    /// What the first endpoint says that answers.
-    async fn ask(&self, path: &str, question: Value) -> Result<Value, String> {
-        let question = Bytes::from(question.to_string());
+    /// Tries the endpoints in turn and returns the first response.
+    async fn post(&self, path: &str, query: Value) -> Result<Value, String> {
+        let query = Bytes::from(query.to_string());
         let first = self.first.load(Ordering::Relaxed);
-        let mut why = String::new();
-        for turn in 0..self.endpoints.len() {
-            let place = (first + turn) % self.endpoints.len();
-            let Some(endpoint) = self.endpoints.get(place) else { break };
-            let asked = tokio::time::timeout(ANSWER_WITHIN, endpoint.ask(path, question.clone(), self.tls.as_ref()));
-            match asked.await.unwrap_or_else(|_| Err("etcd does not answer in time".to_owned())) {
-                Ok(answer) => {
-                    self.first.store(place, Ordering::Relaxed);
-                    return Ok(answer);
+        let mut last_error = String::new();
+        for offset in 0..self.endpoints.len() {
+            let position = (first + offset) % self.endpoints.len();
+            let Some(endpoint) = self.endpoints.get(position) else { break };
+            let attempt = tokio::time::timeout(REQUEST_TIMEOUT, endpoint.post(path, query.clone(), self.tls.as_ref()));
+            match attempt.await.unwrap_or_else(|_| Err("the request to etcd timed out".to_owned())) {
+                Ok(response) => {
+                    self.first.store(position, Ordering::Relaxed);
+                    return Ok(response);
                 }
-                Err(reason) => why = reason,
+                Err(reason) => last_error = reason,
             }
         }
-        Err(why)
+        Err(last_error)
     }
 }
 
 impl Witness for Patroni {
     fn keeps_its_right(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>> {
-        Box::pin(async move { self.right_of(&primary).await })
+        Box::pin(async move { self.lease_remaining(&primary).await })
     }
 }
 
@@ -188,50 +191,54 @@ impl std::fmt::Debug for Patroni {
 
 impl Endpoint {
     fn of(text: &str) -> Result<Self, String> {
-        let is_none = || format!("{text} is no endpoint of etcd: http://host:port or https://host:port");
-        let uri: hyper::Uri = text.parse().map_err(|_| is_none())?;
+        let invalid = || format!("{text} is not a valid etcd endpoint: use http://host:port or https://host:port");
+        let uri: hyper::Uri = text.parse().map_err(|_| invalid())?;
         let is_https = match uri.scheme_str() {
             Some("http") => false,
             Some("https") => true,
-            _ => return Err(is_none()),
+            _ => return Err(invalid()),
         };
-        let host = uri.host().filter(|host| !host.is_empty()).ok_or_else(is_none)?;
-        // `Uri` takes a port that is no number for none.
-        let port = match uri.authority().and_then(|authority| authority.as_str().strip_prefix(host)).ok_or_else(is_none)? {
+        let host = uri.host().filter(|host| !host.is_empty()).ok_or_else(invalid)?;
+        // `Uri` treats an invalid port as absent.
+        let port = match uri.authority().and_then(|authority| authority.as_str().strip_prefix(host)).ok_or_else(invalid)? {
             "" => 2379,
-            rest => rest.strip_prefix(':').and_then(|port| port.parse().ok()).ok_or_else(is_none)?,
+            rest => rest.strip_prefix(':').and_then(|port| port.parse().ok()).ok_or_else(invalid)?,
         };
-        Ok(Self { host: host.trim_matches(['[', ']']).to_owned(), port, is_https, kept: Mutex::default() })
+        Ok(Self { host: host.trim_matches(['[', ']']).to_owned(), port, is_https, cached: Mutex::default() })
     }
 
-    async fn ask(&self, path: &str, question: Bytes, tls: Option<&TlsSettings>) -> Result<Value, String> {
+    async fn post(&self, path: &str, query: Bytes, tls: Option<&TlsSettings>) -> Result<Value, String> {
         let failed = |what: &str| format!("etcd at {}: {what}", self.host);
-        let kept = self.kept.lock().take().filter(SendRequest::is_ready);
-        let mut connection = match kept {
+        let cached = self.cached.lock().take().filter(SendRequest::is_ready);
+        let mut connection = match cached {
             Some(connection) => connection,
             None => self.open(tls).await?,
         };
         let request = Request::post(path)
             .header(HOST, &self.host)
             .header(CONTENT_TYPE, "application/json")
-            .body(Full::new(question))
-            .map_err(|_| failed("the question is none"))?;
-        let answer = connection.send_request(request).await.map_err(|_| failed("it does not answer"))?;
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), ANSWER_MAX).collect().await.map_err(|_| failed("it breaks off"))?.to_bytes();
+            .body(Full::new(query))
+            .map_err(|_| failed("invalid request"))?;
+        let response = connection.send_request(request).await.map_err(|_| failed("no response"))?;
+        let status = response.status();
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
+            .collect()
+            .await
+            .map_err(|_| failed("incomplete or oversized response"))?
+            .to_bytes();
         if status != StatusCode::OK {
-            return Err(failed(&format!("it answers {status}")));
+            return Err(failed(&format!("HTTP status {status}")));
         }
-        *self.kept.lock() = Some(connection);
-        serde_json::from_slice(&body).map_err(|_| failed("its answer is no JSON"))
+        *self.cached.lock() = Some(connection);
+        serde_json::from_slice(&body).map_err(|_| failed("the response is not JSON"))
     }
 
     async fn open(&self, tls: Option<&TlsSettings>) -> Result<SendRequest<Full<Bytes>>, String> {
         let failed = |what: &str| format!("etcd at {}: {what}", self.host);
-        let stream = TcpStream::connect((self.host.as_str(), self.port)).await.map_err(|_| failed("it cannot be reached"))?;
-        let refused = |_| failed("it does not speak HTTP");
+        let stream = TcpStream::connect((self.host.as_str(), self.port)).await.map_err(|_| failed("cannot connect"))?;
+        let refused = |_| failed("the HTTP handshake failed");
         if self.is_https {
-            let tls = tls.ok_or_else(|| failed("https, and no authority to trust"))?;
+            let tls = tls.ok_or_else(|| failed("https needs a CA certificate"))?;
             let stream = tls.connect(&self.host, stream).await.map_err(|_| failed("its certificate is not trusted"))?;
             let (sender, driver) = handshake(TokioIo::new(stream)).await.map_err(refused)?;
             tokio::spawn(driver);
@@ -243,42 +250,42 @@ impl Endpoint {
     }
 }
 
-fn odd(what: &str) -> String {
-    format!("{what} in etcd is not one")
+fn parse_error(what: &str) -> String {
+    format!("cannot parse {what} in etcd")
 }
 
-fn text<'a>(answer: &'a Value, place: &str) -> Result<&'a str, String> {
-    answer.pointer(place).and_then(Value::as_str).ok_or_else(|| odd(place))
+fn text<'a>(response: &'a Value, position: &str) -> Result<&'a str, String> {
+    response.pointer(position).and_then(Value::as_str).ok_or_else(|| parse_error(position))
 }
 
-/// The key and the value of a row.
+/// Decodes one key and value of a range response.
 fn row(row: &Value) -> Result<(String, Bytes), String> {
-    let decode = |place: &str| STANDARD.decode(text(row, place)?).map_err(|_| odd(place));
-    Ok((String::from_utf8(decode("/key")?).map_err(|_| odd("a key"))?, decode("/value")?.into()))
+    let decode = |position: &str| STANDARD.decode(text(row, position)?).map_err(|_| parse_error(position));
+    Ok((String::from_utf8(decode("/key")?).map_err(|_| parse_error("a key"))?, decode("/value")?.into()))
 }
 
-/// What an answer to [`Patroni::question`] says. An error where nobody has the lock, or nobody needs it.
-fn read(answer: &Value, prefix: &str) -> Result<Kept, String> {
-    let rows = |place: usize| {
-        let found = answer.pointer(&format!("/responses/{place}/response_range/kvs"));
+/// Parses the response to [`Patroni::query`]. Fails if no member holds the lock, or if Patroni is paused.
+fn read(response: &Value, prefix: &str) -> Result<LeaderState, String> {
+    let rows = |position: usize| {
+        let found = response.pointer(&format!("/responses/{position}/response_range/kvs"));
         found.and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
     };
-    let leader = rows(0).first().ok_or_else(|| "nobody has the lock".to_owned())?;
+    let leader = rows(0).first().ok_or_else(|| "no member holds the leader lock".to_owned())?;
     let lease = text(leader, "/lease")?.to_owned();
-    let leader = String::from_utf8(row(leader)?.1.to_vec()).map_err(|_| odd("the leader's name"))?;
-    let (_, settings) = row(rows(1).first().ok_or_else(|| "Patroni's settings are not there".to_owned())?)?;
-    let settings: Value = serde_json::from_slice(&settings).map_err(|_| odd("Patroni's settings"))?;
+    let leader = String::from_utf8(row(leader)?.1.to_vec()).map_err(|_| parse_error("the leader's name"))?;
+    let (_, settings) = row(rows(1).first().ok_or_else(|| "Patroni's configuration is missing".to_owned())?)?;
+    let settings: Value = serde_json::from_slice(&settings).map_err(|_| parse_error("Patroni's configuration"))?;
     match settings.get("pause") {
         None | Some(Value::Null | Value::Bool(false)) => {}
-        Some(_) => return Err("Patroni is paused: nobody needs the lock".to_owned()),
+        Some(_) => return Err("Patroni is paused, so the leader lock is not enforced".to_owned()),
     }
     let name = format!("{prefix}members/{leader}");
     for member in rows(2) {
         let (key, value) = row(member)?;
         if key == name {
-            let member: Value = serde_json::from_slice(&value).map_err(|_| odd("a member"))?;
-            return Ok(Kept {
-                term: text(answer, "/header/raft_term")?.to_owned(),
+            let member: Value = serde_json::from_slice(&value).map_err(|_| parse_error("a member"))?;
+            return Ok(LeaderState {
+                term: text(response, "/header/raft_term")?.to_owned(),
                 lease,
                 connection: text(&member, "/conn_url")?.to_owned(),
                 timeline: member.get("timeline").and_then(Value::as_i64),
@@ -286,11 +293,11 @@ fn read(answer: &Value, prefix: &str) -> Result<Kept, String> {
             });
         }
     }
-    Err(format!("{leader} has the lock, and is no member"))
+    Err(format!("{leader} holds the leader lock but is not a member"))
 }
 
-/// Whether the server of this connection string listens at this address.
-async fn leads_to(connection: &str, address: SocketAddr) -> bool {
+/// Whether the connection string points to this address.
+async fn points_to(connection: &str, address: SocketAddr) -> bool {
     let Ok(config) = connection.parse::<tokio_postgres::Config>() else { return false };
     let port = config.get_ports().first().copied().unwrap_or(5432);
     if port != address.port() {
@@ -304,16 +311,17 @@ async fn leads_to(connection: &str, address: SocketAddr) -> bool {
     found.is_ok_and(|mut found| found.any(|found| found.ip() == address.ip()))
 }
 
-/// For fuzzing: an endpoint, an answer of etcd, or in three lines what it keeps as leader, settings and the member `one`.
+/// A fuzz target. The input is tried as an endpoint, as an etcd response, and as three lines with the values of the leader key,
+/// the configuration and the member `one`.
 pub fn fuzz_etcd(data: &[u8]) {
     let _ = Endpoint::of(&String::from_utf8_lossy(data));
     let rows = ["leader", "config", "members/one"].into_iter().zip(data.split(|byte| *byte == b'\n')).map(|(key, value)| {
         json!({ "response_range": { "kvs": [{ "key": STANDARD.encode(key), "value": STANDARD.encode(value), "lease": "1" }] } })
     });
-    if let Ok(kept) = read(&json!({ "header": { "raft_term": "1" }, "responses": rows.collect::<Vec<_>>() }), "") {
-        assert_eq!(kept.leader, "one", "somebody leads who is no member");
+    if let Ok(state) = read(&json!({ "header": { "raft_term": "1" }, "responses": rows.collect::<Vec<_>>() }), "") {
+        assert_eq!(state.leader, "one", "the leader is not a member");
     }
-    let _ = serde_json::from_slice(data).map(|answer| read(&answer, ""));
+    let _ = serde_json::from_slice(data).map(|response| read(&response, ""));
 }
 
 #[cfg(test)]

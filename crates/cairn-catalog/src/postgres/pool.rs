@@ -1,8 +1,8 @@
-//! Connections that are open, and no more than there may be.
+//! The bounded connection pool.
 //!
-//! Why not a pool from a library: a connection here is a lane whose last commit must be settled before it may be used again (P2), counts only
-//! while its server is known to be the primary (P4), and is waited for through a fail-over within a bound; what is left for a library is a
-//! list and a semaphore.
+//! A library pool would add only a list and a semaphore, because the rest is specific to Cairn. A connection's last commit must
+//! be resolved before it is reused (P2). Its results are valid only while its server is the verified primary (P4). Callers wait
+//! through a failover, up to a deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,129 +14,137 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use super::connection::{Connection, Wanted, may_be_several, way_to};
+use super::connection::{Connection, ExpectedServer, is_dns_name, target_for};
 use super::failure::Failure;
-use super::primary_monitor::Pulse;
+use super::primary_monitor::PrimaryMonitor;
 use super::settings::{PostgresSettings, Primary};
 use crate::{CatalogError, CatalogResult, ConfirmedSettings};
 
-/// How long to wait before a server is asked again that did not let anybody in.
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// A connection that nobody has used for so long is closed: the way that it goes may have forgotten it.
+/// The delay before a failed connection attempt is retried.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+/// An idle connection is closed after this long, because a firewall or NAT may have dropped it.
 const IDLE_MAX: Duration = Duration::from_mins(1);
 
-/// Why an answer was not waited for any longer.
-const TOO_LATE: &str = "the catalog database does not answer over this connection";
+const TIMED_OUT: &str = "the catalog database did not respond in time on this connection";
 
 pub(super) struct Pool {
     settings: PostgresSettings,
-    pulse: Arc<Pulse>,
-    /// With when they were used last, in that order.
+    monitor: Arc<PrimaryMonitor>,
+    /// Idle connections with the time of their last use, oldest first.
     idle: Mutex<Vec<(Instant, Connection)>>,
     free: Arc<Semaphore>,
 }
 
-/// A connection in use. Dropped without [`Pool::give_back`], it is closed, and the server ends its transaction.
-pub(super) struct Taken {
+/// A connection in use. Dropping it without [`Pool::release`] closes it, and the server aborts its transaction.
+pub(super) struct PooledConnection {
     connection: Connection,
     for_writing: bool,
     since: Instant,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Pool {
-    /// An empty one, for the runtime that this is called in.
+    /// Creates an empty pool and spawns its background tasks on the current runtime.
     pub(super) fn new(settings: PostgresSettings, clock: Arc<dyn Clock>) -> Self {
         let free = Arc::new(Semaphore::new(settings.connections_max.max(1)));
-        let pulse = Pulse::new(&settings);
-        tokio::spawn(super::heartbeat::beat_on(pulse.clone(), settings.clone(), clock));
-        // A string that is none is told to whoever asks. Of one server there is nothing to compare.
+        let monitor = PrimaryMonitor::new(&settings);
+        tokio::spawn(super::heartbeat::run(monitor.clone(), settings.clone(), clock));
+        // The heartbeat task reports an invalid connection string. A single server needs no probes.
         let hosts = super::connection::hosts(&settings).unwrap_or_default();
-        if hosts.len() > 1 || hosts.iter().any(may_be_several) {
+        if hosts.len() > 1 || hosts.iter().any(is_dns_name) {
             for host in hosts {
-                tokio::spawn(pulse.clone().look_on(settings.clone(), host));
+                tokio::spawn(monitor.clone().probe_host(settings.clone(), host));
             }
         }
-        Self { settings, pulse, idle: Mutex::default(), free }
+        Self { settings, monitor, idle: Mutex::default(), free }
     }
 
-    /// The server that counts, for the moment (P4).
-    pub(super) fn believed(&self) -> Option<Arc<Primary>> {
-        self.pulse.believed()
+    /// The verified primary (P4).
+    pub(super) fn verified_primary(&self) -> Option<Arc<Primary>> {
+        self.monitor.verified_primary()
     }
 
-    /// What is answered over this connection within an attempt's time, if it counts (P4); else why it does not. Whatever is asked of a server goes through here, so that
-    /// nobody forgets to ask behind the answer: see [`Pulse::counted`]. Heartbeats go over a connection of their own: they say nothing of a flow that is gone.
-    pub(super) async fn counted<T>(&self, connection: &Taken, asked: impl Future<Output = T>) -> Result<T, &'static str> {
-        match tokio::time::timeout(self.settings.attempt_max(), self.counted_at_last(connection, asked)).await {
-            Ok(counted) => counted,
-            Err(_) => Err(TOO_LATE),
+    /// Awaits a response, and accepts it only if the server's lease is still valid afterwards (P4, [`PrimaryMonitor::under_lease`]). Every
+    /// request must go through here. The timeout is needed because heartbeats use other connections and do not detect that this
+    /// one is dead.
+    pub(super) async fn under_lease<T>(
+        &self,
+        connection: &PooledConnection,
+        request: impl Future<Output = T>,
+    ) -> Result<T, &'static str> {
+        match tokio::time::timeout(self.settings.attempt_max(), self.under_lease_without_timeout(connection, request)).await {
+            Ok(result) => result,
+            Err(_) => Err(TIMED_OUT),
         }
     }
 
-    /// The same, of what may take as long as it likes.
-    pub(super) async fn counted_at_last<T>(&self, connection: &Taken, asked: impl Future<Output = T>) -> Result<T, &'static str> {
-        self.pulse.counted(connection.primary.life, connection.for_writing, asked).await
+    /// The same without a timeout.
+    pub(super) async fn under_lease_without_timeout<T>(
+        &self,
+        connection: &PooledConnection,
+        request: impl Future<Output = T>,
+    ) -> Result<T, &'static str> {
+        self.monitor.under_lease(connection.primary.life, connection.for_writing, request).await
     }
 
-    /// A commit over this lane was acknowledged, and its answer counted: a catalog that lacks it has forgotten (P5).
+    /// Records a commit that a verified primary acknowledged (P5).
     pub(super) fn acknowledged(&self, lane: i64, number: i64) {
-        self.pulse.acknowledged(lane, number);
+        self.monitor.acknowledged(lane, number);
     }
 
-    /// What the last heartbeat said of the settings (R3).
+    /// The settings epoch from the last heartbeat (R3).
     pub(super) fn confirmed_settings(&self) -> Option<ConfirmedSettings> {
-        self.pulse.confirmed_settings()
+        self.monitor.confirmed_settings()
     }
 
-    /// The zones' incarnations, as this gateway believes them to be: whoever commits by them has them compared.
+    /// The zones' incarnations from the last heartbeat. They may be stale, so commits check them again.
     pub(super) fn incarnations(&self) -> Option<[Incarnation; ZONE_COUNT]> {
-        self.pulse.incarnations()
+        self.monitor.incarnations()
     }
 
     pub(super) fn settings(&self) -> &PostgresSettings {
         &self.settings
     }
 
-    /// A connection to the server that counts, once there is one.
-    pub(super) async fn take(&self, for_writing: bool, until: Instant) -> CatalogResult<Taken> {
+    /// Waits for a verified primary and returns a connection to it.
+    pub(super) async fn take(&self, for_writing: bool, until: Instant) -> CatalogResult<PooledConnection> {
         loop {
-            // Before there is a place for it: those who wait until a new primary is written to keep no reader out.
-            self.pulse.primary(for_writing, until).await?;
-            let place = match tokio::time::timeout_at(until, self.free.clone().acquire_owned()).await {
-                Ok(Ok(place)) => place,
+            // Waits before taking a permit, so that writers who wait for a new primary do not block readers.
+            self.monitor.primary(for_writing, until).await?;
+            let permit = match tokio::time::timeout_at(until, self.free.clone().acquire_owned()).await {
+                Ok(Ok(permit)) => permit,
                 Ok(Err(_)) => return Err(CatalogError::Unavailable("the catalog is closed".to_owned())),
                 Err(_) => return Err(CatalogError::Busy("no connection to the catalog database is free".to_owned())),
             };
-            let Some(primary) = self.pulse.primary_now(for_writing) else { continue };
+            let Some(primary) = self.monitor.primary_now(for_writing) else { continue };
             if let Some(connection) = self.take_idle(&primary, for_writing) {
-                return Ok(Taken { connection, for_writing, since: Instant::now(), _place: place });
+                return Ok(PooledConnection { connection, for_writing, since: Instant::now(), _permit: permit });
             }
-            let Ok(way) = way_to(&self.settings, &primary.place) else {
-                return Err(CatalogError::Unavailable("no catalog database answers".to_owned()));
+            let Ok(target) = target_for(&self.settings, &primary.place) else {
+                return Err(CatalogError::Unavailable("the catalog database does not respond".to_owned()));
             };
-            // To that very server, and to no other one that may be nearer.
-            let wanted = Wanted::Only(primary.life);
-            match tokio::time::timeout_at(until, Connection::open_on(&self.settings, way, &wanted)).await {
+            // Connects to exactly the verified primary, even if another server is closer.
+            let wanted = ExpectedServer::Only(primary.life);
+            match tokio::time::timeout_at(until, Connection::open_on(&self.settings, target, &wanted)).await {
                 Ok(Ok(connection)) => {
-                    return Ok(Taken { connection, for_writing, since: Instant::now(), _place: place });
+                    return Ok(PooledConnection { connection, for_writing, since: Instant::now(), _permit: permit });
                 }
-                Ok(Err(Failure::Answer(error))) => return Err(error),
-                Ok(Err(Failure::Again(reason) | Failure::Gone(reason) | Failure::Unknown(reason))) => {
-                    drop(place);
-                    if Instant::now() + ASK_AGAIN_AFTER >= until {
+                Ok(Err(Failure::Rejected(error))) => return Err(error),
+                Ok(Err(Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason))) => {
+                    drop(permit);
+                    if Instant::now() + RECONNECT_DELAY >= until {
                         let (host, port) = (&primary.place.host, primary.place.port);
                         tracing::warn!(host, port, error = reason, "cannot connect to the PostgreSQL primary");
                         return Err(CatalogError::Unavailable(reason));
                     }
-                    tokio::time::sleep(ASK_AGAIN_AFTER).await;
+                    tokio::time::sleep(RECONNECT_DELAY).await;
                 }
-                Err(_) => return Err(CatalogError::Unavailable("no catalog database answers".to_owned())),
+                Err(_) => return Err(CatalogError::Unavailable("the catalog database does not respond".to_owned())),
             }
         }
     }
 
-    /// One that is open, leads to that server, and has not been idle for long. Those that will not do are closed.
+    /// Returns a usable idle connection to this primary, and closes the unusable ones.
     fn take_idle(&self, primary: &Primary, for_writing: bool) -> Option<Connection> {
         let mut idle = self.idle.lock();
         idle.retain(|(used, connection)| {
@@ -150,16 +158,16 @@ impl Pool {
         None
     }
 
-    /// Takes a connection back whose transaction is over and whose last commit is settled.
-    pub(super) fn give_back(&self, taken: Taken) {
+    /// Returns a connection to the pool. Its transaction must have ended with a known outcome.
+    pub(super) fn release(&self, taken: PooledConnection) {
         if taken.connection.is_open() {
             self.idle.lock().push((Instant::now(), taken.connection));
         }
     }
 
-    /// Leaves a connection that has failed, and those idle ones that nobody has used since it was taken: what has become of its way may have become of theirs. Those that have
-    /// answered since have proven themselves.
-    pub(super) fn drop_failed(&self, taken: Taken) {
+    /// Closes a failed connection, and the idle ones that have not been used since it was taken, because they may share its
+    /// network fault.
+    pub(super) fn discard_failed(&self, taken: PooledConnection) {
         let since = taken.since;
         drop(taken);
         self.idle.lock().retain(|(used, _)| *used >= since);
@@ -168,11 +176,11 @@ impl Pool {
 
 impl Drop for Pool {
     fn drop(&mut self) {
-        self.pulse.end();
+        self.monitor.stop();
     }
 }
 
-impl std::ops::Deref for Taken {
+impl std::ops::Deref for PooledConnection {
     type Target = Connection;
 
     fn deref(&self) -> &Connection {
@@ -180,7 +188,7 @@ impl std::ops::Deref for Taken {
     }
 }
 
-impl std::ops::DerefMut for Taken {
+impl std::ops::DerefMut for PooledConnection {
     fn deref_mut(&mut self) -> &mut Connection {
         &mut self.connection
     }

@@ -1,6 +1,6 @@
-//! What a command or question will read, as far as it can be said before anything is known: it is fetched in the round trip that begins it.
+//! Predicts the rows that a command or query will read, so that its first round trip fetches them.
 //!
-//! Nothing depends on it but the number of round trips: what was not foreseen is fetched when it is missed.
+//! This only saves round trips. A row that is not predicted is fetched on demand.
 
 use std::collections::BTreeSet;
 
@@ -18,26 +18,26 @@ use crate::{ImportedRow, Limits, MOVING_NOTE, NewContent, SourceVersion, UploadN
 
 /// Rows to fetch.
 #[derive(Debug, Default)]
-pub(super) struct Foreseen {
+pub(super) struct Prefetch {
     pub points: BTreeSet<(Table, Bytes)>,
     pub ranges: Vec<MissingRange>,
 }
 
-impl Foreseen {
+impl Prefetch {
     fn point(&mut self, table: Table, key: Bytes) {
         self.points.insert((table, key));
     }
 
-    /// The rows whose keys begin so.
-    fn beginning(&mut self, table: Table, prefix: &[u8], limit: i64) {
+    /// Adds the first rows with this key prefix.
+    fn with_prefix(&mut self, table: Table, prefix: &[u8], limit: i64) {
         let span = Span { table, from: prefix.to_vec(), to: tables::behind_all(prefix) };
-        // Twice fetched, its rows would be there twice.
+        // Fetching a range twice would duplicate its rows.
         if !self.ranges.iter().any(|range| range.span == span) {
             self.ranges.push(MissingRange { span, from: prefix.to_vec(), limit });
         }
     }
 
-    /// What every change of a bucket reads.
+    /// Adds the rows that every write to a bucket reads.
     fn bucket(&mut self, bucket: BucketId) {
         self.point(tables::BUCKETS, tables::bucket_key(bucket));
         self.point(tables::USAGE, tables::bucket_key(bucket));
@@ -57,7 +57,7 @@ impl Foreseen {
         self.point(tables::SESSIONS, tables::session_key(session));
     }
 
-    fn forgotten(&mut self) {
+    fn lost_commits(&mut self) {
         self.point(tables::META, Bytes::from_static(tables::META_FORGOTTEN));
     }
 
@@ -65,11 +65,11 @@ impl Foreseen {
         self.point(tables::META, Bytes::from_static(tables::META_GENERATION));
     }
 
-    /// All that are open, and the number of the newest.
+    /// Adds the open sessions and the highest session id.
     fn sessions(&mut self) {
-        self.forgotten();
+        self.lost_commits();
         self.generation();
-        self.beginning(tables::SESSIONS, &[], 2048);
+        self.with_prefix(tables::SESSIONS, &[], 2048);
         self.point(tables::META, Bytes::from_static(tables::META_SESSION));
     }
 
@@ -118,9 +118,9 @@ impl Foreseen {
     }
 }
 
-/// What the state machine will read to judge this.
-pub(super) fn of_command(command: &Command) -> Foreseen {
-    let mut all = Foreseen::default();
+/// The rows that the state machine will read for this command.
+pub(super) fn of_command(command: &Command) -> Prefetch {
+    let mut all = Prefetch::default();
     match command {
         Command::PutVersion(request) => {
             all.bucket(request.bucket);
@@ -176,9 +176,9 @@ pub(super) fn of_command(command: &Command) -> Foreseen {
             all.current(name.bucket, &name.key);
             all.null(name.bucket, &name.key);
             all.number();
-            // One more tells that these are all.
+            // One extra row shows that there are no more.
             let parts = i64::try_from(request.parts.len()).unwrap_or(i64::MAX - 1) + 1;
-            all.beginning(tables::PARTS, &tables::owner_key(owner), parts.max(RANGE_ROWS_FIRST));
+            all.with_prefix(tables::PARTS, &tables::owner_key(owner), parts.max(RANGE_ROWS_FIRST));
         }
         Command::AbortUpload(name) => {
             all.upload(name);
@@ -190,7 +190,7 @@ pub(super) fn of_command(command: &Command) -> Foreseen {
             all.blobs(batch.additions.iter().map(|addition| addition.blob));
         }
         Command::MoveLocators(batch) => {
-            all.forgotten();
+            all.lost_commits();
             all.session(batch.session);
             all.zones();
             all.blobs(batch.moves.iter().map(|moved| moved.chunk.blob));
@@ -228,15 +228,15 @@ pub(super) fn of_command(command: &Command) -> Foreseen {
             }
         }
         Command::SaveNote(request) => all.point(tables::NOTES, Bytes::copy_from_slice(request.name.as_bytes())),
-        // Rare, or what they read follows from what they read.
+        // The others are rare, or their reads depend on earlier results.
         _ => {}
     }
     all
 }
 
-fn deletions(all: &mut Foreseen, bucket: BucketId, targets: &[crate::DeleteTarget]) {
+fn deletions(all: &mut Prefetch, bucket: BucketId, targets: &[crate::DeleteTarget]) {
     all.bucket(bucket);
-    // A marker needs one, and so does what is left to be let go of later.
+    // A delete marker needs a sequence number, and so does a deferred release.
     if targets.iter().any(|target| target.version_id.is_none()) {
         all.number();
     }
@@ -245,17 +245,17 @@ fn deletions(all: &mut Foreseen, bucket: BucketId, targets: &[crate::DeleteTarge
         all.current(bucket, &target.key);
         if let Some(id) = target.version_id {
             all.version(bucket, &target.key, id);
-            // What becomes current after it.
-            all.beginning(tables::NONCURRENT, &tables::rows_of_key(bucket, target.key.as_bytes()), 4);
+            // The version that may become current next.
+            all.with_prefix(tables::NONCURRENT, &tables::rows_of_key(bucket, target.key.as_bytes()), 4);
         } else {
             all.null(bucket, &target.key);
         }
     }
 }
 
-/// What will be read to answer this.
-pub(super) fn of_query(query: &Query, limits: &Limits) -> Foreseen {
-    let mut all = Foreseen::default();
+/// The rows that the state machine will read for this query.
+pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
+    let mut all = Prefetch::default();
     match query {
         Query::GetVersion(request) => {
             all.point(tables::BUCKETS, tables::bucket_key(request.bucket));
@@ -263,7 +263,11 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Foreseen {
             if let Some(id) = request.version_id {
                 all.version(request.bucket, &request.key, id);
             } else {
-                all.beginning(tables::NONCURRENT, &tables::rows_of_key(request.bucket, request.key.as_bytes()), RANGE_ROWS_FIRST);
+                all.with_prefix(
+                    tables::NONCURRENT,
+                    &tables::rows_of_key(request.bucket, request.key.as_bytes()),
+                    RANGE_ROWS_FIRST,
+                );
             }
         }
         Query::VersionExists(version) => all.source(version),
@@ -273,7 +277,7 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Foreseen {
         Query::UploadForCompletion(name) => {
             let owner = all.upload(name);
             all.point(tables::BUCKETS, tables::bucket_key(name.bucket));
-            all.beginning(tables::PARTS, &tables::owner_key(owner), i64::from(limits.part_number_max) + 1);
+            all.with_prefix(tables::PARTS, &tables::owner_key(owner), i64::from(limits.part_number_max) + 1);
         }
         Query::ListParts(request) => {
             let owner = all.upload(&request.upload);
@@ -291,13 +295,13 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Foreseen {
             let from = request.from.map(tables::incomplete_key);
             for (from, to) in index_spans(request.zones, from.as_deref()) {
                 let span = Span { table: tables::INCOMPLETE, from: from.clone(), to: Some(to.to_vec()) };
-                // One more tells whether any follow.
+                // One extra row shows whether more follow.
                 let limit = i64::from(request.limit.clamp(1, limits.page_length_max)) + 1;
                 all.ranges.push(MissingRange { span, from, limit });
             }
         }
         Query::Named(places) => {
-            all.forgotten();
+            all.lost_commits();
             all.blobs(places.iter().map(|place| place.chunk.blob));
         }
         Query::Sessions(()) => all.sessions(),
@@ -318,11 +322,11 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Foreseen {
         Query::Rows(request) => {
             let from = request.after.as_ref().map_or_else(Vec::new, |after| [after.as_ref(), &[0]].concat());
             let span = Span { table: request.table, from: from.clone(), to: None };
-            // One more tells whether any follow.
+            // One extra row shows whether more follow.
             all.ranges.push(MissingRange { span, from, limit: i64::from(request.limit.clamp(1, ROWS_MAX)) + 1 });
         }
         Query::Time(()) => all.point(tables::META, Bytes::from_static(tables::META_TIME)),
-        // What they read follows from what they read.
+        // The reads of the others depend on earlier results.
         _ => {}
     }
     all

@@ -1,12 +1,13 @@
-//! Which server counts (P3, P4), and what this gateway was told (P5).
+//! Verifies which server is the primary (P3, P4), and tracks the commits that it has acknowledged (P5).
 //!
-//! Twice a second each gateway commits a heartbeat, as strictly as any write (`hearts`). A primary that was cut off from its standbys cannot acknowledge it; so
-//! what a server says counts only while a heartbeat that was sent to it less than 3 s ago has come back, from the server that the connection
-//! was opened to, in the same life of it. A primary that has just been promoted gets no writes for 5 s: by then nobody believes the old one any more.
+//! Each gateway commits a heartbeat twice a second (`heartbeat`), as synchronously as any write. A primary that is cut off from
+//! its standbys cannot acknowledge it. An acknowledged heartbeat gives the gateway a lease on that server instance for 3 s from
+//! when it was sent, and responses are accepted only under that lease. A newly promoted primary gets no writes for 5 s, by which
+//! time every lease on the old one has expired.
 //!
-//! A primary whose manager has died may go on, standbys and all, while another server is promoted, and what it acknowledges from then on is thrown away. So
-//! a heartbeat counts only with a *witness* who says that this server's right lasts for longer than the heartbeat counts; and every host is looked
-//! at as often, for one that writes a later timeline.
+//! A primary whose Patroni has died may keep running, with its standbys, while another server is promoted. The commits that it
+//! acknowledges after that are lost. A heartbeat therefore also needs a *witness* to confirm that the server's leader lock
+//! outlasts the lease. In addition, every host is probed twice a second for a later timeline.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,42 +22,41 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::acked_commits::Told;
+use super::acked_commits::AckedCommits;
 use super::columns::unsigned;
-use super::connection::{Connection, Line, ways};
+use super::connection::{Connection, RawConnection, resolve_targets};
 use super::failure::Failure;
 use super::settings::{Life, Place, PostgresSettings, Primary, Replication};
 use super::timekeeper::Timekeeper;
 use crate::{CatalogError, CatalogResult, ConfirmedSettings};
 
-/// How often.
-pub(super) const EVERY: Duration = Duration::from_millis(500);
-/// How long a heartbeat counts from when it was sent.
-pub(super) const COUNTS_FOR: Duration = Duration::from_secs(3);
-/// How long a timeline must have been there before it is written on.
-const NO_WRITES_FOR: Duration = Duration::from_secs(5);
-/// A timeline that was first seen so long ago, by catalog time, is written on at once by a gateway that has just been started. Longer than [`NO_WRITES_FOR`], for gateways' clocks are not quite one.
-const SEEN_LONG_AGO: Duration = Duration::from_secs(10);
-/// How long a host must have denied that it writes a timeline before it is forgotten that it did.
-const DENIED_FOR: Duration = Duration::from_mins(1);
-/// How often the names of hosts are looked up.
-const RESOLVE_EVERY: Duration = Duration::from_secs(30);
+/// The interval of heartbeats and probes.
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+/// The lease that a heartbeat grants, from when it was sent.
+pub(super) const LEASE_DURATION: Duration = Duration::from_secs(3);
+/// How long writes are held back on a new timeline.
+const PROMOTION_WRITE_DELAY: Duration = Duration::from_secs(5);
+/// A gateway that has just started writes at once to a timeline of this age in catalog time. It is longer than [`PROMOTION_WRITE_DELAY`]
+/// because the gateways' clocks differ.
+const ESTABLISHED_TIMELINE_AGE: Duration = Duration::from_secs(10);
+/// How long a host must report that it is no longer primary on a timeline before that timeline is ignored.
+const DEMOTION_CONFIRMED_AFTER: Duration = Duration::from_mins(1);
+/// How often host names are resolved.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Why an answer was thrown away.
-pub(super) const NOT_PROVEN: &str = "the catalog database has not proven lately that it is the primary (P4)";
-/// Why an acknowledgement was not believed.
-const ALONE: &str = "the catalog database has acknowledged alone (P3)";
+pub(super) const NOT_PROVEN: &str = "the catalog database has not recently proven that it is the primary (P4)";
+const NO_STANDBY: &str = "the catalog database acknowledged a commit without a synchronous standby (P3)";
 
-/// A heartbeat that came back.
+/// An acknowledged heartbeat.
 #[derive(Debug, Clone)]
 struct Beat {
     sent: Instant,
     primary: Arc<Primary>,
-    /// From when on this server is written to.
+    /// When writes to this server may start.
     writes_from: Instant,
-    /// The zones' incarnations, where all are formed.
+    /// The zones' incarnations, if all zones have one.
     incarnations: Option<[Incarnation; ZONE_COUNT]>,
-    /// The settings' epoch, read behind the sending.
+    /// The settings epoch, read after `sent`.
     epoch: u64,
     /// Catalog time.
     time: cairn_types::CatalogTime,
@@ -64,80 +64,77 @@ struct Beat {
 
 impl Beat {
     fn is_of(&self, life: Life) -> bool {
-        self.primary.life == life && self.counts()
+        self.primary.life == life && self.has_lease()
     }
 
-    fn counts(&self) -> bool {
-        self.sent.elapsed() < COUNTS_FOR
+    fn has_lease(&self) -> bool {
+        self.sent.elapsed() < LEASE_DURATION
     }
 }
 
-/// What a host was last seen to write.
-struct Look {
+/// The last primary that was seen at an endpoint.
+struct Observation {
     life: Life,
     answered: Instant,
-    /// Since when it says that it does not.
+    /// Since when the endpoint has reported a standby or an earlier timeline.
     denied: Option<Instant>,
 }
 
-/// The server that this gateway sees.
+/// The server that this gateway last used.
 struct Seen {
     primary: Arc<Primary>,
     writes_from: Instant,
 }
 
-/// See the module's documentation.
-pub(super) struct Pulse {
+pub(super) struct PrimaryMonitor {
     last: watch::Sender<Option<Beat>>,
     seen: Mutex<Option<Seen>>,
-    /// Once the server was found to acknowledge alone, an administrator has to look (P3).
-    is_alone: AtomicBool,
-    looks: Mutex<BTreeMap<Place, Look>>,
+    /// Set once the server is found without synchronous standbys. Writes then fail until the gateway restarts (P3).
+    has_no_standby: AtomicBool,
+    probes: Mutex<BTreeMap<Place, Observation>>,
     has_witness: bool,
     time: Mutex<Timekeeper>,
-    /// What this gateway was told is done.
-    pub(super) told: Mutex<Told>,
-    /// Whether nobody needs it any more.
-    is_over: AtomicBool,
-    /// Why no server will do, where that is for an administrator to settle.
+    pub(super) acked: Mutex<AckedCommits>,
+    is_stopped: AtomicBool,
+    /// An error that an administrator must resolve before any server can be used.
     refused: Mutex<Option<CatalogError>>,
 }
 
-/// Asks the witness, where there is one, whether this server's right lasts for longer than a heartbeat that is sent now would count.
+/// Asks the witness, if any, whether the server's leader lock outlasts the lease of a heartbeat that is sent now.
 pub(super) async fn ask_witness(settings: &PostgresSettings, primary: &Primary) -> Result<(), Failure> {
     let Some(witness) = &settings.witness else { return Ok(()) };
     match witness.keeps_its_right(primary.clone()).await {
-        Ok(right) if right >= COUNTS_FOR => Ok(()),
-        Ok(_) => Err(Failure::Gone("the primary may lose its right to be it any moment".to_owned())),
-        Err(reason) => Err(Failure::Gone(format!("nobody says that this is the primary: {reason}"))),
+        Ok(remaining) if remaining >= LEASE_DURATION => Ok(()),
+        Ok(_) => Err(Failure::Unreachable("the primary's leader lock is about to expire".to_owned())),
+        Err(reason) => Err(Failure::Unreachable(format!("cannot confirm that this server is the primary: {reason}"))),
     }
 }
 
-impl Pulse {
+impl PrimaryMonitor {
     pub(super) fn new(settings: &PostgresSettings) -> Arc<Self> {
         Arc::new(Self {
             last: watch::channel(None).0,
             seen: Mutex::default(),
-            is_alone: AtomicBool::new(false),
-            looks: Mutex::default(),
+            has_no_standby: AtomicBool::new(false),
+            probes: Mutex::default(),
             has_witness: settings.witness.is_some(),
             time: Mutex::default(),
-            told: Mutex::default(),
-            is_over: AtomicBool::new(false),
+            acked: Mutex::default(),
+            is_stopped: AtomicBool::new(false),
             refused: Mutex::default(),
         })
     }
 
-    /// Ends its tasks.
-    pub(super) fn end(&self) {
-        self.is_over.store(true, Ordering::Release);
+    /// Stops the background tasks.
+    pub(super) fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Release);
     }
 
-    pub(super) fn is_over(&self) -> bool {
-        self.is_over.load(Ordering::Acquire)
+    pub(super) fn is_stopped(&self) -> bool {
+        self.is_stopped.load(Ordering::Acquire)
     }
 
-    /// Why no server will do: whoever waits is told, where none counts.
+    /// Sets or clears the error that waiting requests get while there is no verified primary.
     pub(super) fn refuse(&self, why: Option<CatalogError>) {
         let is_refused = why.is_some();
         *self.refused.lock() = why;
@@ -146,16 +143,16 @@ impl Pulse {
         }
     }
 
-    /// Whether a server may be believed, should it acknowledge a heartbeat: nobody was seen to have replaced it, and the witness vouches for it.
+    /// Checks that a server may become the verified primary: no probe has seen its replacement, and the witness confirms it.
     pub(super) async fn admit(&self, settings: &PostgresSettings, primary: &Primary) -> Result<(), Failure> {
-        self.looked(&primary.place, Some(primary.life));
+        self.observe(&primary.place, Some(primary.life));
         if self.is_replaced(primary) {
-            return Err(Failure::Gone("another server writes a later timeline".to_owned()));
+            return Err(Failure::Unreachable("another server is on a later timeline".to_owned()));
         }
         ask_witness(settings, primary).await
     }
 
-    /// One heartbeat.
+    /// Sends one heartbeat, and renews the lease if it succeeds.
     pub(super) async fn beat(
         &self,
         settings: &PostgresSettings,
@@ -171,51 +168,51 @@ impl Pulse {
         let primary = &connection.primary;
         let (sent, monotonic) = (Instant::now(), clock.monotonic());
         let proposed = self.time.lock().propose(monotonic, clock.wall()).cast_signed();
-        let told = self.told.lock().snapshot(sent);
-        let known_ms = told.time_ms.cast_signed();
-        let known_timeline = told.timeline_of(primary.life.system);
-        let (lanes, numbers): (Vec<i64>, Vec<i64>) = told.commits.iter().map(|(lane, number)| (*lane, *number)).unzip();
+        let acked = self.acked.lock().snapshot(sent);
+        let known_ms = acked.time_ms.cast_signed();
+        let known_timeline = acked.timeline_of(primary.life.system);
+        let (lanes, numbers): (Vec<i64>, Vec<i64>) = acked.commits.iter().map(|(lane, number)| (*lane, *number)).unzip();
         let lock = super::locks::new_session(settings);
         let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 8] =
             [&connection.lane, &number, &proposed, &known_ms, &known_timeline, &lanes, &numbers, &lock];
-        // Right behind the heartbeat, in one go: a standby that nobody waits for has no time to get it meanwhile.
+        // Pipelined right after the heartbeat, so that a standby that the commit did not wait for has no time to receive it.
         let proof = async {
             match &awaited {
                 Some(awaited) => connection.client().query_one(awaited, &[]).await.map(|row| row.get(0)),
                 None => Ok(true),
             }
         };
-        // The witness is asked behind the sending, so its answer holds for longer than the heartbeat counts.
-        let (row, is_awaited, right) =
+        // The witness is asked after `sent`, so its confirmation outlasts the lease.
+        let (row, is_awaited, remaining) =
             futures::join!(connection.client().query_one(&statement, &parameters), proof, ask_witness(settings, primary));
         let row = row?;
         if connection.has_warned() {
-            return Err(Failure::Gone("the database warned while it committed".to_owned()));
+            return Err(Failure::Unreachable("the database sent a warning during the commit".to_owned()));
         }
         if row.get::<_, i64>(0) != primary.life.timeline {
-            return Err(Failure::Gone("the timeline has changed under a connection".to_owned()));
+            return Err(Failure::Unreachable("the server's timeline changed during the connection".to_owned()));
         }
-        right?;
-        if is_required && !row.get::<_, bool>(2) && !self.is_alone.swap(true, Ordering::AcqRel) {
-            tracing::error!(
-                "synchronous_standby_names is empty: nothing is written any more, until this gateway is started again (P3)"
-            );
+        remaining?;
+        if is_required && !row.get::<_, bool>(2) && !self.has_no_standby.swap(true, Ordering::AcqRel) {
+            tracing::error!("synchronous_standby_names is empty: this gateway rejects all writes until it is restarted (P3)");
             self.last.send_modify(|_| {});
         }
         if !is_awaited? {
-            return Err(Failure::Gone("the catalog database has acknowledged a heartbeat that no standby has (P3)".to_owned()));
+            return Err(Failure::Unreachable(
+                "the catalog database acknowledged a heartbeat that no standby has (P3)".to_owned(),
+            ));
         }
         let time_ms = unsigned(row.get(3));
         let age = Duration::from_millis(unsigned(row.get::<_, i64>(1).max(0)));
-        self.time.lock().learned(time_ms, clock.monotonic(), clock.wall());
+        self.time.lock().observe(time_ms, clock.monotonic(), clock.wall());
         let incarnations: Vec<i64> = row.get(4);
         let incarnations = incarnations.iter().map(|number| Incarnation(unsigned(*number))).collect::<Vec<_>>().try_into().ok();
         let (epoch, time) = (unsigned(row.get(5)), cairn_types::CatalogTime(time_ms));
-        self.looked(&primary.place, Some(primary.life));
+        self.observe(&primary.place, Some(primary.life));
         let writes_from = self.writes_from(primary, age, sent);
         let mut is_replaced = true;
         self.last.send_if_modified(|last| {
-            // Looked at in here, so that a look that has just found another server is not overruled.
+            // Checked under the channel's lock, so that this does not override a probe that has just found another primary.
             is_replaced = self.is_replaced(primary);
             let is_later = last.as_ref().is_none_or(|last| last.sent <= sent);
             if !is_replaced && is_later {
@@ -224,167 +221,171 @@ impl Pulse {
             !is_replaced && is_later
         });
         if is_replaced {
-            return Err(Failure::Gone("another server writes a later timeline".to_owned()));
+            return Err(Failure::Unreachable("another server is on a later timeline".to_owned()));
         }
-        // From now on a server that lacks this, or anything before it, has forgotten.
-        self.told.lock().beat(&told, (connection.lane, number), primary.life, time_ms, sent);
+        // From now on, a server that lacks this heartbeat or anything before it has lost commits.
+        self.acked.lock().beat(&acked, (connection.lane, number), primary.life, time_ms, sent);
         Ok(())
     }
 
-    /// A commit was acknowledged by a server that counted.
+    /// Records a commit that a verified primary acknowledged.
     pub(super) fn acknowledged(&self, lane: i64, number: i64) {
-        self.told.lock().acknowledged(lane, number, Instant::now());
+        self.acked.lock().acknowledged(lane, number, Instant::now());
     }
 
-    /// Looks at one of the hosts, by all its addresses, until it is over. Where it writes a later timeline than the one that is believed, that counts no more, at
-    /// once: its server has been replaced, whatever it says, and whoever acknowledges its commits will throw them away.
-    pub(super) async fn look_on(self: Arc<Self>, settings: PostgresSettings, host: tokio_postgres::Config) {
-        let mut kept: BTreeMap<Place, Option<Line>> = BTreeMap::new();
+    /// Probes all addresses of one host until the monitor stops. Finding a later timeline ends the current lease at once: that
+    /// primary has been replaced, and its commits will be discarded.
+    pub(super) async fn probe_host(self: Arc<Self>, settings: PostgresSettings, host: tokio_postgres::Config) {
+        let mut cached: BTreeMap<Place, Option<RawConnection>> = BTreeMap::new();
         let (mut found, mut resolve_next) = (Vec::new(), Instant::now());
-        while !self.is_over() {
-            let next = Instant::now() + EVERY;
+        while !self.is_stopped() {
+            let next = Instant::now() + HEARTBEAT_INTERVAL;
             if Instant::now() >= resolve_next {
-                // What leads nowhere for the moment leads where it led.
-                found = ways(&settings, &host).await.unwrap_or(found);
-                kept.retain(|place, _| found.iter().any(|way| way.place == *place));
-                resolve_next = Instant::now() + RESOLVE_EVERY;
+                // If resolution fails, keep the previous addresses.
+                found = resolve_targets(&settings, &host).await.unwrap_or(found);
+                cached.retain(|place, _| found.iter().any(|target| target.place == *place));
+                resolve_next = Instant::now() + RESOLVE_INTERVAL;
             }
-            let looks = found.iter().map(|way| {
-                let mut line = kept.remove(&way.place).flatten();
+            let probes = found.iter().map(|target| {
+                let mut raw = cached.remove(&target.place).flatten();
                 let settings = &settings;
                 async move {
-                    let look = tokio::time::timeout(COUNTS_FOR, Line::look(&mut line, settings, way)).await;
-                    (way.place.clone(), line, look)
+                    let probe = tokio::time::timeout(LEASE_DURATION, RawConnection::probe(&mut raw, settings, target)).await;
+                    (target.place.clone(), raw, probe)
                 }
             });
-            for (place, line, look) in join_all(looks).await {
-                if let Ok(Ok(life)) = look {
-                    self.looked(&place, life);
+            for (place, raw, probe) in join_all(probes).await {
+                if let Ok(Ok(life)) = probe {
+                    self.observe(&place, life);
                 }
-                kept.insert(place, line);
+                cached.insert(place, raw);
             }
             tokio::time::sleep_until(next).await;
         }
     }
 
-    /// Takes up what a host says that it writes; `None`: it is a standby.
-    fn looked(&self, place: &Place, found: Option<Life>) {
+    /// Records what an endpoint reports; `None` means a standby.
+    fn observe(&self, place: &Place, found: Option<Life>) {
         let now = Instant::now();
         {
-            let mut looks = self.looks.lock();
-            let denies = |look: &Look| match found {
+            let mut probes = self.probes.lock();
+            let denies = |probe: &Observation| match found {
                 None => true,
-                Some(life) => life.system == look.life.system && life.timeline < look.life.timeline,
+                Some(life) => life.system == probe.life.system && life.timeline < probe.life.timeline,
             };
-            match looks.get_mut(place).filter(|look| denies(look)) {
-                // One that was promoted by mistake and is a standby again, or was made anew: not at its first word.
-                Some(look) => {
-                    if now.duration_since(*look.denied.get_or_insert(now)) >= DENIED_FOR {
-                        looks.remove(place);
+            match probes.get_mut(place).filter(|probe| denies(probe)) {
+                // The server was promoted by mistake and is a standby again, or it was recreated. One report is not enough to
+                // trust that.
+                Some(probe) => {
+                    if now.duration_since(*probe.denied.get_or_insert(now)) >= DEMOTION_CONFIRMED_AFTER {
+                        probes.remove(place);
                     }
                 }
                 None => {
                     if let Some(life) = found {
-                        looks.insert(place.clone(), Look { life, answered: now, denied: None });
+                        probes.insert(place.clone(), Observation { life, answered: now, denied: None });
                     }
                 }
             }
         }
         self.last.send_if_modified(|beat| {
-            let is_over = beat.as_ref().is_some_and(|beat| self.is_replaced(&beat.primary));
-            if is_over {
-                tracing::error!(?found, "another server of the catalog database writes a later timeline, or the same one");
+            let is_replaced = beat.as_ref().is_some_and(|beat| self.is_replaced(&beat.primary));
+            if is_replaced {
+                tracing::error!(?found, "another server of the catalog database is primary on the same or a later timeline");
                 *beat = None;
             }
-            is_over
+            is_replaced
         });
     }
 
-    /// Whether another server was seen that stands in this one's place: on a later timeline; or, where nobody says which of them counts, on one of the same number.
+    /// Whether another primary was seen on a later timeline or, if there is no witness to choose between them, on the same one.
     fn is_replaced(&self, primary: &Primary) -> bool {
         let Primary { place, life } = primary;
-        self.looks.lock().iter().any(|(at, look)| {
+        self.probes.lock().iter().any(|(at, probe)| {
             let is_rival = || {
-                look.life.timeline == life.timeline
-                    && look.life.started_us != life.started_us
+                probe.life.timeline == life.timeline
+                    && probe.life.started_us != life.started_us
                     && at != place
-                    && look.denied.is_none()
-                    && look.answered.elapsed() < COUNTS_FOR
+                    && probe.denied.is_none()
+                    && probe.answered.elapsed() < LEASE_DURATION
             };
-            look.life.system == life.system && (look.life.timeline > life.timeline || (!self.has_witness && is_rival()))
+            probe.life.system == life.system && (probe.life.timeline > life.timeline || (!self.has_witness && is_rival()))
         })
     }
 
-    /// From when on a server is written to: decided when it is first seen, and from then on by this gateway's own clock alone. By catalog time, which does not jump, where it has served on no other.
+    /// When writes to a server may start. This is decided when the server is first seen and then follows the gateway's own clock.
+    /// A gateway that has used no other server goes by the timeline's age in catalog time.
     fn writes_from(&self, primary: &Arc<Primary>, age: Duration, sent: Instant) -> Instant {
         let mut seen = self.seen.lock();
         let is_known = |seen: &Seen| {
             let (Life { system, timeline, started_us }, before) = (primary.life, seen.primary.life);
-            // One that was started again where it was is the same one.
+            // A server that restarted at the same endpoint is the same server.
             system == before.system
                 && timeline == before.timeline
                 && (started_us == before.started_us || primary.place == seen.primary.place)
         };
         let writes_from = match &*seen {
             Some(before) if is_known(before) => before.writes_from,
-            Some(_) => sent + NO_WRITES_FOR,
-            None => sent + SEEN_LONG_AGO.saturating_sub(age).min(NO_WRITES_FOR),
+            Some(_) => sent + PROMOTION_WRITE_DELAY,
+            None => sent + ESTABLISHED_TIMELINE_AGE.saturating_sub(age).min(PROMOTION_WRITE_DELAY),
         };
         *seen = Some(Seen { primary: primary.clone(), writes_from });
         writes_from
     }
 
-    /// The settings' epoch by the last heartbeat, for as long as that counts. It was confirmed when that was sent, not when it came back (R3).
+    /// The settings epoch from the last heartbeat, while its lease is valid. It counts as confirmed when the heartbeat was sent,
+    /// not when it returned (R3).
     pub(super) fn confirmed_settings(&self) -> Option<ConfirmedSettings> {
         let last = self.last.borrow();
-        let beat = last.as_ref().filter(|beat| beat.counts())?;
+        let beat = last.as_ref().filter(|beat| beat.has_lease())?;
         Some(ConfirmedSettings { epoch: beat.epoch, confirmed: beat.sent, time: beat.time })
     }
 
-    /// The zones' incarnations, as the last heartbeat found them: a guess.
+    /// The zones' incarnations from the last heartbeat, which may be stale.
     pub(super) fn incarnations(&self) -> Option<[Incarnation; ZONE_COUNT]> {
         self.last.borrow().as_ref().and_then(|beat| beat.incarnations)
     }
 
-    /// The server that counts.
-    pub(super) fn believed(&self) -> Option<Arc<Primary>> {
-        self.last.borrow().as_ref().filter(|beat| beat.counts()).map(|beat| beat.primary.clone())
+    /// The server on which this gateway holds a valid lease.
+    pub(super) fn verified_primary(&self) -> Option<Arc<Primary>> {
+        self.last.borrow().as_ref().filter(|beat| beat.has_lease()).map(|beat| beat.primary.clone())
     }
 
-    /// What is answered over a connection to this server, if that counts both while it is waited for (a server that is cut off may keep an answer back for ever)
-    /// and behind the answer: in a process that stood still, an answer is there, and so is the end of the belief, and the answer may be one that the
-    /// server gave when another one had been promoted. For who writes, a server that was found to acknowledge alone does not count either.
-    pub(super) async fn counted<T>(
+    /// Awaits a response, and accepts it only if the lease on the server is valid throughout. The wait ends with the lease,
+    /// because a partitioned server may never respond. The lease is checked again afterwards, because a paused process may find a
+    /// response that was sent after another server's promotion. For writes, a server without synchronous standbys is rejected
+    /// too.
+    pub(super) async fn under_lease<T>(
         &self,
         life: Life,
         for_writing: bool,
-        asked: impl Future<Output = T>,
+        request: impl Future<Output = T>,
     ) -> Result<T, &'static str> {
         let answered = tokio::select! {
             biased;
-            answered = asked => answered,
-            () = self.no_longer_counts(life, for_writing) => return Err(self.why_not(for_writing)),
+            answered = request => answered,
+            () = self.lease_lost(life, for_writing) => return Err(self.rejection_reason(for_writing)),
         };
-        if self.counts(life, for_writing) { Ok(answered) } else { Err(self.why_not(for_writing)) }
+        if self.has_lease(life, for_writing) { Ok(answered) } else { Err(self.rejection_reason(for_writing)) }
     }
 
-    fn why_not(&self, for_writing: bool) -> &'static str {
-        if self.is_out(for_writing) { ALONE } else { NOT_PROVEN }
+    fn rejection_reason(&self, for_writing: bool) -> &'static str {
+        if self.are_writes_blocked(for_writing) { NO_STANDBY } else { NOT_PROVEN }
     }
 
-    fn is_out(&self, for_writing: bool) -> bool {
-        for_writing && self.is_alone.load(Ordering::Acquire)
+    fn are_writes_blocked(&self, for_writing: bool) -> bool {
+        for_writing && self.has_no_standby.load(Ordering::Acquire)
     }
 
-    fn counts(&self, life: Life, for_writing: bool) -> bool {
-        !self.is_out(for_writing) && self.last.borrow().as_ref().is_some_and(|beat| beat.is_of(life))
+    fn has_lease(&self, life: Life, for_writing: bool) -> bool {
+        !self.are_writes_blocked(for_writing) && self.last.borrow().as_ref().is_some_and(|beat| beat.is_of(life))
     }
 
-    async fn no_longer_counts(&self, life: Life, for_writing: bool) {
+    async fn lease_lost(&self, life: Life, for_writing: bool) {
         let mut beats = self.last.subscribe();
         loop {
             let until = match &*beats.borrow_and_update() {
-                Some(beat) if beat.is_of(life) && !self.is_out(for_writing) => beat.sent + COUNTS_FOR,
+                Some(beat) if beat.is_of(life) && !self.are_writes_blocked(for_writing) => beat.sent + LEASE_DURATION,
                 _ => return,
             };
             if let Ok(Err(_)) = tokio::time::timeout_at(until, beats.changed()).await {
@@ -393,34 +394,34 @@ impl Pulse {
         }
     }
 
-    /// The server that counts now, for this purpose.
+    /// The verified primary, if it is usable for this purpose now.
     pub(super) fn primary_now(&self, for_writing: bool) -> Option<Arc<Primary>> {
         let last = self.last.borrow();
-        let beat = last.as_ref().filter(|beat| beat.counts() && !self.is_out(for_writing))?;
+        let beat = last.as_ref().filter(|beat| beat.has_lease() && !self.are_writes_blocked(for_writing))?;
         (!for_writing || beat.writes_from <= Instant::now()).then(|| beat.primary.clone())
     }
 
-    /// The server that counts, once there is one.
+    /// Waits for a verified primary.
     pub(super) async fn primary(&self, for_writing: bool, until: Instant) -> CatalogResult<Arc<Primary>> {
         let mut beats = self.last.subscribe();
         loop {
-            if self.is_out(for_writing) {
-                return Err(CatalogError::Unavailable(ALONE.to_owned()));
+            if self.are_writes_blocked(for_writing) {
+                return Err(CatalogError::Unavailable(NO_STANDBY.to_owned()));
             }
             let beat = beats.borrow_and_update().clone();
-            let mut look_again = until;
-            if let Some(beat) = beat.filter(Beat::counts) {
+            let mut wake_at = until;
+            if let Some(beat) = beat.filter(Beat::has_lease) {
                 if !for_writing || beat.writes_from <= Instant::now() {
                     return Ok(beat.primary);
                 }
-                look_again = beat.writes_from.min(until);
+                wake_at = beat.writes_from.min(until);
             } else if let Some(error) = self.refused.lock().clone() {
                 return Err(error);
             }
-            match tokio::time::timeout_at(look_again, beats.changed()).await {
+            match tokio::time::timeout_at(wake_at, beats.changed()).await {
                 Ok(Err(_)) => return Err(CatalogError::Unavailable("the catalog is closed".to_owned())),
                 Err(_) if Instant::now() >= until => {
-                    return Err(CatalogError::Unavailable("no catalog database that acknowledges writes".to_owned()));
+                    return Err(CatalogError::Unavailable("no catalog database acknowledges writes".to_owned()));
                 }
                 Ok(Ok(())) | Err(_) => {}
             }

@@ -1,7 +1,7 @@
-//! What is asked all the time, in one round trip each: a read, a listing.
+//! The read fast path: GetObject and ListObjects in one round trip each.
 //!
-//! Each does what the state machine would do, in one prepared statement, or says that the case is another one: then the state machine does it. The
-//! conformance suite holds both ways to the same.
+//! Each is one prepared statement that does what the state machine would do. In unusual cases it falls back to the state machine.
+//! The conformance suite checks that both paths agree.
 
 use bytes::Bytes;
 use cairn_types::codec::Record;
@@ -11,7 +11,7 @@ use tokio_postgres::types::ToSql;
 use super::columns::{BLOB, VERSION, VersionColumns, blob_record};
 use super::failure::Failure;
 use super::machine::Inner;
-use super::pool::Taken;
+use super::pool::PooledConnection;
 use crate::state::listing::{first_key, object_key, text};
 use crate::state::tables::{behind_all, bucket_key, current_key, read_current_key};
 use crate::state::{Answer, Query};
@@ -19,27 +19,27 @@ use crate::{
     CatalogError, CatalogResult, FoundContent, FoundExtents, FoundVersion, GetVersion, ListEntry, ListObjects, ListedObject, Page,
 };
 
-/// What is shown of a version in a listing.
+/// The columns that a listing needs.
 const SUMMARY: &str = "key, sequence, has_id, modified_ms, created_ms, length, etag, checksum, storage_class";
 
 impl Inner {
-    /// Answers a question that is one statement; `None` where it is none, or not in this case.
-    pub(super) async fn look_by_one_statement(
+    /// Runs a query on the fast path. Returns `None` if the state machine must run it.
+    pub(super) async fn query_fast_path(
         &self,
-        connection: &Taken,
+        connection: &PooledConnection,
         query: &Query,
     ) -> Result<Option<CatalogResult<Answer>>, Failure> {
         match query {
             Query::GetVersion(request) if request.version_id.is_none() && request.part_number.is_none() => {
                 match get_current(connection, request).await {
                     Ok(found) => Ok(found.map(|found| Ok(Answer::GetVersion(found)))),
-                    Err(Failure::Answer(error)) => Ok(Some(Err(error))),
+                    Err(Failure::Rejected(error)) => Ok(Some(Err(error))),
                     Err(failure) => Err(failure),
                 }
             }
             Query::ListObjects(request) => match list_objects(connection, request, self.limits.page_length_max).await {
                 Ok(page) => Ok(Some(Ok(Answer::ListObjects(page)))),
-                Err(Failure::Answer(error)) => Ok(Some(Err(error))),
+                Err(Failure::Rejected(error)) => Ok(Some(Err(error))),
                 Err(failure) => Err(failure),
             },
             _ => Ok(None),
@@ -47,8 +47,8 @@ impl Inner {
     }
 }
 
-/// `None`: another case.
-async fn get_current(connection: &Taken, request: &GetVersion) -> Result<Option<FoundVersion>, Failure> {
+/// Returns `None` to fall back to the state machine.
+async fn get_current(connection: &PooledConnection, request: &GetVersion) -> Result<Option<FoundVersion>, Failure> {
     let qualified =
         |prefix: &str, names: &str| names.split(", ").map(|name| format!("{prefix}.{name}")).collect::<Vec<_>>().join(", ");
     let text = format!(
@@ -67,19 +67,18 @@ async fn get_current(connection: &Taken, request: &GetVersion) -> Result<Option<
     let settings: &[u8] = row.get(16);
     let settings = cairn_types::records::BucketRecord::decode(&Bytes::copy_from_slice(settings)).map_err(CatalogError::from)?;
     if row.get::<_, Option<&[u8]>>(0).is_none() {
-        // There may be a delete marker where there may be versions.
+        // A versioned bucket may have a delete marker for the key.
         return if settings.versioning == Versioning::Unversioned { Err(CatalogError::NoSuchKey.into()) } else { Ok(None) };
     }
     let VersionRow::Version(version) = VersionColumns::read(&row, 0).row(request.bucket, request.key.as_bytes())? else {
-        return Err(CatalogError::Damaged("a delete marker stands among the current versions".to_owned()).into());
+        return Err(CatalogError::Damaged("the table of current versions holds a delete marker".to_owned()).into());
     };
     let content = match (&version.details.body, request.with_content) {
         (_, false) => None,
         (Body::Empty, true) => Some(FoundContent::Inline(Bytes::new())),
         (Body::Inline(id), true) => {
             let bytes: Option<&[u8]> = row.get(17);
-            let bytes =
-                bytes.ok_or_else(|| CatalogError::Damaged(format!("the inline body {} is referred to and not there", id.0)))?;
+            let bytes = bytes.ok_or_else(|| CatalogError::Damaged(format!("inline body {} is referenced but missing", id.0)))?;
             Some(FoundContent::Inline(Bytes::copy_from_slice(bytes)))
         }
         (Body::Manifest { id, .. }, true) => Some(FoundContent::Manifest(*id)),
@@ -94,7 +93,7 @@ async fn get_current(connection: &Taken, request: &GetVersion) -> Result<Option<
 }
 
 async fn list_objects(
-    connection: &Taken,
+    connection: &PooledConnection,
     request: &ListObjects,
     page_max: u32,
 ) -> Result<Page<ListEntry<ListedObject>>, Failure> {
@@ -106,17 +105,17 @@ async fn list_objects(
     let from = first_key(scope, request.after.as_ref()).filter(|_| limit > 0).map(|from| current_key(scope.bucket, &from));
     let head_bytes = head.as_ref();
     let to = behind_all(&head).unwrap_or_default();
-    // One more than the page tells whether there is more.
-    let most = i32::try_from(limit + 1).unwrap_or(i32::MAX);
+    // One extra row shows whether more follow.
+    let row_limit = i32::try_from(limit + 1).unwrap_or(i32::MAX);
     let delimiter = scope.delimiter.as_deref().filter(|delimiter| !delimiter.is_empty()).unwrap_or_default().as_bytes();
-    let most_rows = i64::from(most);
+    let row_limit_i64 = i64::from(row_limit);
     let start = from.as_deref().unwrap_or_default();
     let (statement, parameters): (_, Vec<&(dyn ToSql + Sync)>) = if delimiter.is_empty() {
         let text = format!("SELECT false, {SUMMARY} FROM current_versions WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3");
-        (connection.statement(&text).await?, vec![&start, &to, &most_rows])
+        (connection.statement(&text).await?, vec![&start, &to, &row_limit_i64])
     } else {
         let text = "SELECT * FROM list_folders($1, $2, $3, $4, $5)";
-        (connection.statement(text).await?, vec![&head_bytes, &delimiter, &start, &to, &most])
+        (connection.statement(text).await?, vec![&head_bytes, &delimiter, &start, &to, &row_limit])
     };
     let rows = async {
         match &from {
@@ -126,7 +125,7 @@ async fn list_objects(
     };
     let known: [&(dyn ToSql + Sync); 1] = [&bucket.as_ref()];
     let exists = connection.client().query_opt(&exists, &known);
-    // The bucket is looked for behind its rows: where it is still there, none of them had gone with it.
+    // The bucket is checked after the rows. If it still exists, no row was removed with it.
     let (rows, exists) = futures::future::join(rows, exists).await;
     let rows = rows?;
     if exists?.is_none() {
@@ -152,7 +151,7 @@ async fn list_objects(
         };
         let version = columns
             .summary(bucket, key)?
-            .ok_or_else(|| CatalogError::Damaged("a delete marker stands among the current versions".to_owned()))?;
+            .ok_or_else(|| CatalogError::Damaged("the table of current versions holds a delete marker".to_owned()))?;
         entries.push(ListEntry::Item(ListedObject { key: object_key(key)?, version }));
     }
     Ok(Page { entries, is_truncated: rows.len() > limit && limit > 0 })

@@ -1,8 +1,8 @@
-//! What a transaction has read so far, as a state to evaluate commands on.
+//! The rows that one transaction has fetched, as a state on which commands are evaluated.
 //!
-//! The state machine reads as if all rows were at hand. What is not is noted, the evaluation fails, the rows are fetched in one round trip, and it is
-//! evaluated again: it is a pure function, so it comes to the same place with more known. A result counts only when nothing was missing on
-//! the way to it.
+//! The state machine reads as if all rows were local. A miss is recorded and fails the evaluation. The missing rows are then
+//! fetched in one round trip, and the command is evaluated again. The state machine is a pure function, so each evaluation gets
+//! further. A result is valid only if its evaluation had no miss.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,14 +17,14 @@ use crate::state::reader::{RowIterator, Table};
 use crate::state::{StateReader, tables};
 use crate::{CatalogError, CatalogResult};
 
-/// Rows that a range is fetched by at first; each time that was too few, four times as many.
+/// The size of a range's first fetch. Each further fetch is four times as large.
 pub(super) const RANGE_ROWS_FIRST: i64 = 32;
-/// Uploads and manifests whose parts are fetched together to be taken apart.
+/// The number of abandoned uploads and manifests whose parts are fetched together.
 const ABANDONED_AT_ONCE: usize = 32;
-/// Rows of a range that are fetched at once at most.
+/// The maximum size of one fetch of a range.
 const RANGE_ROWS_MAX: i64 = 2048;
 
-/// Rows between two keys: the first included, the last excluded.
+/// A half-open key range.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Span {
     pub table: Table,
@@ -32,21 +32,21 @@ pub(super) struct Span {
     pub to: Option<Vec<u8>>,
 }
 
-/// What is known of a range: its first rows.
+/// The fetched prefix of a range.
 #[derive(Debug, Default)]
-struct Front {
+struct FetchedRange {
     rows: Vec<(Bytes, Bytes)>,
-    is_whole: bool,
+    is_complete: bool,
     fetched_last: i64,
 }
 
-/// Rows of a range that are not known yet.
+/// The next rows to fetch of a range.
 #[derive(Debug, Clone)]
 pub(super) struct MissingRange {
     pub span: Span,
-    /// Where to go on.
+    /// The key at which to resume.
     pub from: Vec<u8>,
-    /// How many to fetch.
+    /// The number of rows to fetch.
     pub limit: i64,
 }
 
@@ -56,14 +56,14 @@ fn parts_of(owner: ManifestId) -> Span {
     Span { table: tables::PARTS, from: prefix.to_vec(), to: tables::behind_all(&prefix) }
 }
 
-/// Rows and ranges that are not known yet.
+/// The rows and ranges to fetch.
 pub(super) type Missing = (BTreeSet<(Table, Bytes)>, Vec<MissingRange>);
 
 fn blob_row(id: BlobId) -> (Table, Bytes) {
     (tables::BLOBS, tables::blob_key(id))
 }
 
-/// The rows of the blobs that extents name.
+/// The row keys of the blobs that the extents reference.
 fn blobs_in(extents: &[Extent]) -> impl Iterator<Item = (Table, Bytes)> {
     extents.iter().filter_map(|extent| match extent {
         Extent::Blob { id, .. } => Some(blob_row(*id)),
@@ -71,30 +71,29 @@ fn blobs_in(extents: &[Extent]) -> impl Iterator<Item = (Table, Bytes)> {
     })
 }
 
-/// See the module's documentation.
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct RowCache {
     points: BTreeMap<(Table, Bytes), Option<Bytes>>,
-    ranges: BTreeMap<Span, Front>,
+    ranges: BTreeMap<Span, FetchedRange>,
     missing_points: RefCell<BTreeSet<(Table, Bytes)>>,
     missing_ranges: RefCell<Vec<MissingRange>>,
 }
 
-impl Known {
-    /// Whether the last evaluation missed anything, and what.
+impl RowCache {
+    /// Returns and clears the misses of the last evaluation.
     pub(super) fn take_missing(&mut self) -> Missing {
         (self.missing_points.take(), self.missing_ranges.take())
     }
 
-    /// Whether the last evaluation missed anything.
+    /// Whether the last evaluation had a miss.
     pub(super) fn is_missing(&self) -> bool {
         !self.missing_points.borrow().is_empty() || !self.missing_ranges.borrow().is_empty()
     }
 
-    /// Rows that are looked up wherever these are: each evaluation stops at the first row that it misses, and a request of a thousand deletions would
-    /// otherwise fetch a thousand blobs one after the other.
-    fn following(&self) -> CatalogResult<BTreeSet<(Table, Bytes)>> {
-        let mut following = BTreeSet::new();
+    /// The rows that the cached rows reference. An evaluation stops at its first miss, so without this a request with a thousand
+    /// deletions would fetch a thousand blobs one by one.
+    fn referenced_rows(&self) -> CatalogResult<BTreeSet<(Table, Bytes)>> {
+        let mut referenced_rows = BTreeSet::new();
         for ((table, key), value) in &self.points {
             let Some(value) = value else { continue };
             match *table {
@@ -102,57 +101,58 @@ impl Known {
                     VersionRow::Version(VersionRecord {
                         details: VersionDetails { body: Body::Extents(extents), .. }, ..
                     }) => {
-                        following.extend(blobs_in(&extents));
+                        referenced_rows.extend(blobs_in(&extents));
                     }
                     VersionRow::Version(VersionRecord {
                         details: VersionDetails { body: Body::Manifest { id, .. }, .. },
                         ..
                     }) => {
-                        following.insert((tables::MANIFESTS, tables::owner_key(id)));
+                        referenced_rows.insert((tables::MANIFESTS, tables::owner_key(id)));
                     }
                     _ => {}
                 },
                 tables::NULL_VERSIONS => {
                     let (bucket, key) = tables::read_current_key(key)?;
                     let row = tables::noncurrent_key(bucket, key, tables::read_number(value)?);
-                    following.insert((tables::NONCURRENT, row));
+                    referenced_rows.insert((tables::NONCURRENT, row));
                 }
                 _ => {}
             }
         }
         for (_, value) in self.abandoned() {
             if let AbandonedRecord { bucket: Some(bucket) } = AbandonedRecord::decode(value)? {
-                following.insert((tables::BUCKETS, tables::bucket_key(bucket)));
-                following.insert((tables::USAGE, tables::bucket_key(bucket)));
+                referenced_rows.insert((tables::BUCKETS, tables::bucket_key(bucket)));
+                referenced_rows.insert((tables::USAGE, tables::bucket_key(bucket)));
             }
         }
         for owner in self.abandoned_owners()? {
-            following.insert((tables::MANIFESTS, tables::owner_key(owner)));
-            let parts = self.ranges.get(&parts_of(owner)).map(|front| front.rows.as_slice()).unwrap_or_default();
+            referenced_rows.insert((tables::MANIFESTS, tables::owner_key(owner)));
+            let parts = self.ranges.get(&parts_of(owner)).map(|fetched| fetched.rows.as_slice()).unwrap_or_default();
             for (_, value) in parts {
-                following.extend(blobs_in(&PartRecord::decode(value)?.extents));
+                referenced_rows.extend(blobs_in(&PartRecord::decode(value)?.extents));
             }
         }
-        following.retain(|row| !self.points.contains_key(row));
-        Ok(following)
+        referenced_rows.retain(|row| !self.points.contains_key(row));
+        Ok(referenced_rows)
     }
 
-    /// Rows of what is taken apart in the background, some of the first.
+    /// The first cached rows of the queue of abandoned parts.
     fn abandoned(&self) -> impl Iterator<Item = &(Bytes, Bytes)> {
         let rows = self.ranges.iter().filter(|(span, _)| span.table == tables::ABANDONED);
-        rows.flat_map(|(_, front)| front.rows.as_slice()).take(ABANDONED_AT_ONCE)
+        rows.flat_map(|(_, fetched)| fetched.rows.as_slice()).take(ABANDONED_AT_ONCE)
     }
 
     fn abandoned_owners(&self) -> CatalogResult<Vec<ManifestId>> {
         self.abandoned().map(|(key, _)| Ok(tables::read_due_key(key)?.1)).collect()
     }
 
-    /// What the last evaluation missed, and, where that was a blob, all others that known rows lead to: a list of work is not to cost a round trip for each of them.
-    pub(super) fn take_missing_of_question(&mut self) -> CatalogResult<Missing> {
+    /// The misses of a query. If one is a blob, all blobs that the cached rows reference are added, so that a page does not cost
+    /// a round trip for each.
+    pub(super) fn take_missing_of_query(&mut self) -> CatalogResult<Missing> {
         let (mut points, ranges) = self.take_missing();
         if points.iter().any(|(table, _)| *table == tables::BLOBS) {
-            for (span, front) in &self.ranges {
-                for (key, value) in &front.rows {
+            for (span, fetched) in &self.ranges {
+                for (key, value) in &fetched.rows {
                     match span.table {
                         tables::INCOMPLETE => points.extend([blob_row(tables::read_incomplete_key(key)?.blob)]),
                         tables::CONDEMNED => points.extend([blob_row(tables::read_condemned_key(key)?.blob)]),
@@ -161,16 +161,16 @@ impl Known {
                     }
                 }
             }
-            points.extend(self.following()?);
+            points.extend(self.referenced_rows()?);
             points.retain(|row| !self.points.contains_key(row));
         }
         Ok((points, ranges))
     }
 
-    /// What the last evaluation missed, and what a change will look up besides.
-    pub(super) fn take_missing_of_change(&mut self) -> CatalogResult<Missing> {
+    /// The misses of a command, and the rows that it will probably need next.
+    pub(super) fn take_missing_of_command(&mut self) -> CatalogResult<Missing> {
         let (mut points, mut ranges) = self.take_missing();
-        points.extend(self.following()?);
+        points.extend(self.referenced_rows()?);
         for owner in self.abandoned_owners()? {
             let span = parts_of(owner);
             if !self.ranges.contains_key(&span) && !ranges.iter().any(|range| range.span == span) {
@@ -180,67 +180,67 @@ impl Known {
         Ok((points, ranges))
     }
 
-    /// A number of [`tables::META`], where it was read.
+    /// A cached number of [`tables::META`].
     pub(super) fn number(&self, name: &'static [u8]) -> Option<u64> {
         let value = self.points.get(&(tables::META, Bytes::from_static(name)))?.as_ref()?;
         tables::read_number(value).ok()
     }
 
-    /// Learns a row, or that there is none.
-    pub(super) fn learn(&mut self, table: Table, key: Bytes, value: Option<Bytes>) {
+    /// Caches a row or its absence.
+    pub(super) fn store(&mut self, table: Table, key: Bytes, value: Option<Bytes>) {
         self.points.insert((table, key), value);
     }
 
-    /// Learns what follows what was known of a range. Fewer rows than asked for: these were the last ones.
-    pub(super) fn learn_range(&mut self, missing: MissingRange, rows: Vec<(Bytes, Bytes)>) {
-        let front = self.ranges.entry(missing.span).or_default();
-        front.is_whole = i64::try_from(rows.len()).unwrap_or(i64::MAX) < missing.limit;
-        front.fetched_last = missing.limit;
-        front.rows.extend(rows);
+    /// Appends fetched rows to a range. Fewer rows than requested means that the range is complete.
+    pub(super) fn store_range(&mut self, missing: MissingRange, rows: Vec<(Bytes, Bytes)>) {
+        let fetched = self.ranges.entry(missing.span).or_default();
+        fetched.is_complete = i64::try_from(rows.len()).unwrap_or(i64::MAX) < missing.limit;
+        fetched.fetched_last = missing.limit;
+        fetched.rows.extend(rows);
     }
 
     fn miss<T>() -> CatalogResult<T> {
-        Err(CatalogError::Unavailable("a row is not fetched yet".to_owned()))
+        Err(CatalogError::Unavailable("a row has not been fetched yet".to_owned()))
     }
 }
 
-impl StateReader for Known {
+impl StateReader for RowCache {
     fn get(&self, table: Table, key: &[u8]) -> CatalogResult<Option<Bytes>> {
-        let place = (table, Bytes::copy_from_slice(key));
-        if let Some(value) = self.points.get(&place) {
+        let row = (table, Bytes::copy_from_slice(key));
+        if let Some(value) = self.points.get(&row) {
             return Ok(value.clone());
         }
-        self.missing_points.borrow_mut().insert(place);
+        self.missing_points.borrow_mut().insert(row);
         Self::miss()
     }
 
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> RowIterator<'_> {
-        let behind = |key: &[u8]| {
-            let mut behind = key.to_vec();
-            behind.push(0);
-            behind
+        let successor = |key: &[u8]| {
+            let mut successor = key.to_vec();
+            successor.push(0);
+            successor
         };
         let from = match from {
             Bound::Included(key) => key.to_vec(),
-            Bound::Excluded(key) => behind(key),
+            Bound::Excluded(key) => successor(key),
             Bound::Unbounded => Vec::new(),
         };
         let to = match to {
-            Bound::Included(key) => Some(behind(key)),
+            Bound::Included(key) => Some(successor(key)),
             Bound::Excluded(key) => Some(key.to_vec()),
             Bound::Unbounded => None,
         };
         let span = Span { table, from, to };
-        let front = self.ranges.get(&span);
-        let known = front.map(|front| front.rows.as_slice()).unwrap_or_default().iter().cloned().map(Ok);
-        if front.is_some_and(|front| front.is_whole) {
+        let fetched = self.ranges.get(&span);
+        let known = fetched.map(|fetched| fetched.rows.as_slice()).unwrap_or_default().iter().cloned().map(Ok);
+        if fetched.is_some_and(|fetched| fetched.is_complete) {
             return Box::new(known);
         }
-        let (next, limit) = match front {
+        let (next, limit) = match fetched {
             None => (span.from.clone(), RANGE_ROWS_FIRST),
-            Some(front) => {
-                let next = front.rows.last().map_or_else(|| span.from.clone(), |(key, _)| behind(key));
-                (next, (front.fetched_last * 4).min(RANGE_ROWS_MAX))
+            Some(fetched) => {
+                let next = fetched.rows.last().map_or_else(|| span.from.clone(), |(key, _)| successor(key));
+                (next, (fetched.fetched_last * 4).min(RANGE_ROWS_MAX))
             }
         };
         let missing = MissingRange { span, from: next, limit };

@@ -1,4 +1,4 @@
-//! Where each table of the state machine stands in the database, and how its rows are fetched.
+//! Fetches the state machine's rows from their SQL tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -16,7 +16,7 @@ use tokio_postgres::{Row, Statement};
 use super::columns::{BLOB, USAGE, VERSION, VersionColumns, blob_record, unsigned, usage_record};
 use super::connection::Connection;
 use super::failure::Failure;
-use super::row_cache::{Known, MissingRange};
+use super::row_cache::{MissingRange, RowCache};
 use crate::state::quota::USAGE_BASE;
 use crate::state::reader::Table;
 use crate::state::tables::Layout;
@@ -28,11 +28,11 @@ use crate::{CatalogError, CatalogResult};
 pub(super) enum Purpose {
     /// One snapshot, no locks.
     Read,
-    /// Rows that are counted in are locked as they are read.
+    /// Rows with reference counts are locked as they are read.
     Write,
 }
 
-/// Stripes of a bucket's usage: connections whose lanes have the same remainder wait for each other.
+/// The number of usage rows for each bucket. Only connections whose lane ids are congruent modulo this wait for each other.
 pub(super) const USAGE_STRIPES: i64 = 256;
 
 /// The table of current versions.
@@ -50,7 +50,7 @@ fn usage_sums() -> String {
 
 // -- reading ----------------------------------------------------------------------------------------------------------------------------
 
-/// A row as the state machine reads it.
+/// Converts an SQL row to the state machine's key and value.
 fn read(layout: Layout, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
     let key = |column: usize| Bytes::copy_from_slice(row.get(column));
     Ok(match layout {
@@ -82,8 +82,8 @@ fn read(layout: Layout, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
         Layout::Blobs => (key(0), blob_record(row, 0)?.encode()),
         Layout::Usage => {
             let mut sums = [0; 8];
-            for (place, sum) in sums.iter_mut().enumerate() {
-                *sum = unsigned(row.get::<_, i64>(place + 1).max(0));
+            for (index, sum) in sums.iter_mut().enumerate() {
+                *sum = unsigned(row.get::<_, i64>(index + 1).max(0));
             }
             (key(0), usage_record(sums).encode())
         }
@@ -102,10 +102,10 @@ fn read(layout: Layout, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
 }
 
 fn zones_byte(bits: i16) -> CatalogResult<Vec<u8>> {
-    u8::try_from(bits).map(|bits| vec![bits]).map_err(|_| CatalogError::Damaged("a set of zones is not one".to_owned()))
+    u8::try_from(bits).map(|bits| vec![bits]).map_err(|_| CatalogError::Damaged("invalid set of zones".to_owned()))
 }
 
-/// Columns and table of a place.
+/// The SQL columns and table of a layout.
 pub(super) fn source(layout: Layout) -> (String, &'static str) {
     match layout {
         Layout::Plain(name) => ("key, value".to_owned(), name),
@@ -124,55 +124,55 @@ pub(super) fn source(layout: Layout) -> (String, &'static str) {
     }
 }
 
-/// Locks what is counted in: references to blobs and manifests change from what they are, whoever else changes them.
+/// The locking clause. Rows with reference counts are locked, so that concurrent changes to a count do not get lost.
 fn locking(layout: Layout, purpose: Purpose) -> &'static str {
     match layout {
         Layout::Blobs | Layout::Manifests if purpose == Purpose::Write => " FOR UPDATE",
-        // What falls due is a queue: of several who take from it each takes what no other one has in hand.
+        // These tables are queues: each consumer skips the rows that another has locked.
         Layout::Plain("abandoned" | "completed_due") if purpose == Purpose::Write => " FOR UPDATE SKIP LOCKED",
         _ => "",
     }
 }
 
 /// What a statement fetches.
-enum Wanted {
+enum FetchTarget {
     Points(Table, Vec<Bytes>),
-    /// A number of the catalog as a whole that is no row.
+    /// A number of [`tables::META`] that is not stored as a row.
     Number(Bytes),
     Range(MissingRange),
 }
 
 /// A statement that fetches rows.
 struct Fetch {
-    wanted: Wanted,
+    wanted: FetchTarget,
     layout: Layout,
     text: String,
     parameters: Parameters,
 }
 
-/// Statements that are on their way together.
+/// Fetches that are pipelined together.
 #[derive(Default)]
 pub(super) struct Fetches(Vec<Fetch>);
 
-/// Statements that the server knows, with their parameters.
+/// Prepared statements with their parameters.
 pub(super) struct Prepared(Vec<(Statement, Parameters)>);
 
 impl Fetches {
-    /// What is to be fetched, one statement for each table and range. What needs no fetching is learnt at once.
+    /// Builds one statement for each table and range. Values that need no fetch are cached at once.
     pub(super) fn of(
         points: BTreeSet<(Table, Bytes)>,
         ranges: Vec<MissingRange>,
         purpose: Purpose,
-        known: &mut Known,
+        cache: &mut RowCache,
     ) -> CatalogResult<Self> {
         let mut by_table: BTreeMap<Table, Vec<Bytes>> = BTreeMap::new();
         let mut fetches = Vec::new();
         for (table, key) in points {
             if purpose == Purpose::Write && table == tables::USAGE {
-                known.learn(table, key, Some(usage_record([USAGE_BASE; 8]).encode()));
+                cache.store(table, key, Some(usage_record([USAGE_BASE; 8]).encode()));
             } else if let (tables::META, Some(text)) = (table, number_text(&key, purpose)) {
                 let text = text.to_owned();
-                fetches.push(Fetch { wanted: Wanted::Number(key), layout: Layout::Meta, text, parameters: Vec::new() });
+                fetches.push(Fetch { wanted: FetchTarget::Number(key), layout: Layout::Meta, text, parameters: Vec::new() });
             } else {
                 by_table.entry(table).or_default().push(key);
             }
@@ -183,7 +183,7 @@ impl Fetches {
             let grouped = if matches!(layout, Layout::Usage) { " GROUP BY key" } else { " ORDER BY key" };
             let text = format!("SELECT {columns} FROM {name} WHERE key = ANY($1){grouped}{}", locking(layout, purpose));
             let wanted: Vec<Vec<u8>> = keys.iter().map(|key| key.to_vec()).collect();
-            fetches.push(Fetch { wanted: Wanted::Points(table, keys), layout, text, parameters: vec![Box::new(wanted)] });
+            fetches.push(Fetch { wanted: FetchTarget::Points(table, keys), layout, text, parameters: vec![Box::new(wanted)] });
         }
         for missing in ranges {
             fetches.push(range(missing, purpose)?);
@@ -191,7 +191,6 @@ impl Fetches {
         Ok(Self(fetches))
     }
 
-    /// Prepares all of them.
     pub(super) async fn prepare(&mut self, connection: &Connection) -> Result<Prepared, tokio_postgres::Error> {
         let mut prepared = Vec::with_capacity(self.0.len());
         for fetch in &mut self.0 {
@@ -200,15 +199,15 @@ impl Fetches {
         Ok(Prepared(prepared))
     }
 
-    /// Learns what was answered.
-    pub(super) fn learn(self, answers: Vec<Vec<Row>>, known: &mut Known) -> CatalogResult<()> {
-        for (fetch, rows) in self.0.into_iter().zip(answers) {
+    /// Stores the fetched rows in the cache.
+    pub(super) fn store(self, responses: Vec<Vec<Row>>, cache: &mut RowCache) -> CatalogResult<()> {
+        for (fetch, rows) in self.0.into_iter().zip(responses) {
             match fetch.wanted {
-                Wanted::Number(key) => {
+                FetchTarget::Number(key) => {
                     let number = rows.first().map(|row| tables::number_value(unsigned(row.get(0))));
-                    known.learn(tables::META, key, number);
+                    cache.store(tables::META, key, number);
                 }
-                Wanted::Points(table, keys) => {
+                FetchTarget::Points(table, keys) => {
                     let mut found = BTreeMap::new();
                     for row in &rows {
                         let (key, value) = read(fetch.layout, row)?;
@@ -216,12 +215,12 @@ impl Fetches {
                     }
                     for key in keys {
                         let value = found.remove(&key);
-                        known.learn(table, key, value);
+                        cache.store(table, key, value);
                     }
                 }
-                Wanted::Range(missing) => {
+                FetchTarget::Range(missing) => {
                     let rows = rows.iter().map(|row| read(fetch.layout, row)).collect::<CatalogResult<_>>()?;
-                    known.learn_range(missing, rows);
+                    cache.store_range(missing, rows);
                 }
             }
         }
@@ -230,12 +229,11 @@ impl Fetches {
 }
 
 impl Prepared {
-    /// Of these.
     pub(super) fn new(statements: Vec<(Statement, Parameters)>) -> Self {
         Self(statements)
     }
 
-    /// As futures that send when they are first polled, for [`in_order`].
+    /// Futures that send their statement when first polled, for [`in_order`].
     pub(super) fn sending<'a>(
         &'a self,
         connection: &'a Connection,
@@ -250,23 +248,24 @@ impl Prepared {
     }
 }
 
-/// Fetches everything that was missing, in one round trip.
-pub(super) async fn fetch_missing(connection: &Connection, known: &mut Known, purpose: Purpose) -> Result<(), Failure> {
+/// Fetches all misses in one round trip.
+pub(super) async fn fetch_missing(connection: &Connection, cache: &mut RowCache, purpose: Purpose) -> Result<(), Failure> {
     let (points, ranges) = match purpose {
-        Purpose::Read => known.take_missing_of_question()?,
-        Purpose::Write => known.take_missing_of_change()?,
+        Purpose::Read => cache.take_missing_of_query()?,
+        Purpose::Write => cache.take_missing_of_command()?,
     };
-    let mut fetches = Fetches::of(points, ranges, purpose, known)?;
+    let mut fetches = Fetches::of(points, ranges, purpose, cache)?;
     let prepared = fetches.prepare(connection).await?;
-    let answers = in_order(prepared.sending(connection)).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-    Ok(fetches.learn(answers, known)?)
+    let responses = in_order(prepared.sending(connection)).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    Ok(fetches.store(responses, cache)?)
 }
 
-/// Numbers of the catalog as a whole that are not rows: `None` for those that are.
+/// The SQL for a number of [`tables::META`] that is not stored as a row; `None` for the others.
 fn number_text(key: &[u8], purpose: Purpose) -> Option<&'static str> {
     match key {
         tables::META_TIME => Some("SELECT catalog_ms FROM clock"),
-        // The block's first number is the one behind this. Asked for under the key's lock, so it is above all that the key has (R2).
+        // Returns the number before a new block. It is allocated under the key's lock, so it exceeds all of the key's versions
+        // (R2).
         tables::META_SEQUENCE if purpose == Purpose::Write => Some("SELECT nextval('numbers') - 1"),
         tables::META_SEQUENCE => Some("SELECT CASE WHEN is_called THEN last_value + 4095 ELSE last_value - 1 END FROM numbers"),
         tables::META_GENERATION => Some("SELECT generation FROM identity"),
@@ -277,23 +276,23 @@ fn number_text(key: &[u8], purpose: Purpose) -> Option<&'static str> {
 
 /// Every row of a table.
 pub(super) async fn all_rows(connection: &Connection, table: Table) -> Result<Vec<(Bytes, Bytes)>, Failure> {
-    let mut known = Known::default();
+    let mut cache = RowCache::default();
     if table == tables::META {
         let names = [tables::META_SEQUENCE, tables::META_TIME, tables::META_EPOCH, tables::META_SESSION, tables::META_FORMAT]
             .map(Bytes::from_static);
         for name in &names {
-            let _ = known.get(table, name);
+            let _ = cache.get(table, name);
         }
-        fetch_missing(connection, &mut known, Purpose::Read).await?;
-        let value = |name: Bytes| known.get(table, &name).map(|value| value.map(|value| (name, value)));
+        fetch_missing(connection, &mut cache, Purpose::Read).await?;
+        let value = |name: Bytes| cache.get(table, &name).map(|value| value.map(|value| (name, value)));
         return Ok(names.into_iter().filter_map(|name| value(name).transpose()).collect::<CatalogResult<_>>()?);
     }
     loop {
-        let rows: CatalogResult<Vec<_>> = known.range(table, Bound::Unbounded, Bound::Unbounded).collect();
-        if !known.is_missing() {
+        let rows: CatalogResult<Vec<_>> = cache.range(table, Bound::Unbounded, Bound::Unbounded).collect();
+        if !cache.is_missing() {
             return Ok(rows?);
         }
-        fetch_missing(connection, &mut known, Purpose::Read).await?;
+        fetch_missing(connection, &mut cache, Purpose::Read).await?;
     }
 }
 
@@ -305,12 +304,12 @@ fn range(missing: MissingRange, purpose: Purpose) -> CatalogResult<Fetch> {
     let (text, parameters): (String, Parameters) = match layout {
         Layout::Incomplete | Layout::Condemned => {
             let (zones, rest) = index_position(from);
-            // One set of zones, or all of them. By one comparison of whole rows with the end of a set the server would not stop there: it would walk over
-            // all of the next set.
+            // The range covers one zone set or all of them. With a row comparison as the upper bound, PostgreSQL would also scan
+            // the whole next set.
             let is_one_set = match to.as_deref() {
-                Some([behind]) if i16::from(*behind) == zones + 1 => true,
+                Some([successor]) if i16::from(*successor) == zones + 1 => true,
                 None => false,
-                Some(_) => return Err(CatalogError::Refused("a range over some sets of zones".to_owned())),
+                Some(_) => return Err(CatalogError::Refused("a range must cover one zone set or all".to_owned())),
             };
             if matches!(layout, Layout::Incomplete) {
                 let bounds = if is_one_set { "missing = $1 AND key >= $2" } else { "(missing, key) >= ($1, $2)" };
@@ -341,10 +340,10 @@ fn range(missing: MissingRange, purpose: Purpose) -> CatalogResult<Fetch> {
             (text, parameters)
         }
     };
-    Ok(Fetch { wanted: Wanted::Range(missing), layout, text, parameters })
+    Ok(Fetch { wanted: FetchTarget::Range(missing), layout, text, parameters })
 }
 
-/// A key of an index that begins with a set of zones, or the beginning of one.
+/// Splits an index key, or a prefix of one, into its zone set and the rest.
 fn index_position(key: &[u8]) -> (i16, Vec<u8>) {
     match key.split_first() {
         Some((bits, rest)) => (i16::from(*bits), rest.to_vec()),
@@ -352,7 +351,7 @@ fn index_position(key: &[u8]) -> (i16, Vec<u8>) {
     }
 }
 
-/// A time with what follows it, or the beginning of that.
+/// Splits off a due time. A shorter prefix means the earliest time.
 fn due_position(key: &[u8]) -> (i64, Vec<u8>) {
     match key.split_first_chunk::<8>() {
         Some((due, rest)) => (i64::from_be_bytes(*due), rest.to_vec()),
@@ -360,13 +359,13 @@ fn due_position(key: &[u8]) -> (i64, Vec<u8>) {
     }
 }
 
-/// Polls all of them in their order, so that what they send goes out in it: a COMMIT that overtook a statement would commit a part. None is dropped
-/// when another one fails.
+/// Polls the futures in order, so that their statements are sent in order. A COMMIT that overtook a statement would commit half a
+/// command. An error in one future does not cancel the others.
 pub(super) async fn in_order<T>(mut futures: Vec<BoxFuture<'_, T>>) -> Vec<T> {
-    let mut answers: Vec<Option<T>> = futures.iter().map(|_| None).collect();
+    let mut responses: Vec<Option<T>> = futures.iter().map(|_| None).collect();
     std::future::poll_fn(|context| {
         let mut is_ready = true;
-        for (future, answer) in futures.iter_mut().zip(&mut answers) {
+        for (future, answer) in futures.iter_mut().zip(&mut responses) {
             if answer.is_none() {
                 match future.as_mut().poll(context) {
                     std::task::Poll::Ready(value) => *answer = Some(value),
@@ -377,11 +376,11 @@ pub(super) async fn in_order<T>(mut futures: Vec<BoxFuture<'_, T>>) -> Vec<T> {
         if is_ready { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }
     })
     .await;
-    answers.into_iter().flatten().collect()
+    responses.into_iter().flatten().collect()
 }
 
-/// The same, with a COMMIT behind all of them, which is not sent where one of them could not be: what was sent before it is not to be committed without it. (A statement whose parameters
-/// cannot be encoded fails at its first poll, and sends nothing.)
+/// Like [`in_order`], followed by a COMMIT. The COMMIT is withheld if a statement could not be sent, so that the earlier ones are
+/// not committed without it. A statement whose parameters cannot be encoded fails at its first poll and sends nothing.
 pub(super) async fn in_order_and_commit<'a, T: Send + 'a, E: Send + 'a>(
     statements: Vec<BoxFuture<'a, Result<T, E>>>,
     commit: BoxFuture<'a, Result<T, E>>,
@@ -396,11 +395,11 @@ pub(super) async fn in_order_and_commit<'a, T: Send + 'a, E: Send + 'a>(
             Some(answer)
         }));
     }
-    // Polled for the first time when each of them has been polled once, and no second time.
+    // First polled after every statement has been polled exactly once.
     all.push(Box::pin(async move { if has_failed.load(Ordering::Acquire) { None } else { Some(commit.await) } }));
-    let mut answers = in_order(all).await;
-    let commit = answers.pop().flatten();
-    (answers.into_iter().flatten().collect(), commit)
+    let mut responses = in_order(all).await;
+    let commit = responses.pop().flatten();
+    (responses.into_iter().flatten().collect(), commit)
 }
 
 #[cfg(test)]

@@ -1,17 +1,18 @@
-//! The schema, and its way from one version to the next.
+//! The SQL schema and its migrations.
 //!
-//! Migrations only add: a version of the program serves on the schema of the next one, so gateways are replaced one by one. What a version no
-//! longer needs goes with the version after it.
+//! Migrations only add, so each release runs on the schema of the next one and gateways can be replaced one at a time. What a
+//! release no longer needs is dropped by the release after it.
 
 use cairn_types::StoreFormat;
 
-use super::connection::{Line, address, first, hosts, quoted, ways};
+use super::connection::{RawConnection, address, first, hosts, quoted, resolve_targets};
 use super::failure::{Failure, describe};
 use super::settings::PostgresSettings;
 use crate::{CatalogError, CatalogResult};
 
-/// Each is applied once, in its order, in a transaction of its own, and none is ever changed. With each stands the oldest number of migrations that a program may know
-/// and still serve on its schema: so that a gateway of the version before can be started while this one is tried.
+/// The migrations. Each runs once, in order, in its own transaction, and never changes after a release. The number beside it is
+/// how many migrations a binary must know to run on the resulting schema, which lets the previous release start during an
+/// upgrade.
 const MIGRATIONS: [(&str, i32); 4] = [
     (include_str!("schema/0001_rows.sql"), 1),
     (include_str!("schema/0002_notes.sql"), 1),
@@ -24,19 +25,18 @@ pub(super) fn first_version_of(format: StoreFormat) -> i32 {
     if format == StoreFormat::V1 { 1 } else { 4 }
 }
 
-/// The lock under which schemas are changed: of two gateways that start, one waits.
+/// The advisory lock that serializes the migrations of gateways that start together.
 const LOCK: i64 = 0x6361_6972_6e00_0001;
 
-/// Makes the schema, or brings it to this program's version. Errors: [`CatalogError::Refused`] where it is of a later version than this
-/// program can serve on.
+/// Creates or upgrades the schema. Errors: [`CatalogError::Refused`] if the schema is too new for this binary.
 pub async fn migrate(settings: &PostgresSettings) -> CatalogResult<()> {
-    let line = open(settings).await.map_err(|failure| match failure {
-        Failure::Answer(error) => error,
-        Failure::Again(reason) | Failure::Gone(reason) | Failure::Unknown(reason) => CatalogError::Unavailable(reason),
+    let raw = open(settings).await.map_err(|failure| match failure {
+        Failure::Rejected(error) => error,
+        Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason) => CatalogError::Unavailable(reason),
     })?;
-    let client = line.client();
+    let client = raw.client();
     let failed = |error: tokio_postgres::Error| {
-        CatalogError::Unavailable(format!("the schema of the catalog database could not be made: {}", describe(&error)))
+        CatalogError::Unavailable(format!("cannot create or upgrade the catalog schema: {}", describe(&error)))
     };
     let schema = quoted(&settings.schema);
     loop {
@@ -54,7 +54,7 @@ pub async fn migrate(settings: &PostgresSettings) -> CatalogResult<()> {
             client.batch_execute("ROLLBACK").await.map_err(failed)?;
             if oldest > MIGRATIONS.len() {
                 return Err(CatalogError::Refused(format!(
-                    "the catalog's schema is of version {newest}, which programs serve on that know {oldest}, and this one knows {}: use the version that the other gateways have",
+                    "the catalog schema has version {newest} and needs a Cairn that knows version {oldest}; this one knows {}. Use the same version as the other gateways",
                     MIGRATIONS.len()
                 )));
             }
@@ -64,21 +64,28 @@ pub async fn migrate(settings: &PostgresSettings) -> CatalogResult<()> {
         let version = newest + 1;
         let apply = format!("{next} INSERT INTO migrations (version, oldest) VALUES ({version}, {serves}); COMMIT");
         client.batch_execute(&apply).await.map_err(failed)?;
-        if line.has_warned() {
-            return Err(CatalogError::OutcomeUnknown("the database has changed the schema without its standbys".to_owned()));
+        if raw.has_warned() {
+            return Err(CatalogError::OutcomeUnknown("the database changed the schema without its standbys".to_owned()));
         }
     }
 }
 
-/// The first server that takes writes, keeps what it acknowledges, and is not known to be replaced.
-pub(super) async fn open(settings: &PostgresSettings) -> Result<Line, Failure> {
+/// Connects to the first server that is writable, durable and not known to be replaced.
+pub(super) async fn open(settings: &PostgresSettings) -> Result<RawConnection, Failure> {
     let host = |host| async move {
-        let opening =
-            async { first(ways(settings, &host).await?.into_iter().map(|way| Line::open_to_change(settings, way))).await };
+        let opening = async {
+            first(
+                resolve_targets(settings, &host)
+                    .await?
+                    .into_iter()
+                    .map(|target| RawConnection::open_for_migration(settings, target)),
+            )
+            .await
+        };
         opening.await.map_err(|failure| failure.at(&address(&host)))
     };
     first(hosts(settings)?.into_iter().map(host)).await.map_err(|failure| match failure {
-        Failure::Gone(reasons) => Failure::Gone(format!("cannot reach a PostgreSQL primary: {reasons}")),
+        Failure::Unreachable(reasons) => Failure::Unreachable(format!("cannot reach a PostgreSQL primary: {reasons}")),
         other => other,
     })
 }

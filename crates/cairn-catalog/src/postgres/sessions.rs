@@ -1,7 +1,7 @@
-//! Which sessions this gateway has opened, and over which lanes (S1, P5).
+//! The sessions that this gateway has opened, and the lanes that opened them (S1, P5).
 //!
-//! A server that has forgotten a session gives its number again. The lane that it was opened over tells the two apart: lanes' ids are random. So what a gateway commits under a session that
-//! it has opened is compared with that lane, and of another session of the same number it is refused, as of a closed one.
+//! A server that has lost a session assigns its id again. Lane ids are random, so the opening lane distinguishes the two
+//! sessions. Each commit checks that lane, and a mismatch is treated as a closed session.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,14 @@ use cairn_types::SessionId;
 
 use crate::state::{Command, Outcome};
 
-/// A gateway has one session at a time, and those before it for as long as what is under way takes.
+/// A gateway has one current session, and earlier ones only until their requests finish.
 const REMEMBERED_MAX: usize = 64;
 
-/// See the module's documentation.
 #[derive(Debug, Default)]
 pub(super) struct Sessions(BTreeMap<SessionId, i64>);
 
 impl Sessions {
-    /// Takes up what a commit over this lane has come to.
+    /// Records the lane if the commit opened a session.
     pub(super) fn note(&mut self, outcome: &Outcome, lane: i64) {
         if let Outcome::OpenSession(session) = outcome {
             self.0.insert(*session, lane);
@@ -27,13 +26,13 @@ impl Sessions {
         }
     }
 
-    /// Over which lane it was opened; `None` where that was another gateway.
+    /// The lane that opened the session; `None` if another gateway did.
     pub(super) fn lane(&self, session: SessionId) -> Option<i64> {
         self.0.get(&session).copied()
     }
 }
 
-/// The session under which something is done, or which is meant.
+/// The session that a command runs under or refers to.
 pub(super) fn of(command: &Command) -> Option<SessionId> {
     Some(match command {
         Command::PutVersion(request) => request.session,
@@ -50,8 +49,8 @@ pub(super) fn of(command: &Command) -> Option<SessionId> {
     })
 }
 
-/// What those are told who do not ask whether a session is closed, where the one that is meant is gone and another one has its number.
-pub(super) fn if_another(command: &Command) -> Option<Outcome> {
+/// The result, for commands that never fail with `SessionClosed`, if the session's id has been reused.
+pub(super) fn outcome_if_reused(command: &Command) -> Option<Outcome> {
     match command {
         Command::HeartbeatSession(_) => Some(Outcome::HeartbeatSession(false)),
         Command::CloseSession(_) => Some(Outcome::CloseSession(())),

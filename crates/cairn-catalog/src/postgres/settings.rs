@@ -1,4 +1,4 @@
-//! What an operator says about the database.
+//! The configuration of the PostgreSQL backend, and the identity of its servers.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,89 +11,89 @@ use super::tls::TlsSettings;
 /// What the server must do before it acknowledges a commit (P3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Replication {
-    /// A quorum of synchronous standbys has it. Where the server says otherwise, nothing is written.
+    /// A quorum of synchronous standbys has the commit. If the server is not configured for that, nothing is written.
     #[default]
     Required,
-    /// The server alone has it. Whoever loses that server loses the catalog: for trials, and for disks that are replicated below the server.
+    /// Only the server has the commit, so losing the server loses the catalog. For evaluations and for replicated disks.
     Waived,
 }
 
-/// Where a server was reached.
+/// The network location of a server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// The host, as the connection string calls it. A name may lead to one server now and to another one in a minute.
+    /// The host as written in the connection string. A name may resolve to another server at any time.
     pub host: String,
-    /// Its port.
+    /// The port.
     pub port: u16,
-    /// The other end of the very connection that is asked about; `None` for a socket of this machine.
+    /// The peer address of this connection; `None` for a Unix socket.
     pub address: Option<SocketAddr>,
 }
 
-/// The life of a server from its start to its end. Numbers of timelines are told apart by servers that have seen each other's history, and by no others: two that were promoted without
-/// knowing of each other have one number, and started at different moments.
+/// One run of a server, from start to shutdown. The timeline number is not enough: two servers that were promoted independently
+/// have the same number, but different start times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Life {
-    /// The cluster's identifier (`pg_control_system`).
+    /// The cluster's system identifier (`pg_control_system`).
     pub system: i64,
-    /// The timeline that it writes.
+    /// The server's current timeline.
     pub timeline: i64,
-    /// When the server was started, by its own clock: microseconds since 1970 (`pg_postmaster_start_time`).
+    /// The server's start time by its own clock, in microseconds since 1970 (`pg_postmaster_start_time`).
     pub started_us: i64,
 }
 
-/// A server that writes.
+/// A writable server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Primary {
-    /// Where it was reached.
+    /// Where the server was reached.
     pub place: Place,
-    /// Which it is.
+    /// The server's identity.
     pub life: Life,
 }
 
-/// Whoever decides which server is the primary, asked about one of them (P4): Patroni's interface, or what stands in its place.
+/// The authority that decides which server is the primary (P4), such as Patroni's lock in etcd.
 pub trait Witness: Send + Sync {
-    /// For how long, from when this is called, this very server keeps the right to be the primary, at least, whatever happens from now on.
+    /// A lower bound on how long this server remains the leader, measured from the call, whatever happens afterwards. Fails if
+    /// the server is not the leader or that cannot be determined.
     ///
-    /// What an answer must rest on:
+    /// An implementation must meet these conditions:
     ///
-    /// - It is about the server at that *address*, of that life: the manager that answers there must say the same timeline and the same start. A name may lead
-    ///   elsewhere by the time that it is asked.
-    /// - The right is counted from a moment at which the lock is *proven* to have been renewed, by whoever keeps the lock. What Patroni's own interface says is no proof: `dcs_last_seen` is the
-    ///   time of a read, and a manager that cannot ask its PostgreSQL goes on reading without renewing anything, for as long as the lock lasts.
-    /// - While the managers are told not to elect (Patroni's `pause`), nobody needs the lock, and nobody can promise anything: an error.
-    ///
-    /// An error where it does not have that right, or nobody can say.
+    /// - The result is about the server instance at that *address*. A host name may resolve elsewhere by the time it is checked.
+    /// - The time is counted from a renewal that the lock service has *proven*. Patroni's REST API is no proof: `dcs_last_seen`
+    ///   is the time of a read, and a Patroni that cannot query its PostgreSQL keeps reading without renewing until the lock
+    ///   expires.
+    /// - While elections are disabled (Patroni's `pause`), the lock guarantees nothing, so the call fails.
     fn keeps_its_right(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>>;
 }
 
-/// How to reach one catalog database, and what to bear.
+/// The connection settings and timeouts of one catalog database.
 #[derive(Clone)]
 pub struct PostgresSettings {
-    /// A connection string as `libpq` knows it; several hosts by commas. Holds a password: never printed.
+    /// A libpq connection string, with several hosts separated by commas. It may hold a password and is never printed.
     pub connection: ConnectionString,
-    /// How connections over a network are encrypted; `None`: not at all, for a network that is. Those to a socket of this machine never are.
+    /// TLS for TCP connections; `None` for a network that is already encrypted. Unix sockets never use TLS.
     pub tls: Option<TlsSettings>,
     /// The schema that holds the tables.
     pub schema: String,
-    /// The most connections of this gateway.
+    /// The maximum number of pooled connections of this gateway.
     pub connections_max: usize,
-    /// How long a request waits for the database, fail-over included, before it is told to come back later.
+    /// How long a request waits for the database, including a failover, before it fails with a retryable error.
     pub wait_max: Duration,
-    /// How long one host may take to be looked up, and to let a connection in; the connection string's `connect_timeout` overrules the latter.
+    /// The timeout for resolving one host, and for connecting to it. The connection string's `connect_timeout` overrides the
+    /// latter.
     pub connect_wait_max: Duration,
     /// How long a commit waits for another one on the same key.
     pub lock_wait_max: Duration,
-    /// What an acknowledgement must mean.
+    /// The durability that an acknowledgement must guarantee.
     pub replication: Replication,
-    /// Who says which server is the primary. `None`: nobody is asked, and it is for the operator to see to it that a primary whose manager has died stops
-    /// (Patroni's watchdog): else commits that it acknowledges after another server was promoted are lost (P4).
+    /// Confirms which server is the primary. With `None`, the administrator must ensure that a primary stops when its Patroni
+    /// dies (Patroni's watchdog). Otherwise the commits that it acknowledges after another server's promotion are lost (P4).
     pub witness: Option<Arc<dyn Witness>>,
-    /// The operator's word, where there is no witness, that a primary whose manager has died stops by itself. Without either, nothing that no record names is ever collected, and no
-    /// chunk moved: what was acknowledged by a primary that was replaced would look like garbage.
+    /// The administrator's assurance that such a watchdog exists. With neither a watchdog nor a witness, orphaned chunks are
+    /// never collected and no chunk is moved, because the data of a replaced primary's commits would look like garbage.
     pub has_watchdog: bool,
 }
 
-/// A connection string, kept out of logs (design, invariant 7).
+/// A connection string that is kept out of logs (invariant 7).
 #[derive(Clone)]
 pub struct ConnectionString {
     text: String,
@@ -101,13 +101,13 @@ pub struct ConnectionString {
 }
 
 impl ConnectionString {
-    /// This one.
+    /// Wraps a connection string without validating it.
     #[must_use]
     pub fn new(text: impl Into<String>) -> Self {
         Self { text: text.into(), password: None }
     }
 
-    /// With this password, whatever the string says of one: so that the string itself can stand where others read it.
+    /// Overrides the string's password, so that the string itself need not be secret.
     #[must_use]
     pub fn with_password(self, password: impl Into<String>) -> Self {
         Self { password: Some(password.into()), ..self }
@@ -129,7 +129,7 @@ impl std::fmt::Debug for ConnectionString {
 }
 
 impl PostgresSettings {
-    /// With everything else as it should be.
+    /// The default settings for this connection string.
     #[must_use]
     pub fn new(connection: ConnectionString) -> Self {
         Self {
@@ -148,13 +148,14 @@ impl PostgresSettings {
 }
 
 impl PostgresSettings {
-    /// How long one attempt waits for its answer: for a lock that others have, and for a server that is slow. Then its connection is left, and what was asked is settled.
+    /// The timeout of one attempt, which allows for a lock wait and a slow server. After it, the connection is closed and the
+    /// commit's outcome is resolved.
     pub(super) fn attempt_max(&self) -> Duration {
         self.lock_wait_max.saturating_add(Duration::from_secs(5))
     }
 
-    /// Whether somebody sees to it that a primary that was replaced acknowledges nothing.
-    pub(super) fn is_watched(&self) -> bool {
+    /// Whether something prevents a replaced primary from acknowledging commits.
+    pub(super) fn is_old_primary_fenced(&self) -> bool {
         self.witness.is_some() || self.has_watchdog || self.replication == Replication::Waived
     }
 }

@@ -1,28 +1,28 @@
-//! Catalog time as one of many gateways keeps it (T1).
+//! One gateway's estimate of catalog time (T1).
 //!
-//! Time is one row, which takes the highest that anybody proposes, so a gateway that is ahead takes all others along. What a heartbeat answers may be what *others* wrote until it was
-//! executed, so it speaks of the moment at which it came back, at the earliest: counted from when it was sent, a gateway whose heartbeats arrive late would be ahead by as much, each time.
+//! Catalog time is one row that takes the highest proposal, so a gateway that is ahead pulls all others along. A heartbeat's
+//! result may include what *other* gateways wrote before it ran, so it is dated to the moment it returns. If it were dated to the
+//! moment it was sent, each delayed heartbeat would move time ahead by its delay.
 
 use std::time::Duration;
 
 use crate::embedded::log::catalog_time::CatalogTime;
 
-/// See the module's documentation.
 #[derive(Debug, Default)]
 pub(super) struct Timekeeper(Option<CatalogTime>);
 
 impl Timekeeper {
-    /// What the next heartbeat proposes, ms; 0 of a gateway that has yet to hear what time it is.
+    /// The time that the next heartbeat proposes, in milliseconds; 0 before the first heartbeat has returned.
     pub(super) fn propose(&mut self, monotonic: Duration, wall: Duration) -> u64 {
         self.0.as_mut().map_or(0, |time| time.advance(monotonic, wall))
     }
 
-    /// A heartbeat that has just come back says that it is this time at least.
-    pub(super) fn learned(&mut self, answer_ms: u64, monotonic: Duration, wall: Duration) {
+    /// Records that catalog time is at least the result of a heartbeat that has just returned.
+    pub(super) fn observe(&mut self, result_ms: u64, monotonic: Duration, wall: Duration) {
         let own_ms = self.0.as_mut().map_or(0, |time| time.advance(monotonic, wall));
-        // An earlier one is nothing new: somebody else was at the row.
-        if answer_ms > own_ms {
-            self.0 = Some(CatalogTime::resume(answer_ms, monotonic));
+        // A lower result means that another gateway had the row locked.
+        if result_ms > own_ms {
+            self.0 = Some(CatalogTime::resume(result_ms, monotonic));
         }
     }
 }
@@ -31,30 +31,30 @@ impl Timekeeper {
 mod tests {
     use super::*;
 
-    /// T1: of two gateways one has requests that are late by turns, by as much as a heartbeat may be. Together they gain no more than an hour a day on a clock that is right.
+    /// T1: one of two gateways has every other heartbeat delayed. Catalog time still gains at most an hour a day.
     #[test]
-    fn late_requests_do_not_bring_time_forward() {
+    fn delayed_heartbeats_do_not_advance_time() {
         let (step, start) = (Duration::from_millis(500), Duration::from_hours(10));
         let mut row_ms = 36_000_000;
         let mut gateways = [Timekeeper::default(), Timekeeper::default()];
         let mut now = start;
-        // The late one's heartbeats are executed two seconds behind their sending, every other one.
-        let mut under_way: Option<(Duration, u64)> = None;
+        // Every other heartbeat of the late gateway runs two seconds after it was sent.
+        let mut in_flight: Option<(Duration, u64)> = None;
         for round in 0..7200_u32 {
             now += step;
             let [prompt, late] = &mut gateways;
             row_ms = row_ms.max(prompt.propose(now, now));
-            prompt.learned(row_ms, now, now);
-            match under_way {
+            prompt.observe(row_ms, now, now);
+            match in_flight {
                 Some((arrives, proposed)) if arrives <= now => {
                     row_ms = row_ms.max(proposed);
-                    late.learned(row_ms, now, now);
-                    under_way = None;
+                    late.observe(row_ms, now, now);
+                    in_flight = None;
                 }
                 Some(_) => {}
                 None => {
                     let delay = if round % 2 == 0 { Duration::from_secs(2) } else { Duration::ZERO };
-                    under_way = Some((now + delay, late.propose(now, now)));
+                    in_flight = Some((now + delay, late.propose(now, now)));
                 }
             }
         }

@@ -1,5 +1,4 @@
-//! TLS to the database, by the library that the front uses. Certificates are verified, with the host's name, whenever TLS is used at all: what `libpq` calls
-//! `verify-full`.
+//! TLS to the database, with rustls. The certificate and host name are always verified, like libpq's `verify-full`.
 
 use std::future::Future;
 use std::io;
@@ -17,7 +16,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::{CatalogError, CatalogResult};
 
-/// Makes TLS connections to servers that certificates of these authorities speak for.
+/// A TLS connector that trusts a fixed set of CA certificates.
 #[derive(Clone)]
 pub struct TlsSettings {
     connector: TlsConnector,
@@ -30,16 +29,16 @@ impl std::fmt::Debug for TlsSettings {
 }
 
 impl TlsSettings {
-    /// Trusts these certificates of authorities, in PEM, and no others. Errors: [`CatalogError::Refused`] where they are none.
+    /// Trusts only these PEM-encoded CA certificates. Errors: [`CatalogError::Refused`] if they are missing or invalid.
     pub fn trusting(authorities_pem: &[u8]) -> CatalogResult<Self> {
-        let refused = |why: &str| CatalogError::Refused(format!("the certificates of the catalog database's authorities {why}"));
+        let refused = |why: &str| CatalogError::Refused(format!("the CA certificates of the catalog database {why}"));
         let mut roots = RootCertStore::empty();
         for certificate in CertificateDer::pem_slice_iter(authorities_pem) {
-            let certificate = certificate.map_err(|_| refused("are not in PEM"))?;
+            let certificate = certificate.map_err(|_| refused("are not in PEM format"))?;
             roots.add(certificate).map_err(|_| refused("are not usable"))?;
         }
         if roots.is_empty() {
-            return Err(refused("are none"));
+            return Err(refused("are missing"));
         }
         let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
@@ -49,19 +48,19 @@ impl TlsSettings {
         Ok(Self { connector: TlsConnector::from(Arc::new(config)) })
     }
 
-    /// An encrypted connection over this one, to whom a certificate for that name speaks.
-    pub(super) async fn connect<Below: AsyncRead + AsyncWrite + Unpin>(
+    /// Performs a TLS handshake on the stream and verifies the certificate for `host`.
+    pub(super) async fn connect<Transport: AsyncRead + AsyncWrite + Unpin>(
         &self,
         host: &str,
-        below: Below,
-    ) -> io::Result<tokio_rustls::client::TlsStream<Below>> {
+        transport: Transport,
+    ) -> io::Result<tokio_rustls::client::TlsStream<Transport>> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        self.connector.connect(name, below).await
+        self.connector.connect(name, transport).await
     }
 }
 
-impl<Below: AsyncRead + AsyncWrite + Unpin + Send + 'static> MakeTlsConnect<Below> for TlsSettings {
-    type Stream = Stream<Below>;
+impl<Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static> MakeTlsConnect<Transport> for TlsSettings {
+    type Stream = Stream<Transport>;
     type TlsConnect = Handshake;
     type Error = InvalidDnsNameError;
 
@@ -76,33 +75,33 @@ pub struct Handshake {
     name: ServerName<'static>,
 }
 
-impl<Below: AsyncRead + AsyncWrite + Unpin + Send + 'static> TlsConnect<Below> for Handshake {
-    type Stream = Stream<Below>;
+impl<Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static> TlsConnect<Transport> for Handshake {
+    type Stream = Stream<Transport>;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Stream<Below>>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Stream<Transport>>> + Send>>;
 
-    fn connect(self, below: Below) -> Self::Future {
-        Box::pin(async move { Ok(Stream(self.connector.connect(self.name, below).await?)) })
+    fn connect(self, transport: Transport) -> Self::Future {
+        Box::pin(async move { Ok(Stream(self.connector.connect(self.name, transport).await?)) })
     }
 }
 
 /// An encrypted connection.
-pub struct Stream<Below>(tokio_rustls::client::TlsStream<Below>);
+pub struct Stream<Transport>(tokio_rustls::client::TlsStream<Transport>);
 
-impl<Below: AsyncRead + AsyncWrite + Unpin> tokio_postgres::tls::TlsStream for Stream<Below> {
+impl<Transport: AsyncRead + AsyncWrite + Unpin> tokio_postgres::tls::TlsStream for Stream<Transport> {
     fn channel_binding(&self) -> ChannelBinding {
-        // The server's certificate is verified by its name; binding the password's proof to it as well needs the hash that it was signed with.
+        // The certificate is verified by host name. Channel binding would also need the hash algorithm of its signature.
         ChannelBinding::none()
     }
 }
 
-impl<Below: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<Below> {
+impl<Transport: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<Transport> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_read(context, buffer)
     }
 }
 
-impl<Below: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<Below> {
+impl<Transport: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<Transport> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(context, bytes)
     }

@@ -1,4 +1,4 @@
-//! What the state machine writes, as statements that go out with the commit.
+//! Translates the state machine's writes into SQL statements that are pipelined with the COMMIT.
 
 use std::collections::BTreeMap;
 
@@ -20,18 +20,19 @@ use crate::state::tables;
 use crate::state::tables::Layout;
 use crate::{CatalogError, CatalogResult};
 
-/// Numbers that one `nextval` gives.
+/// The size of the block of sequence numbers that one `nextval` allocates.
 const NUMBERS_AT_ONCE: u64 = 4096;
 
-/// Rows, by column.
+/// Rows in columnar form.
 type KeysAndValues = (Vec<Vec<u8>>, Vec<Vec<u8>>);
 
-/// Statements that are to be sent with the commit.
+/// The statements of one commit.
 #[derive(Default)]
 pub(super) struct Statements(Vec<(String, Parameters)>);
 
-/// What a command's rows come to. `numbers` is the block that was read, where one was; `judges_quota` says that the command adds to a bucket, which may be full.
-pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, judges_quota: bool) -> CatalogResult<Statements> {
+/// Translates a command's writes. `numbers` is the number before its block, if it allocated one. `checks_quota` is set if the
+/// command adds to a bucket.
+pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, checks_quota: bool) -> CatalogResult<Statements> {
     let mut all = Statements::default();
     let mut puts: BTreeMap<&'static str, KeysAndValues> = BTreeMap::new();
     let mut deletes: BTreeMap<&'static str, Vec<Vec<u8>>> = BTreeMap::new();
@@ -40,7 +41,7 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ju
     for write in writes {
         match write {
             Write::Delete { table, key } => match layout(table)? {
-                // These follow from the rows of blobs.
+                // These are indexes on `blobs`.
                 Layout::Incomplete | Layout::Condemned => {}
                 layout => deletes.entry(source(layout).1).or_default().push(key.to_vec()),
             },
@@ -55,7 +56,7 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ju
                     tables::META_TIME => {}
                     tables::META_SEQUENCE => match numbers {
                         Some(before) => check_numbers(&value, before)?,
-                        // Whoever has not read the number sets it: it goes on behind another catalog's (`ImportedRow::Numbers`).
+                        // A write without a read imports another catalog's counter (`ImportedRow::Numbers`).
                         None => all.raise_numbers(tables::read_number(&value)?),
                     },
                     _ => {
@@ -77,7 +78,7 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ju
                     let incarnation = signed(ZoneRecord::decode(&value)?.incarnation.0);
                     all.put_with("zones", "incarnation", &key, Box::new(incarnation), &value);
                 }
-                Layout::Usage => all.change_usage(&key, &UsageRecord::decode(&value)?, lane, judges_quota),
+                Layout::Usage => all.change_usage(&key, &UsageRecord::decode(&value)?, lane, checks_quota),
                 Layout::Versions(name) => all.put_version(name, &key, VersionColumns::of(&VersionRow::decode(&value)?)),
             },
         }
@@ -101,12 +102,12 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ju
     Ok(all)
 }
 
-/// A command that took more numbers than its block has would give numbers that another commit gives, too.
+/// A command that exceeded its block would assign the same numbers as another commit.
 fn check_numbers(value: &[u8], before: u64) -> CatalogResult<()> {
     let last = tables::read_number(value)?;
     match last.checked_sub(before) {
         Some(1..=NUMBERS_AT_ONCE) => Ok(()),
-        _ => Err(CatalogError::Refused("a commit takes more numbers than there are in a block".to_owned())),
+        _ => Err(CatalogError::Refused("the commit needs more sequence numbers than one block has".to_owned())),
     }
 }
 
@@ -115,7 +116,7 @@ impl Statements {
         self.0.push((text, parameters));
     }
 
-    /// Never lowers them.
+    /// Raises the sequence to at least `given`.
     fn raise_numbers(&mut self, given: u64) {
         let text = "SELECT setval('numbers', greatest($1, (SELECT last_value FROM numbers)))";
         self.push(text.to_owned(), vec![Box::new(signed(given))]);
@@ -133,23 +134,23 @@ impl Statements {
             Box::new(versioning),
             Box::new(value.to_vec()),
             Box::new(is_judged),
-            Box::new(quota.objects.map(at_most)),
-            Box::new(quota.bytes.map(at_most)),
+            Box::new(quota.objects.map(clamp_limit)),
+            Box::new(quota.bytes.map(clamp_limit)),
         ];
         self.push(text.to_owned(), parameters);
         Ok(())
     }
 
-    /// A row with one column that statements judge by.
-    fn put_with(&mut self, table: &str, column: &str, key: &[u8], judged: Box<dyn ToSql + Sync + Send>, value: &[u8]) {
+    /// Writes a row with one extra column that SQL evaluates.
+    fn put_with(&mut self, table: &str, column: &str, key: &[u8], column_value: Box<dyn ToSql + Sync + Send>, value: &[u8]) {
         let text = format!(
             "INSERT INTO {table} (key, {column}, value) VALUES ($1, $2, $3) \
              ON CONFLICT (key) DO UPDATE SET {column} = excluded.{column}, value = excluded.value"
         );
-        self.push(text, vec![Box::new(key.to_vec()), judged, Box::new(value.to_vec())]);
+        self.push(text, vec![Box::new(key.to_vec()), column_value, Box::new(value.to_vec())]);
     }
 
-    /// The lane that opened it stays.
+    /// An existing row keeps the lane that opened the session.
     fn put_session(&mut self, key: &[u8], value: &[u8], lane: i64) {
         let text =
             "INSERT INTO sessions (key, lane, value) VALUES ($1, $2, $3) ON CONFLICT (key) DO UPDATE SET value = excluded.value";
@@ -158,7 +159,7 @@ impl Statements {
 
     fn put_manifest(&mut self, key: &[u8], manifest: ManifestRecord) {
         let refs = signed(manifest.references);
-        // The column is the truth: what the record says of the same is of no account.
+        // The column is authoritative, so the field is zeroed in the encoded record.
         let content = ManifestRecord { references: 0, ..manifest }.encode().to_vec();
         let text = "INSERT INTO manifests (key, refs, content) VALUES ($1, $2, $3) \
                     ON CONFLICT (key) DO UPDATE SET refs = excluded.refs, content = excluded.content";
@@ -174,7 +175,7 @@ impl Statements {
             written.push(signed(part.written.catalog.0));
             modified.push(signed(part.written.wall.0));
             lengths.push(signed(part.length));
-            // The columns are the truth, here, too.
+            // The columns are authoritative here too.
             let written = Now { catalog: CatalogTime(0), wall: WallTime(0) };
             contents.push(PartRecord { sequence: 0, written, length: 0, ..part }.encode().to_vec());
         }
@@ -193,7 +194,7 @@ impl Statements {
         self.push(text.to_owned(), parameters);
     }
 
-    fn change_usage(&mut self, key: &[u8], usage: &UsageRecord, lane: i64, judges_quota: bool) {
+    fn change_usage(&mut self, key: &[u8], usage: &UsageRecord, lane: i64, checks_quota: bool) {
         let deltas = usage_fields(usage).map(|number| signed(number.wrapping_sub(USAGE_BASE)));
         if deltas == [0; 8] {
             return;
@@ -212,7 +213,7 @@ impl Statements {
         self.push(text, parameters);
         let [objects, object_bytes, versions, version_bytes, _, _, _, part_bytes] = deltas;
         let bytes = object_bytes.saturating_add(version_bytes).saturating_add(part_bytes);
-        if judges_quota && (objects > 0 || bytes > 0) {
+        if checks_quota && (objects > 0 || bytes > 0) {
             let parameters: Parameters =
                 vec![Box::new(key.to_vec()), Box::new(objects.saturating_add(versions)), Box::new(objects), Box::new(bytes)];
             self.push("SELECT check_quota($1, $2, $3, $4)".to_owned(), parameters);
@@ -221,11 +222,11 @@ impl Statements {
 
     fn put_version(&mut self, name: &str, key: &[u8], columns: VersionColumns) {
         let names: Vec<&str> = VERSION.split(", ").collect();
-        let places: Vec<String> = (1..=names.len()).map(|place| format!("${place}")).collect();
+        let placeholders: Vec<String> = (1..=names.len()).map(|index| format!("${index}")).collect();
         let changes: Vec<String> = names.iter().skip(1).map(|name| format!("{name} = excluded.{name}")).collect();
         let text = format!(
             "INSERT INTO {name} ({VERSION}) VALUES ({}) ON CONFLICT (key) DO UPDATE SET {}",
-            places.join(", "),
+            placeholders.join(", "),
             changes.join(", ")
         );
         let parameters: Parameters = vec![
@@ -270,12 +271,10 @@ impl Statements {
         self.push(text, parameters);
     }
 
-    /// Whether there is nothing to write.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Prepares all of them.
     pub(super) async fn prepare(self, connection: &Connection) -> Result<Prepared, Failure> {
         let mut prepared = Vec::with_capacity(self.0.len());
         for (text, parameters) in self.0 {
@@ -285,28 +284,29 @@ impl Statements {
     }
 }
 
-/// A bound that no number in the database passes is none.
-fn at_most(bound: u64) -> i64 {
+/// Clamps a limit to a `bigint`, which no stored value can exceed.
+fn clamp_limit(bound: u64) -> i64 {
     i64::try_from(bound).unwrap_or(i64::MAX)
 }
 
-/// Sends all of them with the COMMIT behind them, in one round trip.
+/// Sends the statements and the COMMIT in one round trip.
 pub(super) async fn commit(prepared: &Prepared, connection: &Connection) -> Result<(), Failure> {
     let commit = Box::pin(async { connection.client().batch_execute("COMMIT").await.map(|()| Vec::new()) });
     let (statements, commit) = in_order_and_commit(prepared.sending(connection), commit).await;
     for answer in &statements {
         if let Err(error) = answer {
-            // A COMMIT behind a statement that the server refused rolls back, and reports success. Where the connection broke, who knows.
+            // After a rejected statement, COMMIT rolls back and reports success. After a connection error, the outcome is
+            // unknown.
             return Err(Failure::of_commit(error));
         }
     }
     match commit {
         Some(Ok(_)) => {}
         Some(Err(error)) => return Err(Failure::Unknown(super::failure::describe(&error))),
-        None => return Err(Failure::Gone("a statement was not sent, and nothing was committed".to_owned())),
+        None => return Err(Failure::Unreachable("a statement could not be sent, so nothing was committed".to_owned())),
     }
     if connection.has_warned() {
-        return Err(Failure::Unknown("the database warned while it committed".to_owned()));
+        return Err(Failure::Unknown("the database sent a warning during the commit".to_owned()));
     }
     Ok(())
 }

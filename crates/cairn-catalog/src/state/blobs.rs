@@ -1,7 +1,8 @@
-//! Blobs: commit, reference, condemn, and keep the indexes exact (rules B2 to B5).
+//! Blob records: commits, reference counts, deletion and the indexes (rules B2 to B5).
 //!
-//! Every change of a blob's record goes through [`write_blob`], which alone writes the indexes: a blob that is not condemned stands in
-//! the index of incomplete blobs under the zones that it lacks, a condemned one in the queue under the zones that have yet to confirm.
+//! Every change to a blob's record goes through [`write_blob`], the only function that writes the indexes. A live blob is in the
+//! index of under-replicated blobs under its missing zones. A blob that is pending deletion is in the deletion queue under the
+//! zones that have not confirmed.
 
 use std::collections::BTreeMap;
 
@@ -22,20 +23,20 @@ use crate::{
 };
 use cairn_types::records::{AbandonedRecord, ManifestId, PartRecord};
 
-/// Bytes that a command may have written before it leaves the letting go of further extents to [`super::reap`]: a command must fit in a
-/// batch of the log, whatever it lets go of.
+/// After a command has written this many bytes, it defers releasing extents to `reap`. A command must fit in one batch of the
+/// log.
 const RELEASE_AT_ONCE_BYTES_MAX: usize = 256 * 1024;
-/// Extents that are let go of at once, by the same reason: each may be a blob with a long record.
+/// The maximum number of extents that are released at once, for the same reason: each may be a blob with a large record.
 pub(crate) const RELEASE_AT_ONCE_EXTENTS_MAX: usize = 32;
 
-/// A body that has come into the state.
+/// A body that has been added to the state.
 #[derive(Debug, Clone)]
 pub(super) struct Content {
     pub extents: Vec<Extent>,
     pub length: u64,
 }
 
-/// The zones' present lives.
+/// The zones' current incarnations.
 pub(super) fn incarnations(reader: &(impl StateReader + ?Sized)) -> CatalogResult<[Incarnation; ZONE_COUNT]> {
     let mut incarnations = [Incarnation::default(); ZONE_COUNT];
     for (zone, incarnation) in ZoneIndex::ALL.into_iter().zip(&mut incarnations) {
@@ -44,16 +45,15 @@ pub(super) fn incarnations(reader: &(impl StateReader + ?Sized)) -> CatalogResul
     Ok(incarnations)
 }
 
-/// A blob's record.
 pub(super) fn blob(reader: &(impl StateReader + ?Sized), id: BlobId) -> CatalogResult<Option<BlobRecord>> {
     record(reader, BLOBS, &blob_key(id))
 }
 
 fn missing_blob(id: BlobId) -> CatalogError {
-    CatalogError::Damaged(format!("blob {id:?} is referred to and not there"))
+    CatalogError::Damaged(format!("blob {id:?} is referenced but missing"))
 }
 
-/// Writes or removes a blob's record, and keeps the indexes exact.
+/// Writes or removes a blob's record and updates the indexes.
 pub(super) fn write_blob(
     transaction: &mut Transaction<'_>,
     id: BlobId,
@@ -69,7 +69,7 @@ pub(super) fn write_blob(
     let mut new = None;
     match after {
         Some(mut blob) => {
-            by_incarnations(&mut blob, &incarnations(transaction)?);
+            drop_retired_locators(&mut blob, &incarnations(transaction)?);
             new = indexed(&blob);
             transaction.put_record(BLOBS, blob_key(id), &blob);
         }
@@ -86,7 +86,7 @@ pub(super) fn write_blob(
     Ok(())
 }
 
-/// Takes a new body into the state (B3).
+/// Adds a new body to the state (B3).
 pub(super) fn commit_content(
     transaction: &mut Transaction<'_>,
     session: SessionId,
@@ -96,7 +96,7 @@ pub(super) fn commit_content(
         NewContent::Inline(bytes) if bytes.is_empty() => Ok(Content { extents: Vec::new(), length: 0 }),
         NewContent::Inline(bytes) => {
             if bytes.len() > transaction.limits().inline_length_max {
-                return Err(CatalogError::Refused(format!("an inline body of {} bytes", bytes.len())));
+                return Err(CatalogError::Refused(format!("an inline body of {} bytes is too large", bytes.len())));
             }
             let length = bytes.len() as u64;
             let id = put_inline(transaction, bytes)?;
@@ -108,7 +108,7 @@ pub(super) fn commit_content(
                 || blobs.len() > transaction.limits().extents_max
                 || chunks > transaction.limits().content_chunks_max
             {
-                return Err(CatalogError::Refused(format!("a body of {} blobs and {chunks} chunks", blobs.len())));
+                return Err(CatalogError::Refused(format!("a body cannot have {} blobs and {chunks} chunks", blobs.len())));
             }
             let mut content = Content { extents: Vec::with_capacity(blobs.len()), length: 0 };
             for blob in blobs {
@@ -121,15 +121,16 @@ pub(super) fn commit_content(
     }
 }
 
-/// Makes a blob known, with one reference (B3).
+/// Adds a blob with one reference (B3).
 fn commit_blob(transaction: &mut Transaction<'_>, session: SessionId, new: NewBlob) -> CatalogResult<(BlobId, u64)> {
     let id = new.id;
     if blob(transaction, id)?.is_some() {
         if id.session == session {
-            // Most likely by this very commit, whose first answer was lost: its chunks are named, and nobody is to discard them.
-            return Err(CatalogError::OutcomeUnknown(format!("blob {id:?} is known already, by the same session")));
+            // This is probably a retry of a commit whose response was lost. The chunks are referenced, so the caller must keep
+            // them.
+            return Err(CatalogError::OutcomeUnknown(format!("blob {id:?} was already committed by the same session")));
         }
-        return Err(CatalogError::Refused(format!("blob {id:?} is known already")));
+        return Err(CatalogError::Refused(format!("blob {id:?} already exists")));
     }
     let record = new_record(transaction.limits(), session, new, &incarnations(transaction)?)?;
     let length = record.content.length();
@@ -137,7 +138,7 @@ fn commit_blob(transaction: &mut Transaction<'_>, session: SessionId, new: NewBl
     Ok((id, length))
 }
 
-/// The record of a blob that becomes known under these incarnations (B3).
+/// Validates a new blob against the zones' incarnations and builds its record (B3).
 pub(crate) fn new_record(
     limits: &Limits,
     session: SessionId,
@@ -147,7 +148,7 @@ pub(crate) fn new_record(
     let NewBlob { id, content } = new;
     let refuse = |why: &str| Err(CatalogError::Refused(format!("blob {id:?} {why}")));
     if id.session != session {
-        return refuse("is of another session");
+        return refuse("belongs to another session");
     }
     if content.chunks.is_empty() || content.chunks.len() > limits.blob_chunks_max {
         return refuse("has no chunks, or too many");
@@ -160,12 +161,12 @@ pub(crate) fn new_record(
         return Err(CatalogError::QuorumLost(id));
     }
     let mut record = BlobRecord { references: 1, condemned: None, indexed_missing: ZoneSet::EMPTY, content };
-    by_incarnations(&mut record, incarnations);
+    drop_retired_locators(&mut record, incarnations);
     Ok(record)
 }
 
-/// Drops places of retired incarnations, which name nothing any more (B2), and writes down which zones are missing.
-fn by_incarnations(blob: &mut BlobRecord, incarnations: &[Incarnation; ZONE_COUNT]) {
+/// Drops the locators of retired incarnations (B2) and records which zones are missing.
+fn drop_retired_locators(blob: &mut BlobRecord, incarnations: &[Incarnation; ZONE_COUNT]) {
     for (zone, incarnation) in ZoneIndex::ALL.into_iter().zip(incarnations) {
         for chunk in &mut blob.content.chunks {
             if let Some(replica) = chunk.replicas.get_mut(zone.get()) {
@@ -182,14 +183,13 @@ fn put_inline(transaction: &mut Transaction<'_>, bytes: Bytes) -> CatalogResult<
     Ok(id)
 }
 
-/// The bytes of an inline body.
 pub(super) fn inline(reader: &(impl StateReader + ?Sized), id: InlineId) -> CatalogResult<Bytes> {
     reader
         .get(INLINE, &inline_key(id))?
-        .ok_or_else(|| CatalogError::Damaged(format!("the inline body {} is referred to and not there", id.0)))
+        .ok_or_else(|| CatalogError::Damaged(format!("inline body {} is referenced but missing", id.0)))
 }
 
-/// How often each blob is named.
+/// Counts the references to each blob.
 fn count_blobs<'a>(extents: impl IntoIterator<Item = &'a Extent>) -> BTreeMap<BlobId, u64> {
     let mut counts = BTreeMap::new();
     for extent in extents {
@@ -200,14 +200,13 @@ fn count_blobs<'a>(extents: impl IntoIterator<Item = &'a Extent>) -> BTreeMap<Bl
     counts
 }
 
-/// Extents that name the same bytes again (B5). The caller has made sure that whoever names them now does so still. `range` within the
-/// extents' bytes.
+/// Returns extents that reference the same data again (B5). The caller has checked that their current owner still exists.
 pub(super) fn share(transaction: &mut Transaction<'_>, extents: Vec<Extent>) -> CatalogResult<Vec<Extent>> {
     let mut chunks = 0;
     for (id, count) in count_blobs(&extents) {
         let before = blob(transaction, id)?.ok_or_else(|| missing_blob(id))?;
         if before.condemned.is_some() {
-            return Err(CatalogError::Damaged(format!("blob {id:?} is referred to and condemned")));
+            return Err(CatalogError::Damaged(format!("blob {id:?} is referenced but pending deletion")));
         }
         chunks += before.content.chunks.len();
         if chunks > transaction.limits().content_chunks_max {
@@ -217,7 +216,7 @@ pub(super) fn share(transaction: &mut Transaction<'_>, extents: Vec<Extent>) -> 
         after.references = after.references.saturating_add(count);
         write_blob(transaction, id, Some(&before), Some(after))?;
     }
-    // Inline bodies have one owner each: they are copied.
+    // An inline body has exactly one owner, so it is copied.
     extents
         .into_iter()
         .map(|extent| match extent {
@@ -230,10 +229,10 @@ pub(super) fn share(transaction: &mut Transaction<'_>, extents: Vec<Extent>) -> 
         .collect()
 }
 
-/// An extent, and a range of its own bytes.
+/// An extent and a byte range within it.
 pub(super) type Section<'a> = (&'a Extent, std::ops::Range<u64>);
 
-/// Where a range of the bytes of these extents lies.
+/// Maps a byte range to sections of the extents.
 pub(super) fn sections(extents: &[Extent], range: std::ops::Range<u64>) -> Vec<Section<'_>> {
     let mut found = Vec::new();
     let mut start = 0_u64;
@@ -248,7 +247,7 @@ pub(super) fn sections(extents: &[Extent], range: std::ops::Range<u64>) -> Vec<S
     found
 }
 
-/// Extents that hold the bytes of these sections, sharing blobs and copying inline bytes (B5).
+/// Returns extents with the data of these sections. Blobs are shared and inline bodies are copied (B5).
 pub(super) fn share_sections(transaction: &mut Transaction<'_>, sections: Vec<Section<'_>>) -> CatalogResult<Vec<Extent>> {
     let mut blobs = Vec::new();
     let mut cut = Vec::new();
@@ -262,7 +261,7 @@ pub(super) fn share_sections(transaction: &mut Transaction<'_>, sections: Vec<Se
                     .zip(usize::try_from(within.end).ok())
                     .filter(|(_, to)| *to <= bytes.len())
                     .map(|(from, to)| bytes.slice(from..to))
-                    .ok_or_else(|| CatalogError::Damaged(format!("the inline body {} is too short", id.0)))?;
+                    .ok_or_else(|| CatalogError::Damaged(format!("inline body {} is too short", id.0)))?;
                 cut.push(Extent::Inline { id: put_inline(transaction, slice)?, length });
             }
             Extent::Blob { id, offset, .. } => {
@@ -276,7 +275,7 @@ pub(super) fn share_sections(transaction: &mut Transaction<'_>, sections: Vec<Se
     Ok(cut)
 }
 
-/// Lets go of extents, now or (where it would be too much for one commit) by [`super::reap`].
+/// Releases extents now, or queues them for `reap` if they are too many for one commit.
 pub(super) fn release(transaction: &mut Transaction<'_>, extents: Vec<Extent>) -> CatalogResult<()> {
     if extents.len() > RELEASE_AT_ONCE_EXTENTS_MAX || transaction.own_bytes() > RELEASE_AT_ONCE_BYTES_MAX {
         let owner = ManifestId(transaction.next_sequence()?);
@@ -298,7 +297,7 @@ pub(super) fn release(transaction: &mut Transaction<'_>, extents: Vec<Extent>) -
     }
 }
 
-/// Lets go of extents in this commit. A blob without references is condemned (B5), for ever.
+/// Releases extents in this commit. A blob without references becomes pending deletion, irreversibly (B5).
 pub(super) fn release_now(transaction: &mut Transaction<'_>, extents: &[Extent]) -> CatalogResult<()> {
     for extent in extents {
         if let Extent::Inline { id, .. } = extent {
@@ -308,11 +307,11 @@ pub(super) fn release_now(transaction: &mut Transaction<'_>, extents: &[Extent])
     for (id, count) in count_blobs(extents) {
         let before = blob(transaction, id)?.ok_or_else(|| missing_blob(id))?;
         let mut after = before.clone();
-        // A count that is too low would let bytes be deleted that somebody names: better to fail than to go on.
+        // A count that is too low would let referenced data be deleted, so fail instead.
         after.references = before
             .references
             .checked_sub(count)
-            .ok_or_else(|| CatalogError::Damaged(format!("blob {id:?} has fewer references than are let go of")))?;
+            .ok_or_else(|| CatalogError::Damaged(format!("the reference count of blob {id:?} is too low")))?;
         if after.references == 0 {
             let due = transaction.now().catalog.after(transaction.limits().garbage_grace);
             after.condemned = Some(Condemned { due, remaining: ZoneSet::ALL });
@@ -334,7 +333,7 @@ pub(super) fn add_locators(transaction: &mut Transaction<'_>, batch: AddLocators
             let Some(before) = blob(transaction, id)?.filter(|blob| blob.condemned.is_none()) else {
                 return Ok(AddOutcome::Refused);
             };
-            let Some(after) = with_places(&before, addition, &incarnations) else {
+            let Some(after) = with_locators(&before, addition, &incarnations) else {
                 return Ok(AddOutcome::Refused);
             };
             if after != before {
@@ -345,8 +344,8 @@ pub(super) fn add_locators(transaction: &mut Transaction<'_>, batch: AddLocators
         .collect()
 }
 
-/// The record with these places, `None` when any of them may not be added.
-fn with_places(before: &BlobRecord, addition: AddLocators, incarnations: &[Incarnation; ZONE_COUNT]) -> Option<BlobRecord> {
+/// The record with the added locators; `None` if any of them is rejected.
+fn with_locators(before: &BlobRecord, addition: AddLocators, incarnations: &[Incarnation; ZONE_COUNT]) -> Option<BlobRecord> {
     let current = incarnations.get(addition.zone.get()).filter(|incarnation| incarnation.0 != 0)?;
     let mut after = before.clone();
     for (ordinal, place) in addition.places {
@@ -355,9 +354,9 @@ fn with_places(before: &BlobRecord, addition: AddLocators, incarnations: &[Incar
             return None;
         }
         match slot {
-            // Of the present life: another copier won, unless it is the same place.
-            Some(there) if there.incarnation == *current => {
-                if *there != place {
+            // The chunk already has a copy in this incarnation. Unless it is the same copy, another repair won the race.
+            Some(existing) if existing.incarnation == *current => {
+                if *existing != place {
                     return None;
                 }
             }
@@ -378,7 +377,7 @@ pub(super) fn clear_locators(transaction: &mut Transaction<'_>, batch: ClearLoca
             let Some(before) = blob(transaction, id)?.filter(|blob| blob.condemned.is_none()) else {
                 return Ok(false);
             };
-            match without_places(&before, &clearance, &incarnations) {
+            match without_locators(&before, &clearance, &incarnations) {
                 Some(after) if after != before => {
                     write_blob(transaction, id, Some(&before), Some(after))?;
                     Ok(true)
@@ -389,8 +388,8 @@ pub(super) fn clear_locators(transaction: &mut Transaction<'_>, batch: ClearLoca
         .collect()
 }
 
-/// The record without these places; `None` when a chunk would be left without any: even damaged bytes are better than none.
-fn without_places(
+/// The record without these locators; `None` if a chunk would lose its last copy, since a corrupt copy is better than none.
+fn without_locators(
     before: &BlobRecord,
     clearance: &ClearLocators,
     incarnations: &[Incarnation; ZONE_COUNT],
@@ -413,7 +412,7 @@ fn without_places(
 pub(super) fn move_locators(transaction: &mut Transaction<'_>, batch: MoveLocatorsBatch) -> CatalogResult<Vec<bool>> {
     super::sessions::check_open(transaction, batch.session)?;
     if super::sessions::may_lack(transaction)? {
-        let why = "nothing is moved until an administrator has looked at what the catalog may have forgotten (P5)";
+        let why = "chunk moves are paused until an administrator has reviewed the catalog's possible loss of commits (P5)";
         return Err(CatalogError::Unavailable(why.to_owned()));
     }
     let incarnations = incarnations(transaction)?;
@@ -436,7 +435,7 @@ pub(super) fn move_locators(transaction: &mut Transaction<'_>, batch: MoveLocato
         .collect()
 }
 
-/// The record with this place in the stead of the other; `None` when it may not be.
+/// The record with the locator replaced; `None` if the move is rejected.
 fn with_moved(before: &BlobRecord, moved: MoveLocator, incarnations: &[Incarnation; ZONE_COUNT]) -> Option<BlobRecord> {
     let current = incarnations.get(moved.zone.get()).filter(|incarnation| incarnation.0 != 0)?;
     if moved.to.incarnation != *current || moved.from.incarnation != *current {
@@ -446,7 +445,7 @@ fn with_moved(before: &BlobRecord, moved: MoveLocator, incarnations: &[Incarnati
     let chunk = after.content.chunks.get_mut(usize::try_from(moved.chunk.ordinal).ok()?)?;
     let slot = chunk.replicas.get_mut(moved.zone.get())?.as_mut()?;
     if *slot != moved.to {
-        // Another place may be a repair's: it is the one that was read as good last.
+        // A different locator may come from a repair, so it is the copy that was verified last.
         if *slot != moved.from {
             return None;
         }
@@ -470,10 +469,10 @@ pub(super) fn confirm_deletions(transaction: &mut Transaction<'_>, request: Conf
     Ok(())
 }
 
-/// Whether the blob of this chunk names it by this very place (S2).
-pub(super) fn names(reader: &(impl StateReader + ?Sized), place: &crate::ChunkPlace) -> CatalogResult<bool> {
-    let named: Option<Replica> = blob(reader, place.chunk.blob)?
+/// Whether the chunk's blob references exactly this locator (S2).
+pub(super) fn references(reader: &(impl StateReader + ?Sized), place: &crate::ChunkPlace) -> CatalogResult<bool> {
+    let stored: Option<Replica> = blob(reader, place.chunk.blob)?
         .and_then(|blob| blob.content.chunks.into_iter().nth(place.chunk.ordinal as usize))
         .and_then(|chunk| chunk.replicas.into_iter().nth(place.zone.get()).flatten());
-    Ok(named.as_ref() == Some(&place.replica))
+    Ok(stored.as_ref() == Some(&place.replica))
 }

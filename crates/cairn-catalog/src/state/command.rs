@@ -1,9 +1,9 @@
-//! Commands and questions, as values.
+//! Commands and queries as values, and their dispatch.
 
 use cairn_types::records::{BucketRecord, LeaseRecord, UsageRecord};
 use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, SessionId, StoreFormat, TenantId, UploadId};
 
-use super::quota::Bounded;
+use super::quota::QuotaCheck;
 use super::reader::StateReader;
 use super::tables::{META_EPOCH, META_TIME};
 use super::transaction::{Transaction, meta};
@@ -21,7 +21,7 @@ use crate::{
     Written, ZoneView,
 };
 
-/// Makes the enums of requests and of their results, and the way from one to the other.
+/// Declares an enum of requests and the enum of their results.
 macro_rules! operations {
     (
         $(#[$request_doc:meta])* $request:ident, $(#[$result_doc:meta])* $result:ident;
@@ -30,7 +30,7 @@ macro_rules! operations {
         $(#[$request_doc])*
         #[derive(Debug, Clone)]
         #[allow(missing_docs, reason = "each is named after its method of the trait")]
-        #[allow(clippy::large_enum_variant, reason = "made once per request, moved a few times, never kept")]
+        #[allow(clippy::large_enum_variant, reason = "created once per request and never stored")]
         pub enum $request {
             $($variant($input),)*
         }
@@ -38,7 +38,7 @@ macro_rules! operations {
         $(#[$result_doc])*
         #[derive(Debug, Clone)]
         #[allow(missing_docs, reason = "each is named after its method of the trait")]
-        #[allow(clippy::large_enum_variant, reason = "made once per request, moved a few times, never kept")]
+        #[allow(clippy::large_enum_variant, reason = "created once per request and never stored")]
         pub enum $result {
             $($variant($output),)*
         }
@@ -46,7 +46,7 @@ macro_rules! operations {
 }
 
 impl Command {
-    /// Whether it keeps something new that a client has sent. Where space is short these are refused, and whatever gives some back goes on.
+    /// Whether the command stores new client data. These are rejected when space is low, while commands that free space continue.
     #[must_use]
     pub fn keeps_more(&self) -> bool {
         matches!(self, Self::PutVersion(_) | Self::CopyVersion(_) | Self::CreateUpload(_) | Self::PutPart(_) | Self::CopyPart(_))
@@ -54,9 +54,9 @@ impl Command {
 }
 
 operations! {
-    /// What changes the state. One for each method of [`crate::Catalog`] that does.
+    /// A change to the state. There is one for each mutating method of [`crate::Catalog`].
     Command,
-    /// What a [`Command`] answers; of the same name.
+    /// The result of the [`Command`] of the same name.
     Outcome;
     PutVersion(PutVersion) -> Written;
     CopyVersion(CopyVersion) -> Written;
@@ -103,9 +103,9 @@ operations! {
 }
 
 operations! {
-    /// What only reads. One for each method of [`crate::Catalog`] that does.
+    /// A read of the state. There is one for each reading method of [`crate::Catalog`].
     Query,
-    /// What a [`Query`] answers; of the same name.
+    /// The result of the [`Query`] of the same name.
     Answer;
     GetVersion(GetVersion) -> FoundVersion;
     VersionExists(SourceVersion) -> bool;
@@ -143,13 +143,13 @@ operations! {
     Format(()) -> StoreFormat;
 }
 
-/// Evaluates a command. After an error the transaction is to be dropped: it may hold some of what the command would have written.
+/// Evaluates a command. After an error the caller must drop the transaction, which may hold partial writes.
 pub fn evaluate(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome, CatalogError> {
     upgrade::check(transaction, &command)?;
-    let bounded = Bounded::before(transaction, &command)?;
+    let quota_check = QuotaCheck::before(transaction, &command)?;
     let outcome = change(transaction, command)?;
-    if let Some(bounded) = bounded {
-        bounded.check(transaction)?;
+    if let Some(quota_check) = quota_check {
+        quota_check.check(transaction)?;
     }
     Ok(outcome)
 }
@@ -234,7 +234,7 @@ fn change(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome
     })
 }
 
-/// Answers a question. `now` is catalog time; what falls due is judged by it, or by the time of the last commit where that is later.
+/// Evaluates a query. Due times are compared with `now`, or with the time of the last commit if that is later.
 pub fn answer(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, query: Query) -> Result<Answer, CatalogError> {
     let page = limits.page_length_max;
     let time = || Ok::<_, CatalogError>(now.max(CatalogTime(meta(reader, META_TIME)?)));
@@ -252,10 +252,10 @@ pub fn answer(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, query
         Query::BlobPage(request) => Answer::BlobPage(queries::blob_page(reader, page, &request)?),
         Query::IncompleteBlobs(request) => Answer::IncompleteBlobs(queries::incomplete(reader, page, &request)?),
         Query::Named(places) => {
-            // What is not named may have been, by what was forgotten (P5).
+            // A lost commit may have referenced any chunk (P5).
             let may_lack = sessions::may_lack(reader)?;
-            let names = |place| if may_lack { Ok(true) } else { blobs::names(reader, place) };
-            Answer::Named(places.iter().map(names).collect::<CatalogResult<_>>()?)
+            let is_referenced = |place| if may_lack { Ok(true) } else { blobs::references(reader, place) };
+            Answer::Named(places.iter().map(is_referenced).collect::<CatalogResult<_>>()?)
         }
         Query::CondemnedBlobs(request) => Answer::CondemnedBlobs(queries::condemned(reader, page, time()?, &request)?),
         Query::Sessions(()) => Answer::Sessions(sessions::view(reader)?),

@@ -25,24 +25,28 @@ use cairn_types::records::{
     ManifestId, PublicAccessBlock, Quota, TenantRecord, Trashed, UsageRecord, Versioning,
 };
 
-/// The longest access key id, characters (AWS: 128).
+/// The maximum length of an access key id, in characters (as on AWS).
 const ACCESS_KEY_ID_LENGTH_MAX: usize = 128;
-/// The longest text for people, bytes.
+/// The maximum length of a display name or description, in bytes.
 const TEXT_LENGTH_MAX: usize = 1024;
-/// The most grants of one key.
+/// The maximum number of grants of one key.
 const GRANTS_MAX: usize = 10_000;
-/// The most open uploads that one removal of a bucket aborts: a command must fit in a batch of the log.
+/// The maximum number of open uploads that deleting a bucket aborts. A command must fit in one batch of the log.
 const UPLOADS_ABORTED_MAX: usize = 1000;
 
 fn check_text(text: &str) -> CatalogResult<()> {
-    if text.len() <= TEXT_LENGTH_MAX { Ok(()) } else { Err(CatalogError::Refused(format!("a text of {} bytes", text.len()))) }
+    if text.len() <= TEXT_LENGTH_MAX {
+        Ok(())
+    } else {
+        Err(CatalogError::Refused(format!("a text of {} bytes is too long", text.len())))
+    }
 }
 
 fn any(reader: &(impl StateReader + ?Sized), table: Table, prefix: &[u8]) -> CatalogResult<bool> {
     queue_beginning(reader, table, prefix).next().transpose().map(|row| row.is_some())
 }
 
-/// Rows behind a key, of those that begin so; `map` makes entries of at most `limit` of them.
+/// Pages through the rows with `prefix` that follow `after`. `map` turns them into at most `limit` entries.
 fn page<T>(
     reader: &(impl StateReader + ?Sized),
     table: Table,
@@ -55,8 +59,8 @@ fn page<T>(
         Some(after) if after >= prefix => Bound::Excluded(after),
         _ => Bound::Included(prefix),
     };
-    let behind = behind_all(prefix);
-    let to = behind.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    let end = behind_all(prefix);
+    let to = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     let mut entries = Vec::new();
     for row in reader.range(table, from, to) {
         let (key, value) = row?;
@@ -97,7 +101,7 @@ pub(super) fn create_tenant(transaction: &mut Transaction<'_>, request: CreateTe
     if transaction.get(TENANT_NAMES, &name_row)?.is_some() {
         return Err(CatalogError::Exists("tenant"));
     }
-    // The first one is the tenant that every store has.
+    // The first tenant is the default tenant.
     let id = if any(transaction, TENANTS, &[])? { TenantId(transaction.next_sequence()?) } else { TenantId::DEFAULT };
     let record = TenantRecord { name, uid, created: transaction.now(), buckets_max: None };
     transaction.put_record(TENANTS, tenant_key(id), &record);
@@ -127,19 +131,19 @@ fn change_tenant(
     Ok(found)
 }
 
-/// Whether a tenant may have one bucket more. Those in the trash have no name, and are not counted.
+/// Checks that the tenant may have another bucket. Buckets in the trash do not count.
 fn check_bucket_count(transaction: &Transaction<'_>, tenant: &FoundTenant) -> CatalogResult<()> {
     let Some(buckets_max) = tenant.record.buckets_max else { return Ok(()) };
     let count = usize::try_from(buckets_max).unwrap_or(usize::MAX);
-    // No more of them are read than there may be.
-    let there = rows_beginning(transaction, BUCKET_NAMES, &tenant_key(tenant.id)).take(count);
-    let there = there.collect::<CatalogResult<Vec<_>>>()?.len();
-    if there < count { Ok(()) } else { Err(CatalogError::QuotaExceeded) }
+    // Reads no more rows than the limit.
+    let existing = rows_beginning(transaction, BUCKET_NAMES, &tenant_key(tenant.id)).take(count);
+    let existing = existing.collect::<CatalogResult<Vec<_>>>()?.len();
+    if existing < count { Ok(()) } else { Err(CatalogError::QuotaExceeded) }
 }
 
 pub(super) fn delete_tenant(transaction: &mut Transaction<'_>, id: TenantId) -> CatalogResult<()> {
     let found = tenant(transaction, id)?.ok_or(CatalogError::NotFound("tenant"))?;
-    // The default tenant's id would be given again.
+    // The default tenant's id would be assigned again.
     if id == TenantId::DEFAULT
         || any(transaction, BUCKET_NAMES, &tenant_key(id))?
         || any(transaction, TENANT_ACCOUNTS, &tenant_key(id))?
@@ -170,7 +174,7 @@ pub(super) fn list_accounts(
     request: &ListAfter<AccountId>,
 ) -> CatalogResult<Page<FoundAccount>> {
     page(reader, ACCOUNTS, &[], request.after.map(account_key).as_deref(), request.limit, |key, value| {
-        let id = <[u8; 32]>::try_from(key.as_ref()).map_err(|_| CatalogError::Damaged("an account's id".to_owned()))?;
+        let id = <[u8; 32]>::try_from(key.as_ref()).map_err(|_| CatalogError::Damaged("invalid account id".to_owned()))?;
         Ok(Some(FoundAccount { id: AccountId(id), record: AccountRecord::decode(&value)? }))
     })
 }
@@ -228,13 +232,13 @@ pub(super) fn list_access_keys(
     let after = request.after.as_ref().map(|after| Key::of(&prefix).then(after.as_bytes()).bytes());
     page(reader, table, &prefix, after.as_deref(), request.limit, |key, _| {
         let id = key.get(prefix.len()..).and_then(|id| std::str::from_utf8(id).ok());
-        access_key(reader, id.ok_or_else(|| CatalogError::Damaged("an access key's id".to_owned()))?)
+        access_key(reader, id.ok_or_else(|| CatalogError::Damaged("invalid access key id".to_owned()))?)
     })
 }
 
 fn check_grants(transaction: &Transaction<'_>, grants: &[cairn_types::records::Grant]) -> CatalogResult<()> {
     if grants.len() > GRANTS_MAX {
-        return Err(CatalogError::Refused(format!("{} grants for one key", grants.len())));
+        return Err(CatalogError::Refused(format!("a key has {} grants; the limit is {GRANTS_MAX}", grants.len())));
     }
     for grant in grants {
         if let GrantScope::Bucket(bucket) = grant.scope {
@@ -250,7 +254,7 @@ pub(super) fn create_access_key(transaction: &mut Transaction<'_>, request: Crea
         && access_key_id.len() <= ACCESS_KEY_ID_LENGTH_MAX
         && access_key_id.bytes().all(|byte| byte.is_ascii_graphic());
     if !visible || sealed_secret.len() > TEXT_LENGTH_MAX {
-        return Err(CatalogError::Refused("an access key's id has 1 to 128 visible characters of ASCII".to_owned()));
+        return Err(CatalogError::Refused("an access key id must have 1 to 128 visible ASCII characters".to_owned()));
     }
     check_text(&description)?;
     check_grants(transaction, &grants)?;
@@ -303,7 +307,7 @@ pub(super) fn delete_access_key(transaction: &mut Transaction<'_>, name: &Access
 
 // -- buckets ----------------------------------------------------------------------------------------------------------------------------
 
-/// A bucket's record, or that there is none.
+/// A bucket's record, or `NoSuchBucket`.
 pub(super) fn bucket_record(reader: &(impl StateReader + ?Sized), id: BucketId) -> CatalogResult<BucketRecord> {
     record(reader, BUCKETS, &bucket_key(id))?.ok_or(CatalogError::NoSuchBucket)
 }
@@ -343,7 +347,7 @@ pub(super) fn usage(reader: &(impl StateReader + ?Sized), id: BucketId) -> Catal
     Ok(record(reader, USAGE, &bucket_key(id))?.unwrap_or_default())
 }
 
-/// As AWS says it.
+/// The messages of AWS, verbatim.
 const LOCK_NEEDS_VERSIONS: &str = "Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration";
 const LOCK_KEEPS_VERSIONS: &str =
     "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.";
@@ -362,18 +366,18 @@ pub(super) fn create_bucket(transaction: &mut Transaction<'_>, request: CreateBu
     if !matches!(part, BucketPart::Body(_)) {
         let tenant = tenant(transaction, scope)?.ok_or(CatalogError::NotFound("tenant"))?;
         owner_name = account(transaction, owner)?.ok_or(CatalogError::NotFound("account"))?.record.name;
-        if let Some(there) = bucket_by_name(transaction, scope, &name)? {
-            return Err(CatalogError::BucketExists { owner: there.record.owner });
+        if let Some(existing) = bucket_by_name(transaction, scope, &name)? {
+            return Err(CatalogError::BucketExists { owner: existing.record.owner });
         }
         check_bucket_count(transaction, &tenant)?;
     }
-    let refused = |words: &str| CatalogError::Refused(words.to_owned());
+    let refused = |message: &str| CatalogError::Refused(message.to_owned());
     let id = match part {
         BucketPart::Whole => BucketId(transaction.next_sequence()?),
         BucketPart::Body(database) => BucketId::in_database(database, transaction.next_sequence()?)
-            .ok_or_else(|| refused("a store has no database of that number"))?,
+            .ok_or_else(|| refused("the database number is out of range"))?,
         BucketPart::Name(id) if id.database() == 0 || transaction.get(BUCKETS, &bucket_key(id))?.is_some() => {
-            return Err(refused("a bucket's name leads to another database, and to a bucket without a name"));
+            return Err(refused("a name record must point to an unnamed bucket in an additional database"));
         }
         BucketPart::Name(id) => id,
     };
@@ -409,7 +413,7 @@ pub(super) fn delete_bucket(transaction: &mut Transaction<'_>, request: DeleteBu
     let id = request.bucket;
     let record = bucket_record(transaction, id)?;
     let prefix = bucket_key(id);
-    // The rows themselves, not their count: nothing may be left behind that no bucket leads to.
+    // Checks the rows and not the usage counters, so that no orphaned row is left behind.
     if any(transaction, CURRENT, &prefix)? || any(transaction, NONCURRENT, &prefix)? {
         return Err(CatalogError::BucketNotEmpty);
     }
@@ -429,7 +433,7 @@ pub(super) fn delete_bucket(transaction: &mut Transaction<'_>, request: DeleteBu
     for (day, _) in days {
         transaction.delete(RETAINED, day);
     }
-    // A body without a name here has none to give up.
+    // In a sharded store, the name may be in another database.
     let name = bucket_name_key(record.tenant, record.name.as_str().as_bytes());
     if transaction.get(BUCKET_NAMES, &name)?.is_some_and(|leads_to| leads_to == number_value(id.0)) {
         transaction.delete(BUCKET_NAMES, name);
@@ -438,7 +442,7 @@ pub(super) fn delete_bucket(transaction: &mut Transaction<'_>, request: DeleteBu
     transaction.settings_changed()
 }
 
-/// Until when something in a bucket may be retained, as far as is written down; the end of time for a legal hold.
+/// An upper bound on the retention of the bucket's versions. A legal hold counts as the end of time.
 fn retained_until(transaction: &Transaction<'_>, id: BucketId) -> CatalogResult<Option<CatalogTime>> {
     rows_beginning(transaction, RETAINED, &bucket_key(id)).next().map(|row| read_retained_key(&row?.0)).transpose()
 }
@@ -449,14 +453,14 @@ pub(super) fn trash_bucket(transaction: &mut Transaction<'_>, id: BucketId) -> C
         return Ok(found);
     }
     if id.database() != 0 {
-        return Err(CatalogError::BucketState("a bucket of a further catalog database cannot be put into the trash yet"));
+        return Err(CatalogError::BucketState("a bucket in an additional catalog database cannot be moved to the trash yet"));
     }
     let holds_something = any(transaction, CURRENT, &bucket_key(id))? || any(transaction, NONCURRENT, &bucket_key(id))?;
     if holds_something && let Some(until) = retained_until(transaction, id)?.filter(|until| *until > transaction.now().catalog) {
         let until = Some(until).filter(|until| until.0 != u64::MAX);
         return Err(LockRefusal::Locked { until }.into());
     }
-    let name = format!("trash-{}", id.0).parse().map_err(|_| CatalogError::Refused("a bucket's id".to_owned()))?;
+    let name = format!("trash-{}", id.0).parse().map_err(|_| CatalogError::Refused("invalid bucket id".to_owned()))?;
     let trashed =
         Trashed { tenant: found.record.tenant, name: found.record.name.clone(), since: transaction.now(), is_over: false };
     rename(transaction, found, TenantId::TRASH, name, Some(trashed))
@@ -469,8 +473,8 @@ pub(super) fn restore_bucket(transaction: &mut Transaction<'_>, request: Restore
     };
     tenant(transaction, scope)?.ok_or(CatalogError::NotFound("tenant"))?;
     let name = request.name.unwrap_or(name);
-    if let Some(there) = bucket_by_name(transaction, scope, &name)? {
-        return Err(CatalogError::BucketExists { owner: there.record.owner });
+    if let Some(existing) = bucket_by_name(transaction, scope, &name)? {
+        return Err(CatalogError::BucketExists { owner: existing.record.owner });
     }
     rename(transaction, found, scope, name, None)
 }
@@ -486,7 +490,7 @@ pub(super) fn give_up_bucket(transaction: &mut Transaction<'_>, id: BucketId) ->
     Ok(())
 }
 
-/// Gives a bucket another name, which is free.
+/// Renames a bucket. The caller has checked that the new name is free.
 fn rename(
     transaction: &mut Transaction<'_>,
     mut found: FoundBucket,
@@ -510,7 +514,7 @@ pub(super) fn set_versioning(transaction: &mut Transaction<'_>, request: SetVers
         return Ok(record);
     }
     if request.versioning == Versioning::Unversioned {
-        return Err(CatalogError::Refused("versioning can be suspended, and not taken back".to_owned()));
+        return Err(CatalogError::Refused("versioning can be suspended but not disabled".to_owned()));
     }
     if record.lock.is_some() && request.versioning != Versioning::Enabled {
         return Err(CatalogError::BucketState(LOCK_KEEPS_VERSIONS));

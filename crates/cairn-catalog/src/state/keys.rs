@@ -9,24 +9,24 @@ use cairn_types::{AccountId, BlobId, BucketId, CatalogTime, SessionId, TenantId,
 
 use crate::{CatalogError, CatalogResult, CondemnedPosition, IncompletePosition};
 
-/// A row's key, piece by piece.
+/// Builds a row key.
 #[derive(Default)]
 pub struct Key(Vec<u8>);
 
 impl Key {
-    /// Begins with these bytes as they are.
+    /// Starts with raw bytes.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
         Self(bytes.to_vec())
     }
 
-    /// Begins with a number.
+    /// Starts with a number.
     #[must_use]
     pub fn number(number: u64) -> Self {
         Self::of(&number.to_be_bytes())
     }
 
-    /// Appends bytes as they are.
+    /// Appends raw bytes.
     #[must_use]
     pub fn then(mut self, bytes: &[u8]) -> Self {
         self.0.extend_from_slice(bytes);
@@ -39,15 +39,15 @@ impl Key {
         self.then(&number.to_be_bytes())
     }
 
-    /// Appends bytes so that something may follow: 0 becomes 0 255, and 0 0 ends it. Keeps the order, and no escaped text is the beginning of
-    /// another.
+    /// Appends bytes so that more may follow: 0 is escaped as 0 255, and 0 0 is the terminator. The encoding preserves order and
+    /// is prefix-free.
     #[must_use]
     pub fn then_escaped(mut self, bytes: &[u8]) -> Self {
         self = self.then_escaped_open(bytes);
         self.then(&[0, 0])
     }
 
-    /// As [`Key::then_escaped`], without the end: where the rows of all longer texts begin, too.
+    /// Like [`Key::then_escaped`] without the terminator, so the result is also a prefix of all longer strings.
     #[must_use]
     pub fn then_escaped_open(mut self, bytes: &[u8]) -> Self {
         for byte in bytes {
@@ -59,29 +59,29 @@ impl Key {
         self
     }
 
-    /// The key.
+    /// Returns the finished key.
     #[must_use]
     pub fn bytes(self) -> Bytes {
         Bytes::from(self.0)
     }
 }
 
-/// The first text behind all those that begin so; `None` when there is none.
+/// The smallest byte string after all that start with `prefix`; `None` if there is none.
 #[must_use]
 pub fn behind_all(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte != 255)?;
-    let mut behind = prefix.get(..=last)?.to_vec();
-    if let Some(byte) = behind.last_mut() {
+    let mut end = prefix.get(..=last)?.to_vec();
+    if let Some(byte) = end.last_mut() {
         *byte += 1;
     }
-    Some(behind)
+    Some(end)
 }
 
-fn damaged(table: &str) -> CatalogError {
-    CatalogError::Damaged(format!("a key of the table of {table} is not one"))
+fn invalid_key(table: &str) -> CatalogError {
+    CatalogError::Damaged(format!("invalid key in the table of {table}"))
 }
 
-/// A reader of keys, from the front.
+/// Parses a key from the front.
 struct Parts<'a>(&'a [u8]);
 
 impl<'a> Parts<'a> {
@@ -122,20 +122,20 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// A row of `CURRENT` or `NULL_VERSIONS`.
+/// The key of a row in `CURRENT` or `NULL_VERSIONS`.
 #[must_use]
 pub fn current_key(bucket: BucketId, key: &[u8]) -> Bytes {
     Key::number(bucket.0).then(key).bytes()
 }
 
-/// The object's key of a row of `CURRENT` or `NULL_VERSIONS`, with its bucket.
+/// The inverse of [`current_key`].
 pub fn read_current_key(row: &[u8]) -> CatalogResult<(BucketId, &[u8])> {
     let mut parts = Parts(row);
-    let bucket = parts.number().ok_or_else(|| damaged("current versions"))?;
+    let bucket = parts.number().ok_or_else(|| invalid_key("current versions"))?;
     Ok((BucketId(bucket), parts.rest()))
 }
 
-/// A row of `NONCURRENT`.
+/// The key of a row in `NONCURRENT`.
 #[must_use]
 pub fn noncurrent_key(bucket: BucketId, key: &[u8], sequence: u64) -> Bytes {
     Key::number(bucket.0).then_escaped(key).then_number(!sequence).bytes()
@@ -151,10 +151,10 @@ pub fn read_noncurrent_key(row: &[u8]) -> CatalogResult<(BucketId, Vec<u8>, u64)
         parts.end((BucketId(bucket), key, sequence))
     };
     let mut read = read;
-    read().ok_or_else(|| damaged("other versions"))
+    read().ok_or_else(|| invalid_key("other versions"))
 }
 
-/// A row of `UPLOADS`.
+/// The key of a row in `UPLOADS`.
 #[must_use]
 pub fn upload_key(bucket: BucketId, key: &[u8], upload: u64) -> Bytes {
     Key::number(bucket.0).then_escaped(key).then_number(upload).bytes()
@@ -162,29 +162,29 @@ pub fn upload_key(bucket: BucketId, key: &[u8], upload: u64) -> Bytes {
 
 /// The inverse of [`upload_key`].
 pub fn read_upload_key(row: &[u8]) -> CatalogResult<(BucketId, Vec<u8>, u64)> {
-    // The numbers' order differs, their form does not.
-    read_noncurrent_key(row).map(|(bucket, key, number)| (bucket, key, !number)).map_err(|_| damaged("uploads"))
+    // Same layout as a noncurrent key, except that the number is not inverted.
+    read_noncurrent_key(row).map(|(bucket, key, number)| (bucket, key, !number)).map_err(|_| invalid_key("uploads"))
 }
 
-/// Where the rows of a key in `NONCURRENT` or `UPLOADS` begin; they all begin with this.
+/// The prefix of an object key's rows in `NONCURRENT` or `UPLOADS`.
 #[must_use]
 pub fn rows_of_key(bucket: BucketId, key: &[u8]) -> Bytes {
     Key::number(bucket.0).then_escaped(key).bytes()
 }
 
-/// Where the rows of this key and those behind it begin in `NONCURRENT` or `UPLOADS`.
+/// The lower bound of the rows of this and all later object keys in `NONCURRENT` or `UPLOADS`.
 #[must_use]
 pub fn rows_from_key(bucket: BucketId, key: &[u8]) -> Bytes {
     Key::number(bucket.0).then_escaped_open(key).bytes()
 }
 
-/// A row of `INLINE`.
+/// The key of a row in `INLINE`.
 #[must_use]
 pub fn inline_key(id: InlineId) -> Bytes {
     Key::number(id.0).bytes()
 }
 
-/// A row of `BLOBS`.
+/// The key of a row in `BLOBS`.
 #[must_use]
 pub fn blob_key(id: BlobId) -> Bytes {
     Bytes::copy_from_slice(&id.encode())
@@ -192,10 +192,10 @@ pub fn blob_key(id: BlobId) -> Bytes {
 
 /// The inverse of [`blob_key`].
 pub fn read_blob_key(row: &[u8]) -> CatalogResult<BlobId> {
-    row.try_into().map(BlobId::decode).map_err(|_| damaged("blobs"))
+    row.try_into().map(BlobId::decode).map_err(|_| invalid_key("blobs"))
 }
 
-/// A row of `INCOMPLETE`.
+/// The key of a row in `INCOMPLETE`.
 #[must_use]
 pub fn incomplete_key(position: IncompletePosition) -> Bytes {
     Key::of(&[position.missing.bits()]).then(&position.blob.encode()).bytes()
@@ -207,10 +207,10 @@ pub fn read_incomplete_key(row: &[u8]) -> CatalogResult<IncompletePosition> {
         let (bits, blob) = row.split_first()?;
         Some(IncompletePosition { missing: ZoneSet::from_bits(*bits)?, blob: BlobId::decode(blob.try_into().ok()?) })
     };
-    read().ok_or_else(|| damaged("incomplete blobs"))
+    read().ok_or_else(|| invalid_key("under-replicated blobs"))
 }
 
-/// A row of `CONDEMNED`.
+/// The key of a row in `CONDEMNED`.
 #[must_use]
 pub fn condemned_key(position: CondemnedPosition) -> Bytes {
     Key::of(&[position.remaining.bits()]).then_number(position.due.0).then(&position.blob.encode()).bytes()
@@ -225,10 +225,11 @@ pub fn read_condemned_key(row: &[u8]) -> CatalogResult<CondemnedPosition> {
         let blob = BlobId::decode(parts.rest().try_into().ok()?);
         Some(CondemnedPosition { remaining: ZoneSet::from_bits(*bits)?, due, blob })
     };
-    read().ok_or_else(|| damaged("condemned blobs"))
+    read().ok_or_else(|| invalid_key("blobs pending deletion"))
 }
 
-/// A row of `MANIFESTS`, of `COMPLETED`, or the beginning of the rows of `PARTS`: manifests and uploads have one space of numbers.
+/// The key of a row in `MANIFESTS` or `COMPLETED`, and the prefix of rows in `PARTS`. Manifests and uploads share one number
+/// space.
 #[must_use]
 pub fn owner_key(owner: ManifestId) -> Bytes {
     Key::number(owner.0).bytes()
@@ -236,10 +237,10 @@ pub fn owner_key(owner: ManifestId) -> Bytes {
 
 /// The inverse of [`owner_key`].
 pub fn read_owner_key(row: &[u8]) -> CatalogResult<ManifestId> {
-    row.try_into().map(|number| ManifestId(u64::from_be_bytes(number))).map_err(|_| damaged("manifests"))
+    row.try_into().map(|number| ManifestId(u64::from_be_bytes(number))).map_err(|_| invalid_key("manifests"))
 }
 
-/// A row of `PARTS`.
+/// The key of a row in `PARTS`.
 #[must_use]
 pub fn part_key(owner: ManifestId, number: u32) -> Bytes {
     Key::number(owner.0).then(&number.to_be_bytes()).bytes()
@@ -248,12 +249,12 @@ pub fn part_key(owner: ManifestId, number: u32) -> Bytes {
 /// The inverse of [`part_key`].
 pub fn read_part_key(row: &[u8]) -> CatalogResult<(ManifestId, u32)> {
     let mut parts = Parts(row);
-    let owner = parts.number().ok_or_else(|| damaged("parts"))?;
-    let number = parts.rest().try_into().map_err(|_| damaged("parts"))?;
+    let owner = parts.number().ok_or_else(|| invalid_key("parts"))?;
+    let number = parts.rest().try_into().map_err(|_| invalid_key("parts"))?;
     Ok((ManifestId(owner), u32::from_be_bytes(number)))
 }
 
-/// A row of `ABANDONED` or `COMPLETED_DUE`.
+/// The key of a row in `ABANDONED` or `COMPLETED_DUE`.
 #[must_use]
 pub fn due_key(due: CatalogTime, owner: ManifestId) -> Bytes {
     Key::number(due.0).then_number(owner.0).bytes()
@@ -267,42 +268,42 @@ pub fn read_due_key(row: &[u8]) -> CatalogResult<(CatalogTime, ManifestId)> {
         let owner = ManifestId(parts.number()?);
         parts.end((due, owner))
     };
-    read().ok_or_else(|| damaged("things that fall due"))
+    read().ok_or_else(|| invalid_key("due times"))
 }
 
-/// A row of `SESSIONS`.
+/// The key of a row in `SESSIONS`.
 #[must_use]
 pub fn session_key(session: SessionId) -> Bytes {
     Key::number(session.0).bytes()
 }
 
-/// A row of `ZONES`.
+/// The key of a row in `ZONES`.
 #[must_use]
 pub fn zone_key(zone: ZoneIndex) -> Bytes {
     Bytes::copy_from_slice(&[zone.0])
 }
 
-/// See `RETAINED`. A time stands for the end of its day, so that there are few rows; the end of time for a legal hold.
+/// The key of a row in `RETAINED`. The time is rounded up to a whole day, to keep the table small.
 #[must_use]
 pub fn retained_key(bucket: BucketId, until: CatalogTime) -> Bytes {
     Key::number(bucket.0).then_number(!until.0.div_ceil(DAY_MS)).bytes()
 }
 
-/// The time behind [`retained_key`].
+/// The inverse of [`retained_key`].
 pub fn read_retained_key(key: &[u8]) -> CatalogResult<CatalogTime> {
-    let falling = key.get(8..).map(read_number).transpose()?;
-    falling.map(|falling| CatalogTime((!falling).saturating_mul(DAY_MS))).ok_or_else(|| CatalogError::Damaged("a day".to_owned()))
+    let descending = key.get(8..).map(read_number).transpose()?;
+    descending.map(|descending| CatalogTime((!descending).saturating_mul(DAY_MS))).ok_or_else(|| invalid_key("retention days"))
 }
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// A row of `BUCKETS` or `USAGE`, or the beginning of a bucket's rows elsewhere.
+/// The key of a row in `BUCKETS` or `USAGE`, and the prefix of a bucket's rows in other tables.
 #[must_use]
 pub fn bucket_key(bucket: BucketId) -> Bytes {
     Key::number(bucket.0).bytes()
 }
 
-/// A row of `BUCKET_CONFIG`.
+/// The key of a row in `BUCKET_CONFIG`.
 #[must_use]
 pub fn bucket_config_key(bucket: BucketId, kind: u8) -> Bytes {
     Key::number(bucket.0).then(&[kind]).bytes()
@@ -313,31 +314,31 @@ pub fn read_bucket_config_key(row: &[u8]) -> CatalogResult<(BucketId, u8)> {
     let mut parts = Parts(row);
     match (parts.number(), parts.rest()) {
         (Some(bucket), [kind]) => Ok((BucketId(bucket), *kind)),
-        _ => Err(damaged("bucket configuration")),
+        _ => Err(invalid_key("bucket configuration")),
     }
 }
 
-/// A row of `BUCKET_NAMES`.
+/// The key of a row in `BUCKET_NAMES`.
 #[must_use]
 pub fn bucket_name_key(tenant: TenantId, name: &[u8]) -> Bytes {
     Key::number(tenant.0).then(name).bytes()
 }
 
-/// A row of `TENANTS`.
+/// The key of a row in `TENANTS`.
 #[must_use]
 pub fn tenant_key(tenant: TenantId) -> Bytes {
     Key::number(tenant.0).bytes()
 }
 
-/// A row of `ACCOUNTS`, or the beginning of an account's rows elsewhere.
+/// The key of a row in `ACCOUNTS`, and the prefix of an account's rows in other tables.
 #[must_use]
 pub fn account_key(account: AccountId) -> Bytes {
     Bytes::copy_from_slice(&account.0)
 }
 
-/// A number that stands alone in a row, 8 bytes.
+/// Decodes a key or value that is one 8-byte number.
 pub fn read_number(row: &[u8]) -> CatalogResult<u64> {
-    row.try_into().map(u64::from_be_bytes).map_err(|_| CatalogError::Damaged("a number is not one".to_owned()))
+    row.try_into().map(u64::from_be_bytes).map_err(|_| CatalogError::Damaged("invalid number".to_owned()))
 }
 
 /// The inverse of [`read_number`].

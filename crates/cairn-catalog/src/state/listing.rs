@@ -1,8 +1,8 @@
-//! Listings: pages of keys, with folders rolled up (AWS, "Organizing objects using prefixes").
+//! Key listings, with common prefixes rolled up (AWS, "Organizing objects using prefixes").
 //!
-//! A folder costs one seek, however much is in it: once it is known to hold something, the listing goes on behind everything that begins
-//! so. What is shown stands strictly behind the position asked for, folders included, so a page that begins where another ended never
-//! repeats and never misses.
+//! A common prefix ("folder") costs one seek, however many keys it covers: after its first key, the listing skips past the whole
+//! prefix. Every entry, including a common prefix, sorts strictly after the requested position. Consecutive pages therefore
+//! neither repeat nor skip entries.
 
 use std::ops::Bound;
 
@@ -24,21 +24,21 @@ use crate::{
     ListedRow, ListedVersion, ObjectPage, Page, UploadPage, UploadPosition, VersionPage, VersionPosition,
 };
 
-/// Rows of objects, with their objects' keys, in the order of those.
+/// Rows with their object keys, in key order.
 type Keyed<'a, Row> = Box<dyn Iterator<Item = CatalogResult<(Vec<u8>, Row)>> + 'a>;
 
 pub(crate) fn object_key(key: &[u8]) -> CatalogResult<ObjectKey> {
     std::str::from_utf8(key)
         .ok()
         .and_then(|text| text.parse().ok())
-        .ok_or_else(|| CatalogError::Damaged("an object's key is not one".to_owned()))
+        .ok_or_else(|| CatalogError::Damaged("invalid object key".to_owned()))
 }
 
 pub(crate) fn text(bytes: &[u8]) -> CatalogResult<String> {
-    std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| CatalogError::Damaged("a prefix is not text".to_owned()))
+    std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| CatalogError::Damaged("a prefix is not UTF-8".to_owned()))
 }
 
-/// The folder that a text lies in: up to the end of the first delimiter behind the prefix.
+/// The common prefix of `key`: everything through the first delimiter after the listing's prefix.
 fn folder<'k>(scope: &ListScope, key: &'k [u8]) -> Option<&'k [u8]> {
     let delimiter = scope.delimiter.as_deref().filter(|delimiter| !delimiter.is_empty())?.as_bytes();
     let rest = key.strip_prefix(scope.prefix.as_bytes())?;
@@ -49,12 +49,12 @@ fn folder<'k>(scope: &ListScope, key: &'k [u8]) -> Option<&'k [u8]> {
     key.get(..scope.prefix.len() + place + delimiter.len())
 }
 
-/// The first key that may be shown; `None` when none may.
+/// The lower bound of the keys to list; `None` if no key can follow.
 pub(crate) fn first_key(scope: &ListScope, after: Option<&ListPosition>) -> Option<Vec<u8>> {
     let prefix = scope.prefix.as_bytes();
     let from = match after {
         None => return Some(prefix.to_vec()),
-        // A folder at or before the position is not shown, nor is anything in it.
+        // A common prefix at or before the position is omitted, with all its keys.
         Some(ListPosition::Prefix(shown)) => behind_all(folder(scope, shown.as_bytes()).unwrap_or(shown.as_bytes()))?,
         Some(ListPosition::Key(key)) => {
             if let Some(folder) = folder(scope, key.as_bytes()) {
@@ -67,7 +67,7 @@ pub(crate) fn first_key(scope: &ListScope, after: Option<&ListPosition>) -> Opti
     Some(from.max(prefix.to_vec()))
 }
 
-/// One page. `rows` gives rows whose keys are at or behind a key; `first` are the rows to begin with.
+/// Builds one page, starting with the rows in `first`. `rows` seeks to the rows at or after a key.
 fn page<'a, Row, T>(
     scope: &ListScope,
     limit_max: u32,
@@ -89,7 +89,7 @@ fn page<'a, Row, T>(
             }
             if let Some(folder) = folder(scope, &key) {
                 entries.push(ListEntry::Prefix(text(folder)?));
-                rest = behind_all(folder).map(|behind| rows(&behind));
+                rest = behind_all(folder).map(|end| rows(&end));
                 break;
             }
             entries.push(ListEntry::Item(show(&key, row)?));
@@ -108,8 +108,8 @@ fn map_rows<'a, Row: 'a>(
     }))
 }
 
-/// The current versions of a scope at or behind a key. They end with its prefix, as the other rows of listings do: behind that there may be any number of
-/// dead ones.
+/// The current versions at or after `from`. Like all listing iterators, it stops at the end of the scope's prefix, because any
+/// number of tombstones may follow.
 fn current_rows<'a>(reader: &'a (impl StateReader + ?Sized), scope: &ListScope, from: &[u8]) -> Keyed<'a, Bytes> {
     let (prefix, from) = (current_key(scope.bucket, scope.prefix.as_bytes()), current_key(scope.bucket, from));
     map_rows(skip_within(reader, CURRENT, &prefix, &from), |key, value| Ok((read_current_key(key)?.1.to_vec(), value)))
@@ -122,21 +122,21 @@ pub(super) fn objects(reader: &(impl StateReader + ?Sized), limit_max: u32, requ
     let first = first_key(scope, request.after.as_ref()).map(|from| rows(&from));
     page(scope, limit_max, first, rows, |key, row| match VersionRow::decode_summary(&row)? {
         VersionRow::Version(version) => Ok(ListedObject { key: object_key(key)?, version }),
-        VersionRow::Marker(_) => Err(CatalogError::Damaged("a delete marker stands among the current versions".to_owned())),
+        VersionRow::Marker(_) => Err(CatalogError::Damaged("the table of current versions holds a delete marker".to_owned())),
     })
 }
 
-/// A row of a key, and whether it is the key's newest.
+/// A version row, and whether it is its key's newest.
 struct VersionRowOfKey {
     is_latest: bool,
     row: Bytes,
 }
 
-/// The rows of both tables as one: keys in order, per key the current version first, then the others as they stand.
+/// Merges both version tables: keys in order, and for each key the current version before the others.
 struct BothTables<'a> {
     current: std::iter::Peekable<Keyed<'a, Bytes>>,
     noncurrent: std::iter::Peekable<Keyed<'a, Bytes>>,
-    /// The key whose newest row was given last.
+    /// The key of the previous row.
     key: Option<Vec<u8>>,
 }
 
@@ -173,7 +173,7 @@ fn both_tables<'a>(reader: &'a (impl StateReader + ?Sized), scope: &ListScope, f
     })
 }
 
-/// The rows of one key that are older than a sequence, newest first.
+/// The rows of one key that are older than `sequence`, newest first.
 fn older_rows<'a>(
     reader: &'a (impl StateReader + ?Sized),
     bucket: BucketId,
@@ -182,7 +182,7 @@ fn older_rows<'a>(
 ) -> CatalogResult<Keyed<'a, VersionRowOfKey>> {
     let mut rows: Vec<CatalogResult<(Vec<u8>, VersionRowOfKey)>> = Vec::new();
     let current = reader.get(CURRENT, &current_key(bucket, key))?;
-    // What was newer may have gone since: then the newest row is among these.
+    // The newer versions may have been deleted since the last page, so one of these rows may be the latest.
     let newest = match &current {
         Some(row) => Some(VersionRow::decode_summary(row)?.sequence()),
         None => newest_noncurrent(reader, bucket, key)?.map(|(sequence, _)| sequence),
@@ -202,7 +202,7 @@ fn older_rows<'a>(
     Ok(Box::new(rows.into_iter().chain(others)))
 }
 
-/// The first text behind a key.
+/// The immediate successor of `key` in byte order.
 fn next_key(key: &[u8]) -> Vec<u8> {
     let mut next = key.to_vec();
     next.push(0);
@@ -224,7 +224,7 @@ pub(super) fn versions(
         Some(VersionPosition::Name(name)) => by_name(Some(name)),
         Some(VersionPosition::Version(key, id)) => {
             let name = ListPosition::Key(key.as_str().to_owned());
-            // Before the prefix or inside a folder, the version does not matter.
+            // The version id is irrelevant outside the prefix or inside a common prefix.
             if !key.as_str().starts_with(&scope.prefix) || folder(scope, key.as_bytes()).is_some() {
                 by_name(Some(&name))
             } else {
@@ -232,7 +232,7 @@ pub(super) fn versions(
                     VersionId::Id(bytes) => Some(version_sequence(bytes)),
                     VersionId::Null => null_sequence(reader, bucket, key.as_bytes())?,
                 };
-                // Where the place cannot be told, all of the key's versions: twice is better than never (R2).
+                // If the position is unknown, list all of the key's versions: a repeat is better than a gap (R2).
                 let older = older_rows(reader, bucket, key.as_bytes(), sequence.unwrap_or(u64::MAX))?;
                 Some(Box::new(older.chain(rows(&next_key(key.as_bytes())))) as Keyed<'_, _>)
             }
@@ -247,7 +247,7 @@ pub(super) fn versions(
     })
 }
 
-/// The sequence of the key's `null` version, wherever it is.
+/// The sequence of the key's `null` version, in either table.
 fn null_sequence(reader: &(impl StateReader + ?Sized), bucket: BucketId, key: &[u8]) -> CatalogResult<Option<u64>> {
     if let Some(row) = reader.get(CURRENT, &current_key(bucket, key))?
         && let VersionRow::Version(VersionSummary { id: VersionId::Null, sequence, .. }) = VersionRow::decode_summary(&row)?

@@ -1,4 +1,4 @@
-//! Rows as they stand, out of one catalog and into another.
+//! Exports and imports raw rows for a migration.
 
 use std::ops::Bound;
 
@@ -13,7 +13,7 @@ use super::transaction::{Transaction, meta};
 use super::versions::change_usage;
 use crate::{CatalogError, CatalogResult, GivenNumbers, ImportRows, ImportedRow, ListRows, ROW_PAGE_BYTES, RowPage};
 
-/// The most rows of a page.
+/// The maximum number of rows in a page.
 pub(crate) const ROWS_MAX: u32 = 2000;
 
 /// See [`crate::MaintenanceCatalog::rows`].
@@ -64,13 +64,13 @@ pub(super) fn import(transaction: &mut Transaction<'_>, request: ImportRows) -> 
                     }
                 })?;
                 if !is_possible {
-                    return Err(CatalogError::Refused("a bucket would hold less than nothing".to_owned()));
+                    return Err(CatalogError::Refused("a bucket's usage would become negative".to_owned()));
                 }
             }
             ImportedRow::Numbers(GivenNumbers { sequence, session }) => {
                 let newest = transaction.meta(META_SESSION)?.max(session);
                 transaction.set_meta(META_SESSION, newest);
-                // Not read: an engine that gives numbers in blocks would take one.
+                // Written without a read, which would make the PostgreSQL backend allocate a block of numbers.
                 transaction.put(super::tables::META, Bytes::from_static(META_SEQUENCE), number_value(sequence));
             }
         }

@@ -1,13 +1,13 @@
-//! The catalog as a state machine: what every command does to the rows, and what every question reads from them.
+//! The catalog's state machine: how each command changes the rows, and how each query reads them.
 //!
-//! Pure and deterministic: no I/O but through a [`StateReader`], no clock, no randomness. A command is evaluated against a [`Transaction`]
-//! and yields its answer and the rows that it writes. Those rows, not the command, go through the log, so what a replica holds never
-//! depends on which version of this code replayed it.
+//! It is pure and deterministic: no clock, no randomness, and no I/O except through a [`StateReader`]. A command is evaluated
+//! against a [`Transaction`] and yields a result and a set of writes. The log replicates the writes and not the command, so a
+//! replica's contents never depend on the version of the code that replays them.
 //!
-//! - [`tables`]: the rows and their keys.
+//! - [`tables`]: the tables and their keys.
 //! - [`Command`], [`Outcome`], [`evaluate`]: one command on one transaction.
-//! - [`Query`], [`Answer`], [`answer`]: one question to a reader.
-//! - [`sequence`]: a command from transaction to rows, for whoever feeds the log.
+//! - [`Query`], [`Answer`], [`answer`]: one query on a reader.
+//! - [`sequence`]: turns a command into its writes, for the backends.
 
 pub(crate) mod blobs;
 mod bucket_config;
@@ -39,29 +39,31 @@ use cairn_types::Now;
 
 use crate::{CatalogError, CatalogResult, Limits};
 
-/// Bytes of rows at which a command that can stop and go on later does so.
+/// A resumable command stops after it has written this many bytes.
 const WRITES_SOFT_MAX: usize = 1024 * 1024;
 
-/// Bytes of rows that no command passes: it must fit in a batch of the log.
+/// The maximum number of bytes that a command may write. It must fit in one batch of the log.
 pub const WRITES_MAX: usize = 8 * 1024 * 1024;
 
-/// A command that was evaluated: its answer, to be given once the rows are durable.
+/// An evaluated command.
 #[derive(Debug)]
 pub struct Sequenced {
-    /// What to answer.
+    /// The result, which may be returned once the writes are durable.
     pub result: CatalogResult<Outcome>,
-    /// What to write; nothing when the answer is an error. Each row once.
+    /// The writes, at most one for each row. Empty if the result is an error.
     pub writes: Vec<Write>,
 }
 
-/// Evaluates one command. `reader` shows at least every batch that `pending` has forgotten; `pending` holds the writes of all commands that
-/// were sequenced before this one and are not in `reader`.
+/// Evaluates one command. `pending` holds the writes of all earlier commands that `reader` does not show yet.
 #[must_use]
 pub fn sequence(reader: &dyn StateReader, pending: &Overlay, limits: &Limits, now: Now, command: Command) -> Sequenced {
     let evaluated = Transaction::new(reader, pending, limits, now).and_then(|mut transaction| {
         let outcome = evaluate(&mut transaction, command)?;
         if transaction.own_bytes() > WRITES_MAX {
-            return Err(CatalogError::Refused(format!("{} bytes of rows in one command", transaction.own_bytes())));
+            return Err(CatalogError::Refused(format!(
+                "the command writes {} bytes; the limit is {WRITES_MAX}",
+                transaction.own_bytes()
+            )));
         }
         Ok((outcome, transaction.into_writes()))
     });

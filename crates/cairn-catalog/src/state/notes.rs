@@ -1,4 +1,4 @@
-//! Notes: small texts that change only from what their writer has read.
+//! Notes: named values that are updated by compare-and-swap.
 
 use bytes::Bytes;
 
@@ -18,10 +18,10 @@ pub(super) fn find(reader: &(impl StateReader + ?Sized), name: &str) -> CatalogR
 pub(super) fn save(transaction: &mut Transaction<'_>, request: SaveNote) -> CatalogResult<bool> {
     let SaveNote { name, revision, text } = request;
     if name.is_empty() || name.len() > NOTE_NAME_LENGTH_MAX {
-        return Err(CatalogError::Refused("the name of a note is empty, or too long".to_owned()));
+        return Err(CatalogError::Refused("the note's name is empty or too long".to_owned()));
     }
     if text.len() > NOTE_LENGTH_MAX {
-        return Err(CatalogError::Refused(format!("a note of {} bytes; the longest is {NOTE_LENGTH_MAX}", text.len())));
+        return Err(CatalogError::Refused(format!("the note has {} bytes; the limit is {NOTE_LENGTH_MAX}", text.len())));
     }
     if find(transaction, &name)?.map_or(0, |found| found.revision) != revision {
         return Ok(false);

@@ -1,4 +1,4 @@
-//! What is only read: versions, parts, blobs.
+//! Queries on versions, parts and blobs.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -64,7 +64,7 @@ pub(super) fn version_exists(reader: &(impl StateReader + ?Sized), version: &Sou
     }
 }
 
-/// A manifest, whether or not a version still refers to it: those who read it may go on for the grace (S4).
+/// Returns a manifest even if no version references it, because readers may continue during the grace period (S4).
 fn manifest(reader: &(impl StateReader + ?Sized), id: ManifestId) -> CatalogResult<Option<ManifestRecord>> {
     record(reader, MANIFESTS, &owner_key(id))
 }
@@ -79,7 +79,7 @@ fn find_part(reader: &(impl StateReader + ?Sized), version: &VersionRecord, numb
             Err(CatalogError::NoSuchPart)
         };
     };
-    let manifest = manifest(reader, id)?.ok_or_else(|| CatalogError::Damaged(format!("manifest {} is not there", id.0)))?;
+    let manifest = manifest(reader, id)?.ok_or_else(|| CatalogError::Damaged(format!("manifest {} is missing", id.0)))?;
     let span = manifest.spans_from_ordinal(ordinal).next().ok_or(CatalogError::NoSuchPart)?;
     let checksum = part(reader, id, span.number)?.checksum;
     Ok(FoundPart { span, part_count, checksum })
@@ -92,13 +92,13 @@ fn content(reader: &(impl StateReader + ?Sized), version: &VersionRecord) -> Cat
         Body::Manifest { id, .. } => Ok(FoundContent::Manifest(*id)),
         body @ Body::Extents(_) => {
             let mut found = extents(reader, extents_of(body.clone(), version.summary.length))?;
-            found.blobs = named_blobs(reader, &found.extents)?;
+            found.blobs = referenced_blobs(reader, &found.extents)?;
             Ok(FoundContent::Extents(found))
         }
     }
 }
 
-/// Extents with their inline bytes; not with their blobs.
+/// Loads the inline bodies of the extents, but not their blobs.
 fn extents(reader: &(impl StateReader + ?Sized), extents: Vec<Extent>) -> CatalogResult<FoundExtents> {
     let inline = extents
         .iter()
@@ -110,7 +110,7 @@ fn extents(reader: &(impl StateReader + ?Sized), extents: Vec<Extent>) -> Catalo
     Ok(FoundExtents { extents, blobs: Vec::new(), inline })
 }
 
-fn named_blobs<'a>(
+fn referenced_blobs<'a>(
     reader: &(impl StateReader + ?Sized),
     extents: impl IntoIterator<Item = &'a Extent>,
 ) -> CatalogResult<Vec<FoundBlob>> {
@@ -124,7 +124,7 @@ fn named_blobs<'a>(
     ids.into_iter()
         .map(|id| {
             let record =
-                blob(reader, id)?.ok_or_else(|| CatalogError::Damaged(format!("blob {id:?} is referred to and not there")))?;
+                blob(reader, id)?.ok_or_else(|| CatalogError::Damaged(format!("blob {id:?} is referenced but missing")))?;
             Ok((id, record))
         })
         .collect()
@@ -145,14 +145,14 @@ pub(super) fn manifest_parts(
     let mut parts = Vec::new();
     for span in spans.by_ref().take(limit) {
         let part = match part(reader, request.manifest, span.number) {
-            // Being taken apart, after its grace.
+            // The grace period is over and the parts are being released.
             Err(CatalogError::Damaged(_)) if manifest.references == 0 => return Err(CatalogError::NoSuchVersion),
             part => part?,
         };
         let content = if request.with_content { extents(reader, part.extents)? } else { FoundExtents::default() };
         parts.push(ManifestPart { span, etag: part.etag, checksum: part.checksum, content });
     }
-    let blobs = named_blobs(reader, parts.iter().flat_map(|part| &part.content.extents))?;
+    let blobs = referenced_blobs(reader, parts.iter().flat_map(|part| &part.content.extents))?;
     Ok(ManifestPage { parts, blobs, is_truncated: spans.next().is_some() })
 }
 
@@ -211,12 +211,12 @@ pub(super) fn blob_page(
     Ok(page)
 }
 
-/// Every set of zones that has a zone in common with these, in the order of their numbers.
+/// Every zone set that intersects `zones`, in the order of their bits.
 fn sets_with(zones: ZoneSet) -> impl Iterator<Item = ZoneSet> {
     (1..=ZoneSet::ALL.bits()).filter_map(ZoneSet::from_bits).filter(move |set| set.intersects(zones))
 }
 
-/// Where the rows of each set of zones that matters begin and end, in an index whose rows begin with one; from a row on.
+/// For an index whose keys start with a zone set: the key range of each set that intersects `zones`, from `from` on.
 pub(crate) fn index_spans(zones: ZoneSet, from: Option<&[u8]>) -> impl Iterator<Item = (Vec<u8>, [u8; 1])> {
     sets_with(zones).filter_map(move |set| {
         let start = match from {
@@ -228,7 +228,7 @@ pub(crate) fn index_spans(zones: ZoneSet, from: Option<&[u8]>) -> impl Iterator<
     })
 }
 
-/// A page over an index whose rows begin with a set of zones: the rows of the sets that matter, from a row on, while `wanted`.
+/// Pages through such an index. The scan of each zone set ends at the first position that is not `wanted`.
 fn indexed_blobs<Position>(
     reader: &(impl StateReader + ?Sized),
     table: Table,
@@ -249,8 +249,7 @@ fn indexed_blobs<Position>(
                 page.next = Some(position);
                 return Ok(page);
             }
-            let record =
-                blob(reader, id)?.ok_or_else(|| CatalogError::Damaged(format!("blob {id:?} is in an index and not there")))?;
+            let record = blob(reader, id)?.ok_or_else(|| CatalogError::Damaged(format!("blob {id:?} is indexed but missing")))?;
             page.blobs.push((id, record));
         }
     }
@@ -277,7 +276,7 @@ pub(super) fn condemned(
 ) -> CatalogResult<BlobPage<CondemnedPosition>> {
     let limit = request.limit.clamp(1, limit_max) as usize;
     let read = |key: &[u8]| read_condemned_key(key).map(|position| (position.blob, position));
-    // Rows are in the order of their time.
+    // The rows are sorted by due time.
     let due = |position: &CondemnedPosition| position.due <= now;
     indexed_blobs(reader, CONDEMNED, request.zones, request.from.map(condemned_key).as_deref(), limit, read, due)
 }

@@ -1,4 +1,5 @@
-//! What may come into a bucket, and how much of it: judged in the commit that adds to it, by the usage that the commit leaves behind. What was there before stays, and deletions are never refused.
+//! Bucket quotas. A commit that adds to a bucket is checked against the resulting usage. Existing data stays, and deletions
+//! always succeed.
 
 use cairn_types::BucketId;
 use cairn_types::records::{BucketRecord, Quota, UsageRecord};
@@ -8,7 +9,8 @@ use super::reader::{StateReader, record};
 use super::tables::{BUCKETS, USAGE, bucket_key};
 use crate::{CatalogError, CatalogResult};
 
-/// An engine that writes differences only has commands count from here; then it judges itself, where it writes them.
+/// A backend that stores only usage deltas presents this as the current usage, and checks the quota itself when it writes the
+/// delta.
 pub const USAGE_BASE: u64 = 1 << 62;
 
 /// The bucket that a command may add to.
@@ -24,8 +26,8 @@ pub fn bucket_that_grows(command: &Command) -> Option<BucketId> {
     }
 }
 
-/// A bucket with a quota, before something is added to it.
-pub(super) struct Bounded {
+/// A bucket's quota and its usage before a command.
+pub(super) struct QuotaCheck {
     bucket: BucketId,
     quota: Quota,
     before: UsageRecord,
@@ -35,8 +37,9 @@ fn usage(reader: &(impl StateReader + ?Sized), bucket: BucketId) -> CatalogResul
     Ok(record(reader, USAGE, &bucket_key(bucket))?.unwrap_or_default())
 }
 
-impl Bounded {
-    /// `None` where nothing is to be judged. Nothing comes into a bucket in the trash: whoever was told so would not find it again.
+impl QuotaCheck {
+    /// Returns `None` if there is nothing to check. A write to a bucket in the trash is rejected, because the client could not
+    /// read it back.
     pub(super) fn before(reader: &(impl StateReader + ?Sized), command: &Command) -> CatalogResult<Option<Self>> {
         let Some(bucket) = bucket_that_grows(command) else { return Ok(None) };
         let Some(BucketRecord { quota, trashed, .. }) = record(reader, BUCKETS, &bucket_key(bucket))? else { return Ok(None) };
@@ -50,7 +53,7 @@ impl Bounded {
         Ok((before.objects < USAGE_BASE).then_some(Self { bucket, quota, before }))
     }
 
-    /// Whether the bucket may hold what it holds now.
+    /// Checks the usage after the command.
     pub(super) fn check(&self, reader: &(impl StateReader + ?Sized)) -> CatalogResult<()> {
         let (before, after) = (self.before, usage(reader, self.bucket)?);
         let versions = |usage: UsageRecord| usage.objects.saturating_add(usage.noncurrent_versions);

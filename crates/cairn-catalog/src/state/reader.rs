@@ -1,4 +1,4 @@
-//! What the state is read from.
+//! Read access to the state, and the overlay of writes that are not applied yet.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -9,68 +9,68 @@ use cairn_types::codec::Record;
 pub use super::row::{Table, Write};
 use crate::{CatalogError, CatalogResult};
 
-/// The rows of all tables, as they are at one moment.
+/// A snapshot of all tables.
 pub trait StateReader {
     /// The value of a key.
     fn get(&self, table: Table, key: &[u8]) -> CatalogResult<Option<Bytes>>;
 
-    /// The rows between two bounds, in the order of their keys.
+    /// The rows between two bounds, in key order.
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> RowIterator<'_>;
 
-    /// The same from a key on, for who steps over many rows to get there and comes the same way again ([`crate::embedded::keyvalue::Snapshot::skip_to`]).
+    /// Like `range`, for callers that repeatedly seek past many deleted rows ([`crate::embedded::keyvalue::Snapshot::skip_to`]).
     fn skip_to(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> RowIterator<'_> {
         self.range(table, Bound::Included(from), to)
     }
 }
 
-/// Rows on their way.
+/// An iterator over keys and values.
 pub type RowIterator<'a> = Box<dyn Iterator<Item = CatalogResult<(Bytes, Bytes)>> + 'a>;
 
-/// A record, decoded.
+/// Reads and decodes a record.
 pub fn record<R: Record>(reader: &(impl StateReader + ?Sized), table: Table, key: &[u8]) -> CatalogResult<Option<R>> {
     reader.get(table, key)?.map(|row| R::decode(&row)).transpose().map_err(CatalogError::from)
 }
 
-/// The rows whose keys begin so, in order.
+/// The rows whose keys start with `prefix`, in order.
 pub fn rows_beginning<'a>(reader: &'a (impl StateReader + ?Sized), table: Table, prefix: &[u8]) -> RowIterator<'a> {
-    let behind = super::tables::behind_all(prefix);
-    let to = behind.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    let end = super::tables::behind_all(prefix);
+    let to = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     reader.range(table, Bound::Included(prefix), to)
 }
 
-/// The same for whoever takes the first of them away, and comes back for the next.
+/// The same for a queue, whose consumer deletes the first rows and then scans again.
 pub fn queue_beginning<'a>(reader: &'a (impl StateReader + ?Sized), table: Table, prefix: &[u8]) -> RowIterator<'a> {
     skip_within(reader, table, prefix, prefix)
 }
 
-/// The rows from a key on, as long as they begin so ([`StateReader::skip_to`]).
+/// The rows from `from` on whose keys start with `prefix` ([`StateReader::skip_to`]).
 pub fn skip_within<'a>(reader: &'a (impl StateReader + ?Sized), table: Table, prefix: &[u8], from: &[u8]) -> RowIterator<'a> {
-    let behind = super::tables::behind_all(prefix);
-    reader.skip_to(table, from, behind.as_deref().map_or(Bound::Unbounded, Bound::Excluded))
+    let end = super::tables::behind_all(prefix);
+    reader.skip_to(table, from, end.as_deref().map_or(Bound::Unbounded, Bound::Excluded))
 }
 
-/// Writes that are not in the reader below yet: of one command, or of batches on their way through the log.
+/// Writes that the underlying reader does not show yet: those of one command, or of batches in flight in the log.
 #[derive(Debug, Default)]
 pub struct Overlay {
     tables: BTreeMap<Table, BTreeMap<Bytes, OverlayRow>>,
 }
 
-/// What an [`Overlay`] knows of a row.
-pub(super) struct Known {
-    /// `None`: it was removed.
+/// The state of a row in an [`Overlay`].
+pub(super) struct OverlayEntry {
+    /// `None` if the row was deleted.
     pub value: Option<Bytes>,
 }
 
 #[derive(Debug, Clone)]
 struct OverlayRow {
-    /// `None`: removed.
+    /// `None` if the row was deleted.
     value: Option<Bytes>,
-    /// The batch that it went out with.
+    /// The batch that wrote the row.
     batch: u64,
 }
 
 impl Overlay {
-    /// Lays a batch's writes over everything before. Batches' numbers rise.
+    /// Adds a batch's writes on top of the earlier ones. Batch numbers must increase.
     pub fn absorb(&mut self, batch: u64, writes: &[Write]) {
         for write in writes {
             let (table, key, value) = match write {
@@ -81,7 +81,7 @@ impl Overlay {
         }
     }
 
-    /// Forgets what the reader below has by now: batches up to and with this one. Later writes to the same rows stay.
+    /// Drops the writes of all batches through `batch`, which the reader now shows. Later writes to the same rows stay.
     pub fn applied(&mut self, batch: u64) {
         self.tables.retain(|_, rows| {
             rows.retain(|_, row| row.batch > batch);
@@ -89,7 +89,7 @@ impl Overlay {
         });
     }
 
-    /// Whether nothing is on its way.
+    /// Whether the overlay has no writes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.tables.is_empty()
@@ -99,9 +99,9 @@ impl Overlay {
         self.tables.entry(table).or_default().insert(key, OverlayRow { value, batch });
     }
 
-    /// `None`: nothing is known of this row here.
-    pub(super) fn get(&self, table: Table, key: &[u8]) -> Option<Known> {
-        self.tables.get(&table)?.get(key).map(|row| Known { value: row.value.clone() })
+    /// Returns `None` if the overlay has no write for this row.
+    pub(super) fn get(&self, table: Table, key: &[u8]) -> Option<OverlayEntry> {
+        self.tables.get(&table)?.get(key).map(|row| OverlayEntry { value: row.value.clone() })
     }
 
     pub(super) fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> OverlayIterator<'_> {
@@ -127,10 +127,10 @@ impl Overlay {
     }
 }
 
-/// Rows of an [`Overlay`]: `None` for removed ones.
+/// The rows of an [`Overlay`]; a value of `None` is a deletion.
 pub(super) type OverlayIterator<'a> = Box<dyn Iterator<Item = (Bytes, Option<Bytes>)> + 'a>;
 
-/// Whether no key can be between these bounds; a `BTreeMap` panics at some of those.
+/// Whether the bounds are inverted or empty. `BTreeMap::range` panics on some such bounds.
 fn crosses(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
     match (from, to) {
         (Bound::Included(from), Bound::Included(to)) => from > to,

@@ -2,21 +2,20 @@
 
 use bytes::Bytes;
 
-/// A logical table: a key space of its own, ordered apart from all others.
+/// A logical table: a separate, ordered key space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Table(pub(crate) u8);
 
 impl Table {
-    /// The lowest number a table can have; the one below it belongs to the engines.
+    /// The lowest table number. The one below is reserved for the key-value engines.
     pub const MINIMUM: u8 = 1;
-    /// The highest number a table can have; the one above it belongs to the engines.
+    /// The highest table number. The one above is reserved for the key-value engines.
     pub const MAXIMUM: u8 = 254;
 
     /// The table with this number.
     ///
     /// # Panics
-    /// If `number` is 0 or above [`Table::MAXIMUM`]. In a constant this is an error of the compiler, and tables
-    /// are meant to be constants.
+    /// If `number` is 0 or above [`Table::MAXIMUM`]. Tables are constants, so this is normally a compile error.
     pub const fn new(number: u8) -> Self {
         assert!(number >= Self::MINIMUM && number <= Self::MAXIMUM, "this table number is reserved");
         Self(number)
@@ -40,7 +39,7 @@ pub enum Write {
         /// The value; it may be empty.
         value: Bytes,
     },
-    /// Removes a key; no error if it is not there.
+    /// Removes a key if it exists.
     Delete {
         /// The table of the key.
         table: Table,

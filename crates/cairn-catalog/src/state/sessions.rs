@@ -1,7 +1,7 @@
-//! Writer sessions (S1, S2), and the leases that they hold.
+//! Writer sessions (S1, S2) and their leases.
 //!
-//! An open session has a row. Whatever has none and is not above the highest ever opened is closed, so closing costs one deleted row and no
-//! session is remembered for ever.
+//! Only open sessions have a row. A session without a row is closed if its id is at most the highest ever opened, so closed
+//! sessions take no space.
 
 use bytes::Bytes;
 use cairn_types::SessionId;
@@ -16,7 +16,7 @@ use crate::{
     ReleaseLease, SessionView, TakeLease,
 };
 
-/// Refuses a commit of a session that is not open (S2).
+/// Rejects a commit whose session is not open (S2).
 pub(super) fn check_open(reader: &(impl StateReader + ?Sized), session: SessionId) -> CatalogResult<()> {
     match reader.get(SESSIONS, &session_key(session))? {
         Some(_) => Ok(()),
@@ -25,10 +25,10 @@ pub(super) fn check_open(reader: &(impl StateReader + ?Sized), session: SessionI
 }
 
 pub(super) fn open(transaction: &mut Transaction<'_>, request: OpenSession) -> CatalogResult<SessionId> {
-    // No gateway writes to a store that was moved away, or is at this moment: also not one that was cut off, and has lost its session.
+    // No gateway may write during or after a migration's cutover, including one that was partitioned and lost its session.
     let moving = super::notes::find(transaction, MOVING_NOTE)?;
     if moving.is_some_and(|note| note.text.starts_with(MOVED_AWAY.as_bytes()) || note.text.starts_with(MOVE_ENDING.as_bytes())) {
-        return Err(CatalogError::Refused("the store was moved away, or is being moved at this moment".to_owned()));
+        return Err(CatalogError::Refused("the store has been migrated, or its migration is being completed".to_owned()));
     }
     let session = SessionId(transaction.meta(META_SESSION)? + 1);
     transaction.set_meta(META_SESSION, session.0);
@@ -71,7 +71,7 @@ pub(super) fn close_silent(transaction: &mut Transaction<'_>, request: CloseSile
 pub(super) fn take_lease(transaction: &mut Transaction<'_>, request: TakeLease) -> CatalogResult<LeaseRecord> {
     let TakeLease { name, session, silent_for } = request;
     if name.is_empty() || name.len() > LEASE_NAME_LENGTH_MAX {
-        return Err(CatalogError::Refused("the name of a lease is empty, or too long".to_owned()));
+        return Err(CatalogError::Refused("the lease's name is empty or too long".to_owned()));
     }
     check_open(transaction, session)?;
     let now = transaction.now().catalog;
@@ -101,14 +101,14 @@ pub(super) fn leases(reader: &(impl StateReader + ?Sized)) -> CatalogResult<Vec<
         .map(|row| {
             let (key, value) = row?;
             let name = String::from_utf8(key.to_vec());
-            let name = name.map_err(|_| CatalogError::Damaged("the name of a lease is no text".to_owned()))?;
+            let name = name.map_err(|_| CatalogError::Damaged("a lease's name is not UTF-8".to_owned()))?;
             Ok((name, LeaseRecord::decode(&value)?))
         })
         .collect()
 }
 
-/// Which sessions are open. Reads the newest number before the sessions: where both come from different moments, a session that was opened in between is above
-/// it, and not taken for closed. Of a catalog that may lack something none is closed (P5).
+/// The open sessions. The highest id is read before the rows, so a session that opens between the two reads does not count as
+/// closed. No session counts as closed while the catalog may have lost commits (P5).
 pub(super) fn view(reader: &(impl StateReader + ?Sized)) -> CatalogResult<SessionView> {
     let generation = meta(reader, META_GENERATION)?;
     let newest = if may_lack(reader)? { SessionId(0) } else { SessionId(meta(reader, META_SESSION)?) };
@@ -121,7 +121,7 @@ pub(super) fn view(reader: &(impl StateReader + ?Sized)) -> CatalogResult<Sessio
     Ok(SessionView { open, newest, generation })
 }
 
-/// Whether the catalog may lack something that it had acknowledged, and no administrator has looked (P5).
+/// Whether the catalog may have lost acknowledged commits and no administrator has reviewed that (P5).
 pub(super) fn may_lack(reader: &(impl StateReader + ?Sized)) -> CatalogResult<bool> {
     Ok(meta(reader, META_FORGOTTEN)? != 0)
 }

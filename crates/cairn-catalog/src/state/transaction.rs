@@ -1,4 +1,4 @@
-//! One command's view of the state: what is applied, what is sequenced but not applied, and what the command has written itself.
+//! One command's view of the state: the applied rows, the writes in flight, and the command's own writes.
 
 use std::iter::Peekable;
 use std::ops::Bound;
@@ -12,8 +12,8 @@ use super::reader::{Overlay, OverlayIterator, RowIterator, StateReader, Table, W
 use super::tables::{META, META_EPOCH, META_SEQUENCE, META_TIME, number_value, read_number};
 use crate::{CatalogResult, Limits};
 
-/// See the module's documentation. Commands are evaluated one at a time, each on a transaction of its own; a command that fails has written
-/// nothing, because its transaction is dropped.
+/// Commands are evaluated one at a time, each in its own transaction. A failed command writes nothing, because its transaction is
+/// dropped.
 pub struct Transaction<'a> {
     reader: &'a dyn StateReader,
     pending: &'a Overlay,
@@ -24,14 +24,14 @@ pub struct Transaction<'a> {
 }
 
 impl<'a> Transaction<'a> {
-    /// A transaction at this time. `reader` shows at least every batch that `pending` has forgotten.
+    /// Starts a transaction at `now`. `pending` holds the earlier writes that `reader` does not show yet.
     pub fn new(reader: &'a dyn StateReader, pending: &'a Overlay, limits: &'a Limits, now: Now) -> CatalogResult<Self> {
         let floor = match pending.get(META, META_TIME) {
-            Some(known) => known.value,
+            Some(entry) => entry.value,
             None => reader.get(META, META_TIME)?,
         };
         let floor = floor.map_or(Ok(0), |row| read_number(&row))?;
-        // Catalog time never goes back, whoever serves now (T1).
+        // Catalog time never goes back, even after a restart or failover (T1).
         let now = Now { catalog: now.catalog.max(CatalogTime(floor)), ..now };
         Ok(Self { reader, pending, own: Overlay::default(), own_bytes: 0, limits, now })
     }
@@ -42,7 +42,7 @@ impl<'a> Transaction<'a> {
         self.now
     }
 
-    /// The bounds to work within.
+    /// The catalog's limits.
     #[must_use]
     pub fn limits(&self) -> &'a Limits {
         self.limits
@@ -71,31 +71,31 @@ impl<'a> Transaction<'a> {
         self.own.set(table, key, None, 0);
     }
 
-    /// A number of [`META`]; 0 before it was ever set.
+    /// Reads a number from [`META`]; 0 if it was never set.
     pub fn meta(&self, name: &[u8]) -> CatalogResult<u64> {
         meta(self, name)
     }
 
-    /// Sets a number of [`META`].
+    /// Sets a number in [`META`].
     pub fn set_meta(&mut self, name: &'static [u8], number: u64) {
         self.put(META, Bytes::from_static(name), number_value(number));
     }
 
-    /// A number that was never given before and is above all that were.
+    /// Assigns a sequence number that is higher than all earlier ones.
     pub fn next_sequence(&mut self) -> CatalogResult<u64> {
         let next = self.meta(META_SEQUENCE)? + 1;
         self.set_meta(META_SEQUENCE, next);
         Ok(next)
     }
 
-    /// Says that a setting changed (R3).
+    /// Raises the settings epoch (R3).
     pub fn settings_changed(&mut self) -> CatalogResult<()> {
         let epoch = self.meta(META_EPOCH)? + 1;
         self.set_meta(META_EPOCH, epoch);
         Ok(())
     }
 
-    /// The reader's rows between two bounds, with what is written over them.
+    /// Merges the pending and own writes between two bounds over the rows of `below`.
     fn over<'rows>(
         &'rows self,
         below: RowIterator<'rows>,
@@ -110,11 +110,11 @@ impl<'a> Transaction<'a> {
         })
     }
 
-    /// What the command has written, each row once.
+    /// The command's writes, at most one for each row.
     #[must_use]
     pub fn into_writes(mut self) -> Vec<Write> {
         if !self.own.is_empty() {
-            // So that the next one to serve does not go back behind a time that a commit was made at (T1).
+            // Records the commit time as a floor for catalog time after a restart (T1).
             let time = self.now.catalog.0;
             self.set_meta(META_TIME, time);
         }
@@ -122,7 +122,7 @@ impl<'a> Transaction<'a> {
     }
 }
 
-/// A number of [`META`]; 0 before it was ever set.
+/// Reads a number from [`META`]; 0 if it was never set.
 pub fn meta(reader: &(impl StateReader + ?Sized), name: &[u8]) -> CatalogResult<u64> {
     reader.get(META, name)?.map_or(Ok(0), |row| read_number(&row))
 }
@@ -130,7 +130,7 @@ pub fn meta(reader: &(impl StateReader + ?Sized), name: &[u8]) -> CatalogResult<
 impl StateReader for Transaction<'_> {
     fn get(&self, table: Table, key: &[u8]) -> CatalogResult<Option<Bytes>> {
         match self.own.get(table, key).or_else(|| self.pending.get(table, key)) {
-            Some(known) => Ok(known.value),
+            Some(entry) => Ok(entry.value),
             None => self.reader.get(table, key),
         }
     }
@@ -144,7 +144,7 @@ impl StateReader for Transaction<'_> {
     }
 }
 
-/// Three layers of rows as one: of rows with the same key the uppermost counts.
+/// Merges three layers of rows. For equal keys, the top layer wins.
 struct Merged<'a> {
     own: Peekable<OverlayIterator<'a>>,
     pending: Peekable<OverlayIterator<'a>>,

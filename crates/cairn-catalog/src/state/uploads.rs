@@ -1,6 +1,6 @@
-//! Multipart uploads: parts, completion, abortion, and the taking apart of what nothing refers to any more.
+//! Multipart uploads: parts, completion, abort, and the release of unreferenced parts.
 //!
-//! An upload and the manifest that it becomes have one number, so completing it does not touch the parts that it keeps.
+//! An upload and its manifest have the same number, so completion does not rewrite the parts that it keeps.
 
 use bytes::Bytes;
 use cairn_types::codec::Record;
@@ -27,7 +27,7 @@ use crate::{
     Reaped, UploadName, UploadState, VersionAttributes, Written,
 };
 
-/// An upload's id: its nonce, and its number behind it.
+/// Builds an upload id: the nonce, followed by the number XOR the nonce.
 pub(super) fn upload_id(nonce: [u8; 8], number: u64) -> UploadId {
     let mut id = [0; 16];
     id[..8].copy_from_slice(&nonce);
@@ -35,7 +35,7 @@ pub(super) fn upload_id(nonce: [u8; 8], number: u64) -> UploadId {
     UploadId(id)
 }
 
-/// The nonce and number of an upload's id, of this catalog's making or not.
+/// The inverse of [`upload_id`]. It accepts any id, including one that this catalog never issued.
 pub(crate) fn read_upload_id(id: UploadId) -> ([u8; 8], u64) {
     let mut nonce = [0; 8];
     let mut number = [0; 8];
@@ -45,7 +45,7 @@ pub(crate) fn read_upload_id(id: UploadId) -> ([u8; 8], u64) {
     (nonce, u64::from_be_bytes(number) ^ u64::from_be_bytes(nonce))
 }
 
-/// An open upload, with its number.
+/// Returns an open upload with its number.
 fn find(reader: &(impl StateReader + ?Sized), name: &UploadName) -> CatalogResult<Option<(ManifestId, UploadRecord)>> {
     let (nonce, number) = read_upload_id(name.upload_id);
     let row: Option<UploadRecord> = record(reader, UPLOADS, &upload_key(name.bucket, name.key.as_bytes(), number))?;
@@ -60,7 +60,7 @@ fn open(reader: &(impl StateReader + ?Sized), name: &UploadName) -> CatalogResul
     Err(CatalogError::NoSuchUpload)
 }
 
-/// An upload, as clients see it.
+/// Converts an upload's record to its API type.
 pub(super) fn found(bucket: BucketId, key: ObjectKey, number: u64, upload: UploadRecord) -> FoundUpload {
     FoundUpload {
         name: UploadName { bucket, key, upload_id: upload_id(upload.nonce, number) },
@@ -80,7 +80,7 @@ pub(super) fn create(transaction: &mut Transaction<'_>, request: CreateUpload) -
     Ok(upload_id(nonce, number))
 }
 
-/// The upload of this name.
+/// See [`crate::UploadCatalog::upload`].
 pub(super) fn get(reader: &(impl StateReader + ?Sized), name: UploadName) -> CatalogResult<FoundUpload> {
     let (number, upload) = open(reader, &name)?;
     Ok(found(name.bucket, name.key, number.0, upload))
@@ -90,7 +90,7 @@ fn check_part_number(transaction: &Transaction<'_>, number: u32) -> CatalogResul
     if (1..=transaction.limits().part_number_max).contains(&number) {
         Ok(())
     } else {
-        Err(CatalogError::Refused(format!("part number {number}")))
+        Err(CatalogError::Refused(format!("part number {number} is out of range")))
     }
 }
 
@@ -106,7 +106,7 @@ pub(super) fn put_part(transaction: &mut Transaction<'_>, request: PutPart) -> C
     Ok(FoundUploadPart::new(part_number, &part))
 }
 
-/// Writes a part, and lets go of the one that had its number.
+/// Writes a part and releases the one that it replaces.
 fn install_part(
     transaction: &mut Transaction<'_>,
     bucket: BucketId,
@@ -135,7 +135,7 @@ pub(super) fn copy_part(transaction: &mut Transaction<'_>, request: CopyPart) ->
     let version = source(transaction, &from)?;
     if range.start > range.end || range.end > version.summary.length {
         return Err(CatalogError::Refused(format!(
-            "a copy of bytes {}..{} of {}",
+            "cannot copy bytes {}..{} of an object of {} bytes",
             range.start, range.end, version.summary.length
         )));
     }
@@ -155,18 +155,18 @@ pub(super) fn copy_part(transaction: &mut Transaction<'_>, request: CopyPart) ->
     Ok(FoundUploadPart::new(part_number, &part))
 }
 
-/// Whether a part of so many bytes may consist of these sections. An object that is appended to by copying gets one more each time, and each copy
-/// repeats them all, the bytes of inline ones too: beyond this it is cheaper to write it in one piece again.
+/// Whether a part of `length` bytes may consist of these sections. Appending to an object by copying adds a section each time,
+/// and every copy repeats all of them, including inline data. Beyond these limits, rewriting the data is cheaper.
 fn is_worth_sharing(sections: &[Section<'_>], length: u64) -> bool {
     const SMALL_EXTENTS_MAX: u64 = 64;
-    const BYTES_PER_FURTHER_EXTENT: u64 = 1 << 20;
+    const BYTES_PER_ADDITIONAL_EXTENT: u64 = 1 << 20;
     const INLINE_BYTES_MAX: u64 = 256 << 10;
     let inline = sections.iter().filter(|(extent, _)| matches!(extent, Extent::Inline { .. }));
     let inline_bytes: u64 = inline.map(|(_, within)| within.end - within.start).sum();
-    sections.len() as u64 <= SMALL_EXTENTS_MAX + length / BYTES_PER_FURTHER_EXTENT && inline_bytes <= INLINE_BYTES_MAX
+    sections.len() as u64 <= SMALL_EXTENTS_MAX + length / BYTES_PER_ADDITIONAL_EXTENT && inline_bytes <= INLINE_BYTES_MAX
 }
 
-/// Extents that hold a range of a version's bytes, and where in them it lies.
+/// The extents that cover a byte range of a version, and that range relative to the first of them.
 fn extents_within(
     transaction: &Transaction<'_>,
     version: VersionRecord,
@@ -189,10 +189,10 @@ fn extents_within(
     Ok((extents, range.start - first..range.end - first))
 }
 
-/// A part of a manifest.
+/// Reads a part that must exist.
 pub(super) fn part(reader: &(impl StateReader + ?Sized), owner: ManifestId, number: u32) -> CatalogResult<PartRecord> {
     record(reader, PARTS, &part_key(owner, number))?
-        .ok_or_else(|| CatalogError::Damaged(format!("part {number} of manifest {} is not there", owner.0)))
+        .ok_or_else(|| CatalogError::Damaged(format!("part {number} of manifest {} is missing", owner.0)))
 }
 
 /// All parts of an upload or manifest.
@@ -206,7 +206,7 @@ pub(super) fn parts<Reader: StateReader + ?Sized>(
     })
 }
 
-/// Tells one list of parts from another.
+/// Identifies a list of parts, so that a retried completion is recognized.
 fn digest(parts: &[NamedPart]) -> [u8; 16] {
     let mut text = Vec::with_capacity(parts.len() * 12);
     for part in parts {
@@ -216,7 +216,7 @@ fn digest(parts: &[NamedPart]) -> [u8; 16] {
     xxh3_128(&text).to_be_bytes()
 }
 
-/// The upload with its parts, or what it has become.
+/// See [`crate::UploadCatalog::upload_for_completion`].
 pub(super) fn for_completion(reader: &(impl StateReader + ?Sized), name: UploadName) -> CatalogResult<UploadState> {
     let settings = bucket_record(reader, name.bucket)?;
     match find(reader, &name)? {
@@ -259,16 +259,16 @@ pub(super) fn complete(transaction: &mut Transaction<'_>, request: CompleteUploa
             _ => Err(CatalogError::NoSuchUpload),
         };
     };
-    let CompleteUpload { upload: name, parts: named, part_length_min, object_length_max, etag, checksum, condition } = request;
+    let CompleteUpload { upload: name, parts: listed, part_length_min, object_length_max, etag, checksum, condition } = request;
     let UploadName { bucket, key, .. } = name;
-    let (lengths, unnamed) = match_parts(transaction, owner, &named, part_length_min)?;
+    let (lengths, unlisted) = match_parts(transaction, owner, &listed, part_length_min)?;
     let length = lengths.iter().fold(0_u64, |sum, (_, length)| sum.saturating_add(*length));
     if length > object_length_max {
         return Err(CatalogError::EntityTooLarge { length });
     }
-    let target = Target::judge(transaction, bucket, settings, key.clone(), &condition)?;
+    let target = Target::prepare(transaction, bucket, settings, key.clone(), &condition)?;
 
-    set_aside(transaction, bucket, owner, unnamed)?;
+    queue_for_release(transaction, bucket, owner, unlisted)?;
     let count = lengths.len() as u64;
     let manifest = ManifestRecord::new(lengths);
     let part_count = manifest.part_count();
@@ -285,7 +285,7 @@ pub(super) fn complete(transaction: &mut Transaction<'_>, request: CompleteUploa
         metadata: upload.attributes.metadata,
         tags: upload.attributes.tags,
         storage_class: upload.attributes.storage_class,
-        // Judged when the upload was begun: a retention that is over by now binds nobody.
+        // Validated when the upload started. A retention that has expired since is harmless.
         lock: upload.attributes.lock,
     };
     let written = target.install(transaction, Body::Manifest { id: owner, part_count }, length, attributes)?;
@@ -294,7 +294,7 @@ pub(super) fn complete(transaction: &mut Transaction<'_>, request: CompleteUploa
         bucket,
         key,
         nonce: upload.nonce,
-        parts_digest: digest(&named),
+        parts_digest: digest(&listed),
         version_id: written.version_id,
         sequence: written.sequence,
         length,
@@ -308,20 +308,25 @@ pub(super) fn complete(transaction: &mut Transaction<'_>, request: CompleteUploa
     Ok(written)
 }
 
-/// Numbers and lengths of the named parts, and the rows of the others.
+/// The numbers and lengths of the listed parts, and the rows of the unlisted ones.
 type Matched = (Vec<(u32, u64)>, Vec<(u32, Bytes)>);
 
-/// Compares the parts that a completion names with those that are there.
-fn match_parts(transaction: &Transaction<'_>, owner: ManifestId, named: &[NamedPart], length_min: u64) -> CatalogResult<Matched> {
-    if !named.is_sorted_by(|one, other| one.part_number < other.part_number) {
+/// Compares the parts that a completion lists with the stored parts.
+fn match_parts(
+    transaction: &Transaction<'_>,
+    owner: ManifestId,
+    listed: &[NamedPart],
+    length_min: u64,
+) -> CatalogResult<Matched> {
+    if !listed.is_sorted_by(|one, other| one.part_number < other.part_number) {
         return Err(CatalogError::InvalidPartOrder);
     }
-    let Some(last) = named.last() else {
-        return Err(CatalogError::Refused("a completion without parts".to_owned()));
+    let Some(last) = listed.last() else {
+        return Err(CatalogError::Refused("the completion lists no parts".to_owned()));
     };
-    let mut lengths = Vec::with_capacity(named.len());
-    let (mut unnamed, mut unnamed_bytes) = (Vec::new(), 0);
-    let mut expected = named.iter().peekable();
+    let mut lengths = Vec::with_capacity(listed.len());
+    let (mut unlisted, mut unlisted_bytes) = (Vec::new(), 0);
+    let mut expected = listed.iter().peekable();
     for row in parts(transaction, owner) {
         let (number, part) = row?;
         match expected.peek() {
@@ -337,26 +342,24 @@ fn match_parts(transaction: &Transaction<'_>, owner: ManifestId, named: &[NamedP
                 expected.next();
             }
             _ => {
-                // They are all written again: what will not fit is not gathered first.
+                // Unlisted parts are rewritten in this commit. Fail early instead of buffering more than it can hold.
                 let row = part.encode();
-                unnamed_bytes += row.len();
-                if unnamed_bytes > WRITES_MAX {
-                    return Err(CatalogError::Refused(
-                        "a completion that leaves out more than one command can set aside".to_owned(),
-                    ));
+                unlisted_bytes += row.len();
+                if unlisted_bytes > WRITES_MAX {
+                    return Err(CatalogError::Refused("the completion omits more parts than one commit can release".to_owned()));
                 }
-                unnamed.push((number, row));
+                unlisted.push((number, row));
             }
         }
     }
     match expected.next() {
         Some(next) => Err(CatalogError::InvalidPart(next.part_number)),
-        None => Ok((lengths, unnamed)),
+        None => Ok((lengths, unlisted)),
     }
 }
 
-/// Takes parts away from an upload, to be taken apart later under a number of their own.
-fn set_aside(
+/// Moves parts from an upload to a new number, and queues that for `reap`.
+fn queue_for_release(
     transaction: &mut Transaction<'_>,
     bucket: BucketId,
     owner: ManifestId,
@@ -380,7 +383,7 @@ pub(super) fn abort(transaction: &mut Transaction<'_>, name: &UploadName) -> Cat
     abandon(transaction, name.bucket, name.key.as_bytes(), owner)
 }
 
-/// Closes an upload, to be taken apart later.
+/// Closes an upload and queues its parts for `reap`.
 pub(super) fn abandon(transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8], owner: ManifestId) -> CatalogResult<()> {
     transaction.delete(UPLOADS, upload_key(bucket, key, owner.0));
     change_usage(transaction, bucket, |usage| usage.uploads = usage.uploads.saturating_sub(1))?;
@@ -399,7 +402,7 @@ pub(super) fn reap(transaction: &mut Transaction<'_>, request: Reap) -> CatalogR
     for (key, value) in rows {
         let (due, owner) = read_due_key(&key)?;
         if due > now {
-            // The rows are in the order of their time.
+            // The rows are sorted by due time.
             reaped.more = false;
             break;
         }
@@ -416,7 +419,7 @@ pub(super) fn reap(transaction: &mut Transaction<'_>, request: Reap) -> CatalogR
                 break;
             }
             left -= 1;
-            if take_apart(transaction, bucket, owner, number, part)? {
+            if release_part(transaction, bucket, owner, number, part)? {
                 reaped.parts += 1;
             } else {
                 finished = false;
@@ -434,7 +437,7 @@ pub(super) fn reap(transaction: &mut Transaction<'_>, request: Reap) -> CatalogR
             break;
         }
     }
-    forget_completions(transaction, left, &mut reaped)?;
+    expire_completions(transaction, left, &mut reaped)?;
     Ok(reaped)
 }
 
@@ -442,15 +445,15 @@ fn due_rows(transaction: &Transaction<'_>, table: super::reader::Table, limit: u
     queue_beginning(transaction, table, &[]).take(limit as usize + 1).collect()
 }
 
-/// Lets go of a part's bytes, or of some of them where they are in many pieces; says whether the part is gone.
-fn take_apart(
+/// Releases a part's extents, as many as fit in this commit. Returns whether the part was removed.
+fn release_part(
     transaction: &mut Transaction<'_>,
     bucket: Option<BucketId>,
     owner: ManifestId,
     number: u32,
     mut part: PartRecord,
 ) -> CatalogResult<bool> {
-    /// A piece may be a blob with a long record.
+    /// Each extent may be a blob with a large record.
     const EXTENTS_AT_ONCE_MAX: usize = 32;
 
     while !part.extents.is_empty() && transaction.own_bytes() <= WRITES_SOFT_MAX {
@@ -463,7 +466,7 @@ fn take_apart(
         return Ok(false);
     }
     transaction.delete(PARTS, part_key(owner, number));
-    // The usage of a bucket that is gone is gone with it.
+    // A deleted bucket has no usage row.
     if let Some(bucket) = bucket
         && bucket_record(transaction, bucket).is_ok()
     {
@@ -475,8 +478,8 @@ fn take_apart(
     Ok(true)
 }
 
-/// Removes records of completions whose time is over.
-fn forget_completions(transaction: &mut Transaction<'_>, limit: u32, reaped: &mut Reaped) -> CatalogResult<()> {
+/// Removes expired completion records.
+fn expire_completions(transaction: &mut Transaction<'_>, limit: u32, reaped: &mut Reaped) -> CatalogResult<()> {
     let now = transaction.now().catalog;
     for (place, (key, _)) in due_rows(transaction, COMPLETED_DUE, limit)?.into_iter().enumerate() {
         let (due, owner) = read_due_key(&key)?;

@@ -1,11 +1,11 @@
-//! Versions of keys: what a PUT, a copy and a DELETE do in each state of a bucket's versioning (AWS, "How S3 Versioning works").
+//! Object versions: what PUT, copy and DELETE do in each versioning state (AWS, "How S3 Versioning works").
 //!
-//! Two tables, and what always holds between them:
+//! The version tables have these invariants:
 //!
-//! - a key's row in `current` is its newest version, and every row of the key in `noncurrent` has a lower sequence;
-//! - a key without a row in `current` has none in `noncurrent` either, or its newest there is a delete marker;
-//! - a `null` version or marker in `noncurrent`, and only there, is pointed to by `null_versions`; there is at most one per key;
-//! - a bucket that never kept versions has rows in `current` only.
+//! - A key's row in `CURRENT` is its newest version. All of its rows in `NONCURRENT` have lower sequence numbers.
+//! - If a key has no row in `CURRENT`, it has none in `NONCURRENT` either, or its newest one there is a delete marker.
+//! - A key has at most one `null` version or marker. `NULL_VERSIONS` points to it if and only if it is in `NONCURRENT`.
+//! - A bucket that was never versioned has rows only in `CURRENT`.
 
 use std::collections::BTreeSet;
 
@@ -32,8 +32,8 @@ use crate::{
     PutVersion, SourceVersion, VersionAttributes, WriteCondition, Written,
 };
 
-/// The id of the version of this sequence: the sequence behind a hash, so that ids do not look like numbers, an id of another key does not
-/// name a version of this one, and a version is found from its id without a search.
+/// Builds a version id: a hash, followed by the sequence number masked with it. Ids do not look sequential, the id of another key
+/// never matches, and a version is found from its id without a search.
 pub fn version_id(bucket: BucketId, key: &[u8], sequence: u64) -> VersionId {
     let mut text = Vec::with_capacity(16 + key.len());
     text.extend_from_slice(&bucket.0.to_be_bytes());
@@ -46,22 +46,22 @@ pub fn version_id(bucket: BucketId, key: &[u8], sequence: u64) -> VersionId {
     VersionId::Id(id)
 }
 
-/// The sequence behind an id, of this catalog's making or not.
+/// Extracts the sequence number from any id, including one that this catalog never issued.
 pub fn version_sequence(id: &[u8; 16]) -> u64 {
     let (hash, rest) = id.split_at(8);
     let number = |bytes: &[u8]| bytes.try_into().map_or(0, u64::from_be_bytes);
     number(rest) ^ number(hash).rotate_left(32)
 }
 
-/// A version as it stands in its table.
+/// A version with its encoded row.
 #[derive(Debug, Clone)]
 pub(super) struct Stored {
-    /// The row's bytes: they move between the tables as they are.
+    /// The encoded row, which moves between the tables unchanged.
     pub row: Bytes,
     pub version: VersionRecord,
 }
 
-/// Where a row of a key is, and what it is.
+/// A row and the table that holds it.
 #[derive(Debug, Clone)]
 pub(super) enum Located {
     Current(Stored),
@@ -69,7 +69,7 @@ pub(super) enum Located {
 }
 
 fn wrong_kind() -> CatalogError {
-    CatalogError::Damaged("a delete marker stands among the current versions".to_owned())
+    CatalogError::Damaged("the table of current versions holds a delete marker".to_owned())
 }
 
 /// The key's current version.
@@ -83,7 +83,7 @@ pub(super) fn current(reader: &(impl StateReader + ?Sized), bucket: BucketId, ke
     }
 }
 
-/// The newest of the key's rows in `noncurrent`, with its bytes.
+/// The sequence and encoded row of the key's newest entry in `NONCURRENT`.
 pub(super) fn newest_noncurrent(
     reader: &(impl StateReader + ?Sized),
     bucket: BucketId,
@@ -98,7 +98,7 @@ pub(super) fn newest_noncurrent(
     }
 }
 
-/// The key's version or marker of this id. `current` is the key's current version, which the caller has read already.
+/// Finds the version or marker with this id. `current` is the key's current version, which the caller has already read.
 pub(super) fn locate(
     reader: &(impl StateReader + ?Sized),
     bucket: BucketId,
@@ -120,7 +120,7 @@ pub(super) fn locate(
     Ok(row.filter(|row| row_id(row) == id).map(Located::Noncurrent))
 }
 
-/// The sequence of the key's `null` version or marker, where that is not current.
+/// The sequence of the key's `null` version or marker, if that is noncurrent.
 pub(super) fn null_pointer(reader: &(impl StateReader + ?Sized), bucket: BucketId, key: &[u8]) -> CatalogResult<Option<u64>> {
     reader.get(NULL_VERSIONS, &current_key(bucket, key))?.map(|row| read_number(&row)).transpose()
 }
@@ -132,7 +132,7 @@ pub(super) fn row_id(row: &VersionRow) -> VersionId {
     }
 }
 
-/// Judges a condition by the key's current version; a delete marker counts as absent.
+/// Evaluates a precondition against the current version's ETag. A delete marker counts as absent.
 pub(super) fn check(condition: &WriteCondition, current: Option<ETag>) -> CatalogResult<()> {
     match (condition, current) {
         (WriteCondition::None, _) | (WriteCondition::Absent, None) | (WriteCondition::Present, Some(_)) => Ok(()),
@@ -142,7 +142,6 @@ pub(super) fn check(condition: &WriteCondition, current: Option<ETag>) -> Catalo
     }
 }
 
-/// Changes a bucket's usage.
 pub(super) fn change_usage(
     transaction: &mut Transaction<'_>,
     bucket: BucketId,
@@ -159,12 +158,11 @@ pub(super) fn put(transaction: &mut Transaction<'_>, request: PutVersion) -> Cat
     let settings = bucket_record(transaction, bucket)?;
     check_open(transaction, session)?;
     ObjectLock::check_new(attributes.lock, settings.lock, transaction.now().catalog)?;
-    let target = Target::judge(transaction, bucket, settings, key, &condition)?;
+    let target = Target::prepare(transaction, bucket, settings, key, &condition)?;
     let Content { extents, length } = commit_content(transaction, session, content)?;
     target.install(transaction, body_of(extents), length, attributes)
 }
 
-/// The body with these extents.
 fn body_of(mut extents: Vec<Extent>) -> Body {
     match extents.as_mut_slice() {
         [] => Body::Empty,
@@ -182,7 +180,7 @@ pub(super) fn extents_of(body: Body, length: u64) -> Vec<Extent> {
     }
 }
 
-/// The source of a copy, if it is still there as described (B5).
+/// Returns the source of a copy if it still exists unchanged (B5).
 pub(super) fn source(reader: &(impl StateReader + ?Sized), source: &SourceVersion) -> CatalogResult<VersionRecord> {
     let key = source.key.as_bytes();
     let current = current(reader, source.bucket, key)?;
@@ -202,9 +200,9 @@ pub(super) fn copy(transaction: &mut Transaction<'_>, request: CopyVersion) -> C
     check_open(transaction, session)?;
     ObjectLock::check_new(attributes.lock, settings.lock, transaction.now().catalog)?;
     let version = source(transaction, &from)?;
-    let target = Target::judge(transaction, bucket, settings, key, &condition)?;
+    let target = Target::prepare(transaction, bucket, settings, key, &condition)?;
     let length = version.summary.length;
-    // The new reference comes before the old one goes: source and target may be the same.
+    // Adds the new reference before the old one is released, because source and target may be the same.
     let body = match version.details.body {
         body @ Body::Manifest { id, .. } => {
             let mut manifest = manifest(transaction, id)?;
@@ -217,14 +215,14 @@ pub(super) fn copy(transaction: &mut Transaction<'_>, request: CopyVersion) -> C
     target.install(transaction, body, length, attributes)
 }
 
-/// A manifest that a version refers to.
+/// Reads a manifest that must be referenced.
 pub(super) fn manifest(reader: &(impl StateReader + ?Sized), id: ManifestId) -> CatalogResult<ManifestRecord> {
     record::<ManifestRecord>(reader, MANIFESTS, &owner_key(id))?
         .filter(|manifest| manifest.references > 0)
-        .ok_or_else(|| CatalogError::Damaged(format!("the manifest {} is referred to and not there", id.0)))
+        .ok_or_else(|| CatalogError::Damaged(format!("manifest {} is referenced but missing", id.0)))
 }
 
-/// A key that a new version may be written to: its condition was judged.
+/// A key whose write precondition has been checked.
 pub(super) struct Target {
     bucket: BucketId,
     settings: BucketRecord,
@@ -233,7 +231,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub(super) fn judge(
+    pub(super) fn prepare(
         reader: &(impl StateReader + ?Sized),
         bucket: BucketId,
         settings: BucketRecord,
@@ -245,7 +243,7 @@ impl Target {
         Ok(Self { bucket, settings, key, current })
     }
 
-    /// Makes a version of this body the key's current one.
+    /// Writes the key's new current version.
     pub(super) fn install(
         self,
         transaction: &mut Transaction<'_>,
@@ -267,7 +265,7 @@ impl Target {
         let VersionAttributes { etag, checksum, metadata, tags, storage_class, lock } = attributes;
         let now = transaction.now();
         let lock = ObjectLock::of_new(lock, settings.lock, now.catalog);
-        remember_retention(transaction, bucket, lock)?;
+        record_retention(transaction, bucket, lock)?;
         let summary =
             VersionSummary { sequence, id, last_modified: now.wall, created: now.catalog, length, etag, checksum, storage_class };
         let details = VersionDetails { body, metadata, tags, lock };
@@ -282,7 +280,7 @@ impl Target {
     }
 }
 
-/// Makes room for a `null` version or marker: removes the one there is, and moves a current version with an id of its own aside.
+/// Prepares for a new `null` version or marker: removes the existing one, and demotes a current version that has a real id.
 fn replace_null(
     transaction: &mut Transaction<'_>,
     bucket: BucketId,
@@ -297,18 +295,18 @@ fn replace_null(
         Some(stored) => demote(transaction, bucket, key, &stored)?,
         None => {}
     }
-    // A bucket that never kept versions has no row but the current one.
+    // A bucket that was never versioned has no noncurrent rows.
     if versioning != Versioning::Unversioned
         && let Some(sequence) = null_pointer(transaction, bucket, key)?
     {
         let row = record(transaction, NONCURRENT, &noncurrent_key(bucket, key, sequence))?
-            .ok_or_else(|| CatalogError::Damaged("a null version is pointed to and not there".to_owned()))?;
+            .ok_or_else(|| CatalogError::Damaged("a null version is referenced but missing".to_owned()))?;
         remove_noncurrent(transaction, bucket, key, row, false)?;
     }
     Ok(())
 }
 
-/// Moves the current version aside.
+/// Makes the current version noncurrent.
 fn demote(transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8], stored: &Stored) -> CatalogResult<()> {
     let VersionSummary { sequence, id, length, .. } = stored.version.summary;
     transaction.delete(CURRENT, current_key(bucket, key));
@@ -324,19 +322,19 @@ fn demote(transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8], store
     })
 }
 
-/// Keys of one command whose newest row went, or may have: what is left of each is looked for once. A thousand versions of a key are deleted newest
-/// first, as listings name them, and each look steps over all that were.
+/// The keys whose newest row this command may have removed. Each is promoted once, at the end. Clients delete a key's versions
+/// newest first, in listing order, and a promotion after each deletion would skip over all earlier ones again.
 #[derive(Default)]
-struct Beheaded(BTreeSet<Vec<u8>>);
+struct PendingPromotions(BTreeSet<Vec<u8>>);
 
-impl Beheaded {
-    /// Lets the newest row of this key become current, where its newest went: for whoever asks for the current one.
-    fn settle(&mut self, transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8]) -> CatalogResult<()> {
+impl PendingPromotions {
+    /// Runs this key's pending promotion, before its current version is read.
+    fn promote_key(&mut self, transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8]) -> CatalogResult<()> {
         if self.0.remove(key) { promote(transaction, bucket, key) } else { Ok(()) }
     }
 
-    /// The same for all keys. An error keeps none of them from being looked for: where rows are fetched, all that are missing are fetched together.
-    fn settle_all(self, transaction: &mut Transaction<'_>, bucket: BucketId) -> CatalogResult<()> {
+    /// Runs all pending promotions. It continues after an error, so that PostgreSQL fetches all missing rows in one round trip.
+    fn promote_all(self, transaction: &mut Transaction<'_>, bucket: BucketId) -> CatalogResult<()> {
         let mut outcome = Ok(());
         for key in self.0 {
             outcome = outcome.and(promote(transaction, bucket, &key));
@@ -345,7 +343,7 @@ impl Beheaded {
     }
 }
 
-/// After the newest row went: the next one becomes current, unless it is a delete marker.
+/// Makes the newest remaining row current, unless it is a delete marker.
 fn promote(transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8]) -> CatalogResult<()> {
     let Some((row_key, row)) = queue_beginning(transaction, NONCURRENT, &rows_of_key(bucket, key)).next().transpose()? else {
         return Ok(());
@@ -417,7 +415,7 @@ fn remove_noncurrent(
     }
 }
 
-/// Changes what may change of a version. Its sequence stays: it is the same content.
+/// Changes a version's mutable fields. The sequence number stays, because the data is the same.
 pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeVersion) -> CatalogResult<Changed> {
     let ChangeVersion { bucket, key, version_id, change } = request;
     let settings = bucket_record(transaction, bucket)?;
@@ -441,7 +439,7 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeVersion) 
         VersionChange::Attribute(change) => version.details.metadata.attributes.apply(change),
         change => {
             version.details.lock = ObjectLock::changed(version.details.lock, &change, settings.lock, now)?;
-            remember_retention(transaction, bucket, version.details.lock)?;
+            record_retention(transaction, bucket, version.details.lock)?;
         }
     }
     let VersionSummary { sequence, id, .. } = version.summary;
@@ -454,7 +452,7 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeVersion) 
     Ok(Changed { version_id: id, versioning: settings.versioning })
 }
 
-/// A version, and that a delete marker is none.
+/// Unwraps a version, or fails with `IsDeleteMarker`.
 pub(super) fn not_a_marker(row: VersionRow) -> CatalogResult<VersionRecord> {
     match row {
         VersionRow::Version(version) => Ok(version),
@@ -464,8 +462,8 @@ pub(super) fn not_a_marker(row: VersionRow) -> CatalogResult<VersionRecord> {
     }
 }
 
-/// Writes down until when something in a bucket is retained, where that is not written yet: whoever wants to be rid of the bucket is told.
-fn remember_retention(transaction: &mut Transaction<'_>, bucket: BucketId, lock: Option<ObjectLock>) -> CatalogResult<()> {
+/// Records until when the bucket holds a locked version. `trash_bucket` checks this.
+fn record_retention(transaction: &mut Transaction<'_>, bucket: BucketId, lock: Option<ObjectLock>) -> CatalogResult<()> {
     let Some(ObjectLock { retention, legal_hold }) = lock else { return Ok(()) };
     let held = (legal_hold == LegalHold::On).then_some(CatalogTime(u64::MAX));
     for until in held.into_iter().chain(retention.map(|retention| retention.until)) {
@@ -477,20 +475,20 @@ fn remember_retention(transaction: &mut Transaction<'_>, bucket: BucketId, lock:
     Ok(())
 }
 
-/// Every version passes here before it is removed, whoever asks for that, and before anything is written (K3).
+/// Every removal of a version passes this check before it writes anything (K3).
 fn check_removable(version: &VersionRecord, now: CatalogTime, bypasses_governance: bool) -> CatalogResult<()> {
     Ok(version.details.lock.unwrap_or_default().check_removal(now, bypasses_governance)?)
 }
 
-/// The end of every version: lets go of its bytes.
+/// Releases the data of a removed version.
 fn discard(transaction: &mut Transaction<'_>, version: VersionRecord) -> CatalogResult<()> {
     match version.details.body {
         Body::Manifest { id, .. } => {
             let mut manifest = manifest(transaction, id)?;
-            // `manifest` has seen to it that there is one.
+            // `manifest` has checked that the count is positive.
             manifest.references -= 1;
             if manifest.references == 0 {
-                // Its parts stay for the grace, so that those who read it can go on: they look parts up as they come to them (S4).
+                // The parts stay for the grace period, because running reads fetch them as they go (S4).
                 let due = transaction.now().catalog.after(transaction.limits().garbage_grace);
                 transaction.put_record(ABANDONED, due_key(due, id), &AbandonedRecord { bucket: None });
             }
@@ -501,8 +499,9 @@ fn discard(transaction: &mut Transaction<'_>, version: VersionRecord) -> Catalog
     }
 }
 
-/// The bucket that something is to be deleted from. Of one that can be had back nothing goes: whoever asks knows it by the name that it had.
-fn bucket_that_shrinks(transaction: &Transaction<'_>, id: BucketId) -> CatalogResult<BucketRecord> {
+/// Reads the bucket of a deletion. A restorable bucket in the trash is rejected, because the client addressed it by its former
+/// name.
+fn bucket_for_deletion(transaction: &Transaction<'_>, id: BucketId) -> CatalogResult<BucketRecord> {
     let found = bucket_record(transaction, id)?;
     match &found.trashed {
         Some(trashed) if !trashed.is_over => Err(CatalogError::NoSuchBucket),
@@ -511,10 +510,10 @@ fn bucket_that_shrinks(transaction: &Transaction<'_>, id: BucketId) -> CatalogRe
 }
 
 pub(super) fn delete(transaction: &mut Transaction<'_>, request: DeleteVersion) -> CatalogResult<Deleted> {
-    let settings = bucket_that_shrinks(transaction, request.bucket)?;
-    let mut beheaded = Beheaded::default();
-    let deleted = delete_target(transaction, request.bucket, settings.versioning, request.target, &mut beheaded)?;
-    beheaded.settle_all(transaction, request.bucket)?;
+    let settings = bucket_for_deletion(transaction, request.bucket)?;
+    let mut promotions = PendingPromotions::default();
+    let deleted = delete_target(transaction, request.bucket, settings.versioning, request.target, &mut promotions)?;
+    promotions.promote_all(transaction, request.bucket)?;
     Ok(deleted)
 }
 
@@ -523,17 +522,17 @@ pub(super) fn delete_several(
     request: DeleteVersions,
 ) -> CatalogResult<Vec<CatalogResult<Deleted>>> {
     if request.targets.len() > transaction.limits().delete_count_max {
-        return Err(CatalogError::Refused(format!("{} objects to delete at once", request.targets.len())));
+        return Err(CatalogError::Refused(format!("cannot delete {} objects in one request", request.targets.len())));
     }
-    let settings = bucket_that_shrinks(transaction, request.bucket)?;
-    let mut beheaded = Beheaded::default();
+    let settings = bucket_for_deletion(transaction, request.bucket)?;
+    let mut promotions = PendingPromotions::default();
     let outcomes: CatalogResult<_> = request
         .targets
         .into_iter()
         .map(|target| {
             let names_version = target.version_id.is_some();
-            match delete_target(transaction, request.bucket, settings.versioning, target, &mut beheaded) {
-                // Judged before anything was written, so the others may go on.
+            match delete_target(transaction, request.bucket, settings.versioning, target, &mut promotions) {
+                // These errors occur before anything is written, so the other targets can continue.
                 Err(error @ (CatalogError::PreconditionFailed | CatalogError::NoSuchKey)) => Ok(Err(error)),
                 Err(error @ CatalogError::ObjectLock(_)) if names_version => Ok(Err(error)),
                 Err(error) => Err(error),
@@ -541,7 +540,7 @@ pub(super) fn delete_several(
             }
         })
         .collect();
-    beheaded.settle_all(transaction, request.bucket)?;
+    promotions.promote_all(transaction, request.bucket)?;
     outcomes
 }
 
@@ -550,17 +549,17 @@ fn delete_target(
     bucket: BucketId,
     versioning: Versioning,
     target: DeleteTarget,
-    beheaded: &mut Beheaded,
+    promotions: &mut PendingPromotions,
 ) -> CatalogResult<Deleted> {
     let DeleteTarget { key, version_id, condition, bypasses_governance } = target;
     let key = key.as_bytes();
     if version_id.is_none() || condition != WriteCondition::None {
-        beheaded.settle(transaction, bucket, key)?;
+        promotions.promote_key(transaction, bucket, key)?;
     }
     let current = current(transaction, bucket, key)?;
     check(&condition, current.as_ref().map(|stored| stored.version.summary.etag))?;
     match version_id {
-        Some(id) => delete_one(transaction, bucket, key, current, id, bypasses_governance, beheaded),
+        Some(id) => delete_one(transaction, bucket, key, current, id, bypasses_governance, promotions),
         None if versioning == Versioning::Unversioned => {
             let changed = current.is_some();
             if let Some(stored) = current {
@@ -568,11 +567,11 @@ fn delete_target(
             }
             Ok(Deleted { version_id: None, is_delete_marker: false, changed })
         }
-        None => hide(transaction, bucket, key, versioning, current),
+        None => add_delete_marker(transaction, bucket, key, versioning, current),
     }
 }
 
-/// Deletes a version or marker for good.
+/// Permanently deletes a version or marker.
 fn delete_one(
     transaction: &mut Transaction<'_>,
     bucket: BucketId,
@@ -580,7 +579,7 @@ fn delete_one(
     current: Option<Stored>,
     id: VersionId,
     bypasses_governance: bool,
-    beheaded: &mut Beheaded,
+    promotions: &mut PendingPromotions,
 ) -> CatalogResult<Deleted> {
     let has_current = current.is_some();
     let is_delete_marker = match locate(transaction, bucket, key, current, id)? {
@@ -589,15 +588,16 @@ fn delete_one(
         }
         Some(Located::Current(stored)) => {
             remove_current(transaction, bucket, key, stored.version, bypasses_governance)?;
-            beheaded.0.insert(key.to_vec());
+            promotions.0.insert(key.to_vec());
             false
         }
         Some(Located::Noncurrent(row)) => {
             let is_delete_marker = matches!(row, VersionRow::Marker(_));
             remove_noncurrent(transaction, bucket, key, row, bypasses_governance)?;
-            // Without a current version the newest row is a marker: where a version went, that is still there, or the key is among these already.
+            // Without a current version, the newest row is a marker. Removing a version leaves that marker on top, or the key is
+            // already pending.
             if is_delete_marker && !has_current {
-                beheaded.0.insert(key.to_vec());
+                promotions.0.insert(key.to_vec());
             }
             is_delete_marker
         }
@@ -605,8 +605,8 @@ fn delete_one(
     Ok(Deleted { version_id: Some(id), is_delete_marker, changed: true })
 }
 
-/// Puts a delete marker on top of the key's versions.
-fn hide(
+/// Adds a delete marker as the key's newest version.
+fn add_delete_marker(
     transaction: &mut Transaction<'_>,
     bucket: BucketId,
     key: &[u8],

@@ -1,4 +1,4 @@
-//! The zones' incarnations, and the walk over all blobs that follows a loss of memory (B2).
+//! The zones' incarnations, and the scan of all blobs after a zone has lost its data (B2).
 
 use std::ops::Bound;
 
@@ -31,13 +31,13 @@ fn zone_record(reader: &(impl StateReader + ?Sized), zone: ZoneIndex) -> Catalog
 pub(super) fn retire(transaction: &mut Transaction<'_>, request: RetireIncarnation) -> CatalogResult<ZoneView> {
     let before = zone_record(transaction, request.zone)?;
     if request.incarnation < before.incarnation {
-        return Err(CatalogError::Refused(format!("zone {} has incarnation {} already", request.zone, before.incarnation)));
+        return Err(CatalogError::Refused(format!("zone {} already has incarnation {}", request.zone, before.incarnation)));
     }
     if request.incarnation > before.incarnation {
         if request.spares_last_copies {
-            spare_last_copies(transaction, request.zone)?;
+            check_last_copies(transaction, request.zone)?;
         }
-        // A zone that is new to the catalog has no copies to lose. Else the walk begins anew, whether or not one was under way.
+        // A new zone has no copies to lose. Otherwise the scan restarts, even if one was in progress.
         let first = BlobId { session: SessionId(0), counter: 0 };
         let rebuild = (before.incarnation.0 != 0).then(|| RebuildCursor { next: first, since: transaction.now().catalog });
         transaction.put_record(ZONES, zone_key(request.zone), &ZoneRecord { incarnation: request.incarnation, rebuild });
@@ -45,17 +45,19 @@ pub(super) fn retire(transaction: &mut Transaction<'_>, request: RetireIncarnati
     view(transaction)
 }
 
-/// An error where a blob lacks another zone than this one, or may: what this one has of it may be all there is.
-fn spare_last_copies(transaction: &Transaction<'_>, zone: ZoneIndex) -> CatalogResult<()> {
+/// Fails if another zone is or may be missing a blob, because this zone may then hold its last copy.
+fn check_last_copies(transaction: &Transaction<'_>, zone: ZoneIndex) -> CatalogResult<()> {
     let others: ZoneSet = ZoneIndex::ALL.into_iter().filter(|other| *other != zone).collect();
     for other in others.iter() {
         if zone_record(transaction, other)?.rebuild.is_some() {
-            return Err(CatalogError::Refused(format!("zone {other} is being rebuilt, and zone {zone} may have what it lacks")));
+            return Err(CatalogError::Refused(format!(
+                "zone {other} is being rebuilt, and zone {zone} may hold the only copies"
+            )));
         }
     }
     let lacking = ListIncomplete { zones: others, from: None, limit: 1 };
     if !incomplete(transaction, 1, &lacking)?.blobs.is_empty() {
-        return Err(CatalogError::Refused(format!("other zones lack copies that zone {zone} may have")));
+        return Err(CatalogError::Refused(format!("other zones are missing copies that zone {zone} may hold")));
     }
     Ok(())
 }
@@ -72,7 +74,7 @@ pub(super) fn advance(transaction: &mut Transaction<'_>, request: AdvanceRebuild
     let to = request.to.map(blob_key);
     let to = to.as_deref().map_or(Bound::Unbounded, Bound::Included);
     let limit = request.limit.clamp(1, transaction.limits().page_length_max) as usize;
-    // One more than the limit tells where to go on.
+    // One extra row shows where to resume.
     let rows: Vec<_> =
         transaction.range(BLOBS, Bound::Included(from.as_ref()), to).take(limit + 1).collect::<CatalogResult<_>>()?;
     let incarnations = incarnations(transaction)?;
@@ -80,7 +82,7 @@ pub(super) fn advance(transaction: &mut Transaction<'_>, request: AdvanceRebuild
     let mut next = None;
     for (place, (key, value)) in rows.into_iter().enumerate() {
         let id = read_blob_key(&key)?;
-        // Records are long: a commit holds only so many of them.
+        // Blob records are large, so the commit's size is limited too.
         if place == limit || transaction.own_bytes() > super::WRITES_SOFT_MAX {
             next = Some(id);
             break;
@@ -92,7 +94,7 @@ pub(super) fn advance(transaction: &mut Transaction<'_>, request: AdvanceRebuild
             progress.indexed += 1;
         }
     }
-    // At the bound, which need not be the end.
+    // The scan stopped at `to`, which need not be the last blob.
     let next = next.or_else(|| request.to.and_then(successor).map(|next| next.max(cursor.next)));
     progress.finished = next.is_none();
     let rebuild = next.map(|next| RebuildCursor { next, since: cursor.since });

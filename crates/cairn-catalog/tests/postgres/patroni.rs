@@ -196,7 +196,7 @@ async fn a_primary_whose_manager_hangs_is_left_before_its_lock_ends() {
                 (last, answered) = (left, tokio::time::Instant::now());
             }
             // On a machine that is busy with other things.
-            Err(why) if why.contains("does not answer") => {}
+            Err(why) if why.contains("timed out") || why.contains("no response") => {}
             Err(_) => break,
         }
         tokio::time::sleep(Duration::from_millis(200)).await;

@@ -1,15 +1,15 @@
-//! Where questions are answered: a few rows by their keys at once, beside the task that asks; everything that walks over rows on a thread that
-//! may block, and only so many walks at a time.
+//! Chooses the thread on which a query runs. Point reads run on the async runtime. Scans run on blocking threads, and their
+//! concurrency is limited.
 //!
-//! Rows that are in use are in memory, and a change of threads would cost as much as reading them; but nobody can tell beforehand, and a read
-//! of a disk that hangs holds its thread for as long as it likes. So a point read is a task of its own, that whoever asks can stop
-//! waiting for ([`PointRoom`]), and never may such reads hold all threads of the runtime: one thread is always left, and a read that would
-//! need it goes to a thread that may block.
+//! Rows in use are usually cached, so switching threads would cost as much as a point read. But any read may hit a hung disk and
+//! hold its thread indefinitely. A point read is therefore a separate task that the caller can abandon ([`PointReadPool`]). Point
+//! reads never occupy the runtime's last thread; a read that would need it runs on a blocking thread.
 //!
-//! Where a zone's store cannot be read, [`Watched`] tells it apart from what the rows say: another zone's state holds the same, and is asked.
+//! [`MonitoredSnapshot`] distinguishes a failure of a zone's key-value store from an error in the rows. After a failure, the query is
+//! retried in another zone.
 //!
-//! A walk that waits for its turn holds no snapshot, no lock and no thread. One that nobody waits for any more before it begins is not begun; one
-//! that has begun is bounded by its page, and is left to itself where it makes no step for long: its page is read from another zone.
+//! A scan that waits for a permit holds no snapshot, lock or thread, and it does not start if its caller has gone. A running scan
+//! is bounded by its page size. If it stops making progress, it is abandoned and the page is read from another zone.
 
 use std::cell::RefCell;
 use std::ops::Bound;
@@ -20,16 +20,16 @@ use bytes::Bytes;
 use cairn_disk::Executor;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::turns::{Progress, ReadSettings, Reading, StoreTurns, Turns};
+use super::permits::{PendingRead, PermitsByStore, Progress, ReadSettings, StorePermits};
 use crate::embedded::keyvalue::{KeyValue, KeyValueError, Snapshot, Table};
 use crate::state::Query;
 use crate::state::reader::{RowIterator, StateReader};
 use crate::{CatalogError, CatalogResult};
 
-/// Most rows that are named by their keys in one question and still answered at once.
+/// The maximum number of keys in a query that counts as a point read.
 const POINTS_MAX: usize = 4;
 
-/// Whether a question reads a few rows by their keys, which are in memory when they are in use.
+/// Whether a query reads only a few rows by key.
 pub(super) fn is_point_read(query: &Query) -> bool {
     match query {
         Query::GetVersion(_)
@@ -69,19 +69,20 @@ pub(super) fn is_point_read(query: &Query) -> bool {
     }
 }
 
-/// A view of a state that remembers whether its store failed. What a row *says* is another matter: that is the same in every zone.
-pub(super) struct Watched {
+/// A snapshot that remembers whether its key-value store failed. An error in a row's contents does not count, because it is the
+/// same in every zone.
+pub(super) struct MonitoredSnapshot {
     snapshot: Box<dyn Snapshot>,
     progress: Arc<Progress>,
     failed: RefCell<Option<Unreadable>>,
 }
 
-/// Why a store could not be read.
+/// Why a key-value store could not be read.
 #[derive(Debug, Clone)]
 pub struct Unreadable {
-    /// Its bytes are wrong, and stay so; otherwise it may be read later.
+    /// Whether the data is corrupt. Otherwise the failure may be transient.
     pub is_damaged: bool,
-    /// In words, without files' names.
+    /// The error message, without file names.
     pub detail: String,
 }
 
@@ -91,27 +92,27 @@ impl From<Unreadable> for KeyValueError {
     }
 }
 
-impl Watched {
-    /// Every row that is read is a step of this progress.
+impl MonitoredSnapshot {
+    /// Each row that is read counts as a step of `progress`.
     pub(super) fn new(snapshot: Box<dyn Snapshot>, progress: Arc<Progress>) -> Self {
         Self { snapshot, progress, failed: RefCell::default() }
     }
 
-    /// What the store's first failure was, if there was one.
+    /// The store's first failure, if any.
     pub(super) fn failure(&self) -> Option<Unreadable> {
         self.failed.borrow().clone()
     }
 
     fn note(&self, error: KeyValueError) -> CatalogError {
         let is_damaged = matches!(error, KeyValueError::Damaged { .. });
-        // Without the files' names, as everything that may reach clients.
+        // The conversion drops file names, because the message may reach clients.
         let error = CatalogError::from(error);
         self.failed.borrow_mut().get_or_insert_with(|| Unreadable { is_damaged, detail: error.to_string() });
         error
     }
 }
 
-impl StateReader for Watched {
+impl StateReader for MonitoredSnapshot {
     fn get(&self, table: Table, key: &[u8]) -> CatalogResult<Option<Bytes>> {
         self.progress.step();
         Snapshot::get(self.snapshot.as_ref(), table, key).map_err(|error| self.note(error))
@@ -130,83 +131,87 @@ impl StateReader for Watched {
     }
 }
 
-/// Room for reads of a few rows.
-pub(super) struct PointRoom {
+/// Runs point reads.
+pub(super) struct PointReadPool {
     executor: Arc<dyn Executor>,
     settings: ReadSettings,
-    /// The runtime's threads that reads may hold at one time: all but one.
+    /// Permits for the runtime's worker threads, all but one.
     threads: Arc<Semaphore>,
-    turns: Turns,
+    permits: PermitsByStore,
 }
 
-impl PointRoom {
-    /// For the runtime that this is called in.
+impl PointReadPool {
+    /// Uses the current Tokio runtime.
     pub(super) fn new(executor: Arc<dyn Executor>, settings: ReadSettings) -> Self {
         let threads = tokio::runtime::Handle::current().metrics().num_workers().saturating_sub(1);
-        Self { executor, settings, threads: Arc::new(Semaphore::new(threads)), turns: Turns::new(settings.blocking_reads_max) }
+        Self {
+            executor,
+            settings,
+            threads: Arc::new(Semaphore::new(threads)),
+            permits: PermitsByStore::new(settings.blocking_reads_max),
+        }
     }
 
-    /// Begins a read of this state, which may hang. One that is dropped is left to itself when it has begun, and does not begin when it waits
-    /// for its turn.
+    /// Starts a read of `state`. Dropping the result abandons a running read and cancels one that still waits for a permit.
     pub(super) fn start<T: Send + 'static>(
         &self,
         state: &Arc<dyn KeyValue>,
         progress: Arc<Progress>,
         read: impl FnOnce() -> T + Send + 'static,
-    ) -> Reading<T> {
-        let (executor, turns) = (self.executor.clone(), self.turns.of(state));
-        let (reading, mut begin) = Reading::new(progress, turns.clone(), self.settings.hangs_after);
+    ) -> PendingRead<T> {
+        let (executor, permits) = (self.executor.clone(), self.permits.of(state));
+        let (reading, mut task) = PendingRead::new(progress, permits.clone(), self.settings.hangs_after);
         if self.threads.available_permits() == 0 {
-            // All in use, or (in a simulation) none.
-            if let Ok(turn) = turns.free.clone().try_acquire_owned() {
-                executor.spawn_blocking(Box::pin(async move { begin.run(read, turn) }));
+            // All worker threads are in use, or there are none to spare (in a simulation).
+            if let Ok(permit) = permits.free.clone().try_acquire_owned() {
+                executor.spawn_blocking(Box::pin(async move { task.run(read, permit) }));
                 return reading;
             }
         }
         let threads = self.threads.clone();
         tokio::spawn(async move {
             if let Ok(thread) = threads.try_acquire_owned() {
-                return begin.run(read, thread);
+                return task.run(read, thread);
             }
-            let turn = tokio::select! {
+            let permit = tokio::select! {
                 biased;
-                turn = turns.free.clone().acquire_owned() => turn,
-                () = begin.given_up() => return,
+                permit = permits.free.clone().acquire_owned() => permit,
+                () = task.cancelled() => return,
             };
-            if let Ok(turn) = turn {
-                executor.spawn_blocking(Box::pin(async move { begin.run(read, turn) }));
+            if let Ok(permit) = permit {
+                executor.spawn_blocking(Box::pin(async move { task.run(read, permit) }));
             }
         });
         reading
     }
 }
 
-/// Room for walks over rows.
-pub(super) struct ScanRoom {
+/// Runs scans.
+pub(super) struct ScanPool {
     executor: Arc<dyn Executor>,
     settings: ReadSettings,
-    turns: Turns,
+    permits: PermitsByStore,
 }
 
-impl ScanRoom {
+impl ScanPool {
     pub(super) fn new(executor: Arc<dyn Executor>, settings: ReadSettings) -> Self {
-        Self { executor, settings, turns: Turns::new(settings.scans_max) }
+        Self { executor, settings, permits: PermitsByStore::new(settings.scans_max) }
     }
 
-    /// The turns of this state: they are given in the order of asking.
-    pub(super) fn turns(&self, state: &Arc<dyn KeyValue>) -> Arc<StoreTurns> {
-        self.turns.of(state)
+    /// The scan permits of this state, which are granted in FIFO order.
+    pub(super) fn permits(&self, state: &Arc<dyn KeyValue>) -> Arc<StorePermits> {
+        self.permits.of(state)
     }
 
-    /// Begins a walk on a thread that may block. It gives its turn back when it ends.
+    /// Starts a scan on a blocking thread. The permit is released when the scan ends.
     pub(super) fn start<T: Send + 'static>(
         &self,
-        (turns, turn): (Arc<StoreTurns>, OwnedSemaphorePermit),
+        (permits, permit): (Arc<StorePermits>, OwnedSemaphorePermit),
         progress: Arc<Progress>,
-        walk: impl FnOnce() -> T + Send + 'static,
-    ) -> Reading<T> {
-        let (reading, begin) = Reading::new(progress, turns, self.settings.hangs_after);
-        self.executor.spawn_blocking(Box::pin(async move { begin.run(walk, turn) }));
+        scan: impl FnOnce() -> T + Send + 'static,
+    ) -> PendingRead<T> {
+        let (reading, task) = PendingRead::new(progress, permits, self.settings.hangs_after);
+        self.executor.spawn_blocking(Box::pin(async move { task.run(scan, permit) }));
         reading
     }
 }

@@ -6,9 +6,8 @@ fn only(text: &str) -> Config {
     hosts(&settings).expect("hosts").pop().expect("a host")
 }
 
-/// A flow that is silently gone is noticed within seconds, and an operator may say after how many.
 #[test]
-fn flows_that_are_gone_are_noticed() {
+fn tcp_timeouts_are_short_by_default_and_configurable() {
     let seconds = Duration::from_secs;
     let found = |config: &Config| {
         let (timeout, idle) = (config.get_tcp_user_timeout().copied(), config.get_keepalives_idle());
@@ -16,23 +15,23 @@ fn flows_that_are_gone_are_noticed() {
     };
     let usual = only("host=a user=cairn dbname=cairn");
     assert_eq!(found(&usual), (Some(seconds(10)), seconds(10), Some(seconds(5)), Some(3)));
-    let said =
+    let configured =
         only("host=a user=cairn tcp_user_timeout=7 keepalives_idle=60 keepalives_interval=11 keepalives_retries=2 keepalives=0");
-    assert_eq!(found(&said), (Some(seconds(7)), seconds(60), Some(seconds(11)), Some(2)));
-    assert!(!said.get_keepalives());
+    assert_eq!(found(&configured), (Some(seconds(7)), seconds(60), Some(seconds(11)), Some(2)));
+    assert!(!configured.get_keepalives());
 }
 
 #[test]
-fn who_requires_encryption_is_never_connected_in_the_clear() {
+fn required_tls_never_falls_back_to_plain_text() {
     for text in ["host=a sslmode=require", "postgres://a/cairn?sslmode=require", "host=a sslmode=verify-full"] {
         let outcome = hosts(&PostgresSettings::new(ConnectionString::new(text)));
-        assert!(matches!(outcome, Err(Failure::Answer(error)) if error.to_string().contains("postgresql.ca")), "{text}");
+        assert!(matches!(outcome, Err(Failure::Rejected(error)) if error.to_string().contains("postgresql.ca")), "{text}");
     }
     assert_eq!(only("host=a sslmode=disable").get_ssl_mode(), SslMode::Disable);
 }
 
 #[test]
-fn a_connection_string_says_how_long_a_host_may_take() {
+fn the_connection_string_sets_the_connect_timeout() {
     let seconds = |text| only(text).get_connect_timeout().map(Duration::as_secs);
     assert_eq!(["host=a", "host=a connect_timeout=1"].map(seconds), [Some(3), Some(1)]);
 }
@@ -40,9 +39,9 @@ fn a_connection_string_says_how_long_a_host_may_take() {
 #[test]
 fn a_mistyped_connection_string_gets_an_example_and_is_not_repeated() {
     let outcome = hosts(&PostgresSettings::new(ConnectionString::new("hots=a password=hidden")));
-    let Err(Failure::Answer(error)) = outcome else { panic!("it was not refused") };
-    let words = error.to_string();
-    assert!(words.contains("host=a,b,c") && !words.contains("sslmode") && !words.contains("hidden"), "{words}");
+    let Err(Failure::Rejected(error)) = outcome else { panic!("it was not refused") };
+    let message = error.to_string();
+    assert!(message.contains("host=a,b,c") && !message.contains("sslmode") && !message.contains("hidden"), "{message}");
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use crate::{
 
 const SESSION: SessionId = SessionId(77);
 
-/// Whose commit it is; a command that is new has to say so here before this compiles.
+/// The session of a command. The match is exhaustive, so a new command must be classified here.
 fn session_of(command: &Command) -> Option<SessionId> {
     match command {
         Command::PutVersion(request) => Some(request.session),
@@ -24,7 +24,7 @@ fn session_of(command: &Command) -> Option<SessionId> {
         Command::HeartbeatSession(session) | Command::CloseSession(session) => Some(*session),
         Command::TakeLease(request) => Some(request.session),
         Command::ImportRows(request) => Some(request.session),
-        // Lets go of what it holds, and commits nothing on behalf of the session.
+        // Releases a lease, and commits nothing on behalf of the session.
         Command::ReleaseLease(_)
         | Command::ChangeVersion(_)
         | Command::DeleteVersion(_)
@@ -60,7 +60,7 @@ fn session_of(command: &Command) -> Option<SessionId> {
     }
 }
 
-/// P1: nothing is committed on behalf of a session behind its closing, so every commit of a session shares its lock, and a closing has it alone.
+/// P1: a closed session commits nothing, because its commits share a lock that closing takes exclusively.
 #[test]
 fn every_commit_of_a_session_locks_it() {
     let key = cairn_types::ObjectKey::try_from("a".to_owned()).expect("a key");
@@ -98,7 +98,7 @@ fn every_commit_of_a_session_locks_it() {
     for command in &commands {
         assert_eq!(session_of(command), Some(SESSION));
         let locks = Locks::of(command, 5);
-        let shared = locks.is_shared.get(&number(Of::Session, &SESSION.0.to_be_bytes(), 5)).copied();
+        let shared = locks.is_shared.get(&number(Scope::Session, &SESSION.0.to_be_bytes(), 5)).copied();
         assert_eq!(shared, Some(!matches!(command, Command::CloseSession(_))), "{command:?}");
     }
 }

@@ -7,8 +7,8 @@ fn encoded(text: &str) -> String {
     STANDARD.encode(text)
 }
 
-/// What etcd 3.4 answers, as it was written down.
-fn answer(leader: Option<&str>, settings: &str, members: &[(&str, &str)]) -> Value {
+/// A response in the format recorded from etcd 3.4.
+fn response(leader: Option<&str>, settings: &str, members: &[(&str, &str)]) -> Value {
     let leader: Vec<Value> = leader
         .map(|name| json!({ "key": encoded("/service/cairn/leader"), "value": encoded(name), "lease": "7587", "version": "1" }))
         .into_iter()
@@ -35,44 +35,44 @@ const ONE: (&str, &str) =
 const OTHER: (&str, &str) = ("other", r#"{"conn_url":"postgres://10.0.0.2:5432/postgres","state":"running","role":"replica"}"#);
 
 #[test]
-fn reads_who_has_the_lock() {
-    let kept = read(&answer(Some("other"), r#"{"ttl":30}"#, &[ONE, OTHER]), PREFIX).expect("a leader");
+fn reads_the_holder_of_the_leader_lock() {
+    let state = read(&response(Some("other"), r#"{"ttl":30}"#, &[ONE, OTHER]), PREFIX).expect("a leader");
     let connection = "postgres://10.0.0.2:5432/postgres".to_owned();
     let expected =
-        Kept { term: "4".to_owned(), leader: "other".to_owned(), lease: "7587".to_owned(), connection, timeline: None };
-    assert_eq!(kept, expected);
-    assert_eq!(read(&answer(Some("one"), r#"{"pause":false}"#, &[ONE]), PREFIX).expect("a leader").timeline, Some(3));
+        LeaderState { term: "4".to_owned(), leader: "other".to_owned(), lease: "7587".to_owned(), connection, timeline: None };
+    assert_eq!(state, expected);
+    assert_eq!(read(&response(Some("one"), r#"{"pause":false}"#, &[ONE]), PREFIX).expect("a leader").timeline, Some(3));
 }
 
-/// P4: who cannot vouch says so.
+/// P4.
 #[test]
-fn vouches_for_nobody_where_nobody_has_to_have_the_lock() {
+fn confirms_no_leader_without_an_enforced_lock() {
     let refused = [
-        ("nobody has the lock", answer(None, "{}", &[ONE])),
-        ("it is paused", answer(Some("one"), r#"{"pause":true}"#, &[ONE])),
-        ("whatever that means", answer(Some("one"), r#"{"pause":"on"}"#, &[ONE])),
-        ("the settings are none", answer(Some("one"), "ttl: 30", &[ONE])),
-        ("the leader is no member", answer(Some("one"), "{}", &[OTHER])),
-        ("the leader says nothing of himself", answer(Some("one"), "{}", &[("one", "{}")])),
+        ("no member holds the lock", response(None, "{}", &[ONE])),
+        ("Patroni is paused", response(Some("one"), r#"{"pause":true}"#, &[ONE])),
+        ("an unknown value of pause", response(Some("one"), r#"{"pause":"on"}"#, &[ONE])),
+        ("the configuration is not JSON", response(Some("one"), "ttl: 30", &[ONE])),
+        ("the leader is not a member", response(Some("one"), "{}", &[OTHER])),
+        ("the leader has no address", response(Some("one"), "{}", &[("one", "{}")])),
         ("nothing", json!({})),
         ("an error", json!({ "error": "etcdserver: request timed out", "code": 14 })),
     ];
-    for (why, answer) in refused {
-        assert!(read(&answer, PREFIX).is_err(), "{why}");
+    for (case, response) in refused {
+        assert!(read(&response, PREFIX).is_err(), "{case}");
     }
 }
 
 #[tokio::test]
-async fn a_server_is_where_its_member_says() {
+async fn the_leader_is_matched_by_address() {
     let address: SocketAddr = "10.0.0.2:5432".parse().expect("an address");
-    assert!(leads_to("postgres://10.0.0.2:5432/postgres", address).await);
+    assert!(points_to("postgres://10.0.0.2:5432/postgres", address).await);
     for other in
         ["postgres://10.0.0.1:5432/postgres", "postgres://10.0.0.2:5433/postgres", "postgres:///postgres", "nonsense", ""]
     {
-        assert!(!leads_to(other, address).await, "{other}");
+        assert!(!points_to(other, address).await, "{other}");
     }
-    assert!(leads_to("postgres://localhost:77/postgres", "127.0.0.1:77".parse().expect("an address")).await);
-    assert!(leads_to("postgres://[::1]:77/postgres", "[::1]:77".parse().expect("an address")).await);
+    assert!(points_to("postgres://localhost:77/postgres", "127.0.0.1:77".parse().expect("an address")).await);
+    assert!(points_to("postgres://[::1]:77/postgres", "[::1]:77".parse().expect("an address")).await);
     let patroni = |endpoints: &[&str]| {
         let endpoints = endpoints.iter().map(|text| (*text).to_owned()).collect();
         Patroni::new(PatroniSettings { endpoints, namespace: "service".to_owned(), scope: "cairn".to_owned(), tls: None })
@@ -87,22 +87,22 @@ async fn a_server_is_where_its_member_says() {
 }
 
 #[test]
-fn a_port_that_is_mistyped_is_not_taken_for_the_usual_one() {
+fn an_invalid_port_is_not_replaced_by_the_default() {
     let port = |text| Endpoint::of(text).ok().map(|endpoint| endpoint.port);
     assert_eq!(["http://etcd", "https://[::1]", "http://[::1]:7/"].map(port), [Some(2379), Some(2379), Some(7)]);
     assert_eq!(["http://etcd:99999", "http://etcd:238o", "http://me@etcd:1", "http://:1"].map(port), [None; 4]);
 }
 
 #[test]
-fn https_and_an_authority_go_together() {
+fn https_and_a_ca_certificate_require_each_other() {
     let certificate = rcgen::generate_simple_self_signed(["etcd".to_owned()]).expect("a certificate").cert.pem();
-    let authority = TlsSettings::trusting(certificate.as_bytes()).expect("an authority");
+    let authority = TlsSettings::trusting(certificate.as_bytes()).expect("a CA certificate");
     let refusal = |endpoints: [&str; 2], tls| {
         let endpoints = endpoints.map(str::to_owned).into();
         Patroni::new(PatroniSettings { endpoints, namespace: String::new(), scope: String::new(), tls }).err()
     };
-    assert!(refusal(["https://a", "http://b"], None).is_some_and(|words| words.contains("https://a")));
-    assert!(refusal(["https://a", "http://b"], Some(authority.clone())).is_some_and(|words| words.contains("http://b")));
+    assert!(refusal(["https://a", "http://b"], None).is_some_and(|message| message.contains("https://a")));
+    assert!(refusal(["https://a", "http://b"], Some(authority.clone())).is_some_and(|message| message.contains("http://b")));
     assert_eq!(refusal(["https://a", "https://b"], Some(authority)), None);
     assert_eq!(refusal(["http://a", "http://b"], None), None);
 }

@@ -1,14 +1,14 @@
 use super::*;
 use crate::postgres::ConnectionString;
 
-const LIFE: Life = Life { system: 1, timeline: 1, started_us: 1 };
+const INSTANCE: Life = Life { system: 1, timeline: 1, started_us: 1 };
 
 fn primary(host: &str, life: Life) -> Arc<Primary> {
     Arc::new(Primary { place: Place { host: host.to_owned(), port: 5432, address: None }, life })
 }
 
-fn pulse() -> Arc<Pulse> {
-    Pulse::new(&PostgresSettings::new(ConnectionString::new("host=a")))
+fn monitor() -> Arc<PrimaryMonitor> {
+    PrimaryMonitor::new(&PostgresSettings::new(ConnectionString::new("host=a")))
 }
 
 fn beat(sent: Instant, life: Life) -> Beat {
@@ -16,113 +16,115 @@ fn beat(sent: Instant, life: Life) -> Beat {
     Beat { sent, primary: primary("a", life), writes_from: sent, incarnations: None, epoch: 0, time }
 }
 
-fn believe(pulse: &Pulse, sent: Instant, life: Life) {
-    pulse.last.send_replace(Some(beat(sent, life)));
+fn grant_lease(monitor: &PrimaryMonitor, sent: Instant, life: Life) {
+    monitor.last.send_replace(Some(beat(sent, life)));
 }
 
-/// P4: a process that stood still finds an answer and the end of its belief at once. The answer may be one that the server gave when it had been replaced.
+/// P4: a paused process finds a response and an expired lease at once. The server may have been replaced before it responded.
 #[tokio::test]
-async fn an_answer_is_thrown_away_that_came_when_nobody_believed_any_more() {
-    let pulse = pulse();
+async fn a_response_after_the_lease_is_discarded() {
+    let monitor = monitor();
     let now = Instant::now();
-    let other = Life { timeline: 2, ..LIFE };
-    believe(&pulse, now + Duration::from_mins(10), LIFE);
-    assert_eq!(pulse.counted(LIFE, false, async { 5 }).await, Ok(5));
-    assert_eq!(pulse.counted(other, false, async { 5 }).await, Err(NOT_PROVEN), "of a server that is not believed");
-    // The belief ends while the answer is on its way, and who waits hears of both at once.
-    let answered = pulse.counted(LIFE, false, async {
+    let other = Life { timeline: 2, ..INSTANCE };
+    grant_lease(&monitor, now + Duration::from_mins(10), INSTANCE);
+    assert_eq!(monitor.under_lease(INSTANCE, false, async { 5 }).await, Ok(5));
+    assert_eq!(monitor.under_lease(other, false, async { 5 }).await, Err(NOT_PROVEN), "a server without a lease");
+    // The lease expires while the response is in flight, and the caller sees both at once.
+    let response = monitor.under_lease(INSTANCE, false, async {
         tokio::task::yield_now().await;
-        believe(&pulse, now.checked_sub(COUNTS_FOR).expect("an earlier time"), LIFE);
+        grant_lease(&monitor, now.checked_sub(LEASE_DURATION).expect("an earlier time"), INSTANCE);
         5
     });
-    assert_eq!(answered.await, Err(NOT_PROVEN), "the answer was there, and so was the end of the belief");
-    // An answer that never comes is not waited for.
-    believe(&pulse, Instant::now() + Duration::from_mins(10), LIFE);
-    let ended = futures::join!(pulse.counted(LIFE, false, std::future::pending::<()>()), async { pulse.last.send_replace(None) });
+    assert_eq!(response.await, Err(NOT_PROVEN), "the response arrived after the lease expired");
+    // The wait for a response ends with the lease.
+    grant_lease(&monitor, Instant::now() + Duration::from_mins(10), INSTANCE);
+    let ended = futures::join!(monitor.under_lease(INSTANCE, false, std::future::pending::<()>()), async {
+        monitor.last.send_replace(None)
+    });
     assert_eq!(ended.0, Err(NOT_PROVEN));
 }
 
-/// P3: a server is found to acknowledge alone while a write is under way. Whatever it says of that write, it may be alone with it; what it says of the past stands.
+/// P3: the standbys are found missing during a write. That write may have only one copy, but reads stay valid.
 #[tokio::test]
-async fn a_write_under_way_is_not_believed_to_a_server_that_is_alone() {
-    let pulse = pulse();
-    believe(&pulse, Instant::now() + Duration::from_mins(10), LIFE);
-    let found_alone = async {
+async fn a_write_in_flight_fails_when_the_standbys_are_gone() {
+    let monitor = monitor();
+    grant_lease(&monitor, Instant::now() + Duration::from_mins(10), INSTANCE);
+    let standby_lost = async {
         tokio::task::yield_now().await;
-        pulse.is_alone.store(true, Ordering::Release);
+        monitor.has_no_standby.store(true, Ordering::Release);
         5
     };
-    assert_eq!(pulse.counted(LIFE, true, found_alone).await, Err(ALONE));
-    assert_eq!(pulse.counted(LIFE, false, async { 5 }).await, Ok(5));
-    // One that waits for a lock is not waited for.
-    pulse.is_alone.store(false, Ordering::Release);
-    let ended = futures::join!(pulse.counted(LIFE, true, std::future::pending::<()>()), async {
-        pulse.is_alone.store(true, Ordering::Release);
-        pulse.last.send_modify(|_| {});
+    assert_eq!(monitor.under_lease(INSTANCE, true, standby_lost).await, Err(NO_STANDBY));
+    assert_eq!(monitor.under_lease(INSTANCE, false, async { 5 }).await, Ok(5));
+    // A write that waits for a lock is abandoned.
+    monitor.has_no_standby.store(false, Ordering::Release);
+    let ended = futures::join!(monitor.under_lease(INSTANCE, true, std::future::pending::<()>()), async {
+        monitor.has_no_standby.store(true, Ordering::Release);
+        monitor.last.send_modify(|_| {});
     });
-    assert_eq!(ended.0, Err(ALONE));
+    assert_eq!(ended.0, Err(NO_STANDBY));
 }
 
-/// P4: two servers that were promoted without knowing of each other have the same timeline. They are two, and what goes to one is not answered by the belief in the other; and where nobody
-/// says which of them counts, neither does.
+/// P4: two servers that were promoted independently have the same timeline number. A lease on one does not cover the other, and
+/// without a witness neither is used.
 #[tokio::test]
-async fn a_number_of_a_timeline_is_not_a_server() {
-    let (one, other) = (Life { timeline: 2, ..LIFE }, Life { timeline: 2, started_us: 2, ..LIFE });
-    let pulse = pulse();
-    believe(&pulse, Instant::now() + Duration::from_mins(10), one);
-    assert_eq!(pulse.counted(one, false, async { 5 }).await, Ok(5));
-    assert_eq!(pulse.counted(other, false, async { 5 }).await, Err(NOT_PROVEN));
-    pulse.looked(&primary("a", one).place, Some(one));
-    assert!(pulse.believed().is_some() && !pulse.is_replaced(&primary("a", one)), "it is not its own rival");
-    pulse.looked(&primary("b", other).place, Some(other));
-    assert!(pulse.believed().is_none(), "there are two of them");
-    assert!(pulse.is_replaced(&primary("a", one)) && pulse.is_replaced(&primary("b", other)));
-    // As soon as one of them denies it, the other one counts.
-    pulse.looked(&primary("b", other).place, None);
-    assert!(!pulse.is_replaced(&primary("a", one)));
-    // A server of another cluster behind a stale name says nothing about this one.
-    pulse.looked(&primary("c", LIFE).place, Some(Life { system: 9, timeline: 7, started_us: 1 }));
-    assert!(!pulse.is_replaced(&primary("a", one)));
+async fn a_timeline_number_does_not_identify_a_server() {
+    let (one, other) = (Life { timeline: 2, ..INSTANCE }, Life { timeline: 2, started_us: 2, ..INSTANCE });
+    let monitor = monitor();
+    grant_lease(&monitor, Instant::now() + Duration::from_mins(10), one);
+    assert_eq!(monitor.under_lease(one, false, async { 5 }).await, Ok(5));
+    assert_eq!(monitor.under_lease(other, false, async { 5 }).await, Err(NOT_PROVEN));
+    monitor.observe(&primary("a", one).place, Some(one));
+    assert!(monitor.verified_primary().is_some() && !monitor.is_replaced(&primary("a", one)), "a server does not replace itself");
+    monitor.observe(&primary("b", other).place, Some(other));
+    assert!(monitor.verified_primary().is_none(), "there are two primaries");
+    assert!(monitor.is_replaced(&primary("a", one)) && monitor.is_replaced(&primary("b", other)));
+    // As soon as one of them is a standby, the other is usable.
+    monitor.observe(&primary("b", other).place, None);
+    assert!(!monitor.is_replaced(&primary("a", one)));
+    // A server of another cluster behind a stale DNS name is ignored.
+    monitor.observe(&primary("c", INSTANCE).place, Some(Life { system: 9, timeline: 7, started_us: 1 }));
+    assert!(!monitor.is_replaced(&primary("a", one)));
 }
 
-/// P4: a standby that was promoted by mistake stops the service, until it is a standby again: not at its first word, and not for ever.
+/// P4: a standby that was promoted by mistake stops the service until it has been a standby again for a minute.
 #[tokio::test(start_paused = true)]
-async fn a_later_timeline_is_forgotten_that_its_host_denies() {
-    let pulse = pulse();
-    let mistake = primary("b", Life { timeline: 2, started_us: 2, ..LIFE });
-    pulse.looked(&mistake.place, Some(mistake.life));
-    let held = primary("a", LIFE);
-    assert!(pulse.is_replaced(&held));
+async fn a_later_timeline_is_ignored_after_its_server_is_demoted() {
+    let monitor = monitor();
+    let mistake = primary("b", Life { timeline: 2, started_us: 2, ..INSTANCE });
+    monitor.observe(&mistake.place, Some(mistake.life));
+    let held = primary("a", INSTANCE);
+    assert!(monitor.is_replaced(&held));
     for _ in 0..59 {
-        pulse.looked(&mistake.place, None);
-        assert!(pulse.is_replaced(&held), "it may be wrong, and others may believe it");
+        monitor.observe(&mistake.place, None);
+        assert!(monitor.is_replaced(&held), "other gateways may still use the promoted server");
         tokio::time::advance(Duration::from_secs(1)).await;
     }
     tokio::time::advance(Duration::from_secs(2)).await;
-    pulse.looked(&mistake.place, None);
-    assert!(!pulse.is_replaced(&held));
+    monitor.observe(&mistake.place, None);
+    assert!(!monitor.is_replaced(&held));
 }
 
-/// P4: from when a server is written to is decided when it is first seen, and does not go by what the database says later.
+/// P4: the start of writes is decided when a server is first seen, whatever the database reports later.
 #[tokio::test(start_paused = true)]
-async fn writes_begin_once_by_this_gateways_own_clock() {
+async fn the_write_delay_follows_the_gateways_own_clock() {
     let start = Instant::now();
     let seconds = Duration::from_secs;
-    // A gateway that has just been started, on a timeline that has been there for longer than anybody believes another one.
-    let fresh = pulse();
-    assert_eq!(fresh.writes_from(&primary("a", LIFE), seconds(60), start), start);
-    // The same on one that is new; and then the database says that it is newer still, again and again.
-    let fresh = pulse();
-    assert_eq!(fresh.writes_from(&primary("a", LIFE), seconds(0), start), start + seconds(5));
+    // A new gateway, on a timeline that is older than any lease on an earlier one.
+    let fresh = monitor();
+    assert_eq!(fresh.writes_from(&primary("a", INSTANCE), seconds(60), start), start);
+    // The same on a new timeline. Later reports of its age change nothing.
+    let fresh = monitor();
+    assert_eq!(fresh.writes_from(&primary("a", INSTANCE), seconds(0), start), start + seconds(5));
     for age in [0, 0, 3600] {
-        assert_eq!(fresh.writes_from(&primary("a", LIFE), seconds(age), start + seconds(4)), start + seconds(5));
+        assert_eq!(fresh.writes_from(&primary("a", INSTANCE), seconds(age), start + seconds(4)), start + seconds(5));
     }
-    // Started again where it was: nobody else has been promoted. Elsewhere, and of the same number: who knows.
-    let again = Life { started_us: 9, ..LIFE };
+    // A restart at the same endpoint is not a promotion. The same timeline at another endpoint may be one.
+    let again = Life { started_us: 9, ..INSTANCE };
     assert_eq!(fresh.writes_from(&primary("a", again), seconds(60), start + seconds(6)), start + seconds(5));
-    let elsewhere = Life { started_us: 10, ..LIFE };
+    let elsewhere = Life { started_us: 10, ..INSTANCE };
     assert_eq!(fresh.writes_from(&primary("b", elsewhere), seconds(60), start + seconds(7)), start + seconds(12));
-    // One that has served on the timeline before waits, whatever the database says of the new one's age.
-    let next = Life { timeline: 2, started_us: 11, ..LIFE };
+    // A gateway that used the previous timeline always waits, whatever age the database reports.
+    let next = Life { timeline: 2, started_us: 11, ..INSTANCE };
     assert_eq!(fresh.writes_from(&primary("b", next), seconds(3600), start + seconds(20)), start + seconds(25));
 }

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 
 use super::*;
 
-/// P2: a COMMIT that went out before a statement would commit a part. What is sent is sent when a future is first polled.
+/// P2: a COMMIT that overtook a statement would commit half a command. A future sends when it is first polled.
 #[tokio::test]
 async fn sends_in_order_and_drops_none() {
     let sent = Arc::new(Mutex::new(Vec::new()));
@@ -14,7 +14,7 @@ async fn sends_in_order_and_drops_none() {
             let sent = sent.clone();
             async move {
                 sent.lock().push(number);
-                // Answers come in any order, some at once.
+                // Responses arrive in any order, some immediately.
                 for _ in 0..(number * 7) % 11 {
                     tokio::task::yield_now().await;
                 }
@@ -23,22 +23,22 @@ async fn sends_in_order_and_drops_none() {
             .boxed()
         })
         .collect();
-    let answers = in_order(futures).await;
+    let responses = in_order(futures).await;
     assert_eq!(*sent.lock(), (0..100).collect::<Vec<_>>());
     let expected = (0..100).map(|number| if number % 3 == 0 { Err(number) } else { Ok(number) });
-    assert_eq!(answers, expected.collect::<Vec<_>>(), "an error of one leaves the others their answers");
+    assert_eq!(responses, expected.collect::<Vec<_>>(), "one error does not cancel the others");
 }
 
-/// P2: where a statement could not be sent, what was sent before it is not committed without it.
+/// P2: if a statement cannot be sent, the earlier ones are not committed without it.
 #[tokio::test]
-async fn commits_nothing_behind_a_statement_that_was_not_sent() {
+async fn commits_nothing_after_a_statement_that_was_not_sent() {
     for fails_at_once in [false, true] {
         let is_committed = Arc::new(Mutex::new(false));
         let noted = is_committed.clone();
         let sent = async { Ok::<_, ()>(1) }.boxed();
         let refused = async move {
             if !fails_at_once {
-                // Sent, and refused by the server: the COMMIT is on its way by then, and the server makes nothing of it.
+                // Sent and rejected by the server. The COMMIT is already in flight, and the server turns it into a rollback.
                 tokio::task::yield_now().await;
             }
             Err(())
@@ -47,8 +47,8 @@ async fn commits_nothing_behind_a_statement_that_was_not_sent() {
             *noted.lock() = true;
             Ok(3)
         };
-        let (answers, commit) = in_order_and_commit(vec![sent, refused.boxed()], commit.boxed()).await;
-        assert_eq!(answers, [Ok(1), Err(())]);
+        let (responses, commit) = in_order_and_commit(vec![sent, refused.boxed()], commit.boxed()).await;
+        assert_eq!(responses, [Ok(1), Err(())]);
         assert_eq!((*is_committed.lock(), commit), (!fails_at_once, (!fails_at_once).then_some(Ok(3))));
     }
 }
