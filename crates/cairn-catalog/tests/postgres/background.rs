@@ -1,4 +1,4 @@
-//! Background work that several gateways share: what one of them leaves, by dying or by being slow, the others take over.
+//! Background jobs that several gateways share. The others take over the work of one that dies or is slow.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,14 +17,14 @@ use cairn_types::{AccountId, BlobId, BucketId, Incarnation, SessionId, ZoneIndex
 use crate::gateways::{gateway, names, prepare, put};
 use crate::server::{Server, server};
 
-/// Longer than any machine stands still.
+/// Longer than any pause of the test machine.
 const SILENT_FOR: Duration = Duration::from_mins(10);
 
 fn take(name: &str, session: SessionId) -> TakeLease {
     TakeLease { name: name.to_owned(), session, silent_for: SILENT_FOR }
 }
 
-/// Lets catalog time pass.
+/// Advances catalog time.
 async fn pass(server: &Server, schema: &str, duration: Duration) {
     let change = format!("UPDATE {schema}.clock SET catalog_ms = catalog_ms + {}", duration.as_millis());
     server.connect().await.batch_execute(&change).await.expect("a later time");
@@ -37,7 +37,7 @@ fn blob(session: SessionId, counter: u64) -> NewBlob {
     NewBlob { id, content: BlobContent { layout: Layout::ThreeCopies, frame_kind: 1, encryption_key: None, chunks } }
 }
 
-/// Begins an upload, writes parts, reads, completes and copies it; aborts another one, and leaves one open.
+/// Exercises uploads: completes and reads two, aborts one and leaves one open.
 pub async fn use_uploads(catalog: &PostgresCatalog, bucket: BucketId, session: SessionId, next_blob: &mut u64) {
     for name in ["in parts", "in parts", "aborted", "open"] {
         let of = attributes(1);
@@ -61,7 +61,7 @@ pub async fn use_uploads(catalog: &PostgresCatalog, bucket: BucketId, session: S
         }
         catalog.list_parts(ListParts { upload: upload.clone(), after: 1, limit: 1 }).await.expect("parts");
         if name == "aborted" {
-            catalog.abort_upload(upload).await.expect("an abortion");
+            catalog.abort_upload(upload).await.expect("an abort");
             continue;
         }
         catalog.upload_for_completion(upload.clone()).await.expect("parts");
@@ -85,7 +85,7 @@ pub async fn use_uploads(catalog: &PostgresCatalog, bucket: BucketId, session: S
 const UPLOADS: u64 = 30;
 const PARTS: u32 = 5;
 
-/// Uploads that were begun, written and aborted: work for those who take apart.
+/// Creates and aborts uploads, as work for `reap`.
 async fn abandon(catalog: &PostgresCatalog, bucket: BucketId, session: SessionId) {
     let mut counter = 0;
     for upload in 0..UPLOADS {
@@ -102,25 +102,24 @@ async fn abandon(catalog: &PostgresCatalog, bucket: BucketId, session: SessionId
             let request = PutPart { session, upload: upload.clone(), part_number, content, etag: etag(1), checksum: None };
             catalog.put_part(request).await.expect("a part");
         }
-        catalog.abort_upload(upload).await.expect("an abortion");
+        catalog.abort_upload(upload).await.expect("an abort");
     }
 }
 
-/// A queue is taken from by as many as like: none waits for another, none takes what another one has in hand, and what a dead one had in hand is
-/// there for the next.
+/// Reapers do not wait for each other and skip each other's rows. A dead reaper's rows go to the next one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn those_who_take_apart_share_their_queue() {
+async fn reapers_share_their_queue() {
     let server = server();
-    // Whoever waits for a row that is in hand waits for ever, and is found out by this.
+    // A reaper that waited for the locked row would fail with this timeout.
     let settings = PostgresSettings { lock_wait_max: Duration::from_secs(5), ..server.settings("queue") };
     migrate(&settings).await.expect("a schema");
     let gateways = [gateway(settings.clone()), gateway(settings)];
     let (bucket, session) = prepare(&gateways[0], Versioning::Unversioned).await;
     abandon(&gateways[0], bucket, session).await;
-    // Somebody has the first of them in hand, and dies.
-    let somebody = server.connect().await;
-    somebody.batch_execute("BEGIN; SELECT FROM queue.abandoned ORDER BY key LIMIT 1 FOR UPDATE").await.expect("a row");
+    // Another client locks the first row and later dies.
+    let lock_holder = server.connect().await;
+    lock_holder.batch_execute("BEGIN; SELECT FROM queue.abandoned ORDER BY key LIMIT 1 FOR UPDATE").await.expect("a row");
     let reapers = gateways.clone().map(|catalog| {
         tokio::spawn(async move {
             let mut parts = 0;
@@ -141,27 +140,27 @@ async fn those_who_take_apart_share_their_queue() {
     for reaper in reapers {
         taken += reaper.await.expect("a reaper");
     }
-    // Whoever saw nothing more may have been passing over what the other one had in hand.
+    // A reaper may have stopped because it skipped the other one's rows.
     let mut rest = 0;
     while let reaped = gateways[0].reap(Reap { limit: 1000 }).await.expect("a round")
         && reaped.parts > 0
     {
         rest += reaped.parts;
     }
-    assert_eq!(taken + rest, u64::from(PARTS) * (UPLOADS - 1), "all but what somebody has in hand");
-    drop(somebody);
+    assert_eq!(taken + rest, u64::from(PARTS) * (UPLOADS - 1), "all but the locked upload");
+    drop(lock_holder);
     let mut last = 0;
     while last == 0 {
         last = gateways[1].reap(Reap { limit: 1000 }).await.expect("a round").parts;
     }
-    assert_eq!(last, u64::from(PARTS), "what a dead one had in hand");
+    assert_eq!(last, u64::from(PARTS), "the upload that the dead client had locked");
     assert_eq!(crate::violations(&gateways[0]).await, Vec::<String>::new());
     let usage = gateways[0].usage(bucket).await.expect("usage");
     assert_eq!((usage.uploads, usage.parts, usage.part_bytes), (0, 0, 0));
 }
 
-/// Two gateways hold leases. One dies at once, in the middle of what it does: the other has its work as soon as its silence is long enough and no
-/// sooner, its session is closed, and nothing of it is committed behind that (S2).
+/// S2: a gateway with leases dies mid-work. The other gets its leases after the timeout and no sooner. The dead gateway's session
+/// is closed and commits nothing afterwards.
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn the_work_of_a_dead_gateway_is_taken_over() {
@@ -175,12 +174,12 @@ fn the_work_of_a_dead_gateway_is_taken_over() {
         let (bucket, session) = prepare(&survivor, Versioning::Unversioned).await;
         (survivor, bucket, session)
     });
-    let works = ["repair of zone 0", "reap", "collect"];
+    let jobs = ["repair of zone 0", "reap", "collect"];
     let victim = dying.block_on(async {
         let catalog = gateway(settings.clone());
         let session = catalog.open_session(OpenSession { gateway: "victim".to_owned() }).await.expect("a session");
-        for work in works {
-            assert_eq!(catalog.take_lease(take(work, session)).await.expect("a lease").session, session);
+        for job in jobs {
+            assert_eq!(catalog.take_lease(take(job, session)).await.expect("a lease").session, session);
         }
         for writer in 0..8 {
             let catalog = catalog.clone();
@@ -196,37 +195,37 @@ fn the_work_of_a_dead_gateway_is_taken_over() {
         }
         session
     });
-    // Its tasks end where they are, its connections with them: nobody closes its session or gives its leases back.
+    // Its tasks and connections end abruptly, without closing the session or releasing the leases.
     dying.shutdown_background();
     living.block_on(async {
-        assert!(survivor.heartbeat_session(other).await.expect("an answer"));
-        for work in works {
-            let lease = survivor.take_lease(take(work, other)).await.expect("an answer");
-            assert_eq!(lease.session, victim, "nobody knows yet that it is dead");
+        assert!(survivor.heartbeat_session(other).await.expect("a response"));
+        for job in jobs {
+            let lease = survivor.take_lease(take(job, other)).await.expect("a response");
+            assert_eq!(lease.session, victim, "the lease has not timed out yet");
         }
         pass(&server, "leases_of_the_dead", SILENT_FOR).await;
-        assert!(survivor.heartbeat_session(other).await.expect("an answer"));
+        assert!(survivor.heartbeat_session(other).await.expect("a response"));
         let mut tokens = BTreeSet::new();
-        for work in works {
-            let lease = survivor.take_lease(take(work, other)).await.expect("an answer");
-            assert_eq!(lease.session, other, "{work} is nobody's");
+        for job in jobs {
+            let lease = survivor.take_lease(take(job, other)).await.expect("a response");
+            assert_eq!(lease.session, other, "{job} was not taken over");
             assert!(tokens.insert(lease.token));
         }
         let view = survivor.close_silent_sessions(CloseSilentSessions { silent_for: SILENT_FOR }).await.expect("a view");
         assert!(view.is_closed(victim) && !view.is_closed(other));
-        let at_the_closing = names(&survivor, bucket).await;
+        let at_close = names(&survivor, bucket).await;
         let late = crate::gateways::put(bucket, victim, "late", 1, WriteCondition::None);
         assert_eq!(survivor.put_version(late).await, Err(CatalogError::SessionClosed));
         assert_eq!(survivor.take_lease(take("reap", victim)).await, Err(CatalogError::SessionClosed));
-        assert_eq!(names(&survivor, bucket).await, at_the_closing);
+        assert_eq!(names(&survivor, bucket).await, at_close);
         assert_eq!(crate::violations(&survivor).await, Vec::<String>::new());
     });
 }
 
-/// Lanes of connections that are gone do not pile up; and a gateway whose lanes were forgotten under its feet goes on, with every write done once.
+/// The lanes of closed connections expire. A gateway whose lanes expire while in use continues, and each write happens once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn lanes_that_nobody_uses_are_forgotten() {
+async fn unused_lanes_expire() {
     let server = server();
     let settings = server.settings("forgotten_lanes");
     migrate(&settings).await.expect("a schema");
@@ -246,53 +245,52 @@ async fn lanes_that_nobody_uses_are_forgotten() {
         row.get::<_, i64>(0)
     };
     let before = count().await;
-    let mut forgotten = 0;
+    let mut expired = 0;
     loop {
         match one.machine().forget_lanes().await.expect("a round") {
             0 => break,
-            some => forgotten += some,
+            some => expired += some,
         }
     }
-    assert_eq!(forgotten, 2500, "those, and none that is in use");
+    assert_eq!(expired, 2500, "only the unused lanes expire");
     assert!(count().await < before - 2500 + 100, "all but those of connections that were opened since");
-    // As if all gateways had slept for hours.
+    // As if all gateways had been idle for hours.
     observer.batch_execute("UPDATE forgotten_lanes.lanes SET used_ms = 0").await.expect("a change");
-    // A lane with a commit under way is not forgotten.
-    let somebody = server.connect().await;
+    // A lane with a commit in progress does not expire.
+    let lock_holder = server.connect().await;
     let newest = "BEGIN; UPDATE forgotten_lanes.lanes SET fence = fence WHERE id = (SELECT max(id) FROM forgotten_lanes.lanes)";
-    somebody.batch_execute(newest).await.expect("a lane in use");
+    lock_holder.batch_execute(newest).await.expect("a lane in use");
     one.machine().forget_lanes().await.expect("a round");
     assert!(count().await >= 1);
-    drop(somebody);
+    drop(lock_holder);
     for number in 0..20 {
         for (catalog, name) in [(&one, "one"), (&other, "other")] {
-            write(catalog, &format!("{name} {number}")).await.expect("a write over a lane that is there");
+            write(catalog, &format!("{name} {number}")).await.expect("a write on a new lane");
         }
     }
-    // A transaction of several messages, too.
-    other.close_session(session).await.expect("a closing");
+    // The same for a multi-statement transaction.
+    other.close_session(session).await.expect("a close");
     let usage = one.usage(bucket).await.expect("usage");
     assert_eq!((usage.objects, usage.noncurrent_versions), (41, 0));
 }
 
-/// S4: a session that is opened while somebody looks at all of them is not closed. Its gateway writes chunks that nothing names yet, and who takes it for
-/// closed deletes them.
+/// S4: a session that opens while a view is taken does not count as closed. Otherwise its uncommitted chunks would be deleted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn no_view_takes_a_session_for_closed_that_was_just_opened() {
+async fn a_newly_opened_session_never_counts_as_closed() {
     let server = server();
     let settings = server.settings("just_opened");
     migrate(&settings).await.expect("a schema");
-    // Between two questions of the same command there is time to open a session.
+    // The latency leaves time to open a session between two reads of one command.
     let proxy = crate::proxy::Proxy::far(server.socket(), Duration::from_millis(20));
     let far = gateway(PostgresSettings { connection: proxy.connection(), ..settings.clone() });
     let opener = gateway(settings);
-    let is_over = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let is_stopped = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let opened = tokio::spawn({
-        let is_over = is_over.clone();
+        let is_stopped = is_stopped.clone();
         async move {
             let mut opened = Vec::new();
-            while !is_over.load(std::sync::atomic::Ordering::SeqCst) {
+            while !is_stopped.load(std::sync::atomic::Ordering::SeqCst) {
                 opened.push(opener.open_session(OpenSession { gateway: "gateway".to_owned() }).await.expect("a session"));
             }
             opened
@@ -304,7 +302,7 @@ async fn no_view_takes_a_session_for_closed_that_was_just_opened() {
         views.push(far.close_silent_sessions(close).await.expect("a view"));
         views.push(far.sessions().await.expect("a view"));
     }
-    is_over.store(true, std::sync::atomic::Ordering::SeqCst);
+    is_stopped.store(true, std::sync::atomic::Ordering::SeqCst);
     let opened = opened.await.expect("a task");
     assert!(views.last().expect("a view").newest > views.first().expect("a view").newest, "nothing was opened meanwhile");
     for view in &views {
@@ -313,7 +311,8 @@ async fn no_view_takes_a_session_for_closed_that_was_just_opened() {
     }
 }
 
-/// Heartbeats of many gateways do not wait for each other: each of them waits for its standbys, and all of them together would take longer than a heartbeat counts.
+/// Heartbeats of different gateways do not wait for each other. Each waits for the standbys, so in series they would outlast the
+/// lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn heartbeats_do_not_wait_for_each_other() {
@@ -322,26 +321,27 @@ async fn heartbeats_do_not_wait_for_each_other() {
     migrate(&settings).await.expect("a schema");
     let catalog = gateway(settings);
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
-    // Another gateway's heartbeat, which its standbys keep waiting.
+    // Another gateway's heartbeat that is waiting for the standbys.
     let another = server.connect().await;
     another.batch_execute("BEGIN; UPDATE heartbeats.clock SET catalog_ms = catalog_ms + 1").await.expect("a heartbeat");
-    // Until no heartbeat from before counts.
+    // Waits until the lease of every earlier heartbeat has expired.
     tokio::time::sleep(Duration::from_millis(3500)).await;
     let write = crate::gateways::put(bucket, session, "a", 1, WriteCondition::None);
     catalog.put_version(write).await.expect("a write of a gateway whose heartbeats go on");
     another.batch_execute("COMMIT").await.expect("an end");
 }
 
-/// A zone's new life is recorded by who keeps everybody else out who writes blobs. While it waits for one that does not end (a gateway that was stopped in the middle of a transaction), the others go on.
+/// Retiring an incarnation locks out all writers of blobs. While it waits for a gateway that was paused mid-transaction, other
+/// writers continue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn nobody_waits_behind_who_waits_for_a_stopped_gateway() {
+async fn writers_do_not_queue_behind_a_blocked_exclusive_lock() {
     let server = server();
     let settings = PostgresSettings { lock_wait_max: Duration::from_secs(60), ..server.settings("stopped") };
     migrate(&settings).await.expect("a schema");
     let catalog = gateway(PostgresSettings { wait_max: Duration::from_secs(120), ..settings });
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
-    // The zones' lock: see `locks`.
+    // The lock on the zones (see `locks`).
     let zones = xxhash_rust::xxh3::xxh3_64_with_seed(&[], xxhash_rust::xxh3::xxh3_64(b"stopped").wrapping_add(8)).cast_signed();
     let stopped = server.connect().await;
     stopped.batch_execute(&format!("BEGIN; SELECT pg_advisory_xact_lock_shared({zones})")).await.expect("a lock");
@@ -352,7 +352,7 @@ async fn nobody_waits_behind_who_waits_for_a_stopped_gateway() {
     });
     let observer = server.connect().await;
     let waits = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'advisory' AND query LIKE '%begin_commit%')";
-    while !observer.query_one(waits, &[]).await.expect("an answer").get::<_, bool>(0) {
+    while !observer.query_one(waits, &[]).await.expect("a response").get::<_, bool>(0) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     for number in 0..20 {
@@ -360,16 +360,17 @@ async fn nobody_waits_behind_who_waits_for_a_stopped_gateway() {
         let written = tokio::time::timeout(Duration::from_secs(30), catalog.put_version(write)).await;
         written.expect("a write waits for a stopped gateway").expect("a write");
     }
-    assert!(!retiring.is_finished(), "the lock is of something else");
+    assert!(!retiring.is_finished(), "the test holds the wrong lock");
     stopped.batch_execute("COMMIT").await.expect("an end");
-    let view = retiring.await.expect("a task").expect("a new life");
+    let view = retiring.await.expect("a task").expect("a new incarnation");
     assert_eq!(view.incarnations()[0], Incarnation(2));
 }
 
-/// S1, P5: a catalog that has forgotten a session gives its number again. Whoever had it first commits nothing under it any more, does not keep it open, and does not close it.
+/// S1, P5: a catalog that has lost a session reuses its id. The first owner can neither commit under it, nor keep it open, nor
+/// close it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn a_session_number_that_was_given_twice_is_two_sessions() {
+async fn a_reused_session_id_is_a_different_session() {
     let server = server();
     let settings = server.settings("given_twice");
     migrate(&settings).await.expect("a schema");
@@ -380,19 +381,19 @@ async fn a_session_number_that_was_given_twice_is_two_sessions() {
     let forget = "DELETE FROM given_twice.sessions; UPDATE given_twice.meta SET value = int8send(0) WHERE key = 'session'";
     observer.batch_execute(forget).await.expect("an earlier state");
     let again = second.open_session(OpenSession { gateway: "second".to_owned() }).await.expect("a session");
-    assert_eq!(again, session, "it is given again, or this shows nothing");
+    assert_eq!(again, session, "the test needs the id to be reused");
     second.put_version(put(bucket, session, "b", 1, WriteCondition::None)).await.expect("a write of the second");
     let closed = Err(CatalogError::SessionClosed);
     assert_eq!(first.put_version(put(bucket, session, "c", 1, WriteCondition::None)).await.map(|_| ()), closed);
-    // By a transaction of several messages, too.
+    // The same for a multi-statement transaction.
     let additions = AddLocatorsBatch { session, additions: Vec::new() };
     assert_eq!(first.add_locators(additions).await.map(|_| ()), closed);
     assert_eq!(first.take_lease(take("reap", session)).await.map(|_| ()), closed);
     assert_eq!(first.heartbeat_session(session).await, Ok(false));
     first.close_session(session).await.expect("nothing to close");
-    assert_eq!(second.heartbeat_session(session).await, Ok(true), "it was closed by whose it is not");
+    assert_eq!(second.heartbeat_session(session).await, Ok(true), "the former owner closed the new session");
     assert_eq!(names(&second, bucket).await.into_iter().collect::<Vec<_>>(), ["a", "b"]);
-    // Nobody closes everybody's.
+    // No gateway may close all sessions.
     let all = CloseSilentSessions { silent_for: Duration::ZERO };
     assert!(matches!(first.close_silent_sessions(all).await, Err(CatalogError::Refused(_))));
     assert!(first.is_shared());

@@ -1,4 +1,4 @@
-//! A primary and a synchronous standby, the loss of the primary, and what gateways make of it.
+//! How gateways behave when a primary with a synchronous standby is lost.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,42 +19,42 @@ use crate::gateways::{current, gateway, names, prepare, put};
 use crate::proxy::Proxy;
 use crate::server::Server;
 
-/// Writers, what they were told is written, and how much that is.
+/// Concurrent writers that record their acknowledged writes.
 pub struct Writers {
     tasks: Vec<tokio::task::JoinHandle<BTreeMap<String, u64>>>,
     acknowledged: watch::Receiver<u64>,
-    is_over: Arc<AtomicBool>,
+    is_stopped: Arc<AtomicBool>,
 }
 
 impl Writers {
     pub fn start(catalog: &Arc<PostgresCatalog>, bucket: BucketId, session: SessionId) -> Self {
         let (count, acknowledged) = watch::channel(0_u64);
-        let (count, is_over) = (Arc::new(count), Arc::new(AtomicBool::new(false)));
+        let (count, is_stopped) = (Arc::new(count), Arc::new(AtomicBool::new(false)));
         let tasks = (0..8)
             .map(|writer| {
-                let (catalog, count, is_over) = (catalog.clone(), count.clone(), is_over.clone());
+                let (catalog, count, is_stopped) = (catalog.clone(), count.clone(), is_stopped.clone());
                 tokio::spawn(async move {
                     let mut written = BTreeMap::new();
                     for number in 0.. {
-                        if is_over.load(Ordering::SeqCst) {
+                        if is_stopped.load(Ordering::SeqCst) {
                             break;
                         }
                         let name = format!("{writer}/{number}");
                         match catalog.put_version(put(bucket, session, &name, number, WriteCondition::Absent)).await {
                             Ok(done) => drop(written.insert(name, done.sequence)),
-                            // No promise was made, in either direction.
+                            // The write may or may not have happened.
                             Err(CatalogError::OutcomeUnknown(_) | CatalogError::Unavailable(_) | CatalogError::Busy(_)) => {}
                             Err(error) => panic!("{name}: {error}"),
                         }
                         count.send_modify(|count| *count += 1);
-                        // Some are under way at any time; what is written while others wait is judged one by one.
+                        // Keeps some writes in flight, and the total small enough to verify one by one.
                         tokio::time::sleep(Duration::from_millis(10)).await;
                     }
                     written
                 })
             })
             .collect();
-        Self { tasks, acknowledged, is_over }
+        Self { tasks, acknowledged, is_stopped }
     }
 
     pub async fn more(&mut self, count: u64) {
@@ -63,13 +63,13 @@ impl Writers {
     }
 
     pub async fn finish(self) -> BTreeMap<String, u64> {
-        self.is_over.store(true, Ordering::SeqCst);
+        self.is_stopped.store(true, Ordering::SeqCst);
         join_all(self.tasks).await.into_iter().flat_map(|written| written.expect("a writer")).collect()
     }
 }
 
-/// What every write that was acknowledged must be afterwards; and nothing contradicts anything.
-pub async fn judge(catalog: &PostgresCatalog, bucket: BucketId, written: &BTreeMap<String, u64>) {
+/// Checks that every acknowledged write exists and that the rows are consistent.
+pub async fn verify(catalog: &PostgresCatalog, bucket: BucketId, written: &BTreeMap<String, u64>) {
     let listed = names(catalog, bucket).await;
     for (name, sequence) in written {
         assert!(listed.contains(name), "{name} was acknowledged and is gone");
@@ -79,18 +79,18 @@ pub async fn judge(catalog: &PostgresCatalog, bucket: BucketId, written: &BTreeM
     assert_eq!(crate::violations(catalog).await, Vec::<String>::new());
 }
 
-/// The primary crashes, and the standby that has every acknowledged commit takes over: nothing is lost, nothing is done twice, and the same gateway
-/// goes on with the same session.
+/// The primary crashes and its synchronous standby takes over. Nothing is lost or duplicated, and the gateway keeps its session.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn a_crashed_primary_takes_no_acknowledged_write_along() {
+async fn a_primary_crash_loses_no_acknowledged_write() {
     fail_over(Server::crash).await;
 }
 
-/// The primary is cut off from its standby and goes on: it lets gateways in and answers questions. It acknowledges nothing, and is believed nothing.
+/// The primary is cut off from its standby but still accepts connections and queries. It acknowledges nothing, so it gets no
+/// lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn an_isolated_primary_is_left_behind() {
+async fn an_isolated_primary_is_abandoned() {
     fail_over(|_| {}).await;
 }
 
@@ -102,7 +102,7 @@ async fn fail_over(lose: impl Fn(&Server)) {
     let observer = primary.connect().await;
     primary.set(&observer, "synchronous_standby_names", "ANY 1 (*)").await;
     let catalog = gateway(PostgresSettings {
-        // The primary comes first: it is asked first for as long as it lets anybody in.
+        // The old primary comes first, and keeps accepting connections.
         connection: primary.connection_with(&standby),
         wait_max: Duration::from_secs(120),
         ..settings
@@ -115,28 +115,28 @@ async fn fail_over(lose: impl Fn(&Server)) {
     writers.more(100).await;
     let written = writers.finish().await;
     assert!(written.len() >= 100, "{} writes were acknowledged", written.len());
-    judge(&catalog, bucket, &written).await;
-    assert!(!catalog.machine().has_forgotten().await.expect("an answer"), "all that was acknowledged is there, as it attests");
-    // That the old primary, where it lives, has none of what was written since.
+    verify(&catalog, bucket, &written).await;
+    assert!(!catalog.machine().has_forgotten().await.expect("a response"), "the gateway attests that nothing was lost");
+    // The gateway has moved to the new timeline.
     let now = standby.connect().await.query_one("SELECT max(timeline) FROM catalog.timelines", &[]).await.expect("timelines");
     assert_eq!(now.get::<_, i64>(0), 2);
 }
 
-/// Whoever decides which server is the primary, as the test wants it.
+/// A witness that the test controls.
 #[derive(Default)]
 struct Scripted {
-    has_the_right: Mutex<Option<String>>,
-    /// What is known of the server there; where it is, another one that answers there has no right.
+    leader: Mutex<Option<String>>,
+    /// If set, only this server instance is confirmed.
     life: Mutex<Option<Life>>,
 }
 
 impl Scripted {
-    fn gives_the_right_to(&self, host: Option<String>) {
-        *self.has_the_right.lock().expect("a lock") = host;
+    fn elect(&self, host: Option<String>) {
+        *self.leader.lock().expect("a lock") = host;
     }
 
-    /// As Patroni's own answer does: it is about a server that was started then.
-    fn speaks_of(&self, life: Option<Life>) {
+    /// Restricts the confirmation to one server instance.
+    fn restrict_to(&self, life: Option<Life>) {
         *self.life.lock().expect("a lock") = life;
     }
 }
@@ -144,13 +144,13 @@ impl Scripted {
 impl Witness for Scripted {
     fn keeps_its_right(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>> {
         let is_meant = self.life.lock().expect("a lock").is_none_or(|life| life == primary.life);
-        let has_it = is_meant && self.has_the_right.lock().expect("a lock").as_ref() == Some(&primary.place.host);
-        Box::pin(std::future::ready(if has_it { Ok(Duration::from_secs(7)) } else { Err("the manager is dead".to_owned()) }))
+        let has_it = is_meant && self.leader.lock().expect("a lock").as_ref() == Some(&primary.place.host);
+        Box::pin(std::future::ready(if has_it { Ok(Duration::from_secs(7)) } else { Err("Patroni is dead".to_owned()) }))
     }
 }
 
-/// A primary with two standbys, one of which is promoted while the other goes on acknowledging what the old primary commits: its manager has died, it has not,
-/// and nothing cuts it off.
+/// A split brain: one standby is promoted while the other keeps acknowledging the old primary's commits, because only the old
+/// primary's Patroni has died.
 struct Split {
     old: Server,
     new: Server,
@@ -170,8 +170,9 @@ impl Split {
         (Self { old, new, stays, observer }, settings)
     }
 
-    /// That both standbys have whatever the old primary has acknowledged so far: one of them does for an acknowledgement, and it need not be the one that is promoted.
-    async fn all_have_it(&self) {
+    /// Waits until both standbys have every commit so far. One standby suffices for an acknowledgement, and it may not be the
+    /// promoted one.
+    async fn wait_for_both_standbys(&self) {
         let position = self.observer.query_one("SELECT pg_current_wal_flush_lsn()::text", &[]).await.expect("a position");
         let position: String = position.get(0);
         let have = format!("SELECT count(*) FROM pg_stat_replication WHERE replay_lsn >= '{position}'::pg_lsn");
@@ -181,64 +182,65 @@ impl Split {
         .await;
     }
 
-    /// That the old primary lives, and its commits are acknowledged by the standby that has stayed.
-    async fn old_goes_on(&self) {
+    /// Checks that the old primary still commits through the remaining standby.
+    async fn assert_old_primary_commits(&self) {
         self.observer.batch_execute("CREATE TABLE catalog.proof ()").await.expect("a commit that a standby acknowledges");
     }
 }
 
-/// P4: the manager of the primary dies, the primary does not. Its right runs out, and another server is promoted, a while after which the remaining standby still
-/// acknowledges the old one's commits, to throw them away later. By then no gateway believes it: nothing that was acknowledged is lost.
+/// P4: the primary's Patroni dies and the primary keeps running. Its lock expires and another server is promoted, while the
+/// remaining standby still acknowledges commits that will be discarded. No gateway uses the old primary by then, so no
+/// acknowledged write is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn a_primary_without_a_manager_is_left_before_another_one_is_promoted() {
+async fn a_primary_without_patroni_is_abandoned_before_a_promotion() {
     let (split, settings) = Split::prepare().await;
     let witness = Arc::new(Scripted::default());
-    witness.gives_the_right_to(Some(split.old.host()));
+    witness.elect(Some(split.old.host()));
     let catalog = gateway(PostgresSettings { witness: Some(witness.clone()), ..settings });
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
     let mut writers = Writers::start(&catalog, bucket, session);
     writers.more(100).await;
-    // The manager is dead. Its lock runs out only after every answer that counted has ceased to: that is what the witness has promised.
-    witness.gives_the_right_to(None);
+    // Patroni is dead. As the witness promised, its lock outlasts every lease.
+    witness.elect(None);
     for _ in 0..600 {
         if catalog.machine().believed_timeline().is_none() {
             break;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert_eq!(catalog.machine().believed_timeline(), None, "a primary is believed that nobody vouches for");
+    assert_eq!(catalog.machine().believed_timeline(), None, "the gateway uses a primary that the witness does not confirm");
     split.new.promote();
-    split.old_goes_on().await;
-    witness.gives_the_right_to(Some(split.new.host()));
+    split.assert_old_primary_commits().await;
+    witness.elect(Some(split.new.host()));
     writers.more(100).await;
     let written = writers.finish().await;
-    judge(&catalog, bucket, &written).await;
+    verify(&catalog, bucket, &written).await;
     assert_eq!(catalog.machine().believed_timeline(), Some(2));
 }
 
-/// P4, where nobody vouches for a primary: as soon as another server is seen to write a later timeline, the old one is left, however alive it is.
+/// P4, without a witness: the gateway leaves a running primary as soon as it sees another server on a later timeline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn a_later_timeline_anywhere_ends_the_belief_in_an_earlier_one() {
+async fn a_later_timeline_on_any_host_ends_the_lease() {
     let (split, settings) = Split::prepare().await;
-    // The new one is farther away than the old one, which would win every race.
+    // The new primary is farther away, so the old one would win every race.
     let far = Proxy::far(split.new.socket(), Duration::from_millis(10));
     let connection = ConnectionString::new(format!("host={},{} user=cairn dbname=postgres", split.old.host(), far.host()));
     let catalog = gateway(PostgresSettings { connection, ..settings });
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
     catalog.put_version(put(bucket, session, "before", 1, WriteCondition::None)).await.expect("a write");
     assert_eq!(catalog.machine().believed_timeline(), Some(1));
-    split.all_have_it().await;
+    split.wait_for_both_standbys().await;
     split.new.promote();
-    split.old_goes_on().await;
+    split.assert_old_primary_commits().await;
     for _ in 0..600 {
         if catalog.machine().believed_timeline() == Some(2) {
             break;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert_eq!(catalog.machine().believed_timeline(), Some(2), "a server is believed that was replaced");
+    assert_eq!(catalog.machine().believed_timeline(), Some(2), "the gateway uses a replaced primary");
     catalog.put_version(put(bucket, session, "after", 1, WriteCondition::Absent)).await.expect("a write");
     let everywhere = names(&catalog, bucket).await;
     assert_eq!(everywhere.into_iter().collect::<Vec<_>>(), ["after", "before"]);
@@ -251,8 +253,8 @@ async fn a_later_timeline_anywhere_ends_the_belief_in_an_earlier_one() {
     assert_eq!(found, [1, 0], "the write is on the server that was promoted");
 }
 
-/// P4: a primary crashes while a commit waits for its standby, and shows that commit when it is back, although no standby has it. Nobody reads it, for a fail-over could still
-/// take it back; and whoever wrote it is told so only when the standby has it.
+/// P4: a primary crashes while a commit waits for its standby, and shows that commit after its restart. A failover could still
+/// undo it, so no gateway reads or acknowledges it until the standby has it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn a_restarted_primary_shows_nothing_that_its_standby_lacks() {
@@ -270,17 +272,17 @@ async fn a_restarted_primary_shows_nothing_that_its_standby_lacks() {
         tokio::spawn(async move { patient.put_version(request).await })
     };
     let waits = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '%put_version%')";
-    while !observer.query_one(waits, &[]).await.expect("an answer").get::<_, bool>(0) {
+    while !observer.query_one(waits, &[]).await.expect("a response").get::<_, bool>(0) {
         assert!(!write.is_finished(), "a write was acknowledged without a standby");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     primary.crash();
     primary.restart();
     let find = "SELECT count(*) FROM catalog.current_versions WHERE key LIKE '%ghost'::bytea";
-    let shown = primary.connect().await.query_one(find, &[]).await.expect("an answer").get::<_, i64>(0);
-    assert_eq!(shown, 1, "the server itself shows it, or this shows nothing");
-    let hasty = gateway(PostgresSettings { wait_max: Duration::from_secs(4), ..settings });
-    match current(&hasty, bucket, "ghost").await {
+    let shown = primary.connect().await.query_one(find, &[]).await.expect("a response").get::<_, i64>(0);
+    assert_eq!(shown, 1, "the test needs the server to show the commit");
+    let impatient = gateway(PostgresSettings { wait_max: Duration::from_secs(4), ..settings });
+    match current(&impatient, bucket, "ghost").await {
         Err(CatalogError::Unavailable(_)) => {}
         other => panic!("{other:?} was read, and no standby has it"),
     }
@@ -291,10 +293,10 @@ async fn a_restarted_primary_shows_nothing_that_its_standby_lacks() {
     assert_eq!(found.sequence, written.sequence);
 }
 
-/// Waits until the answer is yes.
-pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
+/// Waits until the condition holds.
+pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     for _ in 0..1200 {
-        if is_so().await {
+        if condition().await {
             return;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -302,100 +304,101 @@ pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     panic!("{what}: not within a minute");
 }
 
-/// P5: two gateways in a split that nobody sees to. One writes on the old primary behind the promotion, is told that it is done, and comes over to the new one later, whose clock has gone on all the
-/// while: nothing is wrong by time. It knows better, and nothing is collected.
+/// P5: in an unfenced split brain, one gateway commits on the old primary after the promotion and later moves to the new one. The
+/// new primary's clock has kept running, so time reveals nothing. The gateway detects the loss, and garbage collection pauses.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn a_loss_is_noticed_that_time_does_not_tell() {
+async fn a_loss_is_detected_without_a_clock_rollback() {
     let (split, settings) = Split::prepare().await;
-    let way = Proxy::start(split.old.socket());
-    let late = gateway(PostgresSettings { connection: way.connection(), ..settings.clone() });
+    let proxy = Proxy::start(split.old.socket());
+    let late = gateway(PostgresSettings { connection: proxy.connection(), ..settings.clone() });
     let (bucket, session) = prepare(&late, Versioning::Unversioned).await;
-    split.all_have_it().await;
+    split.wait_for_both_standbys().await;
     split.new.promote();
     let prompt = gateway(PostgresSettings { connection: split.new.connection(), ..settings });
     prompt.put_version(put(bucket, session, "kept", 1, WriteCondition::None)).await.expect("a write");
     late.put_version(put(bucket, session, "lost", 1, WriteCondition::None)).await.expect("a write that is acknowledged");
-    assert_eq!(late.machine().believed_timeline(), Some(1), "it sees the old one only");
-    // The new one's clock is behind nobody's: as if others had beaten there for a minute.
+    assert_eq!(late.machine().believed_timeline(), Some(1), "it sees only the old primary");
+    // The new primary's clock is ahead, as if other gateways had sent heartbeats for a minute.
     let later = "UPDATE catalog.clock SET catalog_ms = catalog_ms + 60000";
     split.new.connect().await.batch_execute(later).await.expect("a later time");
     assert_eq!(
         prompt.machine().generations().await.expect("generations").now,
         1,
-        "who was told nothing of it knows nothing of it"
+        "a gateway without the lost acknowledgement cannot detect the loss"
     );
-    way.lead_to(split.new.socket());
+    proxy.redirect_to(split.new.socket());
     split.old.crash();
     until("the loss", async || prompt.machine().generations().await.expect("generations").now > 1).await;
     let names = names(&late, bucket).await;
-    assert_eq!(names.into_iter().collect::<Vec<_>>(), ["kept"], "it is lost, or this shows nothing");
-    assert!(prompt.machine().has_forgotten().await.expect("an answer"));
+    assert_eq!(names.into_iter().collect::<Vec<_>>(), ["kept"], "the test needs the write to be lost");
+    assert!(prompt.machine().has_forgotten().await.expect("a response"));
     assert!(prompt.sessions().await.expect("a view").generation > 1);
 }
 
-/// P5: a server is promoted while no gateway runs. Nobody can say whether it has what was acknowledged, so nothing is collected until somebody has looked; and everything else goes on.
+/// P5: a server is promoted while no gateway runs, so no gateway can attest that it is complete. Garbage collection pauses until
+/// a review, and everything else continues.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn a_timeline_that_nobody_attests_is_looked_at_first() {
+async fn an_unattested_timeline_needs_a_review() {
     let (split, settings) = Split::prepare().await;
     let before = gateway(settings.clone());
     let (bucket, session) = prepare(&before, Versioning::Unversioned).await;
     before.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
-    split.all_have_it().await;
+    split.wait_for_both_standbys().await;
     drop(before);
     split.old.crash();
     split.new.promote();
     let after = gateway(settings);
     after.put_version(put(bucket, session, "b", 1, WriteCondition::None)).await.expect("a write");
-    assert!(after.machine().has_forgotten().await.expect("an answer"), "nobody knows, and it collects");
+    assert!(after.machine().has_forgotten().await.expect("a response"), "an unattested timeline must pause garbage collection");
     let seen = after.machine().generations().await.expect("generations");
     assert_eq!((seen.now, seen.reviewed, seen.unattested), (1, 1, Some(2)));
-    after.close_session(session).await.expect("a closing");
+    after.close_session(session).await.expect("a close");
     assert!(!after.sessions().await.expect("a view").is_closed(session));
     after.machine().note_reviewed(seen).await.expect("a review");
     assert!(after.sessions().await.expect("a view").is_closed(session));
 }
 
-/// P4: two standbys of one primary are promoted, and neither knows of the other: both write timeline 2. A gateway that goes over from one to the other takes no answer of the first
-/// any more, over whatever connection it still has; and says that the second has forgotten what the first has acknowledged (P5).
+/// P4: two standbys are promoted independently, and both are on timeline 2. A gateway that moves from one to the other accepts no
+/// more responses from the first, on any connection. It also reports that the second lacks the first one's commits (P5).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn two_servers_of_one_timeline_are_two() {
+async fn two_servers_on_the_same_timeline_are_distinguished() {
     let (split, settings) = Split::prepare().await;
     let (one, other) = (&split.new, &split.stays);
     let witness = Arc::new(Scripted::default());
-    witness.gives_the_right_to(Some(split.old.host()));
+    witness.elect(Some(split.old.host()));
     let homes = [&split.old, one, other].map(Server::host).join(",");
     let connection = ConnectionString::new(format!("host={homes} user=cairn dbname=postgres"));
     let catalog = gateway(PostgresSettings { connection, witness: Some(witness.clone()), ..settings });
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
-    split.all_have_it().await;
+    split.wait_for_both_standbys().await;
     split.old.crash();
     for server in [one, other] {
         server.promote();
-        // Alone, each of them: nobody follows it.
+        // Neither has a standby.
         let observer = server.connect().await;
         server.set(&observer, "synchronous_standby_names", "").await;
     }
-    witness.gives_the_right_to(Some(one.host()));
+    witness.elect(Some(one.host()));
     catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     let is_at = |server: &Server| catalog.machine().believed_primary().is_some_and(|primary| primary.place.host == server.host());
     assert!(is_at(one) && catalog.machine().believed_timeline() == Some(2));
-    // The manager that answers there speaks of a server that was started at another moment: it is not this one's.
+    // The witness confirms an instance with another start time, which is not this server.
     let life = catalog.machine().believed_primary().expect("a server").life;
-    witness.speaks_of(Some(Life { started_us: life.started_us + 1, ..life }));
-    until("the end of a belief that nobody shares", async || catalog.machine().believed_primary().is_none()).await;
-    witness.speaks_of(None);
-    witness.gives_the_right_to(Some(other.host()));
+    witness.restrict_to(Some(Life { started_us: life.started_us + 1, ..life }));
+    until("the end of the lease", async || catalog.machine().believed_primary().is_none()).await;
+    witness.restrict_to(None);
+    witness.elect(Some(other.host()));
     until("the other one", async || is_at(other)).await;
     assert_eq!(catalog.machine().believed_timeline(), Some(2));
     match current(&catalog, bucket, "a").await {
         Err(CatalogError::NoSuchKey) => {}
-        answer => panic!("{answer:?} is the first one's"),
+        answer => panic!("{answer:?} came from the first server"),
     }
-    assert!(catalog.machine().has_forgotten().await.expect("an answer"), "what was acknowledged is gone, and nobody says so");
-    // Lanes and what settles by them: no id of the one is an id of the other.
+    assert!(catalog.machine().has_forgotten().await.expect("a response"), "the loss of an acknowledged write was not detected");
+    // The two servers never assign the same lane id.
     let add = "INSERT INTO catalog.lanes (used_ms) SELECT 0 FROM generate_series(1, 100) RETURNING id";
     let mut lanes = std::collections::BTreeSet::new();
     for server in [one, other] {
@@ -405,10 +408,11 @@ async fn two_servers_of_one_timeline_are_two() {
     assert_eq!(lanes.len(), 200);
 }
 
-/// P3: the setting says that commits wait for standbys, and they do not: not all of the server has heard of it. No gateway believes that; one behind a standby that is waited for is served.
+/// P3: the setting says that commits wait for standbys, but they do not, because the checkpointer has not applied it. The gateway
+/// refuses that server until it really waits for a standby.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn a_server_that_does_not_wait_is_not_believed_whatever_its_settings_say() {
+async fn a_server_that_does_not_wait_for_standbys_is_refused() {
     let server = Server::start_strict();
     migrate(&server.settings("catalog")).await.expect("a schema");
     let strict = PostgresSettings { replication: Replication::Required, ..server.settings("catalog") };
@@ -421,25 +425,25 @@ async fn a_server_that_does_not_wait_is_not_believed_whatever_its_settings_say()
     observer.batch_execute("SELECT pg_reload_conf()").await.expect("a reload");
     let is_set = "SELECT current_setting('synchronous_standby_names') <> ''";
     until("the setting", async || observer.query_one(is_set, &[]).await.expect("a setting").get::<_, bool>(0)).await;
-    observer.batch_execute("CREATE TABLE alone ()").await.expect("a commit that waits for nobody");
-    let hasty = gateway(PostgresSettings { wait_max: Duration::from_secs(4), ..strict.clone() });
+    observer.batch_execute("CREATE TABLE alone ()").await.expect("a commit that does not wait");
+    let impatient = gateway(PostgresSettings { wait_max: Duration::from_secs(4), ..strict.clone() });
     let tenant = || CreateTenant { name: "default".parse().expect("a name"), uid: None };
-    match hasty.create_tenant(tenant()).await {
+    match impatient.create_tenant(tenant()).await {
         Err(CatalogError::Unavailable(_)) => {}
-        answer => panic!("{answer:?} of a server that is alone"),
+        answer => panic!("{answer:?} from a server without a standby"),
     }
     signal("-CONT");
     let _standby = server.standby();
     let strict = PostgresSettings { wait_max: Duration::from_secs(120), ..strict };
     let patient = gateway(strict.clone());
-    patient.create_tenant(tenant()).await.expect("an answer that a standby has");
-    // Nobody sees to it that a primary that was replaced acknowledges nothing: what it acknowledged and lost would look like garbage. An operator may give his word.
+    patient.create_tenant(tenant()).await.expect("a replicated commit");
+    // Without a witness, garbage collection is paused unless the administrator declares a watchdog.
     let watched = gateway(PostgresSettings { has_watchdog: true, ..strict.clone() });
     let session = watched.open_session(OpenSession { gateway: "gateway".to_owned() }).await.expect("a session");
-    watched.close_session(session).await.expect("a closing");
+    watched.close_session(session).await.expect("a close");
     assert!(watched.sessions().await.expect("a view").is_closed(session));
-    assert!(!patient.sessions().await.expect("a view").is_closed(session), "it collects what may be somebody's");
-    // An ordinary role is told what standbys have only where it was granted; else nobody could tell.
+    assert!(!patient.sessions().await.expect("a view").is_closed(session), "garbage is collected without a witness or watchdog");
+    // An ordinary role needs a grant to see the state of the standbys.
     let make = "CREATE ROLE ordinary LOGIN; GRANT USAGE ON SCHEMA catalog TO ordinary; GRANT ALL ON ALL TABLES IN SCHEMA catalog TO ordinary; \
                 GRANT ALL ON ALL SEQUENCES IN SCHEMA catalog TO ordinary";
     observer.batch_execute(make).await.expect("a role");
@@ -447,16 +451,17 @@ async fn a_server_that_does_not_wait_is_not_believed_whatever_its_settings_say()
     let ordinary = gateway(PostgresSettings { connection, ..strict });
     match ordinary.create_tenant(tenant()).await {
         Err(CatalogError::Unavailable(reason)) => assert!(reason.contains("pg_read_all_stats"), "{reason}"),
-        answer => panic!("{answer:?} by whoever cannot know"),
+        answer => panic!("{answer:?} for a role that cannot see the standbys"),
     }
     observer.batch_execute("GRANT pg_read_all_stats TO ordinary").await.expect("a grant");
     until("the grant", async || ordinary.machine().believed_timeline().is_some()).await;
 }
 
-/// S2: for a while nobody can be heard of, for the database does not acknowledge; then time goes on at once. Who closes sessions that have been silent gives each of them the time to be heard again.
+/// S2: during an outage no heartbeat commits, and afterwards catalog time jumps. Each session gets time for a new heartbeat
+/// before it is closed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn an_outage_closes_no_session_of_the_living() {
+async fn an_outage_closes_no_live_session() {
     let server = Server::start();
     let settings = PostgresSettings { wait_max: Duration::from_secs(120), ..server.settings("outage") };
     migrate(&settings).await.expect("a schema");
@@ -472,8 +477,8 @@ async fn an_outage_closes_no_session_of_the_living() {
     until("a later time", async || time().await > before + 6_000).await;
     let view = collector.close_silent_sessions(CloseSilentSessions { silent_for }).await.expect("a view");
     assert!(view.newest >= session && !view.is_closed(session), "{view:?}");
-    // One that is silent from then on is closed, all the same.
-    until("a closing", async || {
+    // A session that stays silent is still closed.
+    until("the session is closed", async || {
         let request = CloseSilentSessions { silent_for };
         collector.close_silent_sessions(request).await.expect("a view").is_closed(session)
     })

@@ -1,4 +1,4 @@
-//! Several gateways on one database, and what the way between them and it may do.
+//! Several gateways on one database, with network faults between them and it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub fn gateway(settings: PostgresSettings) -> Arc<PostgresCatalog> {
     Arc::new(PostgresCatalog::new(PostgresMachine::new(settings, Limits::default(), Environment::real().clock)))
 }
 
-/// A bucket and a session, made through this gateway.
+/// Creates a bucket and a session through this gateway.
 pub async fn prepare(catalog: &PostgresCatalog, versioning: Versioning) -> (BucketId, SessionId) {
     let tenant = CreateTenant { name: "default".parse().expect("a name"), uid: None };
     let tenant: TenantId = catalog.create_tenant(tenant).await.expect("a tenant").id;
@@ -33,7 +33,7 @@ pub async fn prepare(catalog: &PostgresCatalog, versioning: Versioning) -> (Buck
     catalog.create_account(CreateAccount { id: owner, tenant, name: "tester".to_owned() }).await.expect("an account");
     for zone in ZoneIndex::ALL {
         let first = RetireIncarnation { zone, incarnation: Incarnation(1), spares_last_copies: false };
-        catalog.retire_incarnation(first).await.expect("a zone's first life");
+        catalog.retire_incarnation(first).await.expect("a zone's first incarnation");
     }
     let request = CreateBucket {
         tenant,
@@ -74,8 +74,7 @@ pub async fn current(catalog: &PostgresCatalog, bucket: BucketId, name: &str) ->
     catalog.get_version(request).await
 }
 
-/// Of writers that race for a key through two gateways, exactly one wins: where no versions are kept (one statement), and where they are (the state
-/// machine).
+/// Exactly one of the writers that race for a key through two gateways wins, with and without versioning.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn one_of_many_racing_writers_wins() {
@@ -103,7 +102,7 @@ async fn one_of_many_racing_writers_wins() {
     }
 }
 
-/// A counter that eight writers raise by compare and swap, through two gateways: no raise is lost, whichever way the writes take.
+/// Eight writers increment a counter by compare-and-swap through two gateways, and no increment is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn no_conditional_write_is_lost() {
@@ -138,8 +137,8 @@ async fn no_conditional_write_is_lost() {
     }
 }
 
-/// Writers into one bucket do not wait for each other's commits: what is counted of a bucket stands in many rows, one for each connection. (Were it one, the writers of
-/// a bucket would wait for each other's standbys, one after the other.)
+/// Writers to one bucket do not wait for each other, because its usage is striped over many rows. With one row, their waits for
+/// the standbys would be serialized.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn writers_into_one_bucket_do_not_wait_for_each_other() {
@@ -153,7 +152,7 @@ async fn writers_into_one_bucket_do_not_wait_for_each_other() {
         tokio::spawn(async move { catalog.put_version(put(bucket, session, &name, 1, WriteCondition::None)).await })
     };
     let observer = server.connect().await;
-    // Until several connections have written: they are kept, and used again.
+    // Writes until several pooled connections have a stripe.
     let stripes = "SELECT count(*) FROM stripes.usage_deltas WHERE objects > 0";
     for round in 0.. {
         join_all((0..8).map(|writer| write(format!("{round}/{writer}")))).await;
@@ -161,13 +160,13 @@ async fn writers_into_one_bucket_do_not_wait_for_each_other() {
             break;
         }
     }
-    // The commit of one of them takes its time.
+    // Simulates one slow commit.
     let slow = server.connect().await;
     let one = "BEGIN; SELECT FROM stripes.usage_deltas WHERE objects > 0 ORDER BY stripe LIMIT 1 FOR UPDATE";
     slow.batch_execute(one).await.expect("a row");
     let mut writers: Vec<_> = (0..8).map(|writer| write(format!("beside/{writer}"))).collect();
     while writers.iter().filter(|writer| !writer.is_finished()).count() > 1 {
-        // Where all wait for one row, this goes on until they give up, and fails below.
+        // If all wait for one row, they eventually time out and the test fails below.
         if writers.iter().all(tokio::task::JoinHandle::is_finished) {
             break;
         }
@@ -181,10 +180,10 @@ async fn writers_into_one_bucket_do_not_wait_for_each_other() {
     }
 }
 
-/// S2, P1: once a session is closed, nothing of it is committed any more, whatever was under way.
+/// S2, P1: a closed session commits nothing, including writes that were in flight.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn nothing_commits_behind_the_closing_of_its_session() {
+async fn nothing_commits_after_its_session_is_closed() {
     let server = server();
     let settings = server.settings("closing");
     migrate(&settings).await.expect("a schema");
@@ -200,12 +199,12 @@ async fn nothing_commits_behind_the_closing_of_its_session() {
                 tokio::spawn(async move { writer.put_version(request).await })
             })
             .collect();
-        // Some are done, some under way, some have not begun.
+        // Some writes are done, some are in flight and some have not started.
         for _ in 0..round {
             tokio::task::yield_now().await;
         }
-        closer.close_session(session).await.expect("a closing");
-        let at_the_closing = names(&closer, bucket).await;
+        closer.close_session(session).await.expect("a close");
+        let at_close = names(&closer, bucket).await;
         for result in join_all(writers).await {
             match result.expect("a writer") {
                 Ok(_) => committed += 1,
@@ -213,84 +212,84 @@ async fn nothing_commits_behind_the_closing_of_its_session() {
                 Err(error) => panic!("{error}"),
             }
         }
-        assert_eq!(names(&closer, bucket).await, at_the_closing);
-        assert!(!closer.heartbeat_session(session).await.expect("an answer"));
+        assert_eq!(names(&closer, bucket).await, at_close);
+        assert!(!closer.heartbeat_session(session).await.expect("a response"));
     }
-    assert!(refused > 0, "no write came behind a closing: {committed} before");
+    assert!(refused > 0, "no write came after the close; {committed} came before");
 }
 
-/// P2: a connection that is cut while a commit is on its way, before the server has it or after: every write is answered, took effect once, and is
-/// what the answer says.
+/// P2: a connection is cut during a commit, before or after the server receives it. Every write returns, happens once, and
+/// matches its result.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn settles_commits_whose_answer_is_lost() {
+async fn resolves_commits_whose_response_is_lost() {
     let server = server();
-    // A write is one message.
+    // A fast path write is one message.
     for (schema, versioning) in [("cut_plain", Versioning::Unversioned), ("cut_versions", Versioning::Enabled)] {
         let settings = server.settings(schema);
         migrate(&settings).await.expect("a schema");
         let proxy = Proxy::start(server.socket());
         let through = PostgresSettings { connection: proxy.connection(), ..settings.clone() };
-        let (straight, cut) = (gateway(settings), gateway(through));
-        let (bucket, session) = prepare(&straight, versioning).await;
+        let (direct, cut) = (gateway(settings), gateway(through));
+        let (bucket, session) = prepare(&direct, versioning).await;
         for round in 0..60_u64 {
-            let kind = [Cut::Answer, Cut::Request, Cut::Fatal][usize::try_from(round % 3).expect("a small number")];
-            // So that what is cut is the write, not the opening of a connection.
+            let kind = [Cut::Response, Cut::Request, Cut::Fatal][usize::try_from(round % 3).expect("a small number")];
+            // Warms up a connection, so that the cut hits the write.
             let first = put(bucket, session, "first", round, WriteCondition::None);
             let before = cut.put_version(first).await.expect("a write that nothing cuts").sequence;
             let name = format!("key {round}");
             proxy.cut_after(0, kind);
             let written = cut.put_version(put(bucket, session, &name, round, WriteCondition::Absent)).await.expect("a write");
-            let found = current(&straight, bucket, &name).await.expect("a version").version.summary;
+            let found = current(&direct, bucket, &name).await.expect("a version").version.summary;
             assert_eq!((found.sequence, found.id), (written.sequence, written.version_id), "round {round}");
             assert_eq!(found.last_modified, written.last_modified);
             assert!(found.sequence > before, "R2: the catalog's sequence rises");
         }
         assert!(proxy.cuts() >= 30, "only {} connections were cut", proxy.cuts());
-        assert_eq!(straight.usage(bucket).await.expect("usage").objects, 61);
+        assert_eq!(direct.usage(bucket).await.expect("usage").objects, 61);
     }
 }
 
-/// A flow is silently gone while heartbeats go over another one: its requests are not held by it for as long as the kernel likes. A write is settled, a read asked again,
-/// and places in the pool are free again.
+/// A connection is silently dropped while heartbeats use another. Requests do not wait for TCP's timeout: a write is resolved, a
+/// read is retried, and the pool's slot is freed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn a_flow_that_is_gone_holds_nobody() {
+async fn a_silently_dropped_connection_blocks_no_request() {
     let server = server();
     let settings = server.settings("flow");
     migrate(&settings).await.expect("a schema");
     let proxy = Proxy::start(server.socket());
     let (lock_wait_max, wait_max) = (Duration::from_millis(100), Duration::from_secs(120));
-    // One place: whoever keeps it stops all others.
+    // With one slot, a stuck request blocks all others.
     let through = PostgresSettings { connection: proxy.connection(), connections_max: 1, lock_wait_max, wait_max, ..settings };
     let catalog = gateway(through);
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
     catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
-    // Heartbeats send, too, and one of them may be cut in its place: then another time.
+    // The cut may hit a heartbeat instead, so repeat it.
     for round in 0..3 {
         proxy.cut_after(0, Cut::Flow);
         let name = format!("key {round}");
         let write = catalog.put_version(put(bucket, session, &name, 1, WriteCondition::Absent));
-        let written = tokio::time::timeout(Duration::from_secs(100), write).await.expect("nobody is told").expect("a write");
+        let written = tokio::time::timeout(Duration::from_secs(100), write).await.expect("the write hangs").expect("a write");
         let read =
-            tokio::time::timeout(Duration::from_secs(100), current(&catalog, bucket, &name)).await.expect("nobody is told");
+            tokio::time::timeout(Duration::from_secs(100), current(&catalog, bucket, &name)).await.expect("the read hangs");
         assert_eq!(read.expect("a version").version.summary.sequence, written.sequence);
     }
     assert_eq!(proxy.cuts(), 3);
 }
 
-/// P2: a write is on its way when its gateway is cut off, settles it as not done, and does it again. When it arrives after all, it is refused: it is
-/// done once.
+/// P2: a write is delayed in the network. Its gateway resolves it as not committed and retries. The delayed original is rejected
+/// when it arrives, so the write happens once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn refuses_a_commit_that_arrives_behind_its_settlement() {
+async fn refuses_a_commit_that_arrives_after_it_was_resolved() {
     let server = server();
     let settings = server.settings("late");
     migrate(&settings).await.expect("a schema");
     let proxy = Proxy::start(server.socket());
     let through = PostgresSettings { connection: proxy.connection(), ..settings.clone() };
-    let (straight, late) = (gateway(settings), gateway(through));
-    let (bucket, session) = prepare(&straight, Versioning::Enabled).await;
+    let (direct, late) = (gateway(settings), gateway(through));
+    let (bucket, session) = prepare(&direct, Versioning::Enabled).await;
     let observer = server.connect().await;
     let mut released = 0;
     for round in 0..20_u64 {
@@ -299,33 +298,33 @@ async fn refuses_a_commit_that_arrives_behind_its_settlement() {
         proxy.cut_after(0, Cut::Late);
         let written = late.put_version(put(bucket, session, &name, round, WriteCondition::None)).await.expect("a write");
         released += proxy.release().await;
-        // Until the server has done what arrived late: its connection ends behind it.
+        // Waits until the server has processed the late message.
         let busy = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND pid <> pg_backend_pid() AND query LIKE '%put_version%'";
-        while observer.query_one(busy, &[]).await.expect("an answer").get::<_, i64>(0) > 0 {
+        while observer.query_one(busy, &[]).await.expect("a response").get::<_, i64>(0) > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        let found = current(&straight, bucket, &name).await.expect("a version").version.summary;
+        let found = current(&direct, bucket, &name).await.expect("a version").version.summary;
         assert_eq!((found.sequence, found.id), (written.sequence, written.version_id), "round {round}");
     }
     assert!(released >= 10, "only {released} messages were late");
-    // Every connection but those of the gateways is gone, and with it whatever was late.
-    let usage = straight.usage(bucket).await.expect("usage");
+    // All connections with late messages are closed by now.
+    let usage = direct.usage(bucket).await.expect("usage");
     assert_eq!((usage.objects, usage.noncurrent_versions), (21, 19), "a write was done twice");
 }
 
-/// A gateway is gone in the middle of a transaction, without a word: the way to it is still open for all that the server knows. Its locks are there for ten
-/// seconds, not for ever; then it is settled as not done, and others go on. What arrives after that changes nothing.
+/// A gateway vanishes mid-transaction while its connection stays open. Its locks are released after ten seconds, the commit is
+/// resolved as not done, and others continue. Messages that arrive later change nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL, and waits for it"]
-async fn long_a_transaction_that_nobody_continues_lets_go() {
+async fn long_an_abandoned_transaction_releases_its_locks() {
     let server = server();
     let settings = server.settings("abandoned_transaction");
     migrate(&settings).await.expect("a schema");
     let proxy = Proxy::start(server.socket());
     let through = PostgresSettings { connection: proxy.connection(), ..settings.clone() };
     let settings = PostgresSettings { lock_wait_max: Duration::from_secs(60), wait_max: Duration::from_secs(120), ..settings };
-    let (straight, late) = (gateway(settings), gateway(through));
-    let (bucket, session) = prepare(&straight, Versioning::Enabled).await;
+    let (direct, late) = (gateway(settings), gateway(through));
+    let (bucket, session) = prepare(&direct, Versioning::Enabled).await;
     let request = move || {
         let target =
             DeleteTarget { key: key("a"), version_id: None, condition: WriteCondition::None, bypasses_governance: false };
@@ -335,7 +334,7 @@ async fn long_a_transaction_that_nobody_continues_lets_go() {
     late.delete_versions(request()).await.expect("a marker that nothing cuts");
     let mut held = false;
     for _ in 0..10 {
-        // The second message has the rows and the COMMIT. A heartbeat may come in between.
+        // The second message has the rows and the COMMIT. A heartbeat may be cut instead.
         let before = proxy.cuts();
         proxy.cut_after(1, Cut::Late);
         let catalog = late.clone();
@@ -347,56 +346,56 @@ async fn long_a_transaction_that_nobody_continues_lets_go() {
         }
         held = observer.query_one(idle, &[]).await.expect("a number").get::<_, i64>(0) > 0;
         let write = put(bucket, session, "a", 2, WriteCondition::None);
-        straight.put_version(write).await.expect("a write of the same key by another gateway");
-        deletion.await.expect("a task").expect("an answer").pop().expect("one").expect("a marker");
+        direct.put_version(write).await.expect("a write of the same key by another gateway");
+        deletion.await.expect("a task").expect("a response").pop().expect("one").expect("a marker");
         proxy.release().await;
         if held {
             break;
         }
     }
     assert!(held, "no transaction was left open");
-    assert_eq!(crate::violations(&straight).await, Vec::<String>::new());
+    assert_eq!(crate::violations(&direct).await, Vec::<String>::new());
 }
 
-/// P2, for what is a transaction of several messages: one after the other is cut, the COMMIT included.
+/// P2 for a multi-statement transaction: each message is cut in turn, including the COMMIT.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn settles_transactions_whose_answer_is_lost() {
+async fn resolves_transactions_whose_response_is_lost() {
     let server = server();
     let settings = server.settings("cut_transactions");
     migrate(&settings).await.expect("a schema");
     let proxy = Proxy::start(server.socket());
     let through = PostgresSettings { connection: proxy.connection(), ..settings.clone() };
-    let (straight, cut) = (gateway(settings), gateway(through));
-    let (bucket, session) = prepare(&straight, Versioning::Enabled).await;
+    let (direct, cut) = (gateway(settings), gateway(through));
+    let (bucket, session) = prepare(&direct, Versioning::Enabled).await;
     for round in 0..60_u64 {
-        let kind = [Cut::Answer, Cut::Request, Cut::Fatal][usize::try_from(round % 3).expect("a small number")];
-        // So that what is cut is the transaction, not the opening of a connection.
+        let kind = [Cut::Response, Cut::Request, Cut::Fatal][usize::try_from(round % 3).expect("a small number")];
+        // Warms up a connection, so that the cut hits the transaction.
         let first = put(bucket, session, &format!("key {round}"), round, WriteCondition::None);
         cut.put_version(first).await.expect("a write that nothing cuts");
         let name = key(&format!("key {round}"));
         let target =
             DeleteTarget { key: name.clone(), version_id: None, condition: WriteCondition::Present, bypasses_governance: false };
         proxy.cut_after(round / 2 % 4, kind);
-        let deleted = cut.delete_versions(DeleteVersions { bucket, targets: vec![target] }).await.expect("an answer");
+        let deleted = cut.delete_versions(DeleteVersions { bucket, targets: vec![target] }).await.expect("a response");
         let marker = deleted.first().expect("one answer").as_ref().expect("a marker").version_id.expect("its id");
         let find = GetVersion { bucket, key: name, version_id: Some(marker), part_number: None, with_content: false };
-        match straight.get_version(find).await {
+        match direct.get_version(find).await {
             Err(CatalogError::IsDeleteMarker { version_id, .. }) => assert_eq!(version_id, marker),
             other => panic!("round {round}: {other:?} is the marker that was acknowledged"),
         }
     }
     assert!(proxy.cuts() >= 30, "only {} connections were cut", proxy.cuts());
-    let usage = straight.usage(bucket).await.expect("usage");
+    let usage = direct.usage(bucket).await.expect("usage");
     assert_eq!((usage.objects, usage.noncurrent_versions, usage.delete_markers), (0, 60, 60));
 }
 
-/// P2: a server that stops waiting for its standbys warns and then reports success. The write is answered only once a strict commit behind it
-/// is acknowledged.
+/// P2: a server that stops waiting for its standbys warns and then reports success. The write returns only after a later
+/// synchronous commit is acknowledged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn does_not_take_a_local_commit_for_a_durable_one() {
-    // Of its own: it is made to wait for a standby that there is not.
+    // A separate server, because it is made to wait for a standby that does not exist.
     let server = Arc::new(Server::start());
     let settings = server.settings("local");
     migrate(&settings).await.expect("a schema");
@@ -411,11 +410,11 @@ async fn does_not_take_a_local_commit_for_a_durable_one() {
     };
     let (mut task, mut early) = (write(), 0);
     let pid = loop {
-        if let Some(row) = observer.query_opt(waiting, &[]).await.expect("an answer") {
+        if let Some(row) = observer.query_opt(waiting, &[]).await.expect("a response") {
             break row.get::<_, i32>(0);
         }
         if task.is_finished() {
-            // The server's processes learn of a setting one by one.
+            // The server's processes apply a new setting one by one.
             early += 1;
             assert!(early < 100, "writes do not wait for their standbys: {:?}", task.await);
             task = write();
@@ -423,11 +422,11 @@ async fn does_not_take_a_local_commit_for_a_durable_one() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     };
     let write = task;
-    observer.execute("SELECT pg_cancel_backend($1)", &[&pid]).await.expect("an answer");
-    // The commit stands on this server alone. The gateway leaves that connection, and waits for a server that acknowledges.
+    observer.execute("SELECT pg_cancel_backend($1)", &[&pid]).await.expect("a response");
+    // Only this server has the commit. The gateway drops the connection and waits for a server that acknowledges.
     loop {
-        let left = observer.query_one("SELECT count(*) FROM pg_stat_activity WHERE pid = $1", &[&pid]).await.expect("an answer");
-        assert!(!write.is_finished(), "the write was answered on the word of a server that was alone: {:?}", write.await);
+        let left = observer.query_one("SELECT count(*) FROM pg_stat_activity WHERE pid = $1", &[&pid]).await.expect("a response");
+        assert!(!write.is_finished(), "an unreplicated write was acknowledged: {:?}", write.await);
         if left.get::<_, i64>(0) == 0 {
             break;
         }
@@ -440,10 +439,10 @@ async fn does_not_take_a_local_commit_for_a_durable_one() {
     assert_eq!(catalog.usage(bucket).await.expect("usage").objects, 1);
 }
 
-/// Roles and databases have defaults of their own; the engine's connections do not go by them.
+/// The backend's connections override the defaults of roles and databases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn does_not_go_by_the_settings_of_others() {
+async fn overrides_the_defaults_of_the_role() {
     let server = Arc::new(Server::start());
     let observer = server.connect().await;
     for setting in [
@@ -472,58 +471,58 @@ async fn does_not_go_by_the_settings_of_others() {
     }
 }
 
-/// P4, R1: a primary that cannot have its commits acknowledged (its standbys are gone, or it is the old one) goes on answering questions, and
-/// nobody believes it; when it acknowledges again, it serves again.
+/// P4, R1: a primary whose commits are not acknowledged still responds to queries, but no gateway uses it until it acknowledges
+/// again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn believes_no_primary_that_cannot_commit() {
+async fn uses_no_primary_that_cannot_commit() {
     let server = Arc::new(Server::start());
     let settings = PostgresSettings { wait_max: Duration::from_secs(1), ..server.settings("isolated") };
     migrate(&settings).await.expect("a schema");
     let patient = gateway(PostgresSettings { wait_max: Duration::from_secs(120), ..settings.clone() });
-    let hasty = gateway(settings);
+    let impatient = gateway(settings);
     let (bucket, session) = prepare(&patient, Versioning::Unversioned).await;
     patient.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
-    // So that it has a connection over which it could be answered.
-    current(&hasty, bucket, "a").await.expect("a version");
+    // Gives the gateway an open connection.
+    current(&impatient, bucket, "a").await.expect("a version");
     let observer = server.connect().await;
     server.set(&observer, "synchronous_standby_names", "ANY 1 (nobody)").await;
-    // Its last heartbeat counts for 3 s from when it was sent, which was before the first of those that are stuck.
+    // The last lease lasts 3 s from a heartbeat that was sent before the first stuck one.
     let stuck = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '%beat(%' \
                  AND clock_timestamp() - query_start > '6 s')";
-    while !observer.query_one(stuck, &[]).await.expect("an answer").get::<_, bool>(0) {
+    while !observer.query_one(stuck, &[]).await.expect("a response").get::<_, bool>(0) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    match current(&hasty, bucket, "a").await {
+    match current(&impatient, bucket, "a").await {
         Err(CatalogError::Unavailable(_)) => {}
-        other => panic!("a version of a server that is not believed: {other:?}"),
+        other => panic!("a version from a server without a lease: {other:?}"),
     }
-    match hasty
+    match impatient
         .list_objects(ListObjects { scope: ListScope { bucket, prefix: String::new(), delimiter: None, limit: 1 }, after: None })
         .await
     {
         Err(CatalogError::Unavailable(_)) => {}
-        other => panic!("a listing of a server that is not believed: {other:?}"),
+        other => panic!("a listing from a server without a lease: {other:?}"),
     }
-    // The server itself answers: it is for the gateway to know better.
-    observer.query_one("SELECT count(*) FROM isolated.current_versions", &[]).await.expect("an answer of the server");
+    // The server still responds, so the gateway must do the refusing.
+    observer.query_one("SELECT count(*) FROM isolated.current_versions", &[]).await.expect("a response from the server");
     server.set(&observer, "synchronous_standby_names", "").await;
-    // Who can wait is served as soon as heartbeats come back.
+    // A waiting request is served as soon as heartbeats succeed again.
     current(&patient, bucket, "a").await.expect("a version");
     patient.put_version(put(bucket, session, "b", 1, WriteCondition::None)).await.expect("a write");
 }
 
-/// With TLS asked for, a gateway talks to a server whose certificate is good for the name that it was called by, and to nobody else.
+/// With TLS, a gateway connects only to a server whose certificate is trusted and matches the host name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn verifies_whom_it_talks_to() {
+async fn verifies_the_server_certificate() {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
     let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
     let stranger = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate").cert.pem();
     let (_server, port) = Server::start_with_tls(&certificate, &key);
     let at = |host: &str, trusted: Option<&str>| PostgresSettings {
         replication: cairn_catalog::postgres::Replication::Waived,
-        tls: trusted.map(|pem| TlsSettings::trusting(pem.as_bytes()).expect("an authority")),
+        tls: trusted.map(|pem| TlsSettings::trusting(pem.as_bytes()).expect("a CA certificate")),
         ..PostgresSettings::new(ConnectionString::new(format!("host={host} port={port} user=cairn dbname=postgres")))
     };
     let good = at("localhost", Some(&certificate));
@@ -532,18 +531,18 @@ async fn verifies_whom_it_talks_to() {
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
     catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     for (why, settings) in [
-        ("the authority is another one", at("localhost", Some(&stranger))),
+        ("the CA is not trusted", at("localhost", Some(&stranger))),
         ("the certificate is for another name", at("127.0.0.1", Some(&certificate))),
-        ("the server takes no connections in the clear", at("localhost", None)),
+        ("the server requires TLS", at("localhost", None)),
     ] {
-        assert!(matches!(migrate(&settings).await, Err(CatalogError::Unavailable(_))), "{why}, and it talks");
+        assert!(matches!(migrate(&settings).await, Err(CatalogError::Unavailable(_))), "connected although {why}");
     }
 }
 
-/// Heartbeats that are slow are heartbeats, all the same: a way of more than half a second is no reason to believe nobody.
+/// A latency above the heartbeat interval does not cost the lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn slow_heartbeats_count() {
+async fn slow_heartbeats_keep_the_lease() {
     let server = server();
     let settings = PostgresSettings { wait_max: Duration::from_secs(120), ..server.settings("slow") };
     migrate(&settings).await.expect("a schema");
@@ -551,24 +550,25 @@ async fn slow_heartbeats_count() {
     let (near, far) = (gateway(settings.clone()), gateway(PostgresSettings { connection: proxy.connection(), ..settings }));
     let (bucket, session) = prepare(&near, Versioning::Unversioned).await;
     far.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write, in the end");
-    // From one to the next there is no gap.
+    // The leases overlap without a gap.
     for _ in 0..40 {
-        assert!(far.machine().believed_timeline().is_some(), "it is slow, and it is there");
+        assert!(far.machine().believed_timeline().is_some(), "a slow server lost its lease");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// A gateway that has just found a new primary writes nothing for five seconds; who reads through it does not wait as long, although all connections are wanted by those who would write.
+/// A gateway holds writes back for five seconds on a new primary. Reads do not wait for that, even if the writers want every
+/// connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn writers_who_wait_for_a_new_primary_keep_no_reader_out() {
+async fn writers_that_wait_for_a_new_primary_do_not_block_readers() {
     let server = server();
     let settings = PostgresSettings { connections_max: 1, ..server.settings("new_primary") };
     migrate(&settings).await.expect("a schema");
     let before = gateway(settings.clone());
     let (bucket, session) = prepare(&before, Versioning::Unversioned).await;
     before.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
-    // As if it had been promoted in this moment, or in one that has yet to come.
+    // As if the server had just been promoted.
     let promote = "UPDATE new_primary.timelines SET seen_ms = (SELECT catalog_ms + 3600000 FROM new_primary.clock)";
     server.connect().await.batch_execute(promote).await.expect("a promotion");
     for _ in 0..5 {
@@ -583,21 +583,21 @@ async fn writers_who_wait_for_a_new_primary_keep_no_reader_out() {
         let began = tokio::time::Instant::now();
         current(&fresh, bucket, "a").await.expect("a version");
         let (waited, has_written) = (began.elapsed(), writer.is_finished());
-        // A gateway that has written on it before goes on, whatever its row says.
+        // A gateway that has already written to this server is not affected.
         before.put_version(put(bucket, session, "c", 1, WriteCondition::None)).await.expect("a write");
-        writer.await.expect("a task").expect("a write, behind five seconds");
+        writer.await.expect("a task").expect("a write after five seconds");
         if waited < Duration::from_secs(4) {
             assert!(!has_written, "it has written after {waited:?}");
             return;
         }
     }
-    panic!("who reads waits behind those who may not write yet");
+    panic!("reads wait for writes that are held back");
 }
 
-/// Whoever has stopped waiting was told that nobody knows, and may have written something else since. What had not been sent by then does not come behind that: a client's later write stays the later one.
+/// A caller that stopped waiting may have sent a newer write since. The abandoned command must not start later and overwrite it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn what_nobody_waits_for_any_more_is_not_begun() {
+async fn an_abandoned_command_is_not_started() {
     let server = Arc::new(Server::start());
     let settings = PostgresSettings { wait_max: Duration::from_secs(120), ..server.settings("impatient") };
     migrate(&settings).await.expect("a schema");
@@ -608,24 +608,24 @@ async fn what_nobody_waits_for_any_more_is_not_begun() {
     while catalog.machine().believed_timeline().is_some() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    // Nobody can be written to, so none of these is sent: by one statement, and by the state machine.
+    // There is no verified primary, so neither the fast path write nor the state machine's command is sent.
     let write = catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None));
-    assert!(tokio::time::timeout(Duration::from_millis(300), write).await.is_err(), "it was answered");
+    assert!(tokio::time::timeout(Duration::from_millis(300), write).await.is_err(), "the write returned");
     let target =
         || vec![DeleteTarget { key: key("a"), version_id: None, condition: WriteCondition::None, bypasses_governance: false }];
     let deletion = catalog.delete_versions(DeleteVersions { bucket, targets: target() });
-    assert!(tokio::time::timeout(Duration::from_millis(300), deletion).await.is_err(), "it was answered");
+    assert!(tokio::time::timeout(Duration::from_millis(300), deletion).await.is_err(), "the deletion returned");
     let patient = tokio::spawn({
         let (catalog, write) = (catalog.clone(), put(bucket, session, "a", 2, WriteCondition::None));
         async move { catalog.put_version(write).await }
     });
     server.set(&observer, "synchronous_standby_names", "").await;
-    let written = patient.await.expect("a task").expect("a write that somebody waits for");
-    // Whatever else was waiting for a server has had one.
+    let written = patient.await.expect("a task").expect("the awaited write");
+    // Gives any other waiting command time to run.
     for number in 0..40 {
         catalog.put_version(put(bucket, session, "b", number, WriteCondition::None)).await.expect("a write");
     }
     assert_eq!(current(&catalog, bucket, "a").await.expect("a version").version.summary.sequence, written.sequence);
     let usage = catalog.usage(bucket).await.expect("usage");
-    assert_eq!((usage.objects, usage.noncurrent_versions, usage.delete_markers), (2, 39, 0), "what nobody waited for was done");
+    assert_eq!((usage.objects, usage.noncurrent_versions, usage.delete_markers), (2, 39, 0), "an abandoned command ran");
 }

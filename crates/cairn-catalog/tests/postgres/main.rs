@@ -1,6 +1,6 @@
-//! The catalog on a real PostgreSQL: the conformance suite that every engine runs, and what only several gateways on one database can get wrong.
+//! The catalog on a real PostgreSQL: the conformance suite, and the cases that need several gateways on one database.
 //!
-//! They need PostgreSQL's programs, and are run by `cargo xtask test --only postgres`, or by `-- --ignored`.
+//! The tests need PostgreSQL's programs. Run them with `cargo xtask test --only postgres`, or with `-- --ignored`.
 
 mod background;
 mod failover;
@@ -36,7 +36,7 @@ use futures::future::BoxFuture;
 use self::quota::{WRITERS, concurrent_writes_respect_the_quota};
 use self::server::{Server, server};
 
-/// A catalog in a schema of its own.
+/// A catalog in a separate schema.
 struct OnPostgres {
     server: Arc<Server>,
     schema: String,
@@ -57,13 +57,13 @@ impl OnPostgres {
     }
 }
 
-/// What contradicts what in a catalog's rows.
+/// The violations of the row invariants.
 async fn violations(catalog: &PostgresCatalog) -> Vec<String> {
     let rows = catalog.machine().rows().await.expect("the rows");
     catalog_invariants::violations(model_of(&rows).snapshot().as_ref())
 }
 
-/// A state of these rows.
+/// An in-memory state with these rows.
 fn model_of(rows: &[Write]) -> Model {
     let model = Model::default();
     model.apply(rows, Applied { index: 1, epoch: 1, checksum: 0 }).expect("a state of these rows");
@@ -88,7 +88,7 @@ impl Subject for OnPostgres {
     }
 }
 
-/// R2: in a database whose text is ordered as people order it, keys are still in the order of their bytes.
+/// R2: keys sort by their bytes even in a database with a linguistic collation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn orders_keys_by_their_bytes_whatever_the_locale() {
@@ -102,7 +102,7 @@ async fn orders_keys_by_their_bytes_whatever_the_locale() {
     let (there, driver) = tokio_postgres::connect(&connection, tokio_postgres::NoTls).await.expect("a connection");
     tokio::spawn(driver);
     let order: String = there.query_one(ordered, &[]).await.expect("an order").get(0);
-    assert_eq!(order, "aäbB", "this database orders text by its bytes, and shows nothing");
+    assert_eq!(order, "aäbB", "the test needs a linguistic collation");
     let make = || {
         async {
             let schema = format!("catalog_{}", NEXT_SCHEMA.fetch_add(1, Ordering::SeqCst));
@@ -129,15 +129,15 @@ async fn orders_keys_by_their_bytes_whatever_the_locale() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn conforms() {
-    // Held, so that it serves until the end.
+    // Keeps the server running until the end.
     let _server = server();
     catalog_conformance::run_all(&|| async { Box::new(OnPostgres::new().await) as Box<dyn Subject> }.boxed()).await;
 }
 
-/// A commit does not see those that commit at the same moment, so a bucket may be over its quota by these, and by no more.
+/// A commit does not see concurrent commits, so a bucket may exceed its quota by at most those.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn many_writers_at_once_pass_a_quota_by_no_more_than_themselves() {
+async fn concurrent_writers_exceed_a_quota_by_at_most_their_own_writes() {
     let subject = OnPostgres::new().await;
     concurrent_writes_respect_the_quota(&World::new(&subject).await, WRITERS).await;
     subject.close().await;

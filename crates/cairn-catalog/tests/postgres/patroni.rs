@@ -1,6 +1,6 @@
-//! The witness on the real thing: three members of PostgreSQL under Patroni, whose lock is in etcd.
+//! Tests the witness against three real PostgreSQL members under Patroni and etcd.
 //!
-//! Programs: `CAIRN_ETCD_PROGRAM` and `CAIRN_PATRONI_PROGRAM`, else by their names.
+//! The programs come from `CAIRN_ETCD_PROGRAM` and `CAIRN_PATRONI_PROGRAM`, or else from `PATH`.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -12,15 +12,15 @@ use cairn_catalog::postgres::{ConnectionString, Patroni, PatroniSettings, Postgr
 use cairn_types::records::Versioning;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::failover::{Writers, judge};
+use crate::failover::{Writers, verify};
 use crate::gateways::{gateway, prepare};
 use crate::server::programs;
 
-/// The lowest that Patroni takes, seconds.
+/// The shortest lock TTL that Patroni accepts.
 const LOCK_SECONDS: u64 = 20;
 
 fn free_port(host: &str) -> u16 {
-    // Free now, and most likely still when it is taken.
+    // The port is free now, and most likely still when it is used.
     TcpListener::bind((host, 0)).and_then(|listener| listener.local_addr()).expect("a port").port()
 }
 
@@ -28,7 +28,7 @@ fn tool(variable: &str, name: &str) -> PathBuf {
     std::env::var_os(variable).map_or_else(|| PathBuf::from(name), PathBuf::from)
 }
 
-/// What a member's manager answers.
+/// Sends a GET request to a member's REST API.
 async fn ask(host: &str, port: u16, path: &str) -> String {
     let mut answer = String::new();
     if let Ok(mut connection) = tokio::net::TcpStream::connect((host, port)).await {
@@ -39,7 +39,7 @@ async fn ask(host: &str, port: u16, path: &str) -> String {
     answer
 }
 
-/// A process that ends with its test.
+/// A process that is killed when it is dropped.
 struct Process(Child);
 
 impl Process {
@@ -63,7 +63,7 @@ impl Drop for Process {
     }
 }
 
-/// One PostgreSQL under its manager.
+/// One PostgreSQL server with its Patroni.
 struct Member {
     host: String,
     directory: PathBuf,
@@ -75,7 +75,7 @@ impl Member {
         let directory = home.join(host);
         std::fs::create_dir(&directory).expect("a directory");
         let quick = "\"ttl\": 20, \"loop_wait\": 5, \"retry_timeout\": 5, \"synchronous_mode\": \"quorum\", \"synchronous_mode_strict\": true";
-        // What is JSON is YAML, too.
+        // JSON is valid YAML.
         let configuration = format!(
             r#"{{
                 "scope": "cairn", "name": "{host}",
@@ -98,7 +98,7 @@ impl Member {
         std::fs::write(directory.join("patroni.yml"), configuration).expect("a configuration");
         let patroni = tool("CAIRN_PATRONI_PROGRAM", "patroni");
         let mut command = if crate::server::is_root(home) {
-            // PostgreSQL does not run as root. In a namespace of its own it is called something else, and may still read the manager's program.
+            // PostgreSQL refuses to run as root. A user namespace gives it another uid while Patroni's files stay readable.
             let mut command = Command::new("unshare");
             command.args(["--user", "--map-user=postgres", "--map-group=postgres", "--"]).arg(patroni);
             command
@@ -117,7 +117,7 @@ impl Member {
 impl Drop for Member {
     fn drop(&mut self) {
         let _ = self.manager.0.kill();
-        // Its server outlives its manager.
+        // The server outlives its Patroni.
         let file = self.directory.join("data/postmaster.pid");
         let process = std::fs::read_to_string(file).ok().and_then(|text| text.lines().next().map(str::to_owned));
         if let Some(process) = process {
@@ -126,11 +126,12 @@ impl Drop for Member {
     }
 }
 
-/// P4: the manager of the primary is stopped, the primary is not. Its lock runs out, another server is promoted, and the third goes on acknowledging the old one's commits until it is turned round. No
-/// gateway believes the old one from the moment on at which nobody has the lock, and nothing that was acknowledged is lost.
+/// P4: the primary's Patroni is paused and the primary keeps running. Its lock expires and another server is promoted, while the
+/// third keeps acknowledging the old primary's commits until it is repointed. No gateway uses the old primary once the lock has
+/// expired, and no acknowledged write is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL, etcd and Patroni, and takes a minute"]
-async fn a_primary_whose_manager_hangs_is_left_before_its_lock_ends() {
+async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     let home = tempfile::Builder::new().prefix("cairn-patroni-").tempdir().expect("a directory");
     let (etcd, peers) = (free_port("127.0.0.1"), free_port("127.0.0.1"));
     let directory = home.path().join("etcd");
@@ -169,51 +170,51 @@ async fn a_primary_whose_manager_hangs_is_left_before_its_lock_ends() {
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
     let mut writers = Writers::start(&catalog, bucket, session);
     writers.more(200).await;
-    // Until either of the two others may be elected: a standby that is new is let in step by step.
+    // Waits until both standbys are eligible; Patroni adds new ones to the quorum gradually.
     for attempt in 0.. {
         if ask(hosts[0], api, "/cluster").await.matches("quorum_standby").count() == 2 {
             break;
         }
-        assert!(attempt < 240, "the standbys are not let in: {}", logs());
+        assert!(attempt < 240, "the standbys did not join the quorum: {}", logs());
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     let old = catalog.machine().believed_primary().expect("a primary");
     let leader = members.iter().find(|member| member.host == old.place.host).expect("its member");
-    // For as long as its manager renews the lock there is more than what a heartbeat needs.
-    let right = witness.keeps_its_right(old.clone()).await.expect("its right");
-    assert!(right >= Duration::from_secs(8) && right < Duration::from_secs(LOCK_SECONDS), "{right:?}");
+    // While Patroni renews the lock, its remaining time exceeds a heartbeat's lease.
+    let remaining = witness.keeps_its_right(old.clone()).await.expect("the remaining time");
+    assert!(remaining >= Duration::from_secs(8) && remaining < Duration::from_secs(LOCK_SECONDS), "{remaining:?}");
     let another = hosts.iter().find(|host| **host != old.place.host).expect("another");
     let mut elsewhere = old.clone();
     elsewhere.place.address = Some(format!("{another}:{port}").parse().expect("an address"));
     assert!(witness.keeps_its_right(elsewhere).await.is_err(), "that server has no lock");
     leader.manager.signal("-STOP");
-    // The right that is left never grows again, and when it is gone, so is the belief.
-    let (mut last, mut answered) = (right, tokio::time::Instant::now());
+    // The remaining time never grows again, and the gateway's lease ends before it runs out.
+    let (mut last, mut answered) = (remaining, tokio::time::Instant::now());
     loop {
         match witness.keeps_its_right(old.clone()).await {
             Ok(left) => {
-                assert!(left <= last, "{left:?} of {last:?}: a lock that nobody renews");
+                assert!(left <= last, "{left:?} after {last:?}: the lock was renewed");
                 (last, answered) = (left, tokio::time::Instant::now());
             }
-            // On a machine that is busy with other things.
+            // This happens on a busy machine.
             Err(why) if why.contains("timed out") || why.contains("no response") => {}
             Err(_) => break,
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     let ago = answered.elapsed();
-    assert!(last < Duration::from_secs(3) + ago, "{last:?} were left {ago:?} ago, and nobody has the lock");
+    assert!(last < Duration::from_secs(3) + ago, "{last:?} were left {ago:?} ago, but the lock has expired");
     for attempt in 0.. {
-        let believed = catalog.machine().believed_primary();
-        assert_ne!(believed, Some(old.clone()), "whose lock is gone");
-        if believed.is_some() {
+        let verified = catalog.machine().believed_primary();
+        assert_ne!(verified, Some(old.clone()), "the gateway uses a primary whose lock has expired");
+        if verified.is_some() {
             break;
         }
-        assert!(attempt < 480, "nobody is promoted, or nobody believes him: {}", logs());
+        assert!(attempt < 480, "no server was promoted, or the gateway does not use it: {}", logs());
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
     writers.more(200).await;
     let written = writers.finish().await;
-    judge(&catalog, bucket, &written).await;
-    assert!(!catalog.machine().has_forgotten().await.expect("an answer"), "it has all that was acknowledged");
+    verify(&catalog, bucket, &written).await;
+    assert!(!catalog.machine().has_forgotten().await.expect("a response"), "the new primary has every acknowledged commit");
 }

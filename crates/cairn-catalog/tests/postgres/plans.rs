@@ -1,7 +1,7 @@
-//! How the server does what it is asked: by seeking in an index, however large the tables are.
+//! Checks that every statement seeks in an index, however large the tables are.
 //!
-//! What is judged are the plans of the statements that the engine really sends, those within functions included, as `auto_explain` writes them into the
-//! server's log, with the planner free to choose (the engine's own preference against sequential scans is taken back).
+//! The test examines the plans of the statements that the backend really sends, including those inside functions, as
+//! `auto_explain` logs them. The planner is free to choose: the backend's `enable_seqscan=off` is overridden.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use cairn_types::{AccountId, BlobId, BucketId, SessionId, TenantId};
 use crate::gateways::{current, gateway, prepare, put};
 use crate::server::Server;
 
-/// Tables that grow with what is stored or with who uses it. The others have a row or a few.
+/// The tables that grow with the data or the number of users. The others have only a few rows.
 const LARGE: [&str; 13] = [
     "current_versions",
     "other_versions",
@@ -39,17 +39,17 @@ const LARGE: [&str; 13] = [
     "lanes",
 ];
 
-/// Statements that are few, and read what is small.
-const UNJUDGED: [&str; 2] = ["SET synchronous_commit", "DELETE FROM lanes"];
+/// Rare statements that are exempt.
+const EXEMPT: [&str; 2] = ["SET synchronous_commit", "DELETE FROM lanes"];
 
-/// Blocks of 8 KiB that a statement may touch, whatever the size of the tables: a page of 1,000 objects that were written in another order than that of
-/// their names takes one for each, and a connection's first statements read the server's own catalogs.
+/// The maximum number of 8 KiB blocks that a statement may touch, whatever the table sizes. A page of 1,000 objects that were not
+/// written in key order needs one for each, and a connection's first statements read the system catalogs.
 const BLOCKS_MAX: u64 = 1500;
 
-const WATCHED: &str = "-c session_preload_libraries=auto_explain -c auto_explain.log_min_duration=0 -c auto_explain.log_analyze=on \
+const EXPLAIN_OPTIONS: &str = "-c session_preload_libraries=auto_explain -c auto_explain.log_min_duration=0 -c auto_explain.log_analyze=on \
     -c auto_explain.log_buffers=on -c auto_explain.log_timing=off -c auto_explain.log_nested_statements=on -c enable_seqscan=on";
 
-/// Tables of a size at which reading all of one costs more than seeking in it.
+/// At this size, a sequential scan costs more than a seek.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn seeks_in_tables_of_20_000_rows() {
@@ -68,7 +68,7 @@ async fn seeks(rows: u32) {
     migrate(&settings).await.expect("a schema");
     let catalog = gateway(settings.clone());
     let (plain, session) = prepare(&catalog, Versioning::Unversioned).await;
-    let tenant = catalog.tenant_by_name("default".to_owned()).await.expect("an answer").expect("a tenant").id;
+    let tenant = catalog.tenant_by_name("default".to_owned()).await.expect("a response").expect("a tenant").id;
     let kept = CreateBucket {
         tenant,
         name: "kept".parse().expect("a name"),
@@ -94,21 +94,21 @@ async fn seeks(rows: u32) {
     let mut user = User { catalog, session, tenant, buckets: [plain, kept, enabled], next_blob: 0 };
     user.use_everything().await;
     fill(&server, rows, plain, enabled).await;
-    // From now on all that the engine asks is explained.
-    let watched = format!("{} options='{WATCHED}'", server.connection_text());
+    // From here on, every statement is explained.
+    let watched = format!("{} options='{EXPLAIN_OPTIONS}'", server.connection_text());
     let watched = PostgresSettings { connection: ConnectionString::new(watched), ..settings };
     let before = server.log().len();
     user.catalog = gateway(watched);
-    // Twice: the first time the gateway does not know the zones' incarnations yet.
+    // Twice, because at first the gateway does not know the zones' incarnations.
     for _ in 0..2 {
         user.use_everything().await;
         tokio::time::sleep(Duration::from_millis(1100)).await;
     }
     user.catalog.machine().forget_lanes().await.expect("a round");
-    judge(server.log().get(before..).expect("a log that grows"));
+    verify(server.log().get(before..).expect("a log that grows"));
 }
 
-/// Fills the tables with copies of what is there.
+/// Fills the tables with copies of existing rows.
 async fn fill(server: &Server, rows: u32, plain: BucketId, enabled: BucketId) {
     let observer = server.connect().await;
     let some = rows / 4;
@@ -160,7 +160,7 @@ async fn fill(server: &Server, rows: u32, plain: BucketId, enabled: BucketId) {
             "INSERT INTO bucket_names SELECT int8send(1::bigint << 50) || convert_to('bulk-' || n, 'UTF8'), value FROM generate_series(1, {some}) n, \
              (SELECT value FROM bucket_names LIMIT 1) t"
         ),
-        // Few are open at a time, and few connections are: but more than one reads at once.
+        // Sessions and connections are few, but can exceed one fetch.
         "INSERT INTO sessions SELECT int8send(n::bigint << 40), 0, value FROM generate_series(1, 3000) n, (SELECT value FROM sessions LIMIT 1) t".to_owned(),
         "INSERT INTO lanes (used_ms) SELECT catalog_ms FROM clock, generate_series(1, 3000)".to_owned(),
         "VACUUM ANALYZE".to_owned(),
@@ -213,7 +213,7 @@ impl User {
         for (name, version_id, sequence) in [("small", small.version_id, small.sequence), ("blob", blob.id, blob.sequence)] {
             current(&catalog, bucket, name).await.expect("a version");
             let source = SourceVersion { bucket, key: key(name), version_id, sequence };
-            assert!(catalog.version_exists(source.clone()).await.expect("an answer"));
+            assert!(catalog.version_exists(source.clone()).await.expect("a response"));
             let (key, attributes, condition) = (key(&format!("copy of {name}")), attributes(1), WriteCondition::None);
             let copy = CopyVersion { session, source, bucket, key, attributes, condition };
             catalog.copy_version(copy).await.expect("a copy");
@@ -229,7 +229,7 @@ impl User {
         catalog.delete_version(DeleteVersion { bucket, target: target("blob", None) }).await.expect("a deletion");
         let targets = vec![target("copy of small", None), target("copy of blob", None), target("nothing", None)];
         catalog.delete_versions(DeleteVersions { bucket, targets }).await.expect("deletions");
-        // Whatever comes next finds something.
+        // Leaves an object for the following steps.
         catalog.put_version(put(bucket, session, "small", 3, WriteCondition::None)).await.expect("a write");
         catalog.usage(bucket).await.expect("usage");
     }
@@ -260,11 +260,11 @@ impl User {
         };
         let name = || AccessKeyName { access_key_id: "KEY".to_owned() };
         let _ = catalog.create_access_key(new).await;
-        catalog.access_key(name()).await.expect("an answer").expect("a key");
+        catalog.access_key(name()).await.expect("a response").expect("a key");
         let request = ListAccessKeys { account: Some(AccountId([7; 32])), after: None, limit: 10 };
         catalog.list_access_keys(request).await.expect("keys");
         let bucket = "kept".parse().expect("a name");
-        catalog.bucket_by_name(self.tenant, bucket).await.expect("an answer").expect("a bucket");
+        catalog.bucket_by_name(self.tenant, bucket).await.expect("a response").expect("a bucket");
         let request = ListBuckets { tenant: self.tenant, prefix: String::new(), after: None, limit: 10 };
         catalog.list_buckets(request).await.expect("buckets");
         catalog.settings_epoch().await.expect("an epoch");
@@ -273,7 +273,7 @@ impl User {
 
     async fn work_in_the_background(&self) {
         let (catalog, session) = (&self.catalog, self.session);
-        assert!(catalog.heartbeat_session(session).await.expect("an answer"));
+        assert!(catalog.heartbeat_session(session).await.expect("a response"));
         let (name, silent_for) = ("repair".to_owned(), Duration::from_hours(1));
         catalog.take_lease(TakeLease { name, session, silent_for }).await.expect("a lease");
         let view = catalog
@@ -292,7 +292,7 @@ impl User {
     }
 }
 
-/// A statement with its plan, as the log has it.
+/// A statement and its plan from the log.
 struct Explained<'a> {
     text: &'a str,
     lines: Vec<&'a str>,
@@ -315,7 +315,7 @@ fn explained(log: &str) -> Vec<Explained<'_>> {
     all
 }
 
-/// Which table a line's node reads, where it does.
+/// The table that a plan line scans, if any.
 fn table_of<'a>(line: &'a str, kinds: &[&str]) -> Option<&'a str> {
     let kind = kinds.iter().find(|kind| line.contains(**kind))?;
     let rest = line.split_once(kind)?.1;
@@ -323,21 +323,21 @@ fn table_of<'a>(line: &'a str, kinds: &[&str]) -> Option<&'a str> {
     rest.split([' ', '(']).find(|word| !word.is_empty() && *word != "on")
 }
 
-fn number_behind(line: &str, word: &str) -> u64 {
+fn number_after(line: &str, word: &str) -> u64 {
     let digits = line.split_once(word).map(|(_, rest)| rest.chars().take_while(char::is_ascii_digit).collect::<String>());
     digits.and_then(|digits| digits.parse().ok()).unwrap_or_default()
 }
 
-fn judge(log: &str) {
-    let mut wrong = BTreeSet::new();
+fn verify(log: &str) {
+    let mut problems = BTreeSet::new();
     let mut sought: BTreeMap<&str, u64> = BTreeMap::new();
     let mut most_blocks = 0;
     let all = explained(log);
-    // What a connection begins with, and what looks at all lanes of all connections, once a minute.
-    let is_hot = |statement: &&Explained<'_>| !UNJUDGED.iter().any(|text| statement.text.contains(text));
+    // Skips the session set-up and the expiry of lanes, which runs once a minute.
+    let is_hot = |statement: &&Explained<'_>| !EXEMPT.iter().any(|text| statement.text.contains(text));
     for statement in all.iter().filter(is_hot) {
         let mut blame = |why: String| {
-            wrong.insert(format!("{why}: {}", statement.text.trim()));
+            problems.insert(format!("{why}: {}", statement.text.trim()));
         };
         let mut buffers = None;
         for (place, line) in statement.lines.iter().enumerate() {
@@ -348,22 +348,22 @@ fn judge(log: &str) {
                 if let Some(table) = LARGE.iter().find(|large| **large == table) {
                     *sought.entry(table).or_default() += 1;
                 }
-                // Of this node: the next one begins with an arrow.
+                // This node's lines end where the next node's arrow starts.
                 let own = statement.lines.iter().skip(place + 1).take_while(|line| !line.contains("->"));
                 let is_large = LARGE.contains(&table);
                 let mut own = own.filter(|line| line.contains("Index Cond:") || line.contains("Recheck Cond:"));
                 if is_large && own.next().is_none() {
-                    blame(format!("walks over an index of {table}"));
+                    blame(format!("scans a whole index of {table}"));
                 }
             }
-            if number_behind(line, "Rows Removed by Filter: ") > 100 {
-                blame("passes over rows".to_owned());
+            if number_after(line, "Rows Removed by Filter: ") > 100 {
+                blame("filters out many rows".to_owned());
             }
             if line.contains("Buffers: shared") && buffers.is_none() {
-                buffers = Some(number_behind(line, "hit=") + number_behind(line, "read="));
+                buffers = Some(number_after(line, "hit=") + number_after(line, "read="));
             }
         }
-        // The topmost node's: of all below it.
+        // The top node's count includes its children.
         let buffers = buffers.unwrap_or_default();
         if buffers > BLOCKS_MAX {
             blame(format!("touches {buffers} blocks by the plan{}", statement.lines.join("\n")));
@@ -372,11 +372,11 @@ fn judge(log: &str) {
     }
     eprintln!("{} statements explained, {most_blocks} blocks at most, {sought:?}", all.len());
     assert!(all.len() > 500, "only {} statements were explained", all.len());
-    for why in &wrong {
+    for why in &problems {
         eprintln!("{why}");
     }
-    assert!(wrong.is_empty(), "{} statements do not seek", wrong.len());
+    assert!(problems.is_empty(), "{} statements do not seek", problems.len());
     for table in LARGE {
-        assert!(sought.contains_key(table), "nothing was asked of {table}");
+        assert!(sought.contains_key(table), "no statement read {table}");
     }
 }

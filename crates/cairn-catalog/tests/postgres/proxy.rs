@@ -1,4 +1,4 @@
-//! The way between a gateway and its server, which breaks when it is told to.
+//! A proxy between a gateway and its server that injects network faults.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -11,48 +11,48 @@ use tokio::net::unix::OwnedWriteHalf;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 
-/// What is lost.
+/// What a cut loses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cut {
-    /// What the gateway sends: the server never sees it.
+    /// The request: the server never sees it.
     Request,
-    /// What the server answers: it has done what it was asked.
-    Answer,
-    /// What the server answers, and something between the two says in its place that the server is gone, as a pooler does.
+    /// The response: the server has executed the request.
+    Response,
+    /// The response, which is replaced by a FATAL error, as from a pooler that has lost its server.
     Fatal,
-    /// What the server answers, and nobody is told: the flow is gone, its ends stand.
+    /// The response, silently: both ends keep the connection open.
     Flow,
-    /// Neither, but the gateway is cut off: what it has sent stays on its way, until it is [released](Proxy::release).
+    /// Nothing, but the gateway is disconnected and its request is delayed until it is [released](Proxy::release).
     Late,
 }
 
 struct State {
     server: Mutex<PathBuf>,
-    /// Messages of gateways that go through before the next cut; negative: none comes.
+    /// The number of gateway messages that pass before the next cut; negative for none.
     left: AtomicI64,
     kind: Mutex<Cut>,
-    /// What is on its way until it is released.
+    /// The delayed requests.
     late: Mutex<Vec<(OwnedWriteHalf, Vec<u8>)>>,
     cuts: AtomicU64,
-    /// How long answers are kept back.
+    /// The latency that is added to responses.
     delay: Duration,
-    /// Times that somebody sent who had been answered, heartbeats aside.
+    /// Requests that followed a response, excluding heartbeats.
     round_trips: AtomicU64,
 }
 
-/// A socket that leads to a server's.
+/// A Unix socket that forwards to a server's socket.
 pub struct Proxy {
     directory: tempfile::TempDir,
     state: Arc<State>,
 }
 
 impl Proxy {
-    /// Leads to this socket.
+    /// Forwards to this socket.
     pub fn start(server: PathBuf) -> Self {
         Self::far(server, Duration::ZERO)
     }
 
-    /// Leads to this socket, whose answers take so much longer: what is sent in one go has arrived before the first of them is back.
+    /// Forwards with added latency, so that all pipelined requests arrive before the first response.
     pub fn far(server: PathBuf, delay: Duration) -> Self {
         let directory = tempfile::Builder::new().prefix("cairn-way-").tempdir().expect("a directory");
         let listener = UnixListener::bind(directory.path().join(".s.PGSQL.5432")).expect("a socket");
@@ -68,44 +68,44 @@ impl Proxy {
         let shared = state.clone();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(carry(client, shared.clone()));
+                tokio::spawn(forward(client, shared.clone()));
             }
         });
         Self { directory, state }
     }
 
-    /// As a connection string.
+    /// The proxy's connection string.
     pub fn connection(&self) -> ConnectionString {
         ConnectionString::new(format!("host={} user=cairn dbname=postgres", self.directory.path().display()))
     }
 
-    /// Leads to another server from now on; connections that are open stay where they are.
-    pub fn lead_to(&self, server: PathBuf) {
+    /// Forwards new connections to another server. Open connections are not affected.
+    pub fn redirect_to(&self, server: PathBuf) {
         *self.state.server.lock().expect("a lock") = server;
     }
 
-    /// What it is called in a connection string.
+    /// The proxy's `host` in a connection string.
     pub fn host(&self) -> String {
         self.directory.path().display().to_string()
     }
 
-    /// Cuts the connection over which the next message but so many goes.
+    /// Lets `messages` pass, and cuts the connection that carries the next one.
     pub fn cut_after(&self, messages: u64, kind: Cut) {
         *self.state.kind.lock().expect("a lock") = kind;
         self.state.left.store(i64::try_from(messages).expect("a small number"), Ordering::SeqCst);
     }
 
-    /// Round trips so far: times that a connection's client sent after it was answered. Heartbeats are not counted.
+    /// The number of round trips so far, excluding heartbeats.
     pub fn round_trips(&self) -> u64 {
         self.state.round_trips.load(Ordering::SeqCst)
     }
 
-    /// Lets what is on its way arrive; says how much it is.
+    /// Delivers the delayed requests and returns their number.
     pub async fn release(&self) -> usize {
         let late = std::mem::take(&mut *self.state.late.lock().expect("a lock"));
         let count = late.len();
         for (mut to_server, message) in late {
-            // The server does what it was asked before it sees that nobody is there any more; it may have stopped listening.
+            // The server executes the request before it notices the disconnect, unless it has already closed its end.
             if to_server.write_all(&message).await.is_ok() {
                 let _ = to_server.shutdown().await;
             }
@@ -113,13 +113,13 @@ impl Proxy {
         count
     }
 
-    /// Connections that were cut so far.
+    /// The number of cuts so far.
     pub fn cuts(&self) -> u64 {
         self.state.cuts.load(Ordering::SeqCst)
     }
 }
 
-async fn carry(client: UnixStream, state: Arc<State>) {
+async fn forward(client: UnixStream, state: Arc<State>) {
     let server = state.server.lock().expect("a lock").clone();
     let Ok(server) = UnixStream::connect(&server).await else { return };
     let (mut from_client, mut to_client) = client.into_split();
@@ -133,7 +133,8 @@ async fn carry(client: UnixStream, state: Arc<State>) {
             if count == 0 {
                 break;
             }
-            // Once an answer is to be lost, nothing goes back any more; the first byte that would says that the server has done it.
+            // Once a response is to be lost, nothing more is forwarded. Its first byte shows that the server has executed the
+            // request.
             if *is_silent.borrow_and_update() && *shared.kind.lock().expect("a lock") == Cut::Flow {
                 continue;
             }
@@ -153,14 +154,14 @@ async fn carry(client: UnixStream, state: Arc<State>) {
         }
     });
     let mut buffer = vec![0; 64 * 1024];
-    let mut is_pulse = false;
+    let mut is_heartbeat = false;
     while let Ok(count) = from_client.read(&mut buffer).await {
         if count == 0 {
             break;
         }
         let sent = buffer.get(..count).unwrap_or_default();
-        is_pulse = is_pulse || sent.windows(5).any(|word| word == b"beat(");
-        if was_answered.swap(false, Ordering::SeqCst) && !is_pulse {
+        is_heartbeat = is_heartbeat || sent.windows(5).any(|word| word == b"beat(");
+        if was_answered.swap(false, Ordering::SeqCst) && !is_heartbeat {
             state.round_trips.fetch_add(1, Ordering::SeqCst);
         }
         let is_last = state.left.fetch_sub(1, Ordering::SeqCst) == 0;
@@ -169,7 +170,7 @@ async fn carry(client: UnixStream, state: Arc<State>) {
             let kind = *state.kind.lock().expect("a lock");
             match kind {
                 Cut::Request => break,
-                Cut::Answer | Cut::Fatal | Cut::Flow => drop(silence.send(true)),
+                Cut::Response | Cut::Fatal | Cut::Flow => drop(silence.send(true)),
                 Cut::Late => {
                     state.late.lock().expect("a lock").push((to_server, sent.to_vec()));
                     answers.abort();

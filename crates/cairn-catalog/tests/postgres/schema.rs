@@ -1,4 +1,4 @@
-//! What the tables and functions must say, what a refused statement does to a commit, and what becomes of those whom nobody waits for.
+//! The schema's guarantees, rejected statements, abandoned requests, and catalogs that have lost commits.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use cairn_types::{BlobId, ChunkId, ZoneIndex};
 use crate::gateways::{current, gateway, names, prepare, put};
 use crate::server::server;
 
-/// R2: a connection that kept numbers in stock would give a later version the lower one. P1: a function that is not volatile would see the state
-/// from before its locks. And no key is compared by a locale.
+/// R2: a sequence cache would give a later version a lower number. P1: a non-volatile function would see the state from before
+/// its locks. No key is compared by locale.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn says_what_the_rules_need() {
+async fn the_schema_has_the_properties_that_the_rules_need() {
     let server = server();
     migrate(&server.settings("schema_of_rules")).await.expect("a schema");
     let observer = server.connect().await;
@@ -28,13 +28,13 @@ async fn says_what_the_rules_need() {
     let functions =
         "SELECT proname::text FROM pg_proc WHERE pronamespace = 'schema_of_rules'::regnamespace AND provolatile <> 'v'";
     let stable: Vec<String> = observer.query(functions, &[]).await.expect("functions").iter().map(|row| row.get(0)).collect();
-    assert_eq!(stable, ["list_folders"], "these see one snapshot, whatever they wait for");
+    assert_eq!(stable, ["list_folders"], "these functions keep one snapshot across lock waits");
     let columns = "SELECT table_name::text FROM information_schema.columns WHERE table_schema = 'schema_of_rules' AND column_name = 'key' \
                    AND data_type <> 'bytea'";
     assert!(observer.query(columns, &[]).await.expect("columns").is_empty());
 }
 
-/// P2: a COMMIT behind a statement that the server refused rolls back, and reports success.
+/// P2: after a rejected statement, COMMIT rolls back and reports success.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn does_not_take_a_rolled_back_commit_for_one() {
@@ -44,7 +44,7 @@ async fn does_not_take_a_rolled_back_commit_for_one() {
     let catalog = gateway(settings);
     let (bucket, session) = prepare(&catalog, Versioning::Enabled).await;
     let observer = server.connect().await;
-    // Usage is neither the first nor the last of what a write changes.
+    // The usage row is neither the first nor the last row that a write changes.
     observer
         .batch_execute(
             "SET search_path = refusing; CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS \
@@ -62,10 +62,10 @@ async fn does_not_take_a_rolled_back_commit_for_one() {
     catalog.put_version(put(bucket, session, "a", 1, WriteCondition::Absent)).await.expect("a write");
 }
 
-/// Futures may be dropped: what was asked has happened or has not, and whoever has the connection next begins anew.
+/// A dropped request happens completely or not at all, and leaves its connection clean.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn finishes_what_nobody_waits_for() {
+async fn dropped_requests_leave_the_catalog_consistent() {
     let server = server();
     let settings = server.settings("dropped");
     migrate(&settings).await.expect("a schema");
@@ -83,75 +83,75 @@ async fn finishes_what_nobody_waits_for() {
     assert_eq!(crate::violations(&catalog).await, Vec::<String>::new());
 }
 
-/// P5: a catalog that is set back, be it by a restore or by the promotion of a server that lacked some of it, is found out by any gateway that knew better. From
-/// then on no session counts as closed, so nothing is collected, and none is given again, until an administrator has looked.
+/// P5: any gateway that has seen a later state detects a rollback, whether from a restore or a lossy failover. Until an
+/// administrator has reviewed it, no session counts as closed and nothing is collected. No session id is reused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn a_catalog_that_has_forgotten_collects_nothing() {
+async fn a_catalog_that_has_lost_commits_collects_nothing() {
     let server = server();
     let settings = server.settings("forgetful");
     migrate(&settings).await.expect("a schema");
     let (one, other) = (gateway(settings.clone()), gateway(settings));
     let (_, session) = prepare(&one, Versioning::Unversioned).await;
-    one.close_session(session).await.expect("a closing");
+    one.close_session(session).await.expect("a close");
     assert!(one.sessions().await.expect("a view").is_closed(session));
-    assert!(!other.machine().has_forgotten().await.expect("an answer"), "a new catalog has nothing to forget");
-    // As it was an hour ago, for whoever looks at it.
+    assert!(!other.machine().has_forgotten().await.expect("a response"), "a new catalog has lost nothing");
+    // Simulates a rollback by one hour.
     let observer = server.connect().await;
     observer.batch_execute("UPDATE forgetful.clock SET catalog_ms = catalog_ms - 3600000").await.expect("an earlier time");
     for _ in 0..600 {
-        if other.machine().has_forgotten().await.expect("an answer") {
+        if other.machine().has_forgotten().await.expect("a response") {
             break;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert!(other.machine().has_forgotten().await.expect("an answer"), "nobody has noticed");
+    assert!(other.machine().has_forgotten().await.expect("a response"), "the rollback was not detected");
     let silent_for = Duration::from_hours(10_000);
-    // The collector asks which places are named; of what it has in memory, too (S2).
+    // The collector also checks the candidates that it already has in memory (S2).
     let chunk = ChunkId { blob: BlobId { session, counter: 1 }, ordinal: 0 };
     let place = ChunkPlace { chunk, zone: ZoneIndex::ALL[0], replica: replica(1, "somewhere") };
     for catalog in [&one, &other] {
-        assert_eq!(catalog.named(vec![place.clone()]).await, Ok(vec![true]), "of what nothing names nobody knows");
+        assert_eq!(catalog.named(vec![place.clone()]).await, Ok(vec![true]), "every chunk must count as referenced");
         let nothing = MoveLocatorsBatch { session, moves: Vec::new() };
         assert_eq!(catalog.move_locators(nothing).await, Err(CatalogError::SessionClosed));
         assert!(!catalog.sessions().await.expect("a view").is_closed(session));
         assert!(!catalog.close_silent_sessions(CloseSilentSessions { silent_for }).await.expect("a view").is_closed(session));
     }
     let next = one.open_session(OpenSession { gateway: "gateway".to_owned() }).await.expect("a session");
-    assert!(next.0 > session.0 + 1_000_000, "{next:?} may have been given already");
+    assert!(next.0 > session.0 + 1_000_000, "{next:?} may be a reused id");
     let nothing = MoveLocatorsBatch { session: next, moves: Vec::new() };
     assert!(matches!(one.move_locators(nothing.clone()).await, Err(CatalogError::Unavailable(_))), "nothing is moved");
     let seen = one.machine().generations().await.expect("generations");
     one.machine().note_reviewed(seen).await.expect("a review");
     assert!(other.sessions().await.expect("a view").is_closed(session));
     assert_eq!(other.named(vec![place]).await, Ok(vec![false]));
-    one.move_locators(nothing).await.expect("an answer");
-    // Where no gateway knew better, whoever restores says so.
+    one.move_locators(nothing).await.expect("a response");
+    // If no gateway kept running, the administrator records the restore.
     other.machine().note_restored().await.expect("a note");
     assert!(!one.sessions().await.expect("a view").is_closed(session));
-    // What was looked at is what was there to be seen: not what was forgotten meanwhile, nor what has yet to be.
+    // A review covers only what it saw, and no later loss.
     one.machine().note_reviewed(seen).await.expect("the same review");
-    assert!(!one.sessions().await.expect("a view").is_closed(session), "collected, and nobody has looked");
+    assert!(!one.sessions().await.expect("a view").is_closed(session), "garbage is collected without a review");
     let now = one.machine().generations().await.expect("generations");
     assert!(
         one.machine().note_reviewed(Generations { now: now.now + 1, ..now }).await.is_err(),
-        "somebody has looked at what has yet to happen"
+        "a review of a future generation was accepted"
     );
-    assert!(!one.sessions().await.expect("a view").is_closed(session), "collected, and nobody has looked");
+    assert!(!one.sessions().await.expect("a view").is_closed(session), "garbage is collected without a review");
     one.machine().note_reviewed(now).await.expect("a review");
     assert!(one.sessions().await.expect("a view").is_closed(session));
-    // A dump in another server: by that server's own name.
+    // A dump that is restored into another server is detected by the system identifier.
     observer.batch_execute("UPDATE forgetful.identity SET system = system + 1").await.expect("another server");
     for _ in 0..600 {
-        if one.machine().has_forgotten().await.expect("an answer") {
+        if one.machine().has_forgotten().await.expect("a response") {
             return;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    panic!("nobody has noticed that the server is another one");
+    panic!("the change of server was not detected");
 }
 
-/// The service's role is an ordinary one, which owns its schema and nothing else.
+/// The gateway's role needs to own only its schema.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn needs_no_superuser() {
@@ -173,14 +173,14 @@ async fn needs_no_superuser() {
     catalog.reap(Reap { limit: 10 }).await.expect("a round");
     catalog.machine().forget_lanes().await.expect("a round");
     catalog.machine().note_restored().await.expect("a note");
-    assert!(catalog.machine().has_forgotten().await.expect("an answer"));
+    assert!(catalog.machine().has_forgotten().await.expect("a response"));
     let now = catalog.machine().generations().await.expect("generations");
     catalog.machine().note_reviewed(now).await.expect("a review");
-    catalog.close_session(session).await.expect("a closing");
+    catalog.close_session(session).await.expect("a close");
     assert!(catalog.sessions().await.expect("a view").is_closed(session));
 }
 
-/// Not a test: how long the ways take that an operation may go, in this build on this machine.
+/// Not a test: prints the latency of some operations in this build on this machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures"]
 async fn measures_one_gateway() {

@@ -1,6 +1,6 @@
-//! A real PostgreSQL server for the tests of this process, in a directory of its own, gone when the last of them ends.
+//! A real PostgreSQL server in a temporary directory, shared by the tests of this process and removed after the last one.
 //!
-//! Its programs come from `CAIRN_POSTGRES_PROGRAMS` (a directory), else from where Debian has them.
+//! Its programs come from the directory `CAIRN_POSTGRES_PROGRAMS`, or else from Debian's location.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cairn_catalog::postgres::{ConnectionString, PostgresSettings, Replication};
 
-/// A server that runs.
+/// A running server.
 pub struct Server {
     directory: tempfile::TempDir,
     process: Child,
@@ -17,7 +17,7 @@ pub struct Server {
 
 static RUNNING: Mutex<Weak<Server>> = Mutex::new(Weak::new());
 
-/// The server, started when nobody else in this process uses it.
+/// The shared server, which is started if no other test is using it.
 pub fn server() -> Arc<Server> {
     let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(server) = running.upgrade() {
@@ -43,11 +43,11 @@ pub fn programs() -> PathBuf {
 
 pub fn is_root(directory: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
-    // Whose the directory is that this process has just made.
+    // The owner of a directory that this process has just created.
     directory.metadata().expect("a directory").uid() == 0
 }
 
-/// One of PostgreSQL's programs, by its own user where the tests run as root: it refuses to run as root.
+/// A command for one of PostgreSQL's programs. They refuse to run as root, so root runs them as `postgres`.
 fn program(directory: &Path, name: &str) -> Command {
     let path = programs().join(name);
     let mut command = if is_root(directory.parent().expect("a parent")) {
@@ -71,7 +71,7 @@ impl Server {
         Self::serve(directory, &home, &[])
     }
 
-    /// A server that keeps what it acknowledges, as production requires it.
+    /// A server with `fsync` on, as production requires.
     pub fn start_strict() -> Self {
         let (directory, home) = Self::home();
         let mut make = program(&home, "initdb");
@@ -80,7 +80,7 @@ impl Server {
         Self::serve(directory, &home, &["-c", "fsync=on"].map(str::to_owned))
     }
 
-    /// A server that takes connections at `127.0.0.1` by TLS only, with this certificate and key, both in PEM. Says at which port.
+    /// A server that accepts only TLS on `127.0.0.1`, with this PEM certificate and key. Also returns its port.
     pub fn start_with_tls(certificate: &str, key: &str) -> (Self, u16) {
         let (directory, home) = Self::home();
         let mut make = program(&home, "initdb");
@@ -97,7 +97,7 @@ impl Server {
             let owner = std::os::unix::fs::MetadataExt::uid(&data.metadata().expect("a directory"));
             chown(&path, Some(owner), None).expect("an owner");
         }
-        // Free now, and most likely still when the server takes it.
+        // The port is free now, and most likely still when the server binds it.
         let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port").port();
         let tls = ["-c", "ssl=on", "-c", &format!("port={port}"), "-c", "listen_addresses=127.0.0.1"].map(str::to_owned);
         (Self::serve(directory, &home, &tls), port)
@@ -125,7 +125,7 @@ impl Server {
         server
     }
 
-    /// Starts it again, after a crash.
+    /// Restarts the server after a crash.
     pub fn restart(&mut self) {
         let home = self.directory.path().join("home");
         let _ = self.process.wait();
@@ -136,7 +136,7 @@ impl Server {
 
     fn spawn(home: &Path, more: &[String], log: std::fs::File) -> Child {
         let mut serve = program(home, "postgres");
-        // A crash of the machine is not what is tested here: what is not synced costs no time.
+        // These tests do not crash the machine, so fsync is off for speed.
         serve.args(["-D", "data", "-c", "listen_addresses=", "-c", "fsync=off", "-c", "max_connections=200"]);
         serve.arg("-k").arg(home).args(more);
         serve.stderr(log);
@@ -154,12 +154,12 @@ impl Server {
         panic!("PostgreSQL does not start: {}", self.log());
     }
 
-    /// What it has written into its log.
+    /// The server's log.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(self.directory.path().join("log")).expect("a log")).into_owned()
     }
 
-    /// A standby of this server.
+    /// Starts a standby of this server.
     pub fn standby(&self) -> Self {
         let (directory, home) = Self::home();
         let mut copy = program(&home, "pg_basebackup");
@@ -177,40 +177,40 @@ impl Server {
         Self::serve(directory, &home, &[])
     }
 
-    /// Makes a primary of a standby.
+    /// Promotes a standby.
     pub fn promote(&self) {
         let mut promote = program(&self.directory.path().join("home"), "pg_ctl");
         assert!(promote.args(["promote", "-D", "data", "-w", "-t", "60"]).status().expect("pg_ctl").success());
     }
 
-    /// Ends it as a crash does.
+    /// Stops the server immediately, like a crash.
     pub fn crash(&self) {
         let mut stop = program(&self.directory.path().join("home"), "pg_ctl");
         assert!(stop.args(["stop", "-D", "data", "-m", "immediate", "-w", "-t", "60"]).status().expect("pg_ctl").success());
     }
 
-    /// Where it listens, as a connection string.
+    /// The server's connection string.
     pub fn connection(&self) -> ConnectionString {
         ConnectionString::new(self.connection_text())
     }
 
-    /// What it is called in a connection string.
+    /// The server's `host` in a connection string.
     pub fn host(&self) -> String {
         self.directory.path().join("home").display().to_string()
     }
 
-    /// Where it and another one listen.
+    /// A connection string with this server and another.
     pub fn connection_with(&self, other: &Self) -> ConnectionString {
         let homes = [self, other].map(|server| server.directory.path().join("home").display().to_string());
         ConnectionString::new(format!("host={} user=cairn dbname=postgres", homes.join(",")))
     }
 
-    /// As text.
+    /// The connection string as text.
     pub fn connection_text(&self) -> String {
         format!("host={} user=cairn dbname=postgres", self.directory.path().join("home").display())
     }
 
-    /// Its socket.
+    /// The path of the server's Unix socket.
     pub fn socket(&self) -> PathBuf {
         self.directory.path().join("home").join(".s.PGSQL.5432")
     }
@@ -226,11 +226,11 @@ impl Server {
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        // Whether commits wait at all is told to all by the checkpointer, once it has heard of the change: it looks before it does what it is asked.
+        // The checkpointer tells the other processes whether commits wait. It reloads its settings before it runs a checkpoint.
         client.batch_execute("CHECKPOINT").await.expect("a checkpoint");
     }
 
-    /// Settings for a catalog in a schema of its own.
+    /// Settings for a catalog in this schema.
     pub fn settings(&self, schema: &str) -> PostgresSettings {
         PostgresSettings {
             schema: schema.to_owned(),
@@ -240,7 +240,7 @@ impl Server {
         }
     }
 
-    /// A connection beside the catalog's.
+    /// A direct connection for the test's own statements.
     pub async fn connect(&self) -> tokio_postgres::Client {
         let (client, connection) =
             tokio_postgres::connect(&self.connection_text(), tokio_postgres::NoTls).await.expect("a connection");
@@ -251,7 +251,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // Asks the server to go at once; its data is of no use to anyone.
+        // Stops immediately, because the data is not needed.
         let mut stop = program(&self.directory.path().join("home"), "pg_ctl");
         let _ = stop.args(["stop", "-D", "data", "-m", "immediate", "-w", "-t", "30"]).status();
         let _ = self.process.kill();

@@ -1,4 +1,4 @@
-//! R3: what one gateway changes holds for every other one within a second.
+//! R3: a setting that one gateway changes applies on all others within a second.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,9 +26,9 @@ fn new_key(number: u64) -> CreateAccessKey {
     }
 }
 
-/// A gateway answers from memory for a second after a confirmation, counted from the moment that it names. So it is enough, and needed, that no
-/// confirmation that names a moment behind a revocation speaks of an epoch before it: were it counted from when the heartbeat came back, or from when it was
-/// asked for, a revoked key would live on for longer.
+/// A gateway serves from its cache for a second from the instant of a confirmation. So a confirmation that is dated after a
+/// revocation must never carry an earlier epoch. If it were dated to the heartbeat's return or to the call, a revoked key would
+/// work for longer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn a_revoked_key_is_revoked_everywhere_within_a_second() {
@@ -37,16 +37,16 @@ async fn a_revoked_key_is_revoked_everywhere_within_a_second() {
     migrate(&settings).await.expect("a schema");
     let (one, other) = (gateway(settings.clone()), gateway(settings));
     prepare(&one, Versioning::Unversioned).await;
-    let is_over = Arc::new(AtomicBool::new(false));
+    let is_stopped = Arc::new(AtomicBool::new(false));
     let watching = {
-        let (other, is_over) = (other.clone(), is_over.clone());
+        let (other, is_stopped) = (other.clone(), is_stopped.clone());
         tokio::spawn(async move {
             let mut seen: Vec<(Instant, ConfirmedSettings)> = Vec::new();
-            while !is_over.load(Ordering::SeqCst) {
-                // As old as whoever asks can still use.
+            while !is_stopped.load(Ordering::SeqCst) {
+                // The oldest confirmation that a caller can still use.
                 let since = Instant::now().checked_sub(Duration::from_millis(750)).expect("a moment");
                 let confirmed = other.confirm_settings(since).await.expect("a confirmation");
-                assert!(confirmed.confirmed >= since, "it is older than was asked for");
+                assert!(confirmed.confirmed >= since, "the confirmation is older than requested");
                 seen.push((Instant::now(), confirmed));
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
@@ -61,24 +61,24 @@ async fn a_revoked_key_is_revoked_everywhere_within_a_second() {
         let acknowledged = Instant::now();
         let epoch = one.settings_epoch().await.expect("an epoch");
         revoked.push((acknowledged, epoch));
-        // Whoever made the change asks for what came after it.
+        // The gateway that made the change requests a confirmation from after it.
         let confirmed = one.confirm_settings(acknowledged).await.expect("a confirmation");
         assert!(confirmed.confirmed >= acknowledged && confirmed.epoch >= epoch, "{confirmed:?}");
-        assert!(other.access_key(AccessKeyName { access_key_id: name }).await.expect("an answer").is_none());
+        assert!(other.access_key(AccessKeyName { access_key_id: name }).await.expect("a response").is_none());
     }
-    is_over.store(true, Ordering::SeqCst);
+    is_stopped.store(true, Ordering::SeqCst);
     let seen = watching.await.expect("the other gateway");
     let mut from_memory = 0;
     for (answered, confirmed) in &seen {
         for (acknowledged, epoch) in &revoked {
             assert!(
                 confirmed.confirmed < *acknowledged || confirmed.epoch >= *epoch,
-                "confirmed {:?} behind a revocation, and of an epoch before it",
+                "confirmed {:?} after a revocation, but with an earlier epoch",
                 confirmed.confirmed.duration_since(*acknowledged)
             );
             from_memory += u64::from(confirmed.confirmed < *acknowledged && *answered > *acknowledged);
         }
     }
-    // Else this says nothing about memory.
-    assert!(from_memory > 0, "{} confirmations, none was remembered", seen.len());
+    // Otherwise the test did not exercise cached confirmations.
+    assert!(from_memory > 0, "none of {} confirmations came from memory", seen.len());
 }

@@ -1,4 +1,4 @@
-//! A gateway in a process of its own, which is stopped in the middle of its work and goes on later, as a machine does that was paused.
+//! A gateway in a separate process that is paused mid-work with SIGSTOP and later resumed.
 
 use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -18,7 +18,7 @@ const CONNECTION: &str = "CAIRN_TEST_GATEWAY_CONNECTION";
 const BUCKET: &str = "CAIRN_TEST_GATEWAY_BUCKET";
 const SCHEMA: &str = "stopped_process";
 
-/// The other process. Without its variables there is nothing to do.
+/// The child process. It does nothing unless its variables are set.
 #[test]
 #[ignore = "is a process of another test"]
 fn acts_as_a_gateway() {
@@ -65,18 +65,18 @@ impl Gateway {
         command.args(["--ignored", "--exact", "stopped::acts_as_a_gateway", "--nocapture"]);
         command.env(CONNECTION, connection).env(BUCKET, bucket.0.to_string()).stdin(Stdio::null()).stdout(Stdio::piped());
         let mut process = command.spawn().expect("a process");
-        let lines = BufReader::new(process.stdout.take().expect("what it says")).lines();
+        let lines = BufReader::new(process.stdout.take().expect("its output")).lines();
         Self { process, lines }
     }
 
-    /// Waits until it says this, and gives the rest of that line.
-    fn says(&mut self, beginning: &str) -> String {
+    /// Waits for an output line with this prefix and returns the rest of it.
+    fn wait_for_line(&mut self, beginning: &str) -> String {
         for line in self.lines.by_ref() {
             if let Some(rest) = line.expect("a line").strip_prefix(beginning) {
                 return rest.trim().to_owned();
             }
         }
-        panic!("it does not say {beginning:?}");
+        panic!("the gateway did not print {beginning:?}");
     }
 
     fn signal(&self, name: &str) {
@@ -92,10 +92,11 @@ impl Drop for Gateway {
     }
 }
 
-/// S2: a gateway is stopped in the middle of its writes. Its session is closed meanwhile; when it goes on, nothing of what it had in hand is committed, and it finds that out.
+/// S2: a gateway is paused mid-write and its session is closed. After it resumes, none of its pending writes commits, and it gets
+/// `SessionClosed`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn a_gateway_that_was_stopped_commits_nothing_behind_the_closing_of_its_session() {
+async fn a_paused_gateway_commits_nothing_after_its_session_is_closed() {
     let server = server();
     let settings = server.settings(SCHEMA);
     migrate(&settings).await.expect("a schema");
@@ -103,27 +104,27 @@ async fn a_gateway_that_was_stopped_commits_nothing_behind_the_closing_of_its_se
     let (bucket, _) = prepare(&closer, Versioning::Unversioned).await;
     for round in 0..6_u64 {
         let mut stopped = Gateway::start(&server.connection_text(), bucket);
-        let session = SessionId(stopped.says("session ").parse().expect("a number"));
+        let session = SessionId(stopped.wait_for_line("session ").parse().expect("a number"));
         let before = names(&closer, bucket).await.len();
         while names(&closer, bucket).await.len() < before + 20 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        // At one moment of a write or another.
+        // Varies the point within a write.
         tokio::time::sleep(Duration::from_micros(round * 237)).await;
         stopped.signal("-STOP");
-        // Whatever it has sent is done now, or comes behind the closing.
-        closer.close_session(session).await.expect("a closing");
-        let at_the_closing = names(&closer, bucket).await;
+        // Each write that it has sent either commits now or comes after the close.
+        closer.close_session(session).await.expect("a close");
+        let at_close = names(&closer, bucket).await;
         if round % 2 == 1 {
-            // Beyond the end of its belief, too: it goes on with answers that are there, and too old (P4).
+            // Also outlasts its lease, so it resumes with responses that are too old (P4).
             tokio::time::sleep(Duration::from_millis(3500)).await;
         }
         stopped.signal("-CONT");
         while stopped.process.try_wait().expect("a process").is_none() {
-            assert_eq!(names(&closer, bucket).await, at_the_closing, "round {round}");
+            assert_eq!(names(&closer, bucket).await, at_close, "round {round}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        stopped.says("closed");
-        assert_eq!(names(&closer, bucket).await, at_the_closing, "round {round}");
+        stopped.wait_for_line("closed");
+        assert_eq!(names(&closer, bucket).await, at_close, "round {round}");
     }
 }

@@ -1,4 +1,4 @@
-//! How often each operation waits for the database: where the primary is in another datacentre, that is what a request costs.
+//! The round trips of each operation, which dominate a request's latency when the primary is in another datacentre.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::gateways::{current, gateway, prepare, put};
 use crate::proxy::Proxy;
 use crate::server::server;
 
-/// Attempts, of which the one with the fewest counts: the first prepares statements, and on a busy machine what is sent in one go may arrive in two.
+/// The best attempt counts: the first prepares statements, and on a busy machine a pipeline may arrive in two pieces.
 const ATTEMPTS: u64 = 12;
 
 struct Trips {
@@ -26,13 +26,13 @@ struct Trips {
     catalog: Arc<PostgresCatalog>,
     session: SessionId,
     next_blob: u64,
-    /// Round trips before what is counted.
+    /// The count at the start of the measurement.
     before: u64,
-    wrong: Vec<String>,
+    problems: Vec<String>,
 }
 
 impl Trips {
-    /// Holds an operation to a bound, by the best of some attempts.
+    /// Checks that the best attempt of an operation stays within `most` round trips.
     async fn expect<T>(&mut self, what: &str, most: u64, mut run: impl AsyncFnMut(&mut Self, u64) -> T) {
         let mut best = u64::MAX;
         for attempt in 0..ATTEMPTS {
@@ -45,11 +45,11 @@ impl Trips {
         }
         eprintln!("{what}: {best}");
         if best > most {
-            self.wrong.push(format!("{what}: {best} round trips, {most} are allowed"));
+            self.problems.push(format!("{what}: {best} round trips, {most} are allowed"));
         }
     }
 
-    /// What was before this is not counted.
+    /// Restarts the measurement.
     fn begin(&mut self) {
         self.before = self.proxy.round_trips();
     }
@@ -74,18 +74,18 @@ impl Trips {
     }
 }
 
-/// A regression that reads a row after the other instead of all at once, or that leaves the way of one statement, shows here.
+/// Catches regressions that read rows one by one or leave the fast path.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn waits_as_seldom_as_it_may() {
+async fn operations_stay_within_their_round_trips() {
     let server = server();
     let settings = server.settings("trips");
     migrate(&settings).await.expect("a schema");
     let proxy = Proxy::far(server.socket(), Duration::from_millis(4));
     let catalog = gateway(PostgresSettings { connection: proxy.connection(), ..settings });
     let (plain, session) = prepare(&catalog, Versioning::Unversioned).await;
-    let mut trips = Trips { proxy, catalog: catalog.clone(), session, next_blob: 0, before: 0, wrong: Vec::new() };
-    let tenant = catalog.tenant_by_name("default".to_owned()).await.expect("an answer").expect("a tenant").id;
+    let mut trips = Trips { proxy, catalog: catalog.clone(), session, next_blob: 0, before: 0, problems: Vec::new() };
+    let tenant = catalog.tenant_by_name("default".to_owned()).await.expect("a response").expect("a tenant").id;
     let mut buckets = vec![("unversioned", plain)];
     for (name, versioning) in [("enabled", Versioning::Enabled), ("suspended", Versioning::Suspended)] {
         let request = CreateBucket {
@@ -100,7 +100,7 @@ async fn waits_as_seldom_as_it_may() {
         };
         buckets.push((name, catalog.create_bucket(request).await.expect("a bucket").id));
     }
-    // Until a heartbeat has told the gateway which incarnations the zones have.
+    // Waits until a heartbeat has returned the zones' incarnations.
     while trips.proxy.round_trips() == 0 {
         tokio::task::yield_now().await;
     }
@@ -122,13 +122,13 @@ async fn waits_as_seldom_as_it_may() {
     trips.expect("list 23 buckets", 5, async |trips, _| trips.catalog.list_buckets(all.clone()).await.expect("buckets")).await;
     trips.expect("settings epoch", 1, async |trips, _| trips.catalog.settings_epoch().await.expect("an epoch")).await;
     trips
-        .expect("heartbeat of a session", 2, async |trips, _| trips.catalog.heartbeat_session(session).await.expect("an answer"))
+        .expect("heartbeat of a session", 2, async |trips, _| trips.catalog.heartbeat_session(session).await.expect("a response"))
         .await;
     trips.expect("the zones", 1, async |trips, _| trips.catalog.zones().await.expect("the zones")).await;
-    assert_eq!(trips.wrong, Vec::<String>::new());
+    assert_eq!(trips.problems, Vec::<String>::new());
 }
 
-/// Repair, and the removal of condemned blobs, ask for pages of them: from another datacentre, a round trip for each would hold them up for good.
+/// Repair and deletion fetch pages of blobs. From another datacentre, a round trip for each blob would stall them.
 async fn lists_of_work(trips: &mut Trips, bucket: BucketId) {
     const BLOBS: usize = 200;
     for number in 0..BLOBS {
@@ -157,7 +157,7 @@ async fn single_objects(trips: &mut Trips, kind: &str, bucket: BucketId) {
             trips.catalog.put_version(request).await.expect("a write")
         })
         .await;
-    for what in ["a write of a blob", "an overwriting of a blob"] {
+    for what in ["a write of a blob", "an overwrite of a blob"] {
         trips
             .expect(&format!("{kind}: {what}"), 1, async |trips, _| {
                 let request = trips.put_blob(bucket, "blob");
@@ -204,7 +204,7 @@ async fn many_at_once(trips: &mut Trips, kind: &str, bucket: BucketId) {
             trips.catalog.delete_versions(DeleteVersions { bucket, targets }).await.expect("deletions")
         })
         .await;
-    // What becomes current in their place is looked for, too.
+    // This also reads the versions that become current.
     trips
         .expect(&format!("{kind}: a deletion of 30 versions"), 4, async |trips, _| {
             let mut targets = Vec::new();
@@ -265,7 +265,7 @@ async fn multipart(trips: &mut Trips, bucket: BucketId) {
         },
     };
     trips
-        .expect("the beginning of an upload", 2, async |trips, _| trips.catalog.create_upload(create()).await.expect("an upload"))
+        .expect("the start of an upload", 2, async |trips, _| trips.catalog.create_upload(create()).await.expect("an upload"))
         .await;
     let upload_id = trips.catalog.create_upload(create()).await.expect("an upload");
     let upload = UploadName { bucket, key: key("in parts"), upload_id };
@@ -300,13 +300,13 @@ async fn multipart(trips: &mut Trips, bucket: BucketId) {
         })
         .await;
     trips
-        .expect("the abortion of an upload", 2, async |trips, _| {
+        .expect("the abort of an upload", 2, async |trips, _| {
             let upload_id = trips.catalog.create_upload(create()).await.expect("an upload");
             trips.begin();
-            trips.catalog.abort_upload(UploadName { upload_id, ..upload.clone() }).await.expect("an abortion");
+            trips.catalog.abort_upload(UploadName { upload_id, ..upload.clone() }).await.expect("an abort");
         })
         .await;
-    for (what, most) in [("a look at 60 parts", 1), ("their completion, over another object in parts", 3)] {
+    for (what, most) in [("a read of 60 parts", 1), ("their completion over another multipart object", 3)] {
         trips
             .expect(what, most, async |trips, _| {
                 let upload_id = trips.catalog.create_upload(create()).await.expect("an upload");
@@ -339,8 +339,8 @@ async fn multipart(trips: &mut Trips, bucket: BucketId) {
     }
 }
 
-/// B5: copies by reference race the deletion of their source, through two gateways: whatever was copied is there, and every blob is counted as often as
-/// it is named.
+/// B5: copies by reference race the deletion of their source, through two gateways. Every successful copy is intact, and every
+/// reference count is exact.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn copies_race_the_deletion_of_their_source() {
@@ -371,7 +371,7 @@ async fn copies_race_the_deletion_of_their_source() {
             tokio::spawn(async move { catalog.copy_version(request).await })
         });
         let copies: Vec<_> = copies.collect();
-        // By one statement, and by the state machine.
+        // Alternates between the fast path and the state machine.
         let target =
             DeleteTarget { key: key("source"), version_id: None, condition: WriteCondition::None, bypasses_governance: false };
         if round % 2 == 0 {
