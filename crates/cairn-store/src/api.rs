@@ -1,23 +1,24 @@
-//! What a front may ask of the store: [`ObjectStore`], and the plain requests and answers that it takes and gives.
+//! The interface between the S3 layer and the store: [`ObjectStore`], with its request and response types.
 //!
-//! The contract, for whoever implements it and whoever calls it:
+//! The contract for implementations and callers:
 //!
-//! - **One operation, one commit.** Every condition that an answer depends on (the bucket still exists, preconditions, the upload is
-//!   still open, the source of a copy is still that version) is evaluated in the commit that makes the change visible, never before
-//!   it. Per key, operations are linearizable (design, invariant 3).
-//! - **An answer `Ok` is durable** in two zones, bytes and metadata (invariant 1). [`StoreError::OutcomeUnknown`] says that the change may
-//!   or may not have happened; every other error says that nothing changed.
-//! - **Bodies are verified before they are committed.** The caller wraps the client's bytes in an [`ObjectBody`], which hashes them once as
-//!   the store pulls them towards the chunks. When it ends, the store calls [`ObjectBody::poll_finish`] (or
-//!   [`finish`](ObjectBodyExt::finish)), and commits only what that has confirmed: lengths, digests and signatures that were promised in
-//!   headers or in a trailer are compared there. When the body fails, the store drops what it wrote (rule S) and answers [`StoreError::Body`].
-//! - **The store computes no digests** beside its own frame checksums: entity tags and checksums come from the body or from the request.
-//! - **Futures may be dropped at any time**: a dropped request has committed or has not, and leaves nothing but garbage for the collector.
-//! - **Authorisation is the caller's**; the store answers whoever asks. What the caller decides upon ([`AccessKey`], [`Bucket`]) the
-//!   store gives no older than rule R3 allows.
+//! - **One operation is one commit.** Every condition that a result depends on is evaluated in the commit that makes the change
+//!   visible: the bucket exists, preconditions hold, the upload is open, a copy's source is unchanged. Operations on one key are
+//!   linearizable (invariant 3).
+//! - **`Ok` means durable** in two zones, for data and metadata (invariant 1). After [`StoreError::OutcomeUnknown`] the change
+//!   may or may not have happened. After any other error, nothing has changed.
+//! - **Bodies are verified before they are committed.** The caller wraps the client's data in an [`ObjectBody`], which hashes it
+//!   once as the store reads it. At the end the store calls [`ObjectBody::poll_finish`] (or [`finish`](ObjectBodyExt::finish)),
+//!   which checks the lengths, digests and signatures from the headers and the trailer. If the body fails, the store discards
+//!   what it wrote (rule S) and returns [`StoreError::Body`].
+//! - **The store computes no digests** except its own frame checksums. ETags and checksums come from the body or the request.
+//! - **Futures may be dropped at any time.** A dropped request commits completely or not at all, and leaves at most orphaned
+//!   chunks for the garbage collector.
+//! - **The caller authorizes requests**; the store does not. The inputs of that decision ([`AccessKey`], [`Bucket`]) are never
+//!   staler than rule R3 allows.
 //!
-//! Requests name buckets by [`BucketId`], which is never used again, so that a decision about one bucket cannot become a change of
-//! another one that got its name.
+//! Requests identify buckets by [`BucketId`], which is never reused. An authorization for one bucket therefore never applies to a
+//! later bucket of the same name.
 
 mod body;
 mod multipart;
@@ -46,36 +47,36 @@ pub use multipart::{
     UploadPosition, UploadState,
 };
 
-/// What an operation answers.
+/// The result of a store operation.
 pub type StoreResult<T> = Result<T, StoreError>;
 
-/// Objects in buckets. See the module's documentation for what every implementation promises.
+/// Objects in buckets. The module's documentation has the contract.
 pub trait ObjectStore: Send + Sync + 'static {
-    // -- who asks ---------------------------------------------------------------------------------------------------------------
+    // -- authentication ---------------------------------------------------------------------------------------------------------
 
-    /// The key of this id, `None` when there is none (never made, revoked, expired). No older than rule R3 allows; this is on the
-    /// way of every request and is expected to be answered from memory.
+    /// Returns an access key; `None` if it is unknown, revoked or expired. Every request calls this, so it should be served from
+    /// memory, within the staleness limit of rule R3.
     fn access_key<'a>(&'a self, access_key_id: &'a str) -> BoxFuture<'a, StoreResult<Option<Arc<AccessKey>>>>;
 
     // -- buckets ----------------------------------------------------------------------------------------------------------------
 
-    /// The bucket of this name, `None` when there is none. No older than rule R3 allows; on the way of every request, from memory.
+    /// Returns a bucket by name. Every request calls this, so it should be served from memory, within the limit of rule R3.
     fn bucket<'a>(&'a self, tenant: TenantId, name: &'a str) -> BoxFuture<'a, StoreResult<Option<Arc<Bucket>>>>;
 
-    /// Makes a bucket. Errors: [`StoreError::BucketExists`].
+    /// Creates a bucket. Errors: [`StoreError::BucketExists`].
     fn create_bucket(&self, request: CreateBucket) -> BoxFuture<'_, StoreResult<Arc<Bucket>>>;
 
-    /// Removes a bucket without versions and delete markers. Open uploads do not keep it (as with AWS); they are aborted with it. Errors:
+    /// Deletes a bucket that has no versions and no delete markers. Open uploads are aborted, as on AWS. Errors:
     /// [`StoreError::NoSuchBucket`], [`StoreError::BucketNotEmpty`].
     fn delete_bucket(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<()>>;
 
-    /// Waits until no gateway takes a bucket that was removed just now for one that is there: for a while each may go by what it knows. Who is told
-    /// earlier that it is gone can make one of the same name, and another gateway would still list, and delete, what was in the old one.
+    /// Waits until every gateway's cache has dropped the buckets that were just deleted. Call it before acknowledging a deletion.
+    /// Otherwise the client could recreate the bucket while another gateway still sends its requests to the old one.
     fn until_deletions_are_known(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }
 
-    /// A tenant's buckets in the order of their names.
+    /// Lists a tenant's buckets by name.
     fn list_buckets(&self, request: ListBuckets) -> BoxFuture<'_, StoreResult<Page<Arc<Bucket>>>>;
 
     /// A bucket's configuration, read from the catalog. [`Bucket::config`] is the cached copy. Errors: [`StoreError::NoSuchBucket`].
@@ -84,17 +85,17 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// Sets or deletes one kind of a bucket's configuration. Errors: [`StoreError::NoSuchBucket`], [`StoreError::UpgradeRequired`].
     fn change_bucket_config(&self, bucket: BucketId, change: BucketConfigChange) -> BoxFuture<'_, StoreResult<()>>;
 
-    /// Sets what of public access a bucket is told to block; `None` to delete it. Errors: [`StoreError::NoSuchBucket`].
+    /// Sets a bucket's Block Public Access settings; `None` deletes them. Errors: [`StoreError::NoSuchBucket`].
     fn set_public_access_block(&self, bucket: BucketId, block: Option<PublicAccessBlock>) -> BoxFuture<'_, StoreResult<()>>;
 
-    /// Sets whether a bucket has ownership controls. Errors: [`StoreError::NoSuchBucket`].
+    /// Sets a bucket's Object Ownership. Errors: [`StoreError::NoSuchBucket`].
     fn set_object_ownership(&self, bucket: BucketId, ownership: ObjectOwnership) -> BoxFuture<'_, StoreResult<()>>;
 
-    /// Gives a bucket Object Lock, which it keeps, or sets what it does by default. Errors: [`StoreError::NoSuchBucket`], [`StoreError::BucketState`]
-    /// (it does not keep versions).
+    /// Enables Object Lock permanently, or changes its default retention. Errors: [`StoreError::NoSuchBucket`],
+    /// [`StoreError::BucketState`] (versioning is not enabled).
     fn set_object_lock(&self, bucket: BucketId, lock: LockConfiguration) -> BoxFuture<'_, StoreResult<()>>;
 
-    /// Sets what a bucket may hold. What it holds already stays. Errors: [`StoreError::NoSuchBucket`].
+    /// Sets a bucket's quota. Existing data stays. Errors: [`StoreError::NoSuchBucket`].
     fn set_quota(&self, bucket: BucketId, quota: Quota) -> BoxFuture<'_, StoreResult<()>>;
 
     /// Enables or suspends versioning. Errors: [`StoreError::NoSuchBucket`], [`StoreError::BucketState`] (it has Object Lock).
@@ -102,141 +103,145 @@ pub trait ObjectStore: Send + Sync + 'static {
 
     // -- objects ----------------------------------------------------------------------------------------------------------------
 
-    /// Writes a version. Pulls the body to its end, finishes it, and commits. Errors: [`StoreError::NoSuchBucket`],
+    /// Reads and verifies the whole body, then commits a version. Errors: [`StoreError::NoSuchBucket`],
     /// [`StoreError::PreconditionFailed`], [`StoreError::NoSuchKey`] (see [`WriteCondition`]), [`StoreError::Body`],
     /// [`StoreError::OutOfSpace`], [`StoreError::QuotaExceeded`], [`StoreError::ObjectLock`].
     fn put_object<'a>(&'a self, request: PutObject, body: &'a mut dyn ObjectBody) -> BoxFuture<'a, StoreResult<Written>>;
 
-    /// A version and a way to its bytes. Errors: [`StoreError::NoSuchBucket`], [`StoreError::NoSuchKey`], [`StoreError::NoSuchVersion`],
-    /// [`StoreError::IsDeleteMarker`], [`StoreError::NoSuchPart`].
+    /// Opens a version for reading. Errors: [`StoreError::NoSuchBucket`], [`StoreError::NoSuchKey`],
+    /// [`StoreError::NoSuchVersion`], [`StoreError::IsDeleteMarker`], [`StoreError::NoSuchPart`].
     fn get_object(&self, request: GetObject) -> BoxFuture<'_, StoreResult<OpenObject>>;
 
-    /// As [`ObjectStore::get_object`], without the bytes.
+    /// Like [`ObjectStore::get_object`], without the data.
     fn head_object(&self, request: GetObject) -> BoxFuture<'_, StoreResult<ObjectHead>>;
 
-    /// The parts that a version was made of, without its bytes. Errors: as [`ObjectStore::get_object`].
+    /// Lists the parts of a version. Errors: those of [`ObjectStore::get_object`].
     fn object_parts(&self, request: ObjectParts) -> BoxFuture<'_, StoreResult<FoundParts>>;
 
-    /// Changes what may change of a version that is there: its tags, its Object Lock. Errors: as [`ObjectStore::get_object`], and
+    /// Changes a version's tags, Object Lock or extended attributes. Errors: those of [`ObjectStore::get_object`], and
     /// [`StoreError::ObjectLock`].
     fn change_object(&self, request: ChangeObject) -> BoxFuture<'_, StoreResult<Changed>>;
 
-    /// Deletes a version for good, or hides a key behind a delete marker, as S3 prescribes for the bucket's versioning. A key or version
-    /// that does not exist is no error without a condition. Errors: [`StoreError::NoSuchBucket`], [`StoreError::PreconditionFailed`],
-    /// [`StoreError::NoSuchKey`] (with a condition), [`StoreError::ObjectLock`] (a version that is named).
+    /// Deletes a version permanently or adds a delete marker, as S3 prescribes for the bucket's versioning state. A missing key
+    /// or version is an error only with a condition. Errors: [`StoreError::NoSuchBucket`], [`StoreError::PreconditionFailed`],
+    /// [`StoreError::NoSuchKey`] (with a condition), [`StoreError::ObjectLock`] (with a version id).
     fn delete_object(&self, request: DeleteObject) -> BoxFuture<'_, StoreResult<Deleted>>;
 
-    /// Deletes up to 1,000 objects; one answer for each, in the order of the request. Each is its own operation: some may fail. An error
-    /// of the whole says that nothing is known of any.
+    /// Deletes up to 1,000 objects and returns one result for each, in order. Each may fail independently. After an outer error,
+    /// the outcome of all of them is unknown.
     fn delete_objects(
         &self,
         bucket: BucketId,
         targets: Vec<DeleteTarget>,
     ) -> BoxFuture<'_, StoreResult<Vec<StoreResult<Deleted>>>>;
 
-    /// Writes a version that refers to another version's bytes (rule B5). Errors: as [`ObjectStore::put_object`], and
-    /// [`StoreError::SourceChanged`] when the source is no longer there as described: read it again.
+    /// Writes a version that shares another version's data (rule B5). Errors: those of [`ObjectStore::put_object`], and
+    /// [`StoreError::SourceChanged`], after which the caller reads the source again.
     fn copy_object(&self, request: CopyObject) -> BoxFuture<'_, StoreResult<Written>>;
 
-    /// Current versions in the byte order of keys; delete markers' keys are left out. Errors: [`StoreError::NoSuchBucket`].
+    /// Lists current versions in the byte order of their keys, without keys whose newest version is a delete marker. Errors:
+    /// [`StoreError::NoSuchBucket`].
     fn list_objects(&self, request: ListObjects) -> BoxFuture<'_, StoreResult<ObjectPage>>;
 
-    /// All versions and delete markers: keys in byte order, per key the newest first. Errors: [`StoreError::NoSuchBucket`].
+    /// Lists all versions and delete markers: keys in byte order, the newest version of each key first. Errors:
+    /// [`StoreError::NoSuchBucket`].
     fn list_versions(&self, request: ListVersions) -> BoxFuture<'_, StoreResult<VersionPage>>;
 
     // -- multipart uploads ------------------------------------------------------------------------------------------------------
 
-    /// Opens an upload. Errors: [`StoreError::NoSuchBucket`].
+    /// Starts an upload. Errors: [`StoreError::NoSuchBucket`].
     fn create_upload(&self, request: CreateUpload) -> BoxFuture<'_, StoreResult<UploadId>>;
 
-    /// What an open upload was created with. Errors: [`StoreError::NoSuchUpload`].
+    /// Returns an open upload. Errors: [`StoreError::NoSuchUpload`].
     fn upload(&self, upload: UploadName) -> BoxFuture<'_, StoreResult<Arc<Upload>>>;
 
     /// Writes or replaces a part. Errors: [`StoreError::NoSuchUpload`], [`StoreError::Body`], [`StoreError::OutOfSpace`].
     fn upload_part<'a>(&'a self, request: UploadPart, body: &'a mut dyn ObjectBody) -> BoxFuture<'a, StoreResult<Part>>;
 
-    /// Writes or replaces a part by reference to a range of a version (rule B5). The digests are the caller's: it has read the
-    /// range, or knows them. Errors: [`StoreError::NoSuchUpload`], [`StoreError::SourceChanged`].
+    /// Writes or replaces a part that shares a range of a version's data (rule B5). The caller supplies the digests of the range.
+    /// Errors: [`StoreError::NoSuchUpload`], [`StoreError::SourceChanged`].
     fn copy_part(&self, request: CopyPart) -> BoxFuture<'_, StoreResult<Part>>;
 
-    /// An upload's parts in the order of their numbers. Errors: [`StoreError::NoSuchUpload`].
+    /// Lists an upload's parts by part number. Errors: [`StoreError::NoSuchUpload`].
     fn list_parts(&self, request: ListParts) -> BoxFuture<'_, StoreResult<Page<Part>>>;
 
-    /// An upload with all its parts (up to 10,000), to complete it; or the version that it became, for as long as that version
-    /// exists, so that a repeated completion gets the same answer. Errors: [`StoreError::NoSuchUpload`].
+    /// Returns an upload with all its parts (up to 10,000). For a recently completed upload it returns the version instead, so
+    /// that a retried completion gets the same response. Errors: [`StoreError::NoSuchUpload`].
     fn upload_for_completion(&self, upload: UploadName) -> BoxFuture<'_, StoreResult<UploadState>>;
 
-    /// Turns the named parts into a version, drops the others, closes the upload. Errors: as [`ObjectStore::put_object`], and
-    /// [`StoreError::NoSuchUpload`], [`StoreError::PartsChanged`] when a part is not of the revision given: read them again.
+    /// Turns the listed parts into a version, releases the other parts and closes the upload. Errors: those of
+    /// [`ObjectStore::put_object`], [`StoreError::NoSuchUpload`], and [`StoreError::PartsChanged`] if a part has another
+    /// revision.
     fn complete_upload(&self, request: CompleteUpload) -> BoxFuture<'_, StoreResult<Written>>;
 
-    /// Drops an upload and its parts. Errors: [`StoreError::NoSuchUpload`].
+    /// Closes an upload and releases its parts. Errors: [`StoreError::NoSuchUpload`].
     fn abort_upload(&self, upload: UploadName) -> BoxFuture<'_, StoreResult<()>>;
 
-    /// Open uploads: keys in byte order, per key in the order of their beginning. Errors: [`StoreError::NoSuchBucket`].
+    /// Lists open uploads: keys in byte order, the uploads of each key in the order in which they started. Errors:
+    /// [`StoreError::NoSuchBucket`].
     fn list_uploads(&self, request: ListUploads) -> BoxFuture<'_, StoreResult<UploadPage>>;
 }
 
-// -- who asks -------------------------------------------------------------------------------------------------------------------
+// -- authentication -------------------------------------------------------------------------------------------------------------
 
-/// An access key with what it opens.
+/// An access key with its permissions.
 #[derive(Debug, Clone)]
 pub struct AccessKey {
-    /// The public half.
+    /// The access key id.
     pub access_key_id: Box<str>,
-    /// The secret half.
+    /// The secret access key.
     pub secret: SecretAccessKey,
-    /// The scope in which the key's requests resolve bucket names.
+    /// The tenant in which the key's requests resolve bucket names.
     pub tenant: TenantId,
-    /// Who the key acts for.
+    /// The account that the key acts for.
     pub account: AccountId,
-    /// The account's name for people.
+    /// The account's display name.
     pub account_name: Box<str>,
-    /// What the key opens; nothing else.
+    /// The key's permissions. Everything else is denied.
     pub grants: Vec<Grant>,
 }
 
-/// A secret access key. It does not show itself.
+/// A secret access key. Its `Debug` output omits the value.
 #[derive(Clone)]
 pub struct SecretAccessKey(Arc<[u8]>);
 
-/// A right that a key has.
+/// One permission of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
-    /// Where.
+    /// The buckets that it covers.
     pub scope: GrantScope,
-    /// What.
+    /// The access level.
     pub access: Access,
 }
 
-/// Where a grant holds.
+/// The buckets that a grant covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GrantScope {
-    /// Every bucket of the key's tenant, those to come included.
+    /// Every current and future bucket of the key's tenant.
     Tenant,
-    /// This bucket; not one that gets its name later.
+    /// This bucket, but not a later bucket of the same name.
     Bucket(BucketId),
 }
 
-/// What a grant allows; each includes those before it.
+/// An access level. Each includes the previous ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
     /// Read objects, versions and listings.
     Read,
-    /// Also write and delete objects, and everything about uploads.
+    /// Also write and delete objects, and use multipart uploads.
     Write,
-    /// Also make, configure and remove buckets.
+    /// Also create, configure and delete buckets.
     Administer,
 }
 
 impl SecretAccessKey {
-    /// Takes the secret's text.
+    /// Wraps a secret.
     #[must_use]
     pub fn new(secret: &str) -> Self {
         Self(secret.as_bytes().into())
     }
 
-    /// The secret, to sign with. It never goes into a log, an error, a metric or an answer (invariant 7).
+    /// The secret, for signing. It must never appear in a log, an error, a metric or a response (invariant 7).
     #[must_use]
     pub fn expose(&self) -> &[u8] {
         &self.0
@@ -254,129 +259,130 @@ impl fmt::Debug for SecretAccessKey {
 /// A bucket with its settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bucket {
-    /// Its identity; never used again.
+    /// The bucket's id, which is never reused.
     pub id: BucketId,
-    /// The scope of its name.
+    /// The tenant, within which the name is unique.
     pub tenant: TenantId,
-    /// Its name.
+    /// The bucket's name.
     pub name: BucketName,
-    /// Who owns it, and every object in it (S3's "bucket owner enforced").
+    /// The account that owns the bucket and every object in it (S3's "bucket owner enforced").
     pub owner: AccountId,
-    /// The owner's name for people.
+    /// The owner's display name.
     pub owner_name: Box<str>,
-    /// When it was made, milliseconds since 1970.
+    /// The creation time, in milliseconds since 1970.
     pub created_ms: u64,
-    /// Whether versions are kept.
+    /// The versioning state.
     pub versioning: Versioning,
     /// Its configuration: CORS, tags and every other registered kind. The bucket listing of a sharded store may leave it empty.
     pub config: BucketConfig,
-    /// What of public access it was told to block; `None` where that was deleted. Nothing is public either way.
+    /// The Block Public Access settings; `None` if they were deleted. Nothing is public either way.
     pub public_access_block: Option<PublicAccessBlock>,
-    /// What its ownership controls say. Everything in it belongs to its owner either way.
+    /// The Object Ownership setting. The bucket's owner owns every object either way.
     pub object_ownership: ObjectOwnership,
-    /// Object Lock; `None` where it is off.
+    /// The Object Lock configuration; `None` if it is disabled.
     pub lock: Option<LockConfiguration>,
-    /// What it may hold.
+    /// The quota.
     pub quota: Quota,
 }
 
-/// Whether a bucket keeps versions.
+/// A bucket's versioning state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Versioning {
-    /// It never did.
+    /// Versioning was never enabled.
     #[default]
     Unversioned,
-    /// Every write makes a version.
+    /// Every write creates a version.
     Enabled,
-    /// It did; writes now replace the `null` version.
+    /// Existing versions stay, and writes replace the `null` version.
     Suspended,
 }
 
 /// See [`ObjectStore::create_bucket`].
 #[derive(Debug, Clone)]
 pub struct CreateBucket {
-    /// The scope of its name.
+    /// The tenant, within which the name is unique.
     pub tenant: TenantId,
-    /// Its name.
+    /// The bucket's name.
     pub name: BucketName,
-    /// Who will own it.
+    /// The owning account.
     pub owner: AccountId,
-    /// Its tags from the start.
+    /// The initial tags.
     pub tags: Tags,
-    /// What its ownership controls say from the start.
+    /// The initial Object Ownership setting.
     pub object_ownership: ObjectOwnership,
-    /// Object Lock from the start; the bucket keeps versions then.
+    /// The initial Object Lock configuration, which also enables versioning.
     pub lock: Option<LockConfiguration>,
 }
 
 /// See [`ObjectStore::list_buckets`].
 #[derive(Debug, Clone)]
 pub struct ListBuckets {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Only names that start so; empty for all.
+    /// Lists only names with this prefix; empty for all.
     pub prefix: String,
-    /// Only names behind this one.
+    /// Lists only names after this one.
     pub after: Option<String>,
-    /// At most so many, at least 1.
+    /// The maximum number of buckets, at least 1.
     pub limit: u32,
 }
 
-/// A part of a longer list. There is no other cause for shortness: a listing is complete or an error (rule R2).
+/// One page of a listing. Only the limit cuts a page short; anything else is an error (rule R2).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page<T> {
-    /// In order.
+    /// The entries, in order.
     pub entries: Vec<T>,
-    /// Whether more follow behind the last one.
+    /// Whether more entries follow.
     pub is_truncated: bool,
 }
 
 // -- objects --------------------------------------------------------------------------------------------------------------------
 
-/// Under which condition a write takes effect. Evaluated in the commit; what counts is the key's current version, and a delete marker
-/// counts as absent.
+/// The precondition of a write. It is evaluated in the commit against the key's current version, and a delete marker counts as
+/// absent.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum WriteCondition {
-    /// Always.
+    /// No condition.
     #[default]
     None,
-    /// The key is absent, else [`StoreError::PreconditionFailed`] (`If-None-Match: *`).
+    /// `If-None-Match: *`. Fails with [`StoreError::PreconditionFailed`] if the key exists.
     Absent,
-    /// The key is present, else [`StoreError::NoSuchKey`] (`If-Match: *`).
+    /// `If-Match: *`. Fails with [`StoreError::NoSuchKey`] if the key does not exist.
     Present,
-    /// The key's entity tag is one of these, else [`StoreError::PreconditionFailed`]; absent: [`StoreError::NoSuchKey`] (`If-Match`).
+    /// `If-Match`. Fails with [`StoreError::PreconditionFailed`] unless the current version has one of these ETags, and with
+    /// [`StoreError::NoSuchKey`] if the key does not exist.
     Matches(Vec<ETag>),
 }
 
 /// See [`ObjectStore::put_object`].
 #[derive(Debug, Clone)]
 pub struct PutObject {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Under which key.
+    /// The object key.
     pub key: ObjectKey,
-    /// The headers to keep.
+    /// The headers to store.
     pub metadata: ObjectMetadata,
-    /// The tags to keep, in the order of their names.
+    /// The tags, sorted by name.
     pub tags: Tags,
-    /// Under which condition.
+    /// The precondition.
     pub condition: WriteCondition,
-    /// How it is locked; for a retention that is not named the bucket's default counts.
+    /// The Object Lock state. Without an explicit retention, the bucket's default applies.
     pub lock: Option<ObjectLock>,
-    /// Kept and shown; all classes are stored alike.
+    /// The storage class. All classes are stored alike.
     pub storage_class: StorageClass,
 }
 
 /// A write that was committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Written {
-    /// The version that was made; [`VersionId::Null`] where the bucket's versioning is not enabled.
+    /// The new version's id; [`VersionId::Null`] unless versioning is enabled.
     pub version_id: VersionId,
-    /// The bucket's versioning as it was in that commit: S3 shows version ids only where it was ever enabled.
+    /// The bucket's versioning state at the commit. S3 returns version ids only if versioning has ever been enabled.
     pub versioning: Versioning,
-    /// The commit's time, milliseconds since 1970 (rule T1).
+    /// The commit time, in milliseconds since 1970 (rule T1).
     pub last_modified_ms: u64,
-    /// The version's entity tag.
+    /// The version's ETag.
     pub etag: ETag,
     /// The version's checksum.
     pub checksum: Option<Checksum>,
@@ -385,52 +391,51 @@ pub struct Written {
 /// See [`ObjectStore::get_object`] and [`ObjectStore::head_object`].
 #[derive(Debug, Clone)]
 pub struct GetObject {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Which key.
+    /// The object key.
     pub key: ObjectKey,
-    /// Which version; `None` for the current one.
+    /// The version; `None` for the current one.
     pub version_id: Option<VersionId>,
-    /// Look this part up too (1 to 10,000), answered in [`ObjectHead::part`].
+    /// Also locates this part (1 to 10,000) and returns it in [`ObjectHead::part`].
     pub part_number: Option<u32>,
 }
 
-/// A version, without its bytes.
+/// A version's metadata.
 #[derive(Debug, Clone)]
 pub struct ObjectHead {
-    /// Which version it is.
+    /// The version id.
     pub version_id: VersionId,
-    /// The bucket's versioning; S3 shows version ids only where it was ever enabled.
+    /// The bucket's versioning state. S3 returns version ids only if versioning has ever been enabled.
     pub versioning: Versioning,
-    /// Tells this version's content from every other's that this key ever had under this version id: the catalog's sequence. See
-    /// [`SourceVersion`].
+    /// The catalog's sequence number. It distinguishes this version from others that had the same key and id ([`SourceVersion`]).
     pub revision: u64,
-    /// When it was committed, milliseconds since 1970 (rule T1).
+    /// The commit time, in milliseconds since 1970 (rule T1).
     pub last_modified_ms: u64,
-    /// Bytes.
+    /// The size in bytes.
     pub length: u64,
-    /// Its entity tag.
+    /// The ETag.
     pub etag: ETag,
-    /// Its checksum.
+    /// The checksum.
     pub checksum: Option<Checksum>,
-    /// The headers it keeps.
+    /// The stored headers.
     pub metadata: ObjectMetadata,
-    /// Its tags, in the order of their names.
+    /// The tags, sorted by name.
     pub tags: Tags,
-    /// What Object Lock says of it.
+    /// The Object Lock state.
     pub lock: Option<ObjectLock>,
-    /// The part that was asked for.
+    /// The requested part.
     pub part: Option<PartExtent>,
-    /// Kept and shown; all classes are stored alike.
+    /// The storage class. All classes are stored alike.
     pub storage_class: StorageClass,
 }
 
-/// Where a part lies in its object. An object that was written in one piece has one part, number 1.
+/// The position of a part in its object. An object from a single PUT has one part, number 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartExtent {
-    /// Its bytes in the object.
+    /// The part's byte range in the object.
     pub range: Range<u64>,
-    /// How many parts the object has.
+    /// The number of parts in the object.
     pub part_count: u32,
     /// The part's own checksum.
     pub checksum: Option<Checksum>,
@@ -439,228 +444,230 @@ pub struct PartExtent {
 /// See [`ObjectStore::object_parts`].
 #[derive(Debug, Clone)]
 pub struct ObjectParts {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Which key.
+    /// The object key.
     pub key: ObjectKey,
-    /// Which version; `None` for the current one.
+    /// The version; `None` for the current one.
     pub version_id: Option<VersionId>,
-    /// Only numbers above this one; 0 for all.
+    /// Lists only higher part numbers; 0 for all.
     pub after: u32,
-    /// At most so many, at least 1.
+    /// The maximum number of parts, at least 1.
     pub limit: u32,
 }
 
-/// What [`ObjectStore::object_parts`] answers.
+/// The result of [`ObjectStore::object_parts`].
 #[derive(Debug, Clone)]
 pub struct FoundParts {
     /// The version.
     pub head: ObjectHead,
-    /// How many parts it was made of; 0 where it was written in one piece.
+    /// The total number of parts; 0 for an object from a single PUT.
     pub part_count: u32,
-    /// Some of them, in order.
+    /// One page of the parts, in order.
     pub page: Page<ObjectPart>,
 }
 
 /// A part of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectPart {
-    /// From 1, without gaps.
+    /// The part number. Parts are numbered from 1 without gaps.
     pub part_number: u32,
-    /// Bytes.
+    /// The size in bytes.
     pub length: u64,
-    /// Its own checksum.
+    /// The part's checksum.
     pub checksum: Option<Checksum>,
 }
 
 /// See [`ObjectStore::change_object`].
 #[derive(Debug, Clone)]
 pub struct ChangeObject {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Which key.
+    /// The object key.
     pub key: ObjectKey,
-    /// Which version; `None` for the current one.
+    /// The version; `None` for the current one.
     pub version_id: Option<VersionId>,
-    /// What becomes of it.
+    /// The change to apply.
     pub change: VersionChange,
 }
 
 /// A version that was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Changed {
-    /// Which version.
+    /// The version id.
     pub version_id: VersionId,
-    /// The bucket's versioning.
+    /// The bucket's versioning state.
     pub versioning: Versioning,
 }
 
-/// A version and a way to its bytes.
+/// A version that is open for reading.
 pub struct OpenObject {
-    /// The version.
+    /// The metadata.
     pub head: ObjectHead,
-    /// Its bytes.
+    /// The data.
     pub content: ObjectContent,
 }
 
-/// Bytes of a version.
+/// The data of a version.
 pub enum ObjectContent {
-    /// All of them, from the catalog.
+    /// The whole body, which was stored in the catalog.
     Inline(Bytes),
-    /// In chunks.
+    /// A reader for a body that is stored in chunks.
     Chunks(Box<dyn ObjectReader>),
 }
 
-/// Reads a version that was opened. It holds no resources until it reads.
+/// Reads an opened version. It holds no resources until the read starts.
 pub trait ObjectReader: Send {
-    /// The bytes of a range within the object, in order, in pieces of any size (64 KiB frames), every one verified before it is given
-    /// (rule B1). After an error the stream ends. The stream reads ahead within bounds of its own, and stops when it is not pulled.
+    /// Streams a byte range in order, in pieces of any size (usually 64 KiB frames). Each piece is verified before it is returned
+    /// (rule B1). The stream ends after an error. Its read-ahead is bounded, so a slow consumer applies backpressure.
     fn read(self: Box<Self>, range: Range<u64>) -> BoxStream<'static, StoreResult<Bytes>>;
 }
 
 /// See [`ObjectStore::delete_object`].
 #[derive(Debug, Clone)]
 pub struct DeleteObject {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// What.
+    /// What to delete.
     pub target: DeleteTarget,
 }
 
 /// One object to delete.
 #[derive(Debug, Clone)]
 pub struct DeleteTarget {
-    /// Which key.
+    /// The object key.
     pub key: ObjectKey,
-    /// This version for good; `None` to delete as the bucket's versioning prescribes.
+    /// The version to delete permanently; `None` to delete as the bucket's versioning state prescribes.
     pub version_id: Option<VersionId>,
-    /// Under which condition on the key's current version, whichever version is named; [`WriteCondition::Absent`] is not asked.
+    /// The precondition. It applies to the key's current version, even with a version id, and is never
+    /// [`WriteCondition::Absent`].
     pub condition: WriteCondition,
-    /// Whether a version goes although it is retained in governance mode.
+    /// Whether to bypass a retention in governance mode.
     pub bypasses_governance: bool,
 }
 
-/// What a deletion did.
+/// The result of a deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Deleted {
-    /// The version that was removed, or of the delete marker that was made; `None` in a bucket that was never versioned.
+    /// The removed version or the new delete marker; `None` if the bucket was never versioned.
     pub version_id: Option<VersionId>,
-    /// Whether that version is (was) a delete marker.
+    /// Whether that id belongs to a delete marker.
     pub is_delete_marker: bool,
 }
 
-/// The version that a copy takes its bytes from, as [`ObjectStore::get_object`] described it.
+/// The source of a copy, as [`ObjectStore::get_object`] described it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceVersion {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Which key.
+    /// The object key.
     pub key: ObjectKey,
-    /// Which version.
+    /// The version id.
     pub version_id: VersionId,
-    /// Its [`ObjectHead::revision`]: another content under the same id is another source.
+    /// The version's [`ObjectHead::revision`], which detects a replacement under the same id.
     pub revision: u64,
 }
 
 /// See [`ObjectStore::copy_object`].
 #[derive(Debug, Clone)]
 pub struct CopyObject {
-    /// The bytes. Source and target may be the same key.
+    /// The source, which may have the same key as the destination.
     pub source: SourceVersion,
-    /// Where to.
+    /// The destination bucket.
     pub bucket: BucketId,
-    /// Under which key.
+    /// The destination key.
     pub key: ObjectKey,
-    /// The headers to keep (the source's, or new ones).
+    /// The headers to store: the source's, or new ones.
     pub metadata: ObjectMetadata,
-    /// The tags to keep (the source's, or new ones), in the order of their names.
+    /// The tags, sorted by name: the source's, or new ones.
     pub tags: Tags,
-    /// The checksum to keep: the source's, or one that the caller computed.
+    /// The checksum: the source's, or one that the caller computed.
     pub checksum: Option<Checksum>,
-    /// Under which condition.
+    /// The precondition on the destination.
     pub condition: WriteCondition,
-    /// As for a write: a lock is never copied (AWS).
+    /// The Object Lock state, as for a PUT. The source's lock is never copied, as on AWS.
     pub lock: Option<ObjectLock>,
-    /// Kept and shown; all classes are stored alike.
+    /// The storage class. All classes are stored alike.
     pub storage_class: StorageClass,
 }
 
 // -- listings -------------------------------------------------------------------------------------------------------------------
 
-/// Where a listing goes on. Everything at or before it is left out.
+/// The position after which a listing resumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListPosition {
-    /// Behind this key (any bytes, a key or not).
+    /// After this string, which need not be an existing key.
     Key(String),
-    /// Behind every key that starts so: one seek (a folder was shown and is skipped).
+    /// After every key with this prefix. It skips a common prefix with one seek.
     Prefix(String),
 }
 
 /// See [`ObjectStore::list_objects`].
 #[derive(Debug, Clone)]
 pub struct ListObjects {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Only keys that start so; empty for all.
+    /// Lists only keys with this prefix; empty for all.
     pub prefix: String,
-    /// Keys that contain this behind the prefix are rolled up to where it ends; `None` for a flat listing, never empty.
+    /// Keys that contain the delimiter after the prefix are rolled up into common prefixes. `None` for a flat listing; never
+    /// empty.
     pub delimiter: Option<String>,
-    /// Where to go on.
+    /// The position after which to resume.
     pub after: Option<ListPosition>,
-    /// At most so many entries (objects and prefixes), at least 1.
+    /// The maximum number of objects and common prefixes, at least 1.
     pub limit: u32,
 }
 
-/// A page of [`ObjectStore::list_objects`]. The next one starts behind the last entry.
+/// A page of [`ObjectStore::list_objects`]. The next page resumes after the last entry.
 pub type ObjectPage = Page<ListEntry<ObjectSummary>>;
 
-/// One line of a listing.
+/// One entry of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListEntry<T> {
     /// A key, version or upload.
     Item(T),
-    /// The keys that start so, rolled up.
+    /// A common prefix.
     Prefix(String),
 }
 
 /// An object in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectSummary {
-    /// Its key.
+    /// The object key.
     pub key: ObjectKey,
-    /// When it was committed, milliseconds since 1970.
+    /// The commit time, in milliseconds since 1970.
     pub last_modified_ms: u64,
-    /// Bytes.
+    /// The size in bytes.
     pub length: u64,
-    /// Its entity tag.
+    /// The ETag.
     pub etag: ETag,
-    /// Algorithm and kind of its checksum.
+    /// The algorithm and type of the checksum.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
-    /// Kept and shown; all classes are stored alike.
+    /// The storage class.
     pub storage_class: StorageClass,
 }
 
-/// Where a listing of versions goes on.
+/// The position after which a listing of versions resumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VersionPosition {
-    /// As for objects.
+    /// After a key or common prefix.
     Name(ListPosition),
-    /// Behind this version of this key.
+    /// After this version of this key.
     Version(ObjectKey, VersionId),
 }
 
 /// See [`ObjectStore::list_versions`].
 #[derive(Debug, Clone)]
 pub struct ListVersions {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// As for objects.
+    /// See [`ListObjects::prefix`].
     pub prefix: String,
-    /// As for objects.
+    /// See [`ListObjects::delimiter`].
     pub delimiter: Option<String>,
-    /// Where to go on.
+    /// The position after which to resume.
     pub after: Option<VersionPosition>,
-    /// At most so many entries, at least 1.
+    /// The maximum number of entries, at least 1.
     pub limit: u32,
 }
 
@@ -670,43 +677,43 @@ pub type VersionPage = Page<ListEntry<VersionSummary>>;
 /// A version or delete marker in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionSummary {
-    /// Its key.
+    /// The object key.
     pub key: ObjectKey,
-    /// Which version.
+    /// The version id.
     pub version_id: VersionId,
     /// Whether it is the key's newest version.
     pub is_latest: bool,
-    /// When it was committed, milliseconds since 1970.
+    /// The commit time, in milliseconds since 1970.
     pub last_modified_ms: u64,
-    /// Length, entity tag and checksum; `None` for a delete marker.
+    /// The size, ETag and checksum; `None` for a delete marker.
     pub object: Option<VersionContent>,
 }
 
-/// What a version in a listing has and a delete marker has not.
+/// The listed fields that a version has and a delete marker lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionContent {
-    /// Bytes.
+    /// The size in bytes.
     pub length: u64,
-    /// Its entity tag.
+    /// The ETag.
     pub etag: ETag,
-    /// Algorithm and kind of its checksum.
+    /// The algorithm and type of the checksum.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
-    /// Kept and shown; all classes are stored alike.
+    /// The storage class.
     pub storage_class: StorageClass,
 }
 
 // -- errors ---------------------------------------------------------------------------------------------------------------------
 
-/// Why an operation was not done. Except for [`StoreError::OutcomeUnknown`], nothing changed.
+/// Why an operation failed. Except after [`StoreError::OutcomeUnknown`], nothing has changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// The bucket does not exist (any more).
+    /// The bucket does not exist.
     #[error("the bucket does not exist")]
     NoSuchBucket,
     /// The name is taken.
-    #[error("the bucket exists, of account {owner}")]
+    #[error("the bucket already exists and belongs to account {owner}")]
     BucketExists {
-        /// By a bucket of this account.
+        /// The bucket's owner.
         owner: AccountId,
     },
     /// The bucket holds versions or delete markers.
@@ -718,12 +725,12 @@ pub enum StoreError {
     /// The key has no such version.
     #[error("the version does not exist")]
     NoSuchVersion,
-    /// The version asked for, or the current one, is a delete marker.
+    /// The requested version, or the current one, is a delete marker.
     #[error("the version is a delete marker")]
     IsDeleteMarker {
-        /// Which version.
+        /// The delete marker's version id.
         version_id: VersionId,
-        /// When it was made, milliseconds since 1970.
+        /// When the delete marker was created, in milliseconds since 1970.
         last_modified_ms: u64,
     },
     /// The object has no part of that number.
@@ -732,47 +739,47 @@ pub enum StoreError {
     /// There is no such open upload.
     #[error("the upload does not exist")]
     NoSuchUpload,
-    /// The [`WriteCondition`] does not hold.
-    #[error("the condition does not hold")]
+    /// The [`WriteCondition`] is false.
+    #[error("the precondition failed")]
     PreconditionFailed,
-    /// The source of a copy is not what it was: read it again.
+    /// The source of a copy was replaced or deleted. Read it again.
     #[error("the source of the copy has changed")]
     SourceChanged,
-    /// A part is not what it was: read them again.
+    /// A part was replaced. List the parts again.
     #[error("the parts have changed")]
     PartsChanged,
-    /// The body failed; its owner knows why.
+    /// The body failed. The caller that supplied it has the cause.
     #[error(transparent)]
     Body(#[from] BodyFailed),
-    /// No zone quorum has room for the bytes.
+    /// Fewer than two zones have free space for the data.
     #[error("no space left")]
     OutOfSpace,
-    /// The bucket holds as much as it may.
-    #[error("the quota is used up")]
+    /// The operation would exceed a quota.
+    #[error("the quota is exceeded")]
     QuotaExceeded,
-    /// Object Lock stands in the way.
+    /// Object Lock forbids the operation.
     #[error(transparent)]
     ObjectLock(#[from] LockRefusal),
-    /// What the bucket is set to stands in the way; the text is for the client.
+    /// The bucket's settings forbid the operation. The text is for the client.
     #[error("{0}")]
     BucketState(&'static str),
     /// The request uses a feature that the store's format does not allow yet (U1).
     #[error("{} needs store format {}: an administrator must run `cairn admin upgrade finalize` first", .0.name, .0.since)]
     UpgradeRequired(Kind),
-    /// The store has more to do than it can: try again later.
+    /// The store is overloaded. Retry later.
     #[error("too busy: {0}")]
     Busy(String),
-    /// The store cannot do this now (no quorum, starting, stopping): try again later. The text is for the log and for the client; it
-    /// holds no secrets and no paths.
+    /// The store has no quorum, or is starting or stopping. Retry later. The text goes to the log and the client, so it holds no
+    /// secrets and no paths.
     #[error("unavailable: {0}")]
     Unavailable(String),
     /// The change may or may not have been made.
     #[error("the outcome is unknown: {0}")]
     OutcomeUnknown(String),
-    /// No zone has an undamaged copy of bytes that should be there.
-    #[error("damaged: {0}")]
+    /// No zone has an intact copy of the data.
+    #[error("corrupt data: {0}")]
     Damaged(String),
-    /// A bug, or damage to the store. The text is for the log.
+    /// A bug or an inconsistency in the store. The text is for the log.
     #[error("internal error: {0}")]
     Internal(String),
 }

@@ -1,11 +1,11 @@
-//! A full look at everything that is stored, from objects down to each copy.
+//! The audit: a full check of everything that is stored, from objects down to each copy.
 //!
-//! 1. Every version in every bucket: its bytes are in the catalog, or in blobs that are there and long enough, and not on their way out.
-//! 2. Every blob: each copy of each chunk in each zone is read and verified ([`cairn_replica::audit`]).
-//! 3. Every zone: each copy that it lists is one that a record names, or one of a write that is under way.
-//! 4. What looked wrong is looked at once more, after a while: clients go on meanwhile.
+//! 1. Every version's data is in the catalog, or in blobs that exist, are long enough and are not pending deletion.
+//! 2. Every copy of every chunk is read and verified ([`cairn_replica::audit`]).
+//! 3. Every copy that a zone lists is referenced by a record, or belongs to a write in progress.
+//! 4. Suspected problems are checked again after a delay, because clients keep writing meanwhile.
 //!
-//! One audit runs at a time. It ends with the process; what it found so far can be seen at any time.
+//! One audit runs at a time, and it does not survive a restart. Its findings so far can be read at any time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,67 +26,67 @@ use futures::stream::{self, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::catalog_adapter::{bounded, port_error, session_view};
+use crate::catalog_adapter::{port_error, session_view, with_timeout};
 use crate::core::Core;
 
 pub use cairn_replica::audit::{AuditConfig, Problem, ZoneFindings};
 
-/// Where an audit is.
+/// The phase of an audit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AuditStep {
-    /// It looks whether each version's bytes have a place.
+    /// Checking that each version's data is referenced correctly.
     Objects,
-    /// It reads each copy of each chunk.
+    /// Reading every copy of every chunk.
     Copies,
-    /// It asks for the name of each copy that the zones list.
+    /// Checking that every copy that the zones list is referenced.
     Zones,
-    /// It looks again at what looked wrong.
+    /// Checking suspected problems again.
     SecondLook,
 }
 
 /// How an audit ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AuditEnd {
-    /// It has looked at everything.
+    /// Everything was checked.
     Done,
-    /// It was stopped.
+    /// The audit was stopped.
     Stopped,
-    /// It could not go on, and why.
+    /// The audit failed for this reason.
     Failed(String),
 }
 
-/// What was found of objects.
+/// The findings about objects.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ObjectFindings {
-    /// Buckets.
+    /// The number of buckets.
     pub buckets: u64,
-    /// Versions, current ones and others.
+    /// The number of current and noncurrent versions.
     pub versions: u64,
-    /// Their bytes.
+    /// Their total size in bytes.
     pub bytes: u64,
-    /// Versions whose bytes are not all where their record says.
+    /// The number of versions whose records do not account for all their data.
     pub broken: u64,
 }
 
-/// How an audit is going, or went.
+/// The progress or result of an audit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditReport {
-    /// Where it is, or was.
+    /// The current or last phase.
     pub step: AuditStep,
-    /// How it ended; `None` while it runs.
+    /// How the audit ended; `None` while it runs.
     pub end: Option<AuditEnd>,
-    /// How long it has run, or ran.
+    /// The elapsed time.
     pub took: Duration,
-    /// What was found of objects.
+    /// The findings about objects.
     pub objects: ObjectFindings,
-    /// What was found of chunks and their copies.
+    /// The findings about chunks and their copies.
     pub copies: AuditFindings,
-    /// What is wrong, the first of it.
+    /// The first problems that were found.
     pub wrong: Vec<Problem>,
 }
 
 impl AuditReport {
-    /// Whether it has looked at everything, and each object's bytes are there and whole in all three zones.
+    /// Whether the audit finished and found every object intact in all three zones.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.end == Some(AuditEnd::Done) && self.objects.broken == 0 && self.copies.is_whole()
@@ -109,14 +109,14 @@ pub(crate) struct AuditRun {
     progress: Mutex<Progress>,
 }
 
-/// The most of [`AuditReport::wrong`] about objects.
-const WRONG_MAX: usize = 100;
-/// Versions in a page.
+/// The maximum number of object problems in [`AuditReport::wrong`].
+const PROBLEMS_MAX: usize = 100;
+/// The page size for versions.
 const VERSIONS_PAGE: u32 = 500;
-/// Parts in a page.
+/// The page size for parts.
 const PARTS_PAGE: u32 = 64;
-/// Buckets in a page.
-const NAMES_PAGE: u32 = 1000;
+/// The page size for buckets.
+const BUCKETS_PAGE: u32 = 1000;
 
 impl AuditRun {
     pub(crate) fn new(core: Arc<Core>, config: AuditConfig) -> Self {
@@ -138,7 +138,7 @@ impl AuditRun {
         AuditReport { step: progress.step, end: end.map(|(end, _)| end), took, objects: progress.objects, copies, wrong }
     }
 
-    /// Takes down how it ended, once.
+    /// Records how the audit ended. Later calls are ignored.
     pub(crate) fn ended(&self, end: AuditEnd) {
         let mut progress = self.progress.lock();
         if progress.end.is_none() {
@@ -146,16 +146,16 @@ impl AuditRun {
         }
     }
 
-    /// Looks at everything.
+    /// Runs all phases.
     pub(crate) async fn run(&self) {
-        let end = match self.walk().await {
+        let end = match self.run_phases().await {
             Ok(()) => AuditEnd::Done,
             Err(why) => AuditEnd::Failed(why),
         };
         self.ended(end);
     }
 
-    async fn walk(&self) -> Result<(), String> {
+    async fn run_phases(&self) -> Result<(), String> {
         self.objects().await.map_err(|error| error.to_string())?;
         self.progress.lock().step = AuditStep::Copies;
         self.audit.read_copies().await.map_err(|error| error.to_string())?;
@@ -166,19 +166,19 @@ impl AuditRun {
     }
 
     async fn sessions(&self) -> PortResult<SessionView> {
-        let view = bounded(self.core.config.catalog_deadline, self.core.catalog.sessions()).await;
+        let view = with_timeout(self.core.config.catalog_deadline, self.core.catalog.sessions()).await;
         view.map(session_view).map_err(port_error)
     }
 
-    /// Puts a question until it is answered, within bounds.
-    async fn ask<'a, T>(&'a self, question: impl Fn(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> CatalogResult<T> {
+    /// Runs a query, with a limited number of retries.
+    async fn query<'a, T>(&'a self, query: impl Fn(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> CatalogResult<T> {
         let mut attempts = 1;
         loop {
-            let answer = bounded(self.core.config.catalog_deadline, question(&*self.core.catalog)).await;
-            let is_not_now =
-                matches!(answer, Err(CatalogError::Busy(_) | CatalogError::Unavailable(_) | CatalogError::OutcomeUnknown(_)));
-            if !is_not_now || attempts >= self.config.attempts {
-                return answer;
+            let result = with_timeout(self.core.config.catalog_deadline, query(&*self.core.catalog)).await;
+            let is_retryable =
+                matches!(result, Err(CatalogError::Busy(_) | CatalogError::Unavailable(_) | CatalogError::OutcomeUnknown(_)));
+            if !is_retryable || attempts >= self.config.attempts {
+                return result;
             }
             attempts += 1;
             tokio::time::sleep(self.config.retry_pause).await;
@@ -188,7 +188,7 @@ impl AuditRun {
     fn broken(&self, words: String) {
         let mut progress = self.progress.lock();
         progress.objects.broken += 1;
-        if progress.wrong.len() < WRONG_MAX {
+        if progress.wrong.len() < PROBLEMS_MAX {
             progress.wrong.push(Problem { zone: None, words });
         }
     }
@@ -196,20 +196,21 @@ impl AuditRun {
     async fn objects(&self) -> CatalogResult<()> {
         let mut after: Option<Bytes> = None;
         loop {
-            let page =
-                self.ask(|catalog| catalog.rows(ListRows { table: BUCKETS, after: after.clone(), limit: NAMES_PAGE })).await?;
+            let page = self
+                .query(|catalog| catalog.rows(ListRows { table: BUCKETS, after: after.clone(), limit: BUCKETS_PAGE }))
+                .await?;
             for (key, value) in &page.rows {
                 let id = BucketId(read_number(key)?);
                 let record = BucketRecord::decode(value)?;
-                // What is in the buckets of other databases, their own audits look at.
+                // The buckets of other databases are covered by those databases' audits.
                 if id.database() != self.core.config.database {
                     continue;
                 }
                 self.progress.lock().objects.buckets += 1;
                 match self.versions(id, record.name.as_str()).await {
-                    // It was removed meanwhile.
+                    // The bucket was deleted meanwhile.
                     Err(CatalogError::NoSuchBucket) => {}
-                    answer => answer?,
+                    result => result?,
                 }
             }
             after = page.rows.last().map(|(key, _)| key.clone());
@@ -224,14 +225,14 @@ impl AuditRun {
         loop {
             let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit: VERSIONS_PAGE };
             let request = ListVersions { scope, after: after.clone() };
-            let page = self.ask(|catalog| catalog.list_versions(request.clone())).await?;
+            let page = self.query(|catalog| catalog.list_versions(request.clone())).await?;
             let listed = page.entries.iter().filter_map(|entry| match entry {
                 ListEntry::Item(version) => Some(Ok(version)),
-                // There is none without a delimiter.
+                // A listing without a delimiter has no common prefixes.
                 ListEntry::Prefix(_) => None,
             });
-            let looks = stream::iter(listed);
-            looks.try_for_each_concurrent(self.config.at_once, |version| self.version(bucket, name, version)).await?;
+            let checks = stream::iter(listed);
+            checks.try_for_each_concurrent(self.config.at_once, |version| self.version(bucket, name, version)).await?;
             after = page.entries.last().map(|entry| match entry {
                 ListEntry::Item(version) => VersionPosition::Version(version.key.clone(), version.row.version_id()),
                 ListEntry::Prefix(prefix) => VersionPosition::Name(ListPosition::Prefix(prefix.clone())),
@@ -239,7 +240,7 @@ impl AuditRun {
             if !page.is_truncated || page.entries.is_empty() {
                 return Ok(());
             }
-            // Others want the catalog too.
+            // Leaves catalog capacity for clients.
             tokio::time::sleep(self.config.listed_pause).await;
         }
     }
@@ -248,9 +249,9 @@ impl AuditRun {
         let ListedRow::Version(summary) = &listed.row else { return Ok(()) };
         let request =
             GetVersion { bucket, key: listed.key.clone(), version_id: Some(summary.id), part_number: None, with_content: true };
-        let found = match self.ask(|catalog| catalog.get_version(request.clone())).await {
+        let found = match self.query(|catalog| catalog.get_version(request.clone())).await {
             Ok(found) => found,
-            // It was deleted or replaced meanwhile.
+            // The version was deleted or replaced meanwhile.
             Err(CatalogError::NoSuchKey | CatalogError::NoSuchVersion | CatalogError::IsDeleteMarker { .. }) => return Ok(()),
             Err(CatalogError::Damaged(why)) => {
                 self.broken(format!("object {name}/{}: its record cannot be read: {why}", listed.key));
@@ -259,13 +260,13 @@ impl AuditRun {
             Err(error) => return Err(error),
         };
         let length = found.version.summary.length;
-        let placed = match found.content {
+        let stored_bytes = match found.content {
             None => Ok(0),
             Some(FoundContent::Inline(bytes)) => Ok(bytes.len() as u64),
-            Some(FoundContent::Extents(extents)) => placed(&extents, &extents.blobs),
+            Some(FoundContent::Extents(extents)) => stored_bytes(&extents, &extents.blobs),
             Some(FoundContent::Manifest(manifest)) => match self.manifest(manifest).await {
-                Ok(placed) => placed,
-                // The last version that had it is gone.
+                Ok(stored_bytes) => stored_bytes,
+                // The manifest's last version was deleted meanwhile.
                 Err(CatalogError::NoSuchVersion) => return Ok(()),
                 Err(CatalogError::Damaged(why)) => Err(why),
                 Err(error) => return Err(error),
@@ -276,29 +277,31 @@ impl AuditRun {
             objects.versions += 1;
             objects.bytes += length;
         }
-        match placed {
-            Ok(placed) if placed == length => {}
-            Ok(placed) => self.broken(format!("object {name}/{}: {placed} of its {length} bytes have a place", listed.key)),
+        match stored_bytes {
+            Ok(stored_bytes) if stored_bytes == length => {}
+            Ok(stored_bytes) => {
+                self.broken(format!("object {name}/{}: only {stored_bytes} of its {length} bytes are stored", listed.key))
+            }
             Err(why) => self.broken(format!("object {name}/{}: {why}", listed.key)),
         }
         Ok(())
     }
 
-    /// The bytes of a completed upload's parts that have a place, or why some have none.
+    /// The number of stored bytes in a manifest's parts, or the first problem.
     async fn manifest(&self, manifest: ManifestId) -> CatalogResult<Result<u64, String>> {
         let (mut bytes, mut ordinal) = (0, 0);
         loop {
             let from = ManifestPosition::Ordinal(ordinal);
             let page = self
-                .ask(|catalog| catalog.manifest_parts(ManifestParts { manifest, from, limit: PARTS_PAGE, with_content: true }))
+                .query(|catalog| catalog.manifest_parts(ManifestParts { manifest, from, limit: PARTS_PAGE, with_content: true }))
                 .await?;
             for part in &page.parts {
                 ordinal = part.span.ordinal.saturating_add(1);
-                match placed(&part.content, &page.blobs) {
-                    Ok(placed) if placed == part.span.length => bytes += placed,
-                    Ok(placed) => {
+                match stored_bytes(&part.content, &page.blobs) {
+                    Ok(stored_bytes) if stored_bytes == part.span.length => bytes += stored_bytes,
+                    Ok(stored_bytes) => {
                         return Ok(Err(format!(
-                            "{placed} of {} bytes of part {} have a place",
+                            "only {stored_bytes} of the {} bytes of part {} are stored",
                             part.span.length, part.span.number
                         )));
                     }
@@ -312,28 +315,28 @@ impl AuditRun {
     }
 }
 
-/// The bytes of extents that have a place, or why some have none. Pure.
-fn placed(extents: &FoundExtents, blobs: &[(BlobId, BlobRecord)]) -> Result<u64, String> {
+/// The number of stored bytes in these extents, or the first problem.
+fn stored_bytes(extents: &FoundExtents, blobs: &[(BlobId, BlobRecord)]) -> Result<u64, String> {
     let blobs: BTreeMap<BlobId, &BlobRecord> = blobs.iter().map(|(id, record)| (*id, record)).collect();
     let mut inline = extents.inline.iter();
     let mut bytes: u64 = 0;
     for extent in &extents.extents {
         match extent {
             Extent::Inline { length, .. } => {
-                let there = inline.next().map(|bytes| bytes.len() as u64);
-                if there != Some(*length) {
-                    return Err(format!("{length} bytes are to be in the catalog, and {} are", there.unwrap_or(0)));
+                let actual = inline.next().map(|bytes| bytes.len() as u64);
+                if actual != Some(*length) {
+                    return Err(format!("the catalog has {} of {length} inline bytes", actual.unwrap_or(0)));
                 }
             }
             Extent::Blob { id, offset, length } => {
                 let shown = || format!("blob {}.{}", id.session.0, id.counter);
-                let blob = blobs.get(id).ok_or_else(|| format!("{} is not there", shown()))?;
+                let blob = blobs.get(id).ok_or_else(|| format!("{} is missing", shown()))?;
                 if blob.condemned.is_some() {
-                    return Err(format!("{} is on its way out", shown()));
+                    return Err(format!("{} is pending deletion", shown()));
                 }
                 let has = blob.content.length();
                 if offset.checked_add(*length).is_none_or(|end| end > has) {
-                    return Err(format!("{} has {has} bytes, and {length} from {offset} on are to be in it", shown()));
+                    return Err(format!("{} has {has} bytes, but an extent needs {length} from offset {offset}", shown()));
                 }
             }
         }
@@ -342,14 +345,14 @@ fn placed(extents: &FoundExtents, blobs: &[(BlobId, BlobRecord)]) -> Result<u64,
     Ok(bytes)
 }
 
-/// The audit of a store: the one that runs, or the last one.
+/// A store's running or most recent audit.
 #[derive(Default)]
 pub(crate) struct Audits {
     current: Mutex<Option<(Arc<AuditRun>, tokio::task::AbortHandle)>>,
 }
 
 impl Audits {
-    /// Starts one; `false` where one runs.
+    /// Starts an audit; returns `false` if one is already running.
     pub(crate) fn start(&self, run: AuditRun) -> bool {
         let mut current = self.current.lock();
         if current.as_ref().is_some_and(|(run, _)| run.is_running()) {
@@ -362,7 +365,7 @@ impl Audits {
         true
     }
 
-    /// Stops the one that runs, if one does.
+    /// Stops the running audit, if any.
     pub(crate) fn stop(&self) {
         if let Some((run, task)) = &*self.current.lock() {
             task.abort();
@@ -370,7 +373,7 @@ impl Audits {
         }
     }
 
-    /// How the last one is going, or went.
+    /// The report of the running or most recent audit.
     pub(crate) fn report(&self) -> Option<AuditReport> {
         let run = self.current.lock().as_ref().map(|(run, _)| Arc::clone(run));
         run.map(|run| run.report())

@@ -1,4 +1,4 @@
-//! The catalog as the replica layer knows it: [`BlobCatalog`] over any [`Catalog`].
+//! Implements the replica layer's [`BlobCatalog`] on any [`Catalog`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,8 @@ use futures::future::BoxFuture;
 
 use crate::config::StoreConfig;
 
-/// The note that says how far the scrub has come, in its first format: a blob's session and counter, and the last session, in decimal. Anything else is the beginning.
+/// The note with the scrub's bookmark, format 1: a blob's session and counter, and the last session, in decimal. Any other text
+/// means that the scrub starts at the beginning.
 const SCRUB_NOTE: &str = "scrub-1";
 
 fn bookmark_in(text: &[u8]) -> Option<ScrubBookmark> {
@@ -28,7 +29,6 @@ fn bookmark_in(text: &[u8]) -> Option<ScrubBookmark> {
     Some(ScrubBookmark { after, last_session: SessionId(numbers.next()?) })
 }
 
-/// See the module's documentation.
 pub(crate) struct CatalogAdapter {
     catalog: Arc<dyn Catalog>,
     gateway: String,
@@ -48,32 +48,32 @@ impl CatalogAdapter {
         }
     }
 
-    /// Asks the catalog. A question that hangs must not hang a worker for ever, or the heartbeat.
-    async fn call<T>(&self, question: CatalogFuture<'_, T>) -> PortResult<T> {
-        bounded(self.deadline, question).await.map_err(port_error)
+    /// Calls the catalog with a timeout, so that a hung call cannot block a worker or the heartbeat forever.
+    async fn call<T>(&self, query: CatalogFuture<'_, T>) -> PortResult<T> {
+        with_timeout(self.deadline, query).await.map_err(port_error)
     }
 
-    /// What became of additions of a session that is closed, so that nothing about them changes any more.
-    async fn settled(&self, additions: Vec<Vec<ChunkPlace>>) -> PortResult<Vec<AddOutcome>> {
+    /// Determines the outcome of additions whose session is closed, and which therefore cannot change any more.
+    async fn resolve_additions(&self, additions: Vec<Vec<ChunkPlace>>) -> PortResult<Vec<AddOutcome>> {
         let mut outcomes = Vec::with_capacity(additions.len());
         for places in additions {
             let named = self.call(self.catalog.named(places)).await?;
-            // All of them or none, unless some were taken off the record again: then what is left is not for the copier to delete.
+            // Additions are atomic, but some locators may have been cleared since. The caller must not delete the remaining ones.
             outcomes.push(if named.contains(&true) { AddOutcome::Added } else { AddOutcome::Refused });
         }
         Ok(outcomes)
     }
 }
 
-/// The answer, or that nothing is known when it does not come in time.
-pub(crate) async fn bounded<T>(deadline: Duration, question: CatalogFuture<'_, T>) -> CatalogResult<T> {
-    match tokio::time::timeout(deadline, question).await {
-        Ok(answer) => answer,
-        Err(_) => Err(CatalogError::OutcomeUnknown("the catalog does not answer in time".to_owned())),
+/// Applies a timeout, after which the outcome is unknown.
+pub(crate) async fn with_timeout<T>(deadline: Duration, query: CatalogFuture<'_, T>) -> CatalogResult<T> {
+    match tokio::time::timeout(deadline, query).await {
+        Ok(result) => result,
+        Err(_) => Err(CatalogError::OutcomeUnknown("the catalog did not respond in time".to_owned())),
     }
 }
 
-/// The places that an addition would name.
+/// The copies that an addition would record.
 fn places_of(addition: &AddLocators) -> Vec<ChunkPlace> {
     let AddLocators { blob, zone, places } = addition;
     places
@@ -86,18 +86,18 @@ fn places_of(addition: &AddLocators) -> Vec<ChunkPlace> {
         .collect()
 }
 
-/// A blob as the replica layer sees it.
+/// Converts a blob to the replica layer's type.
 pub(crate) fn port_blob(id: BlobId, record: BlobRecord) -> Arc<Blob> {
     Arc::new(Blob { id, content: record.content, condemned: record.condemned.is_some() })
 }
 
-/// Which sessions are open, without what the catalog knows of them.
+/// Converts a session view to the replica layer's type.
 pub(crate) fn session_view(view: cairn_catalog::SessionView) -> SessionView {
     let open = view.open.into_iter().map(|(session, _)| session).collect();
     SessionView { open, newest: view.newest, generation: view.generation }
 }
 
-#[allow(clippy::needless_pass_by_value, reason = "handed to `map_err`")]
+#[allow(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
 pub(crate) fn port_error(error: CatalogError) -> PortError {
     PortError(error.to_string())
 }
@@ -111,7 +111,7 @@ fn page(blobs: Vec<(BlobId, BlobRecord)>, next: Option<Bytes>) -> BlobPage {
 }
 
 fn foreign_cursor() -> PortError {
-    PortError("a page's cursor is of another list".to_owned())
+    PortError("the cursor belongs to another listing".to_owned())
 }
 
 fn take<const LENGTH: usize>(bytes: &mut &[u8]) -> PortResult<[u8; LENGTH]> {
@@ -165,7 +165,7 @@ impl BlobCatalog for CatalogAdapter {
     fn take_work(&self, lease: String, session: SessionId) -> BoxFuture<'_, PortResult<bool>> {
         Box::pin(async move {
             let request = TakeLease { name: lease, session, silent_for: self.lease_silence_max };
-            match bounded(self.deadline, self.catalog.take_lease(request)).await {
+            match with_timeout(self.deadline, self.catalog.take_lease(request)).await {
                 Ok(record) => Ok(record.session == session),
                 Err(CatalogError::SessionClosed) => Ok(false),
                 Err(error) => Err(port_error(error)),
@@ -208,7 +208,7 @@ impl BlobCatalog for CatalogAdapter {
     fn newest_session(&self) -> BoxFuture<'_, PortResult<SessionId>> {
         Box::pin(async {
             let view = session_view(self.call(self.catalog.sessions()).await?);
-            // A catalog that may lack something names only those that are open (P5).
+            // A catalog that may have lost commits reports only the open sessions (P5).
             Ok(view.open.into_iter().fold(view.newest, Ord::max))
         })
     }
@@ -248,7 +248,8 @@ impl BlobCatalog for CatalogAdapter {
             loop {
                 let request = ListBlobs { after, limit: count(count_max) };
                 let found = self.call(self.catalog.blob_page(request)).await?;
-                // The catalog may look at nothing but condemned blobs in one page, and whoever walks goes on from the last blob it was given.
+                // A page may hold only blobs pending deletion, which are omitted. The caller resumes from the last blob that it
+                // received, so an empty page is skipped here.
                 if !found.blobs.is_empty() || found.next.is_none() {
                     return Ok(page(found.blobs, found.next.map(|id| Bytes::copy_from_slice(&id.encode()))));
                 }
@@ -268,24 +269,24 @@ impl BlobCatalog for CatalogAdapter {
 
     fn add_locators(&self, session: SessionId, additions: Vec<AddLocators>) -> BoxFuture<'_, PortResult<Vec<AddOutcome>>> {
         Box::pin(async move {
-            let asked = additions.len();
+            let requested = additions.len();
             let places = additions.iter().map(places_of).collect();
             let additions = additions
                 .into_iter()
                 .map(|AddLocators { blob, zone, places }| cairn_catalog::AddLocators { blob, zone, places })
                 .collect();
-            match bounded(self.deadline, self.catalog.add_locators(AddLocatorsBatch { session, additions })).await {
-                Ok(outcomes) if outcomes.len() == asked => Ok(outcomes
+            match with_timeout(self.deadline, self.catalog.add_locators(AddLocatorsBatch { session, additions })).await {
+                Ok(outcomes) if outcomes.len() == requested => Ok(outcomes
                     .into_iter()
                     .map(|outcome| match outcome {
                         cairn_catalog::AddOutcome::Added => AddOutcome::Added,
                         cairn_catalog::AddOutcome::Refused => AddOutcome::Refused,
                     })
                     .collect()),
-                Ok(outcomes) => Err(PortError(format!("{} answers for {asked} additions", outcomes.len()))),
-                // S2: the session adds nothing any more. It may have done so before, by an attempt whose answer was lost; whoever is told
-                // `Refused` deletes its copies, so what the records say now decides.
-                Err(CatalogError::SessionClosed) => self.settled(places).await,
+                Ok(outcomes) => Err(PortError(format!("{} results for {requested} additions", outcomes.len()))),
+                // S2: the session can add nothing more, but an earlier attempt whose response was lost may have succeeded.
+                // `Refused` makes the caller delete its copies, so the current records decide.
+                Err(CatalogError::SessionClosed) => self.resolve_additions(places).await,
                 Err(error) => Err(port_error(error)),
             }
         })
@@ -303,7 +304,7 @@ impl BlobCatalog for CatalogAdapter {
 
     fn move_locators(&self, session: SessionId, moves: Vec<MoveLocator>) -> BoxFuture<'_, PortResult<Vec<bool>>> {
         Box::pin(async move {
-            let asked = moves.len();
+            let requested = moves.len();
             let new = moves.iter().map(|MoveLocator { chunk, zone, to, .. }| ChunkPlace {
                 chunk: *chunk,
                 zone: *zone,
@@ -314,10 +315,10 @@ impl BlobCatalog for CatalogAdapter {
                 .into_iter()
                 .map(|MoveLocator { chunk, zone, from, to }| cairn_catalog::MoveLocator { chunk, zone, from, to })
                 .collect();
-            match bounded(self.deadline, self.catalog.move_locators(MoveLocatorsBatch { session, moves })).await {
-                Ok(answers) if answers.len() == asked => Ok(answers),
-                Ok(answers) => Err(PortError(format!("{} answers for {asked} moves", answers.len()))),
-                // As for additions: nothing about them changes any more, and an earlier attempt may have been made.
+            match with_timeout(self.deadline, self.catalog.move_locators(MoveLocatorsBatch { session, moves })).await {
+                Ok(results) if results.len() == requested => Ok(results),
+                Ok(results) => Err(PortError(format!("{} results for {requested} moves", results.len()))),
+                // As for additions, an earlier attempt may have succeeded, and the current records decide.
                 Err(CatalogError::SessionClosed) => self.call(self.catalog.named(new)).await,
                 Err(error) => Err(port_error(error)),
             }

@@ -1,4 +1,4 @@
-//! The store's limits and pauses. Every limit is explicit; the defaults are for one machine.
+//! The store's limits and intervals. Every limit is explicit, and the defaults suit one machine.
 
 use std::time::Duration;
 
@@ -12,88 +12,89 @@ use cairn_replica::session::SessionConfig;
 use cairn_replica::suspects::QuarantineConfig;
 use cairn_replica::zones::ZonesConfig;
 
-/// How a store works.
+/// The configuration of a store.
 #[derive(Debug, Clone)]
 pub struct StoreConfig {
-    /// This gateway's name in the list of sessions, for people.
+    /// This gateway's display name in the list of sessions.
     pub gateway: String,
-    /// The number of its catalog database among those of one service ([`crate::sharding`]); 0, the first, where there is one only.
+    /// The number of the store's catalog database ([`crate::sharding`]); 0 for the first or only one.
     pub database: usize,
-    /// Whether no other process can write (L10): sessions that are found open at the start are then of dead processes, and closed at once. Of no account where the
-    /// catalog is shared.
+    /// Whether no other process can write (L10). Sessions that are open at start-up then belong to dead processes and are closed
+    /// at once. Ignored for a shared catalog.
     pub sole_writer: bool,
-    /// How long a request waits for a quorum of zones, for a session or for the catalog, before it is told to try again.
+    /// How long a request waits for a quorum of zones, a session or the catalog, before it fails with a retryable error.
     pub patience: Duration,
-    /// How long it waits while fewer than two zones are there at all: nothing can be stored, and whoever asks is told so soon.
+    /// The shorter wait that applies while fewer than two zones are online, when nothing can be stored.
     pub patience_without_quorum: Duration,
-    /// How long a background worker, or a heartbeat, waits for one answer of the catalog.
+    /// The timeout of one catalog call by a background job or heartbeat.
     pub catalog_deadline: Duration,
-    /// The first pause before something is tried again; doubled each time, up to [`StoreConfig::retry_pause_max`].
+    /// The initial retry backoff. It doubles up to [`StoreConfig::retry_pause_max`].
     pub retry_pause: Duration,
-    /// The longest of these pauses.
+    /// The maximum retry backoff.
     pub retry_pause_max: Duration,
-    /// The silence after which a session is closed as dead (S2), catalog time. Longer than [`SessionConfig::silence_max`].
+    /// The catalog time without a heartbeat after which a session is closed (S2). Longer than [`SessionConfig::silence_max`].
     pub session_silence_max: Duration,
-    /// The silence after which another gateway takes over background work, catalog time. That may be soon: a lease spares work and guards nothing.
+    /// The catalog time without a heartbeat after which another gateway takes over a background job. It may be short, because a
+    /// lease only avoids duplicate work.
     pub lease_silence_max: Duration,
-    /// Memory, placement, hedging. Its grace and the chunks of a blob are cut to what the catalog's limits allow.
+    /// Memory, placement and hedged reads. The grace period and the chunks per blob are clamped to the catalog's limits.
     pub replicator: ReplicatorConfig,
-    /// Deadlines of zones.
+    /// The timeouts of zones.
     pub zones: ZonesConfig,
-    /// Heartbeats and the replacing of sessions (S1).
+    /// Session heartbeats and replacement (S1).
     pub session: SessionConfig,
-    /// Whether it does background work at all. A store that another one is being moved into does not: what it holds is not yet how it is to be.
+    /// Whether background jobs run. They are off in the target of a migration, whose contents are still incomplete.
     pub works: bool,
     /// Repair (B4).
     pub repair: RepairConfig,
-    /// Removing condemned blobs (B5).
+    /// The deletion of unreferenced blobs (B5).
     pub condemned: DeletionConfig,
-    /// Collecting orphans (S2).
+    /// The garbage collection of orphaned chunks (S2).
     pub collector: CollectorConfig,
-    /// Giving space back that live chunks stand in the way of.
+    /// Compaction, which moves live chunks to reclaim space.
     pub compaction: CompactionConfig,
     /// Scrubbing (B1).
     pub scrub: ScrubConfig,
-    /// Looking through places of zones that have forgotten something (L7).
+    /// The verification of quarantined volumes (L7).
     pub suspects: QuarantineConfig,
-    /// Taking abandoned parts apart.
+    /// The release of abandoned parts.
     pub reaper: ReaperConfig,
-    /// Buckets that were deleted with what they held.
+    /// The trash for buckets that were deleted with their contents.
     pub trash: TrashConfig,
-    /// What is kept of access keys and buckets (R3).
+    /// The cache of access keys and buckets (R3).
     pub settings: SettingsConfig,
-    /// Parts of a completed upload in one question to the catalog while it is read.
+    /// The number of parts that one catalog query fetches while a multipart object is read.
     pub manifest_page: u32,
 }
 
-/// How abandoned parts are taken apart ([`cairn_catalog::ChunkCatalog::reap`]).
+/// The release of abandoned parts ([`cairn_catalog::ChunkCatalog::reap`]).
 #[derive(Debug, Clone)]
 pub struct ReaperConfig {
-    /// Parts in one commit.
+    /// The maximum number of parts in one commit.
     pub parts_max: u32,
-    /// The pause when there is nothing to do.
+    /// The polling interval while there is nothing to do.
     pub idle_pause: Duration,
 }
 
-/// How long deleted buckets can be had back ([`cairn_catalog::DirectoryCatalog::trash_bucket`]).
+/// How long deleted buckets can be restored ([`cairn_catalog::DirectoryCatalog::trash_bucket`]).
 #[derive(Debug, Clone)]
 pub struct TrashConfig {
-    /// So long, in catalog time (T1).
+    /// The retention in the trash, in catalog time (T1).
     pub keep_for: Duration,
-    /// How often it is looked whether that is over.
+    /// How often the trash is checked for expired buckets.
     pub look_every: Duration,
 }
 
-/// How long, and how much, is kept of what every request needs to know (R3).
+/// The limits of the settings cache (R3).
 #[derive(Debug, Clone)]
 pub struct SettingsConfig {
-    /// Past this age of the last confirmation by the catalog nothing is answered from memory (R3: one second).
+    /// The cache is not used once the catalog's last confirmation is this old (R3: one second).
     pub confirmed_for_max: Duration,
-    /// Past this age one of the requests asks the catalog, while others are still answered from memory.
+    /// At this age one request refreshes the confirmation, while the others are still served from the cache.
     pub refresh_after: Duration,
-    /// Access keys in memory.
+    /// The maximum number of cached access keys.
     pub access_keys_max: usize,
-    /// Buckets in memory.
+    /// The maximum number of cached buckets.
     pub buckets_max: usize,
 }
 

@@ -1,4 +1,4 @@
-//! The catalog's values as the front sees them, and back.
+//! Converts between the catalog's types and those of [`crate::api`].
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(crate) fn stored_versioning(versioning: api::Versioning) -> records::Version
     }
 }
 
-/// Whether a new bucket keeps versions: one with Object Lock has to.
+/// A new bucket's versioning state. Object Lock requires versioning.
 pub(crate) fn first_versioning(is_locked: bool) -> records::Versioning {
     if is_locked { records::Versioning::Enabled } else { records::Versioning::Unversioned }
 }
@@ -48,7 +48,7 @@ pub(crate) fn bucket(found: catalog::FoundBucket) -> Arc<api::Bucket> {
 
 pub(crate) fn grant(grant: &records::Grant) -> api::Grant {
     let scope = match grant.scope {
-        // To the front, which knows a key's own tenant only. The rest of it is for the administration.
+        // The S3 layer sees only the key's own tenant. The store-wide scope matters only to the admin API.
         records::GrantScope::Store | records::GrantScope::Tenant => api::GrantScope::Tenant,
         records::GrantScope::Bucket(bucket) => api::GrantScope::Bucket(bucket),
     };
@@ -69,7 +69,7 @@ pub(crate) fn condition(condition: api::WriteCondition) -> catalog::WriteConditi
     }
 }
 
-#[allow(clippy::needless_pass_by_value, reason = "handed to `map`, and has no more use")]
+#[allow(clippy::needless_pass_by_value, reason = "passed to `map`")]
 pub(crate) fn written(written: catalog::Written) -> api::Written {
     api::Written {
         version_id: written.version_id,
@@ -111,7 +111,7 @@ fn part_extent(part: &catalog::FoundPart) -> api::PartExtent {
     api::PartExtent { range, part_count: part.part_count, checksum: part.checksum }
 }
 
-/// Parts without their content.
+/// Converts parts, without their data.
 pub(crate) fn object_parts(page: catalog::ManifestPage) -> api::Page<api::ObjectPart> {
     let entry = |part: catalog::ManifestPart| api::ObjectPart {
         part_number: part.span.ordinal.saturating_add(1),
@@ -221,7 +221,7 @@ pub(crate) fn upload(found: catalog::FoundUpload) -> Arc<api::Upload> {
     })
 }
 
-#[allow(clippy::needless_pass_by_value, reason = "handed to `map`, and has no more use")]
+#[allow(clippy::needless_pass_by_value, reason = "passed to `map`")]
 pub(crate) fn part(part: catalog::FoundUploadPart) -> api::Part {
     let catalog::FoundUploadPart { part_number, sequence, length, etag, checksum, last_modified } = part;
     api::Part { part_number, revision: sequence, length, etag, checksum, last_modified_ms: last_modified.0 }

@@ -1,8 +1,8 @@
-//! What every operation of the store stands on: the catalog asked with patience, the replica layer, the open session.
+//! What all operations share: catalog calls with retries, the replica layer and the writer session.
 //!
-//! Patience: an answer that says "not now" ([`CatalogError::Busy`], [`CatalogError::Unavailable`]) says too that nothing changed, so that the
-//! question is put again until [`StoreConfig::patience`] is over, or sooner where fewer than two zones are there. A question that hangs is given up then; what a change that hung has done is not
-//! known, and is told so.
+//! [`CatalogError::Busy`] and [`CatalogError::Unavailable`] guarantee that nothing changed, so the call is retried until
+//! [`StoreConfig::patience`] runs out, or sooner if fewer than two zones are online. A call that hangs is abandoned at that
+//! deadline, and the outcome of a hung change is reported as unknown.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -28,16 +28,16 @@ pub(crate) struct Core {
     pub(crate) stopping: AtomicBool,
 }
 
-/// The time that something may be tried for, and the pauses in between.
-pub(crate) struct Patience {
+/// The deadline and backoff of one request's retries.
+pub(crate) struct RetryBudget {
     pub(crate) until: Instant,
-    /// Until when it is waited for zones that are not there.
+    /// The deadline while fewer than two zones are online.
     until_without_quorum: Instant,
     pause: Duration,
     pause_max: Duration,
 }
 
-impl Patience {
+impl RetryBudget {
     pub(crate) fn new(config: &StoreConfig) -> Self {
         let now = Instant::now();
         Self {
@@ -48,7 +48,7 @@ impl Patience {
         }
     }
 
-    /// Waits before the next attempt; `false` when the time is over.
+    /// Sleeps before the next attempt; returns `false` if the deadline would pass.
     pub(crate) async fn pause(&mut self) -> bool {
         let wake = Instant::now() + self.pause;
         if wake > self.until {
@@ -60,83 +60,83 @@ impl Patience {
     }
 }
 
-fn no_answer() -> String {
-    "the catalog does not answer in time".to_owned()
+fn timeout_message() -> String {
+    "the catalog did not respond in time".to_owned()
 }
 
 impl Core {
-    pub(crate) fn patience(&self) -> Patience {
-        Patience::new(&self.config)
+    pub(crate) fn retry_budget(&self) -> RetryBudget {
+        RetryBudget::new(&self.config)
     }
 
-    /// Asks what changes nothing.
-    pub(crate) async fn ask<'a, T>(&'a self, question: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> StoreResult<T> {
-        match self.insist(question).await {
-            Ok(answer) => Ok(answer),
-            // A question has no outcome that could be unknown.
+    /// Runs a query with retries.
+    pub(crate) async fn query<'a, T>(&'a self, query: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> StoreResult<T> {
+        match self.with_retries(query).await {
+            Ok(result) => Ok(result),
+            // A query changes nothing, so its outcome cannot be unknown.
             Err(CatalogError::OutcomeUnknown(why)) => Err(StoreError::Unavailable(why)),
             Err(error) => Err(store_error(error)),
         }
     }
 
-    /// Asks for a change.
+    /// Runs a command with retries.
     pub(crate) async fn change<'a, T>(&'a self, change: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> StoreResult<T> {
-        self.insist(change).await.map_err(store_error)
+        self.with_retries(change).await.map_err(store_error)
     }
 
-    /// Asks until there is an answer that is not "not now", within patience.
-    pub(crate) async fn insist<'a, T>(
+    /// Retries `Busy` and `Unavailable` until the deadline.
+    pub(crate) async fn with_retries<'a, T>(
         &'a self,
         mut request: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>,
     ) -> CatalogResult<T> {
-        let mut patience = self.patience();
+        let mut retries = self.retry_budget();
         loop {
-            match within(patience.until, request(&*self.catalog)).await {
+            match within(retries.until, request(&*self.catalog)).await {
                 Err(error @ (CatalogError::Busy(_) | CatalogError::Unavailable(_))) => {
-                    if self.is_hopeless(&patience) || !patience.pause().await {
+                    if self.has_lost_quorum(&retries) || !retries.pause().await {
                         return Err(error);
                     }
                 }
-                answer => return answer,
+                result => return result,
             }
         }
     }
 
-    fn zones_there(&self) -> usize {
+    fn zones_online(&self) -> usize {
         let zones = self.replicator.zones();
         ZoneIndex::ALL.into_iter().filter(|zone| zones.incarnation(*zone).is_some()).count()
     }
 
-    /// Whether waiting on is of no use: fewer than two zones are there, and that for longer than a moment.
-    fn is_hopeless(&self, patience: &Patience) -> bool {
-        Instant::now() >= patience.until_without_quorum && self.zones_there() < 2
+    /// Whether fewer than two zones are online and the shorter deadline has passed.
+    fn has_lost_quorum(&self, retries: &RetryBudget) -> bool {
+        Instant::now() >= retries.until_without_quorum && self.zones_online() < 2
     }
 
     fn too_few_zones(&self) -> StoreError {
-        let there = self.zones_there();
-        StoreError::Unavailable(format!("{there} of the three zones can be written, and two are needed"))
+        let online = self.zones_online();
+        StoreError::Unavailable(format!("{online} of the three zones can be written, and two are needed"))
     }
 
-    /// Two zones that are there, waited for within patience.
-    pub(crate) async fn two_zones(&self, patience: &mut Patience) -> StoreResult<()> {
-        while self.zones_there() < 2 {
-            if self.is_hopeless(patience) || !patience.pause().await {
+    /// Waits until two zones are online.
+    pub(crate) async fn wait_for_quorum(&self, retries: &mut RetryBudget) -> StoreResult<()> {
+        while self.zones_online() < 2 {
+            if self.has_lost_quorum(retries) || !retries.pause().await {
                 return Err(self.too_few_zones());
             }
         }
         Ok(())
     }
 
-    /// The open session, waited for within patience. Hold it until the commit is answered: a session that nobody holds may be closed.
-    pub(crate) async fn session(&self, patience: &mut Patience) -> StoreResult<Arc<WriterSession>> {
-        self.session_but(None, patience).await
+    /// Waits for an open session. Hold it until the commit returns, because an unreferenced session may be closed.
+    pub(crate) async fn session(&self, retries: &mut RetryBudget) -> StoreResult<Arc<WriterSession>> {
+        self.session_other_than(None, retries).await
     }
 
-    /// As [`Core::session`]; another one than `closed`, which the catalog has closed.
-    pub(crate) async fn session_but(
+    /// Like [`Core::session`], but skips `closed`, which the catalog has closed.
+    pub(crate) async fn session_other_than(
         &self,
         closed: Option<SessionId>,
-        patience: &mut Patience,
+        retries: &mut RetryBudget,
     ) -> StoreResult<Arc<WriterSession>> {
         loop {
             if self.stopping.load(Ordering::Relaxed) {
@@ -144,29 +144,29 @@ impl Core {
             }
             match self.replicator.session() {
                 Some(session) if session.is_open() && Some(session.id()) != closed => return Ok(session),
-                // It is silent, for it cannot be kept either.
-                _ if self.is_hopeless(patience) => return Err(self.too_few_zones()),
-                _ if patience.pause().await => {}
-                _ => return Err(StoreError::Unavailable("no writer session is open: the catalog does not answer".to_owned())),
+                // Without a quorum, the session's heartbeats fail too.
+                _ if self.has_lost_quorum(retries) => return Err(self.too_few_zones()),
+                _ if retries.pause().await => {}
+                _ => return Err(StoreError::Unavailable("no writer session is open: the catalog does not respond".to_owned())),
             }
         }
     }
 
-    /// A commit that needs nothing but an open session: tried again under another one when the catalog has closed this one (S2).
+    /// Runs a commit that needs only an open session. If the catalog has closed the session, it retries under a new one (S2).
     pub(crate) async fn commit<'a, T>(
         &'a self,
         mut commit: impl FnMut(&'a dyn Catalog, SessionId) -> CatalogFuture<'a, T>,
     ) -> CatalogResult<T> {
-        let mut patience = self.patience();
+        let mut retries = self.retry_budget();
         let mut closed = None;
         loop {
-            let session = match self.session_but(closed, &mut patience).await {
+            let session = match self.session_other_than(closed, &mut retries).await {
                 Ok(session) => session,
                 Err(error) => return Err(CatalogError::Unavailable(error.to_string())),
             };
-            match self.insist(|catalog| commit(catalog, session.id())).await {
+            match self.with_retries(|catalog| commit(catalog, session.id())).await {
                 Err(CatalogError::SessionClosed) => closed = Some(session.id()),
-                answer => return answer,
+                result => return result,
             }
         }
     }
@@ -174,7 +174,7 @@ impl Core {
 
 async fn within<T>(until: Instant, request: impl Future<Output = CatalogResult<T>>) -> CatalogResult<T> {
     match tokio::time::timeout_at(until, request).await {
-        Ok(answer) => answer,
-        Err(_) => Err(CatalogError::OutcomeUnknown(no_answer())),
+        Ok(result) => result,
+        Err(_) => Err(CatalogError::OutcomeUnknown(timeout_message())),
     }
 }

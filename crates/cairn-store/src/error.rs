@@ -1,4 +1,4 @@
-//! What the store says when the layers below it fail.
+//! Maps the errors of the lower layers to [`StoreError`].
 
 use cairn_catalog::CatalogError;
 use cairn_replica::{ReadError, WriteError};
@@ -6,7 +6,6 @@ use cairn_types::codec::DecodeError;
 
 use crate::api::StoreError;
 
-/// What a catalog's refusal means to whoever asked the store.
 pub(crate) fn store_error(error: CatalogError) -> StoreError {
     match error {
         CatalogError::NoSuchBucket => StoreError::NoSuchBucket,
@@ -21,7 +20,7 @@ pub(crate) fn store_error(error: CatalogError) -> StoreError {
         CatalogError::NoSuchUpload => StoreError::NoSuchUpload,
         CatalogError::PreconditionFailed => StoreError::PreconditionFailed,
         CatalogError::SourceChanged => StoreError::SourceChanged,
-        // A part that was of the revision given when the caller read it, and is not there any more.
+        // The part existed when the caller listed it, and has been replaced or removed since.
         CatalogError::InvalidPart(_) | CatalogError::PartsChanged(_) => StoreError::PartsChanged,
         CatalogError::OutOfSpace(_) => StoreError::OutOfSpace,
         CatalogError::QuotaExceeded => StoreError::QuotaExceeded,
@@ -32,9 +31,9 @@ pub(crate) fn store_error(error: CatalogError) -> StoreError {
         CatalogError::Unavailable(why) => StoreError::Unavailable(why),
         CatalogError::OutcomeUnknown(why) => StoreError::OutcomeUnknown(why),
         CatalogError::Damaged(why) => StoreError::Damaged(why),
-        // The bytes are to be sent again, under another session or to other lives of the zones.
+        // The client must send the data again, for a new session or new zone incarnations.
         CatalogError::SessionClosed | CatalogError::QuorumLost(_) => StoreError::Unavailable(error.to_string()),
-        // Callers judge these before they ask, upon the same revisions; or they are handled where they come up.
+        // Callers validate these beforehand, against the same revisions, or handle them where they occur.
         CatalogError::InvalidPartOrder
         | CatalogError::EntityTooSmall { .. }
         | CatalogError::EntityTooLarge { .. }
@@ -46,7 +45,6 @@ pub(crate) fn store_error(error: CatalogError) -> StoreError {
     }
 }
 
-/// Why a body could not be stored.
 pub(crate) fn write_error(error: WriteError) -> StoreError {
     match error {
         WriteError::NoSpace => StoreError::OutOfSpace,
@@ -54,8 +52,7 @@ pub(crate) fn write_error(error: WriteError) -> StoreError {
     }
 }
 
-/// Why bytes could not be read.
-#[allow(clippy::needless_pass_by_value, reason = "handed to `map_err`")]
+#[allow(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
 pub(crate) fn read_error(error: ReadError) -> StoreError {
     match error {
         ReadError::Unavailable => StoreError::Unavailable(error.to_string()),

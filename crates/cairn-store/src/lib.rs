@@ -1,13 +1,14 @@
-//! Objects over the catalog and the replica layer.
+//! The object store, built on the catalog and the replica layer. It has no HTTP and no XML.
 //!
-//! [`Store`] implements [`api::ObjectStore`] over any [`cairn_catalog::Catalog`] and any three [`cairn_zone::Zone`]s: bodies are taken in and
-//! verified (`write`), committed with one commit each, read back verified (`read`); workers of the replica layer keep three copies of
-//! everything and remove what nobody names. What requests ask for all the time comes from memory within the bounds of rule R3
-//! (`settings_cache`); secrets are encrypted under a master key (K1, [`secrets`], [`key_shares`]); accounts and keys are administered by
-//! methods of [`Store`] ([`administration`]). [`sharding`] puts several catalog databases
-//! behind one front; [`audit`] looks at everything; [`migration`] copies all of it to other engines.
+//! [`Store`] implements [`api::ObjectStore`] on any [`cairn_catalog::Catalog`] and any three [`cairn_zone::Zone`]s. The replica
+//! layer's background jobs keep three copies of all data and remove orphaned chunks.
 //!
-//! No HTTP and no XML here.
+//! - `objects`: verified writes with one commit each, verified reads, and the trash.
+//! - `identity`: tenants, accounts and keys ([`administration`]), the settings cache (R3), and the encryption of secrets (K1,
+//!   [`secrets`], [`key_shares`]).
+//! - [`sharding`]: several catalog databases behind one [`api::ObjectStore`].
+//! - [`migration`]: copies a store to another deployment.
+//! - [`audit`]: checks everything that is stored.
 
 pub mod api;
 pub mod audit;

@@ -1,10 +1,11 @@
-//! Moving house: everything that a store holds is copied to other engines while it serves, and then nothing changes here any more.
+//! Migrates a store to another deployment while it serves, and then freezes it.
 //!
-//! Both stores keep the same rows (ADR 13), so a pass walks over the rows of both, table by table, and makes the other store's rows as they are here. Chunks go along under
-//! their own names, verified as they are read; only where they are is another matter. A pass that is interrupted leaves nothing wrong: the next one compares again. While clients write,
-//! each pass finds what has changed since; for the last ones nothing changes here, and the move is done once a pass finds every row of both the same.
+//! Both stores have the same rows (ADR 13). Each pass merges their tables and makes the target's rows equal to the source's.
+//! Chunks keep their ids and are verified as they are read; only their locators differ. An interrupted pass does no harm, because
+//! the next one compares again. While clients write, each pass copies the latest changes. The last passes run under a write
+//! freeze, and the migration is complete when a pass finds no difference.
 //!
-//! The other store serves nobody meanwhile and does no background work: what is halfway there would look like garbage to it.
+//! Meanwhile the target serves no clients and runs no background jobs, which would treat half-copied data as garbage.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -31,117 +32,119 @@ use crate::catalog_adapter::port_blob;
 use crate::secrets::SecretError;
 use crate::store::Store;
 
-/// Rows in a page.
+/// The page size for rows.
 const PAGE: u32 = 1000;
-/// Rows, and bytes of them, in one commit of the other catalog.
+/// The maximum rows and bytes in one commit to the target.
 const COMMIT_ROWS_MAX: usize = 500;
 const COMMIT_BYTES_MAX: usize = 1024 * 1024;
-/// Blobs that are copied at a time; each has one chunk in memory.
-const BLOBS_AT_ONCE: usize = 4;
-/// The pause between passes while clients write.
-const FOLLOW_EVERY: Duration = Duration::from_secs(5);
-/// The pause before something is tried again.
-const AGAIN_AFTER: Duration = Duration::from_secs(2);
-/// Passes behind the standstill: one copies what was left, the next finds nothing. More are a bug.
+/// The number of blobs that are copied concurrently. Each has one chunk in memory.
+const BLOB_CONCURRENCY: usize = 4;
+/// The interval between passes while clients write.
+const PASS_INTERVAL: Duration = Duration::from_secs(5);
+/// The delay before a retry.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// The maximum number of passes under the write freeze. One copies the rest and the next finds nothing, so reaching this is a
+/// bug.
 const LAST_PASSES_MAX: u32 = 4;
-/// How long nothing may change here before the end is put off: clients that wait are told to come back after their own patience.
-const STANDSTILL_MAX: Duration = Duration::from_secs(600);
-/// What the other store's numbers are raised by beyond those that were given here: what it gives out itself while they are raised.
+/// The maximum duration of the write freeze, after which the cutover is abandoned. Waiting requests fail earlier, at their own
+/// deadlines.
+const FREEZE_MAX: Duration = Duration::from_secs(600);
+/// The margin by which the target's counters are raised above the source's. It covers numbers that the target assigns meanwhile.
 const NUMBERS_MARGIN: u64 = 1 << 20;
 
-/// Why a pass did not come to its end, or a move cannot be.
+/// Why a pass failed or a migration was refused.
 #[derive(Debug, thiserror::Error)]
 pub enum MoveError {
-    /// A catalog did not do what was asked.
+    /// A catalog call failed.
     #[error("the {0} store's catalog: {1}")]
     Catalog(Side, CatalogError),
-    /// A row cannot be read.
+    /// A row cannot be decoded.
     #[error(transparent)]
     Row(#[from] DecodeError),
-    /// A chunk was not copied.
+    /// A chunk could not be copied.
     #[error(transparent)]
     Chunk(#[from] TransferError),
-    /// An access key's secret does not open.
+    /// An access key's secret cannot be decrypted.
     #[error(transparent)]
     Secret(#[from] SecretError),
-    /// No session is open there.
-    #[error("the other store takes no writes yet: {0}")]
+    /// The target has no open session.
+    #[error("the target store does not accept writes yet: {0}")]
     NotReady(StoreError),
     /// The target could not be raised to the source's store format.
     #[error("cannot give the target the source's store format: {0}")]
     Format(StoreError),
-    /// It cannot be, in words.
+    /// The migration was refused for this reason.
     #[error("{0}")]
     Refused(String),
 }
 
-/// Which of the two stores.
+/// One of the two stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
-    /// The one that is moved.
+    /// The source.
     Present,
-    /// The one that it is moved into.
+    /// The target.
     Other,
 }
 
 impl std::fmt::Display for Side {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str(match self {
-            Self::Present => "present",
-            Self::Other => "other",
+            Self::Present => "source",
+            Self::Other => "target",
         })
     }
 }
 
-/// Where a move is.
+/// The phase of a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MoveStep {
     /// The first pass copies everything.
     Copying,
-    /// All was copied once, and what changes follows.
+    /// Everything has been copied once, and further passes copy the changes.
     Following,
-    /// Nothing changes here any more, and the rest is copied and compared.
+    /// Writes are frozen while the rest is copied and compared.
     Ending,
-    /// Every row of both is the same, and this store changes nothing any more.
+    /// The stores are equal, and the source accepts no more writes.
     Done,
 }
 
-/// How a move is going, or went.
+/// The progress or result of a migration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MoveReport {
-    /// Where it is.
+    /// The current phase.
     pub step: MoveStep,
-    /// Passes that came to their end.
+    /// The number of completed passes.
     pub passes: u64,
-    /// Rows that this pass has compared.
+    /// The number of rows that the current pass has compared.
     pub rows_compared: u64,
-    /// Rows that were changed in the other store, all passes together.
+    /// The number of rows changed in the target by all passes.
     pub rows_changed: u64,
-    /// Rows that the last pass that came to its end has changed.
+    /// The number of rows that the last completed pass changed.
     pub rows_changed_last: u64,
-    /// How long the last pass took that came to its end.
+    /// The duration of the last completed pass.
     pub pass_took: Duration,
-    /// Blobs that were copied.
+    /// The number of copied blobs.
     pub blobs_copied: u64,
-    /// Bytes of data in them.
+    /// Their total size in bytes.
     pub bytes_copied: u64,
-    /// For how long nothing changed here at the end.
+    /// The duration of the write freeze.
     pub stood_still: Duration,
-    /// What keeps it from going on, if anything does.
+    /// The error that currently blocks progress, if any.
     pub problem: Option<String>,
 }
 
-/// A move from one store into another.
+/// A migration from one store to another.
 pub struct Move {
     from: Arc<Store>,
     to: Arc<Store>,
     report: Mutex<MoveReport>,
-    /// Whether it is to end: clients have somewhere to go.
+    /// Whether the cutover has been requested.
     ending: watch::Sender<bool>,
 }
 
 impl Move {
-    /// A move that has not begun. `to` does no background work ([`crate::StoreConfig::works`]) and serves nobody.
+    /// Prepares a migration. `to` must serve no clients and run no background jobs ([`crate::StoreConfig::works`]).
     #[must_use]
     pub fn new(from: Arc<Store>, to: Arc<Store>) -> Arc<Self> {
         let report = MoveReport {
@@ -159,193 +162,196 @@ impl Move {
         Arc::new(Self { from, to, report: Mutex::new(report), ending: watch::Sender::new(false) })
     }
 
-    /// How it is going.
+    /// The current progress.
     #[must_use]
     pub fn report(&self) -> MoveReport {
         self.report.lock().clone()
     }
 
-    /// Has it end: what is left is copied while nothing changes here, and this store changes nothing after that.
+    /// Requests the cutover: the rest is copied under a write freeze, and the source then accepts no more writes.
     pub fn end(&self) {
         self.ending.send_replace(true);
     }
 
-    /// Marks the other store as one that is being filled by the store of this name, so that nobody serves it.
+    /// Marks the target as being filled from the store `name`, so that no gateway serves it.
     ///
     /// # Errors
-    /// [`MoveError::Refused`] where it holds something already that did not come from there.
+    /// [`MoveError::Refused`] if the target holds data from elsewhere.
     pub async fn begin(&self, name: &str) -> Result<(), MoveError> {
         let catalog = &self.to.core.catalog;
-        let other = |error| MoveError::Catalog(Side::Other, error);
-        let forgotten = self.from.core.catalog.generations().await.map_err(|error| MoveError::Catalog(Side::Present, error))?;
-        if forgotten.may_lack() {
+        let target_error = |error| MoveError::Catalog(Side::Other, error);
+        let generations = self.from.core.catalog.generations().await.map_err(|error| MoveError::Catalog(Side::Present, error))?;
+        if generations.may_lack() {
             return Err(MoveError::Refused(
-                "this store's catalog may have forgotten something, and nobody has looked: see `cairn admin catalog status` first. Nothing was changed.".to_owned(),
+                "the source's catalog may have lost commits, and that has not been reviewed: see `cairn admin catalog status` first. Nothing was changed.".to_owned(),
             ));
         }
         let text = Bytes::from(format!("filling {name}"));
-        let found = catalog.note(MOVING_NOTE.to_owned()).await.map_err(other)?;
+        let found = catalog.note(MOVING_NOTE.to_owned()).await.map_err(target_error)?;
         if found.as_ref().is_some_and(|found| found.text == text) {
             return Ok(());
         }
         for table in [tables::TENANTS, tables::ACCOUNTS, tables::BUCKETS, tables::CURRENT] {
-            let rows = catalog.rows(ListRows { table, after: None, limit: 1 }).await.map_err(other)?.rows;
+            let rows = catalog.rows(ListRows { table, after: None, limit: 1 }).await.map_err(target_error)?.rows;
             if !rows.is_empty() {
                 return Err(MoveError::Refused(
-                    "the other store is not empty, and what it holds did not come from this one. Nothing was changed.".to_owned(),
+                    "the target store is not empty, and its contents did not come from this store. Nothing was changed."
+                        .to_owned(),
                 ));
             }
         }
         let revision = found.map_or(0, |found| found.revision);
-        let saved = catalog.save_note(SaveNote { name: MOVING_NOTE.to_owned(), revision, text }).await.map_err(other)?;
+        let saved = catalog.save_note(SaveNote { name: MOVING_NOTE.to_owned(), revision, text }).await.map_err(target_error)?;
         if saved {
             Ok(())
         } else {
-            Err(MoveError::Refused("somebody else fills the other store. Nothing was changed.".to_owned()))
+            Err(MoveError::Refused("another migration is filling the target store. Nothing was changed.".to_owned()))
         }
     }
 
-    /// Goes on until it is done, or told to stop, and says whether it is done. What does not go well is tried again, and told in the report. Once both stores are the same there is no way
-    /// back: whatever is said then, it comes to its end.
+    /// Runs until the migration is complete or stopped, and returns whether it is complete. Errors are retried and shown in the
+    /// report. Once the stores are equal, the cutover finishes even if `stop` is set.
     pub async fn run(&self, mut stop: watch::Receiver<bool>) -> bool {
-        let standstill = tokio::select! {
+        let freeze = tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => return false,
-            standstill = self.until_both_are_the_same() => standstill,
+            freeze = self.run_until_cutover() => freeze,
         };
         let began = Instant::now();
-        // For as long as this process lives, whatever becomes of the move.
-        self.from.keep_still(standstill);
-        // First this one: at no moment may both be served. An answer that is lost may have been a yes, so nobody changes anything here before it is known.
-        self.note_at_last(Side::Present, MOVED_AWAY).await;
-        self.note_at_last(Side::Other, "").await;
+        // The freeze lasts for the rest of this process, whatever happens next.
+        self.from.keep_frozen(freeze);
+        // The source is marked first, so that both stores are never served at once. A lost response may hide a success, so writes
+        // stay frozen until the outcome is known.
+        self.save_note_with_retries(Side::Present, MOVED_AWAY).await;
+        self.save_note_with_retries(Side::Other, "").await;
         let mut report = self.report.lock();
         report.stood_still += began.elapsed();
         (report.step, report.problem) = (MoveStep::Done, None);
         true
     }
 
-    async fn note_at_last(&self, side: Side, text: &str) {
+    async fn save_note_with_retries(&self, side: Side, text: &str) {
         let store = if side == Side::Present { &self.from } else { &self.to };
         while let Err(error) = note(&*store.core.catalog, text).await {
-            self.tell(&MoveError::Catalog(side, error));
-            tokio::time::sleep(AGAIN_AFTER).await;
+            self.report_error(&MoveError::Catalog(side, error));
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn until_both_are_the_same(&self) -> Standstill {
+    async fn run_until_cutover(&self) -> Standstill {
         let mut ending = self.ending.subscribe();
         loop {
             match self.pass().await {
                 Ok(()) => self.report.lock().problem = None,
                 Err(error) => {
-                    self.tell(&error);
-                    tokio::time::sleep(AGAIN_AFTER).await;
+                    self.report_error(&error);
+                    tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }
             }
             if *ending.borrow_and_update() {
-                let ended = self.stand_still().await;
-                // Clients go on, unless it is done. Whoever wants it to end says so again.
+                let ended = self.freeze_and_converge().await;
+                // After a failure, clients continue and the administrator must request the cutover again.
                 match ended {
-                    Ok(standstill) => return standstill,
+                    Ok(freeze) => return freeze,
                     Err(error) => {
                         self.ending.send_replace(false);
-                        self.tell(&error);
+                        self.report_error(&error);
                     }
                 }
             }
             self.report.lock().step = MoveStep::Following;
             tokio::select! {
                 _ = ending.wait_for(|ending| *ending) => {}
-                () = tokio::time::sleep(FOLLOW_EVERY) => {}
+                () = tokio::time::sleep(PASS_INTERVAL) => {}
             }
         }
     }
 
-    fn tell(&self, error: &MoveError) {
-        tracing::warn!(%error, "the move does not go on now");
+    fn report_error(&self, error: &MoveError) {
+        tracing::warn!(%error, "the migration is blocked");
         self.report.lock().problem = Some(error.to_string());
     }
 
-    /// Nothing changes here any more, and every row there is as it is here; or an error, and clients go on.
-    async fn stand_still(&self) -> Result<Standstill, MoveError> {
+    /// Freezes writes and makes the target equal to the source. After an error, writes resume.
+    async fn freeze_and_converge(&self) -> Result<Standstill, MoveError> {
         let catalog = &self.from.core.catalog;
-        let present = |error| MoveError::Catalog(Side::Present, error);
+        let source_error = |error| MoveError::Catalog(Side::Present, error);
         let took = self.report.lock().pass_took;
-        if took > STANDSTILL_MAX / 2 {
+        if took > FREEZE_MAX / 2 {
             return Err(MoveError::Refused(format!(
-                "comparing all rows took {} s, and clients would have to wait for twice as long: more than {} s are not asked of them",
+                "comparing all rows took {} s, and writes would be frozen for twice as long; the limit is {} s",
                 took.as_secs(),
-                STANDSTILL_MAX.as_secs()
+                FREEZE_MAX.as_secs()
             )));
         }
         let began = Instant::now();
-        let standstill = catalog.stand_still().await.map_err(present)?;
+        let freeze = catalog.stand_still().await.map_err(source_error)?;
         self.report.lock().step = MoveStep::Ending;
-        // Nobody opens a session from here on, which every gateway needs.
+        // From here on no gateway can open a session, and every gateway needs one.
         let session = self.from.core.replicator.session().map_or(0, |session| session.id().0);
-        let come_to_be_the_same = async {
-            // Where its answer is lost it may stand there all the same, so what follows takes it back.
-            note(&**catalog, &format!("{MOVE_ENDING}{session}")).await.map_err(present)?;
-            self.come_to_be_the_same().await
+        let converge = async {
+            // The note may be stored even if the response is lost, so the error path below clears it.
+            note(&**catalog, &format!("{MOVE_ENDING}{session}")).await.map_err(source_error)?;
+            self.converge().await
         };
-        let same = match tokio::time::timeout(STANDSTILL_MAX, come_to_be_the_same).await {
-            Ok(same) => same,
-            Err(_) => {
-                Err(MoveError::Refused("it took too long while clients wait; they go on, and it can be ended again".to_owned()))
-            }
+        let converged = match tokio::time::timeout(FREEZE_MAX, converge).await {
+            Ok(converged) => converged,
+            Err(_) => Err(MoveError::Refused(
+                "the write freeze took too long. Writes have resumed, and you can try to finish again".to_owned(),
+            )),
         };
         self.report.lock().stood_still = began.elapsed();
-        if let Err(error) = same {
-            self.note_at_last(Side::Present, "").await;
+        if let Err(error) = converged {
+            self.save_note_with_retries(Side::Present, "").await;
             return Err(error);
         }
-        Ok(standstill)
+        Ok(freeze)
     }
 
-    async fn come_to_be_the_same(&self) -> Result<(), MoveError> {
+    async fn converge(&self) -> Result<(), MoveError> {
         for _ in 0..LAST_PASSES_MAX {
-            self.is_alone().await?;
-            // What was written there and not answered in time would otherwise come behind what is compared.
+            self.check_sole_writer().await?;
+            // Waits for the target's timed-out commits, which could otherwise land after the comparison.
             let settled = self.to.core.catalog.stand_still().await;
             drop(settled.map_err(|error| MoveError::Catalog(Side::Other, error))?);
             self.pass().await?;
             if self.report.lock().rows_changed_last == 0 {
                 self.compare_times().await?;
-                return self.is_alone().await;
+                return self.check_sole_writer().await;
             }
         }
         Err(MoveError::Refused(
-            "the rows of both stores do not come to be the same, which is a bug. Clients go on here.".to_owned(),
+            "the rows of the two stores do not converge, which is a bug. This store keeps serving.".to_owned(),
         ))
     }
 
-    /// Whether no other gateway may write to this store.
-    async fn is_alone(&self) -> Result<(), MoveError> {
-        let own = self.from.kept_sessions();
+    /// Checks that no other gateway can write to the source.
+    async fn check_sole_writer(&self) -> Result<(), MoveError> {
+        let own = self.from.own_sessions();
         let open = self.from.core.catalog.sessions().await.map_err(|error| MoveError::Catalog(Side::Present, error))?.open;
         match open.iter().find(|(session, _)| !own.contains(session)) {
             None => Ok(()),
             Some((session, record)) => Err(MoveError::Refused(format!(
-                "another gateway may write to this store still: {} (session {}). Stop all others, wait until their sessions are over, and end the move again. Clients go on here until then.",
+                "another gateway can still write to this store: {} (session {}). Stop all other gateways, wait until their sessions have expired, and finish the migration again. This store keeps serving until then.",
                 record.gateway, session.0
             ))),
         }
     }
 
-    /// Catalog time never goes back (T1): what is locked here until a time would be locked for longer there, and new rows be older than old ones.
+    /// Catalog time must never go back (T1). On a target whose clock is behind, retentions would last longer and new rows would
+    /// be older than existing ones.
     async fn compare_times(&self) -> Result<(), MoveError> {
-        let here = self.from.core.catalog.time().await.map_err(|error| MoveError::Catalog(Side::Present, error))?;
+        let source = self.from.core.catalog.time().await.map_err(|error| MoveError::Catalog(Side::Present, error))?;
         loop {
-            let there = self.to.core.catalog.time().await.map_err(|error| MoveError::Catalog(Side::Other, error))?;
-            let behind = here.since(there);
+            let target = self.to.core.catalog.time().await.map_err(|error| MoveError::Catalog(Side::Other, error))?;
+            let behind = source.since(target);
             if behind.is_zero() {
                 return Ok(());
             }
             if behind > Duration::from_secs(60) {
                 return Err(MoveError::Refused(format!(
-                    "the other store's clock is {} s behind this one's: set it right. Clients go on here.",
+                    "the target store's clock is {} s behind this store's: correct it. This store keeps serving.",
                     behind.as_secs()
                 )));
             }
@@ -353,14 +359,14 @@ impl Move {
         }
     }
 
-    /// Makes every row there as it is here.
+    /// Makes every row of the target equal to the source's.
     async fn pass(&self) -> Result<(), MoveError> {
         let began = Instant::now();
         self.report.lock().rows_compared = 0;
         for (side, store) in [(Side::Present, &self.from), (Side::Other, &self.to)] {
-            // Else nothing would count as copied.
-            let lives = store.core.replicator.refresh_incarnations().await;
-            lives.map_err(|error| MoveError::Catalog(side, CatalogError::Unavailable(error.to_string())))?;
+            // Without the current incarnations, no copy would count as present.
+            let refreshed = store.core.replicator.refresh_incarnations().await;
+            refreshed.map_err(|error| MoveError::Catalog(side, CatalogError::Unavailable(error.to_string())))?;
         }
         // In every pass, because the upgrade may be finalized during the migration. The write freeze excludes that in the last ones.
         self.from.propagate_format(std::slice::from_ref(&self.to)).await.map_err(MoveError::Format)?;
@@ -376,14 +382,14 @@ impl Move {
     }
 
     async fn raise_numbers(&self) -> Result<u64, MoveError> {
-        let here = self.from.core.catalog.given_numbers().await.map_err(|error| MoveError::Catalog(Side::Present, error))?;
-        let there = self.to.core.catalog.given_numbers().await.map_err(|error| MoveError::Catalog(Side::Other, error))?;
-        if there.sequence >= here.sequence && there.session >= here.session {
+        let source = self.from.core.catalog.given_numbers().await.map_err(|error| MoveError::Catalog(Side::Present, error))?;
+        let target = self.to.core.catalog.given_numbers().await.map_err(|error| MoveError::Catalog(Side::Other, error))?;
+        if target.sequence >= source.sequence && target.session >= source.session {
             return Ok(0);
         }
         let raised = GivenNumbers {
-            sequence: here.sequence.max(there.sequence) + NUMBERS_MARGIN,
-            session: here.session.max(there.session) + NUMBERS_MARGIN,
+            sequence: source.sequence.max(target.sequence) + NUMBERS_MARGIN,
+            session: source.session.max(target.session) + NUMBERS_MARGIN,
         };
         self.import(vec![ImportedRow::Numbers(raised)]).await?;
         Ok(1)
@@ -396,37 +402,37 @@ impl Move {
 
     async fn import_under(&self, session: &WriterSession, rows: Vec<ImportedRow>) -> Result<(), MoveError> {
         let request = ImportRows { session: session.id(), rows };
-        let imported = self.to.core.insist(|catalog| catalog.import_rows(request.clone())).await;
+        let imported = self.to.core.with_retries(|catalog| catalog.import_rows(request.clone())).await;
         imported.map_err(|error| MoveError::Catalog(Side::Other, error))
     }
 
     async fn session(&self) -> Result<Arc<WriterSession>, MoveError> {
-        let mut patience = self.to.core.patience();
-        self.to.core.session(&mut patience).await.map_err(MoveError::NotReady)
+        let mut retries = self.to.core.retry_budget();
+        self.to.core.session(&mut retries).await.map_err(MoveError::NotReady)
     }
 
     async fn table(&self, table: Table) -> Result<u64, MoveError> {
-        let mut here = Rows::of(&self.from, Side::Present, table);
-        let mut there = Rows::of(&self.to, Side::Other, table);
-        let (mut waiting, mut blobs) = (Waiting::default(), Vec::new());
+        let mut source = Rows::of(&self.from, Side::Present, table);
+        let mut target = Rows::of(&self.to, Side::Other, table);
+        let (mut pending, mut blobs) = (PendingRows::default(), Vec::new());
         let mut changed = 0;
         loop {
-            let (mine, its) = (here.first().await?, there.first().await?);
-            let key = match (mine, its) {
+            let (source_row, target_row) = (source.first().await?, target.first().await?);
+            let key = match (source_row, target_row) {
                 (None, None) => break,
-                (Some((mine, _)), Some((its, _))) => mine.min(its).clone(),
+                (Some((source_row, _)), Some((target_row, _))) => source_row.min(target_row).clone(),
                 (Some((key, _)), None) | (None, Some((key, _))) => key.clone(),
             };
-            let (mine, its) = (here.take(&key), there.take(&key));
+            let (source_row, target_row) = (source.take(&key), target.take(&key));
             self.report.lock().rows_compared += 1;
             if table == tables::BLOBS {
-                match self.blob(&key, mine, its)? {
+                match self.blob(&key, source_row, target_row)? {
                     Compared::Same => continue,
-                    Compared::Changed(row) => waiting.push(row),
+                    Compared::Changed(row) => pending.push(row),
                     Compared::ToCopy(blob) => blobs.push(blob),
                 }
-            } else if let Some(row) = self.row(table, key, mine, its)? {
-                waiting.push(row);
+            } else if let Some(row) = self.row(table, key, source_row, target_row)? {
+                pending.push(row);
             } else {
                 continue;
             }
@@ -434,17 +440,17 @@ impl Move {
             if blobs.len() >= COMMIT_ROWS_MAX {
                 self.copy(std::mem::take(&mut blobs)).await?;
             }
-            if waiting.is_full() {
-                self.write(&mut waiting).await?;
+            if pending.is_full() {
+                self.write(&mut pending).await?;
             }
         }
         self.copy(blobs).await?;
-        self.write(&mut waiting).await?;
+        self.write(&mut pending).await?;
         Ok(changed)
     }
 
-    async fn write(&self, waiting: &mut Waiting) -> Result<(), MoveError> {
-        let rows = std::mem::take(waiting).rows;
+    async fn write(&self, pending: &mut PendingRows) -> Result<(), MoveError> {
+        let rows = std::mem::take(pending).rows;
         let count = rows.len() as u64;
         if count > 0 {
             self.import(rows).await?;
@@ -453,74 +459,90 @@ impl Move {
         Ok(())
     }
 
-    /// What has to become of the other store's row; `None`: it is as it is to be.
-    fn row(&self, table: Table, key: Bytes, mine: Option<Bytes>, its: Option<Bytes>) -> Result<Option<ImportedRow>, MoveError> {
-        if mine == its {
+    /// The change that the target's row needs; `None` if it is up to date.
+    fn row(
+        &self,
+        table: Table,
+        key: Bytes,
+        source_row: Option<Bytes>,
+        target_row: Option<Bytes>,
+    ) -> Result<Option<ImportedRow>, MoveError> {
+        if source_row == target_row {
             return Ok(None);
         }
         match table {
             tables::USAGE => {
                 let read = |row: Option<Bytes>| row.map(|row| UsageRecord::decode(&row)).transpose();
-                let (found, wanted) = (read(its)?, read(mine)?);
-                // Where nothing was ever counted, and where it came to nothing: the same.
+                let (found, wanted) = (read(target_row)?, read(source_row)?);
+                // A missing usage row equals one with all counters at zero.
                 if found.unwrap_or_default() == wanted.unwrap_or_default() && wanted.is_some() {
                     return Ok(None);
                 }
                 let bucket = tables::read_number(&key).map_err(|error| MoveError::Catalog(Side::Present, error))?;
                 Ok(Some(ImportedRow::Usage { bucket: BucketId(bucket), found, wanted }))
             }
-            tables::ACCESS_KEYS => self.access_key(key, mine, its),
-            _ => Ok(Some(ImportedRow::Plain { table, key, value: mine })),
+            tables::ACCESS_KEYS => self.access_key(key, source_row, target_row),
+            _ => Ok(Some(ImportedRow::Plain { table, key, value: source_row })),
         }
     }
 
-    /// Each store seals secrets under a master key of its own (K1).
-    fn access_key(&self, key: Bytes, mine: Option<Bytes>, its: Option<Bytes>) -> Result<Option<ImportedRow>, MoveError> {
+    /// Re-encrypts the secret, because each store has its own master key (K1).
+    fn access_key(
+        &self,
+        key: Bytes,
+        source_row: Option<Bytes>,
+        target_row: Option<Bytes>,
+    ) -> Result<Option<ImportedRow>, MoveError> {
         let table = tables::ACCESS_KEYS;
-        let Some(mine) = mine else { return Ok(Some(ImportedRow::Plain { table, key, value: None })) };
-        let mine = AccessKeyRecord::decode(&mine)?;
+        let Some(source_row) = source_row else { return Ok(Some(ImportedRow::Plain { table, key, value: None })) };
+        let source_row = AccessKeyRecord::decode(&source_row)?;
         let id = String::from_utf8_lossy(&key).into_owned();
         let (opening, sealing) = (self.from.settings.key_ring(), self.to.settings.key_ring());
-        let secret = opening.open(&mine.sealed_secret, &id)?;
-        if let Some(its) = its.map(|its| AccessKeyRecord::decode(&its)).transpose()? {
-            let is_same_secret = sealing.open(&its.sealed_secret, &id).is_ok_and(|its| its == secret);
-            if is_same_secret && (AccessKeyRecord { sealed_secret: its.sealed_secret.clone(), ..mine.clone() }) == its {
+        let secret = opening.open(&source_row.sealed_secret, &id)?;
+        if let Some(target_row) = target_row.map(|target_row| AccessKeyRecord::decode(&target_row)).transpose()? {
+            let is_same_secret = sealing.open(&target_row.sealed_secret, &id).is_ok_and(|target_row| target_row == secret);
+            if is_same_secret
+                && (AccessKeyRecord { sealed_secret: target_row.sealed_secret.clone(), ..source_row.clone() }) == target_row
+            {
                 return Ok(None);
             }
         }
         let sealed_secret = sealing.seal(&secret, &id, &*self.to.core.random)?;
-        let value = Some(AccessKeyRecord { sealed_secret, ..mine }.encode());
+        let value = Some(AccessKeyRecord { sealed_secret, ..source_row }.encode());
         Ok(Some(ImportedRow::Plain { table, key, value }))
     }
 
-    /// Chunks are the same by their names; where they are, each store knows for itself. What is condemned here does not move.
-    fn blob(&self, key: &Bytes, mine: Option<Bytes>, its: Option<Bytes>) -> Result<Compared, MoveError> {
+    /// Compares a blob, ignoring its locators, which differ between the stores. Blobs pending deletion are not copied.
+    fn blob(&self, key: &Bytes, source_row: Option<Bytes>, target_row: Option<Bytes>) -> Result<Compared, MoveError> {
         let id = tables::read_blob_key(key).map_err(|error| MoveError::Catalog(Side::Present, error))?;
-        let mine = mine.map(|row| BlobRecord::decode(&row)).transpose()?.filter(|blob| blob.condemned.is_none());
-        let its = its.map(|row| BlobRecord::decode(&row)).transpose()?;
+        let source_row = source_row.map(|row| BlobRecord::decode(&row)).transpose()?.filter(|blob| blob.condemned.is_none());
+        let target_row = target_row.map(|row| BlobRecord::decode(&row)).transpose()?;
         let incarnations = self.to.core.replicator.incarnations();
-        Ok(match (mine, its) {
+        Ok(match (source_row, target_row) {
             (None, None) => Compared::Same,
             (None, Some(_)) => Compared::Changed(ImportedRow::Blob { id, record: None }),
-            (Some(mine), Some(its))
-                if its.condemned.is_none()
-                    && its
+            (Some(source_row), Some(target_row))
+                if target_row.condemned.is_none()
+                    && target_row
                         .content
                         .chunks
                         .iter()
-                        .all(|chunk| chunk.present(&incarnations).len() >= its.content.layout.write_quorum()) =>
+                        .all(|chunk| chunk.present(&incarnations).len() >= target_row.content.layout.write_quorum()) =>
             {
-                if mine.references == its.references {
+                if source_row.references == target_row.references {
                     Compared::Same
                 } else {
-                    Compared::Changed(ImportedRow::Blob { id, record: Some(BlobRecord { references: mine.references, ..its }) })
+                    Compared::Changed(ImportedRow::Blob {
+                        id,
+                        record: Some(BlobRecord { references: source_row.references, ..target_row }),
+                    })
                 }
             }
-            (Some(mine), _) => Compared::ToCopy((id, mine)),
+            (Some(source_row), _) => Compared::ToCopy((id, source_row)),
         })
     }
 
-    async fn is_named(&self, id: cairn_types::BlobId) -> Result<bool, MoveError> {
+    async fn is_referenced(&self, id: cairn_types::BlobId) -> Result<bool, MoveError> {
         let found = self.from.core.catalog.blobs(vec![id]).await.map_err(|error| MoveError::Catalog(Side::Present, error))?;
         Ok(found.into_iter().flatten().any(|(_, blob)| blob.condemned.is_none()))
     }
@@ -529,7 +551,7 @@ impl Move {
         if blobs.is_empty() {
             return Ok(());
         }
-        // Held until the rows are committed that name what is written under it.
+        // Held until the rows that reference the new chunks are committed.
         let session = self.session().await?;
         let copied = futures::stream::iter(blobs).map(|(id, record)| {
             let session = &session;
@@ -539,7 +561,7 @@ impl Move {
                 (id, record, places)
             }
         });
-        let mut copied = copied.buffer_unordered(BLOBS_AT_ONCE);
+        let mut copied = copied.buffer_unordered(BLOB_CONCURRENCY);
         let mut failed = None;
         while let Some((id, mut record, places)) = copied.next().await {
             match places {
@@ -554,9 +576,9 @@ impl Move {
                     report.blobs_copied += 1;
                     report.bytes_copied += bytes;
                 }
-                // Deleted since it was listed, and its grace over: nothing names it any more.
-                Err(TransferError::NoCopy(_)) if !self.is_named(id).await? => {}
-                // The others go on.
+                // The blob was deleted after it was listed, and its grace period is over.
+                Err(TransferError::NoCopy(_)) if !self.is_referenced(id).await? => {}
+                // The other blobs are still copied.
                 Err(error) => failed = Some(error),
             }
         }
@@ -564,8 +586,8 @@ impl Move {
     }
 }
 
-/// Who has not been heard of for so long does not end a move any more.
-const SILENT_MAX: Duration = Duration::from_secs(60);
+/// A cutover whose session has had no heartbeat for this long counts as abandoned.
+const CUTOVER_SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn note(catalog: &dyn Catalog, text: &str) -> Result<(), CatalogError> {
     loop {
@@ -579,20 +601,20 @@ async fn note(catalog: &dyn Catalog, text: &str) -> Result<(), CatalogError> {
     }
 }
 
-/// What a store's note of moves says of it.
+/// A store's migration state, from its note.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Moved {
-    /// Nothing: it may be served.
+    /// No migration: the store may be served.
     No,
-    /// It is being filled by a move.
+    /// The store is the target of an unfinished migration.
     Filling,
-    /// It was moved away.
+    /// The store has been migrated away.
     Away,
-    /// It is being moved away at this moment.
+    /// The store's cutover is in progress.
     Ending,
 }
 
-/// Whether a store may be served, by what a move has noted in its catalog.
+/// Reads the migration state, which decides whether a store may be served.
 ///
 /// # Errors
 /// Those of [`cairn_catalog::SessionCatalog::note`].
@@ -602,25 +624,25 @@ pub async fn moved(catalog: &dyn Catalog) -> Result<Moved, CatalogError> {
     };
     let text = String::from_utf8_lossy(&found.text).into_owned();
     Ok(match text.strip_prefix(MOVE_ENDING) {
-        // Whoever ended the move has itself ended: of one machine's store there is one process at a time.
+        // An embedded store has one process at a time, so the process that ran the cutover has exited.
         Some(_) if !catalog.is_shared() => Moved::No,
         Some(session) => {
             let (now, open) = (catalog.time().await?, catalog.sessions().await?.open);
-            let ender = open.iter().find(|(open, _)| open.0.to_string() == session);
-            let is_heard = ender.is_some_and(|(_, record)| now.since(record.heartbeat) < SILENT_MAX);
-            if is_heard { Moved::Ending } else { Moved::No }
+            let cutover_session = open.iter().find(|(open, _)| open.0.to_string() == session);
+            let is_alive = cutover_session.is_some_and(|(_, record)| now.since(record.heartbeat) < CUTOVER_SESSION_TIMEOUT);
+            if is_alive { Moved::Ending } else { Moved::No }
         }
         None if text == MOVED_AWAY => Moved::Away,
         None => Moved::Filling,
     })
 }
 
-/// Takes back that a store was moved away, or is being filled.
+/// Clears a store's migration state.
 ///
 /// # Errors
 /// Those of [`cairn_catalog::SessionCatalog::save_note`].
 pub async fn forget_move(catalog: &dyn Catalog) -> Result<(), CatalogError> {
-    // Every start comes here, and nearly none has anything to write.
+    // This runs at every start, which rarely has anything to clear.
     let is_noted = catalog.note(MOVING_NOTE.to_owned()).await?.is_some_and(|found| !found.text.is_empty());
     if is_noted { note(catalog, "").await } else { Ok(()) }
 }
@@ -631,14 +653,14 @@ enum Compared {
     ToCopy((cairn_types::BlobId, BlobRecord)),
 }
 
-/// Rows on their way to the other catalog.
+/// Rows that wait to be committed to the target.
 #[derive(Default)]
-struct Waiting {
+struct PendingRows {
     rows: Vec<ImportedRow>,
     size_bytes: usize,
 }
 
-impl Waiting {
+impl PendingRows {
     fn push(&mut self, row: ImportedRow) {
         self.size_bytes += match &row {
             ImportedRow::Plain { key, value, .. } => key.len() + value.as_ref().map_or(0, Bytes::len),
@@ -653,35 +675,35 @@ impl Waiting {
     }
 }
 
-/// A table's rows, page by page.
+/// A paged cursor over a table.
 struct Rows<'a> {
     store: &'a Store,
     side: Side,
     table: Table,
     page: VecDeque<(Bytes, Bytes)>,
     after: Option<Bytes>,
-    is_over: bool,
+    is_exhausted: bool,
 }
 
 impl<'a> Rows<'a> {
     fn of(store: &'a Store, side: Side, table: Table) -> Self {
-        Self { store, side, table, page: VecDeque::new(), after: None, is_over: false }
+        Self { store, side, table, page: VecDeque::new(), after: None, is_exhausted: false }
     }
 
-    /// The next row, which stays.
+    /// Returns the next row without consuming it.
     async fn first(&mut self) -> Result<Option<&(Bytes, Bytes)>, MoveError> {
-        while self.page.is_empty() && !self.is_over {
+        while self.page.is_empty() && !self.is_exhausted {
             let request = ListRows { table: self.table, after: self.after.clone(), limit: PAGE };
-            let page = self.store.core.insist(|catalog| catalog.rows(request.clone())).await;
+            let page = self.store.core.with_retries(|catalog| catalog.rows(request.clone())).await;
             let page = page.map_err(|error| MoveError::Catalog(self.side, error))?;
             self.after = page.rows.last().map(|(key, _)| key.clone()).or(self.after.take());
-            self.is_over = !page.is_truncated;
+            self.is_exhausted = !page.is_truncated;
             self.page = page.rows.into();
         }
         Ok(self.page.front())
     }
 
-    /// The next row's value, if it is of this key.
+    /// Consumes the next row if it has this key, and returns its value.
     fn take(&mut self, key: &Bytes) -> Option<Bytes> {
         match self.page.front() {
             Some((first, _)) if first == key => self.page.pop_front().map(|(_, value)| value),

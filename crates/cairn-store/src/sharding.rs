@@ -1,14 +1,16 @@
-//! A store with several catalog databases (ADR 16).
+//! A store that is sharded over several catalog databases (ADR 16).
 //!
-//! Each database has a [`Store`] of its own, with its own sessions, workers and collections in the zones: what one commits, no other has to know, and one that is away takes its own
-//! buckets with it and nothing else. A bucket is given to one of them when it is made and stays there; its id says which one that is.
+//! Each database has its own [`Store`], with its own sessions, background jobs and collections in the zones. Shards never
+//! coordinate commits, and an offline shard affects only its own buckets. A bucket is assigned to a shard when it is created and
+//! stays there. Its id identifies the shard.
 //!
-//! The first database keeps what is asked for by name, too: tenants, accounts, keys, and the names of all buckets. So a bucket of another one is made by two commits, its
-//! body first, and removed by two, its body first:
+//! The first database also holds tenants, accounts, keys and the names of all buckets. A bucket in another shard therefore takes
+//! two commits to create and two to delete, the body first in both cases:
 //!
-//! - a body without a name is an empty bucket that nobody can reach, left by a gateway that ended in between. It costs a row. Where it holds something, the first database has forgotten
-//!   its name, and [`DividedStore::tidy`] gives it back;
-//! - a name without a body is a bucket that was removed, and whoever wants the name takes it. That a body is not there is believed only where its database has forgotten nothing (P5).
+//! - A body without a name is an empty, unreachable bucket that a crashed gateway left, and costs one row. If it is not empty,
+//!   the first database has lost its name, and [`DividedStore::tidy`] restores it.
+//! - A name without a body belongs to a deleted bucket and can be reused. A missing body is trusted only if its database has lost
+//!   no commits (P5).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,122 +33,122 @@ use crate::api::{
 use crate::convert;
 use crate::store::Store;
 
-/// Rows in a page of names or bodies.
+/// The page size for bucket records.
 const ROWS_PAGE: u32 = 1000;
 
-/// One of a store's catalog databases.
+/// One shard: a catalog database with its store.
 pub struct Division {
-    /// All that hangs on it.
+    /// The shard's store.
     pub store: Arc<Store>,
-    /// Whether new buckets may be given to it.
+    /// Whether new buckets may be assigned to this shard.
     pub takes_buckets: bool,
 }
 
-/// See the module's documentation.
+/// Routes each request to the shard of its bucket.
 pub struct DividedStore {
-    /// In the order of their numbers; the first one is always there.
+    /// Database 0. The others follow in the order of their numbers.
     first: Division,
-    further: Vec<Division>,
+    additional: Vec<Division>,
 }
 
-/// What [`DividedStore::tidy`] did.
+/// The result of [`DividedStore::tidy`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tidied {
-    /// Names whose buckets were removed: they are free again.
+    /// The number of names of deleted buckets that were freed.
     pub freed: u64,
-    /// Buckets that had no name any more: they have theirs again.
+    /// The number of buckets whose lost name was restored.
     pub named: u64,
-    /// Of these, buckets that could not have it: another one has taken it meanwhile, or their tenant or account is gone.
+    /// The number of buckets whose name could not be restored, because it is taken or their tenant or account is gone.
     pub nameless: u64,
 }
 
 impl DividedStore {
-    /// Whether the first database may have forgotten something, and nobody has looked (P5): names of buckets among it.
+    /// Whether the first database may have lost commits, including bucket names, that have not been reviewed (P5).
     pub async fn may_lack_names(&self) -> bool {
         may_lack(&self.first.store).await.unwrap_or(true)
     }
 
-    /// Over these databases, in the order of their numbers.
+    /// Takes the shards in the order of their database numbers.
     #[must_use]
-    pub fn new(first: Division, further: Vec<Division>) -> Arc<Self> {
-        Arc::new(Self { first, further })
+    pub fn new(first: Division, additional: Vec<Division>) -> Arc<Self> {
+        Arc::new(Self { first, additional })
     }
 
-    fn division(&self, database: usize) -> Option<&Division> {
+    fn shard(&self, database: usize) -> Option<&Division> {
         match database.checked_sub(1) {
             None => Some(&self.first),
-            Some(place) => self.further.get(place),
+            Some(index) => self.additional.get(index),
         }
     }
 
-    /// Whose bucket this is. One of a database that was added since this gateway started is not its own: it would write where nobody else looks.
+    /// The store of a bucket's shard. It fails for a database that was added after this gateway started.
     fn of(&self, bucket: BucketId) -> StoreResult<&Arc<Store>> {
         let database = bucket.database();
-        let unknown = || StoreError::Unavailable(format!("this gateway was started without the catalog database {database}"));
-        self.division(database).map(|division| &division.store).ok_or_else(unknown)
+        let unknown = || StoreError::Unavailable(format!("this gateway was started without catalog database {database}"));
+        self.shard(database).map(|shard| &shard.store).ok_or_else(unknown)
     }
 
-    /// Which database a new bucket is given to: by its name, among those that take buckets and can be written to now.
+    /// Chooses a new bucket's database by a hash of its name, among the writable shards that accept buckets.
     fn choose(&self, request: &CreateBucket) -> usize {
-        let all = || std::iter::once(&self.first).chain(&self.further).enumerate();
+        let all = || std::iter::once(&self.first).chain(&self.additional).enumerate();
         let takes = |is_ready: bool| {
-            let able = all().filter(move |(_, division)| division.takes_buckets && (!is_ready || division.store.is_ready()));
+            let able = all().filter(move |(_, shard)| shard.takes_buckets && (!is_ready || shard.store.is_ready()));
             able.map(|(number, _)| number).collect::<Vec<_>>()
         };
-        let mut among = takes(true);
-        if among.is_empty() {
-            among = takes(false);
+        let mut candidates = takes(true);
+        if candidates.is_empty() {
+            candidates = takes(false);
         }
-        among.get(place_of(request.tenant, request.name.as_str(), among.len())).copied().unwrap_or_default()
+        candidates.get(shard_of(request.tenant, request.name.as_str(), candidates.len())).copied().unwrap_or_default()
     }
 
     async fn create(&self, request: CreateBucket) -> StoreResult<Arc<Bucket>> {
         let first = &self.first.store;
-        // As it stands now: what is remembered may have been removed meanwhile.
+        // Bypasses the cache, whose entry may be for a deleted bucket.
         let (tenant, name) = (request.tenant, request.name.clone());
-        let there = first.core.ask(|catalog| catalog.bucket_by_name(tenant, name.clone())).await?;
-        if let Some(there) = there {
-            let owner = there.record.owner;
-            if !self.forget_removed(&convert::bucket(there)).await? {
+        let existing = first.core.query(|catalog| catalog.bucket_by_name(tenant, name.clone())).await?;
+        if let Some(existing) = existing {
+            let owner = existing.record.owner;
+            if !self.free_name_if_deleted(&convert::bucket(existing)).await? {
                 return Err(StoreError::BucketExists { owner });
             }
         }
         let database = self.choose(&request);
-        let Some(division) = self.division(database).filter(|_| database != 0) else {
+        let Some(shard) = self.shard(database).filter(|_| database != 0) else {
             return first.create_bucket(request).await;
         };
-        let body = division.store.create_part(&request, BucketPart::Body(database)).await?;
+        let body = shard.store.create_part(&request, BucketPart::Body(database)).await?;
         match first.create_part(&request, BucketPart::Name(body.id)).await {
             Ok(named) => Ok(Arc::new(Bucket { owner_name: named.owner_name.clone(), ..Bucket::clone(&body) })),
-            // It may have its name.
+            // The name may have been committed.
             Err(error @ StoreError::OutcomeUnknown(_)) => Err(error),
             Err(error) => {
-                if let Err(error) = division.store.delete_bucket(body.id).await {
-                    tracing::debug!(%error, "an empty bucket without a name is left for later");
+                if let Err(error) = shard.store.delete_bucket(body.id).await {
+                    tracing::debug!(%error, "cannot delete an empty bucket without a name; leaving it");
                 }
                 Err(error)
             }
         }
     }
 
-    /// Gives a name free whose bucket was removed; says whether it was one.
-    async fn forget_removed(&self, named: &Bucket) -> StoreResult<bool> {
+    /// Frees a name if its bucket was deleted, and returns whether it did.
+    async fn free_name_if_deleted(&self, named: &Bucket) -> StoreResult<bool> {
         let id = named.id;
         if id.database() == 0 {
             return Ok(false);
         }
         let store = self.of(id)?;
-        let body = store.core.ask(|catalog| catalog.bucket(id)).await?;
+        let body = store.core.query(|catalog| catalog.bucket(id)).await?;
         if body.is_some_and(|body| body.record.tenant == named.tenant && body.record.name == named.name) {
             return Ok(false);
         }
         if may_lack(store).await? {
             return Err(StoreError::Unavailable(
-                "the bucket's catalog database may have forgotten it, and nobody has looked: see `cairn admin catalog status`"
+                "the bucket's catalog database may have lost it, and that has not been reviewed: see `cairn admin catalog status`"
                     .to_owned(),
             ));
         }
-        forget_name(Arc::clone(&self.first.store), id).await?;
+        delete_name(Arc::clone(&self.first.store), id).await?;
         Ok(true)
     }
 
@@ -155,12 +157,13 @@ impl DividedStore {
         if id.database() == 0 {
             return Ok(());
         }
-        // To its end, whoever asked: until its name is gone, the bucket is listed.
+        // Runs in its own task, so that it finishes even if the caller stops waiting. The bucket is listed until its name is
+        // gone.
         let unknown =
-            |why: &str| StoreError::OutcomeUnknown(format!("the bucket is removed, and its name may still be taken: {why}"));
-        match tokio::spawn(forget_name(Arc::clone(&self.first.store), id)).await {
-            Ok(forgotten) => forgotten.map_err(|error| unknown(&error.to_string())),
-            Err(_) => Err(unknown("that was given up")),
+            |why: &str| StoreError::OutcomeUnknown(format!("the bucket was deleted, but its name may still be taken: {why}"));
+        match tokio::spawn(delete_name(Arc::clone(&self.first.store), id)).await {
+            Ok(deleted) => deleted.map_err(|error| unknown(&error.to_string())),
+            Err(_) => Err(unknown("the task was aborted")),
         }
     }
 
@@ -172,59 +175,60 @@ impl DividedStore {
         let store = self.of(named.id)?;
         let body = store.settings.bucket_body(&store.core, &named).await?;
         if body.is_none() {
-            self.forget_removed(&named).await?;
+            self.free_name_if_deleted(&named).await?;
         }
         Ok(body)
     }
 
-    /// Puts right what gateways have left that ended between two commits, and what the first database has forgotten. What belongs to a database that may have forgotten something
-    /// itself is left for later.
+    /// Repairs what gateways left when they crashed between the two commits, and restores names that the first database has lost.
+    /// Buckets of a database that may itself have lost commits are skipped.
     ///
     /// # Errors
-    /// Where a database does not answer; what was done by then is done.
+    /// If a database does not respond. The repairs made until then stay.
     pub async fn tidy(&self) -> StoreResult<Tidied> {
         let first = &self.first.store;
-        let has_forgotten = may_lack(first).await?;
+        let has_lost_commits = may_lack(first).await?;
         let mut tidied = Tidied::default();
-        // Names first: what is made meanwhile has its body already.
+        // Names are read first, because a bucket that is created meanwhile gets its body first.
         let mut names = buckets_of(first).await?;
         names.retain(|id, _| id.database() != 0);
-        for division in &self.further {
-            let bodies = buckets_of(&division.store).await?;
+        for shard in &self.additional {
+            let bodies = buckets_of(&shard.store).await?;
             for (id, record) in bodies.iter().filter(|(id, _)| !names.contains_key(id)) {
-                self.give_name_back(*id, record, has_forgotten, &mut tidied).await?;
+                self.restore_name(*id, record, has_lost_commits, &mut tidied).await?;
             }
             names.retain(|id, _| !bodies.contains_key(id));
         }
         for (id, record) in names {
             let named =
                 convert::bucket(catalog::FoundBucket { id, record, config: BucketConfig::default(), owner_name: String::new() });
-            match self.forget_removed(&named).await {
+            match self.free_name_if_deleted(&named).await {
                 Ok(is_free) => tidied.freed += u64::from(is_free),
-                Err(error) => tracing::warn!(name = %named.name, %error, "whether this bucket was removed cannot be said now"),
+                Err(error) => tracing::warn!(name = %named.name, %error, "cannot determine whether this bucket was deleted"),
             }
         }
         Ok(tidied)
     }
 
-    /// Gives a bucket its name back that it has lost. An empty one may never have had one, unless the first database has forgotten something.
-    async fn give_name_back(
+    /// Restores a bucket's lost name. An empty bucket is skipped, since it may never have had one, unless the first database has
+    /// lost commits.
+    async fn restore_name(
         &self,
         id: BucketId,
         record: &BucketRecord,
-        has_forgotten: bool,
+        has_lost_commits: bool,
         tidied: &mut Tidied,
     ) -> StoreResult<()> {
         let versions = ListVersions { bucket: id, prefix: String::new(), delimiter: None, after: None, limit: 1 };
         match self.of(id)?.list_versions(versions).await {
-            Ok(page) if page.entries.is_empty() && !has_forgotten => return Ok(()),
+            Ok(page) if page.entries.is_empty() && !has_lost_commits => return Ok(()),
             Ok(_) => {}
             Err(StoreError::NoSuchBucket) => return Ok(()),
             Err(error) => return Err(error),
         }
         let first = &self.first.store;
-        let has_name = async || first.core.ask(|catalog| catalog.bucket(id)).await.map(|named| named.is_some());
-        // It may have been made since names were read.
+        let has_name = async || first.core.query(|catalog| catalog.bucket(id)).await.map(|named| named.is_some());
+        // The name may have been created since the names were read.
         if has_name().await? {
             return Ok(());
         }
@@ -235,7 +239,7 @@ impl DividedStore {
             Err(error @ (StoreError::Busy(_) | StoreError::Unavailable(_) | StoreError::OutcomeUnknown(_))) => return Err(error),
             Err(_) if has_name().await? => {}
             Err(error) => {
-                tracing::error!(name = %request.name, id = id.0, %error, "a bucket cannot have its name back");
+                tracing::error!(name = %request.name, id = id.0, %error, "cannot restore a bucket's name");
                 tidied.nameless += 1;
             }
         }
@@ -243,32 +247,32 @@ impl DividedStore {
     }
 }
 
-/// Which of so many a name falls to: evenly, and the same for every gateway.
-fn place_of(tenant: TenantId, name: &str, count: usize) -> usize {
+/// Maps a name to one of `count` shards, uniformly and identically on every gateway.
+fn shard_of(tenant: TenantId, name: &str, count: usize) -> usize {
     let hash = xxh3_64_with_seed(name.as_bytes(), tenant.0);
     usize::try_from(hash % count.max(1) as u64).unwrap_or_default()
 }
 
-/// Whether this database may have forgotten something, and nobody has looked (P5).
+/// Whether this database may have lost commits that have not been reviewed (P5).
 async fn may_lack(store: &Store) -> StoreResult<bool> {
-    Ok(store.core.ask(|catalog| catalog.generations()).await?.may_lack())
+    Ok(store.core.query(|catalog| catalog.generations()).await?.may_lack())
 }
 
-async fn forget_name(first: Arc<Store>, id: BucketId) -> StoreResult<()> {
+async fn delete_name(first: Arc<Store>, id: BucketId) -> StoreResult<()> {
     match first.delete_bucket(id).await {
         Ok(()) | Err(StoreError::NoSuchBucket) => Ok(()),
         Err(error) => Err(error),
     }
 }
 
-/// The buckets that a catalog has a record of, whether or not they have a name there.
+/// All bucket records in a catalog, with or without a name.
 pub(crate) async fn buckets_of(store: &Store) -> StoreResult<BTreeMap<BucketId, BucketRecord>> {
     let damaged = |error: CatalogError| StoreError::Damaged(error.to_string());
     let mut found = BTreeMap::new();
     let mut after = None;
     loop {
         let request = ListRows { table: tables::BUCKETS, after: after.clone(), limit: ROWS_PAGE };
-        let page = store.core.ask(|catalog| catalog.rows(request.clone())).await?;
+        let page = store.core.query(|catalog| catalog.rows(request.clone())).await?;
         for (key, value) in &page.rows {
             let id = BucketId(tables::read_number(key).map_err(damaged)?);
             found.insert(id, BucketRecord::decode(value).map_err(|error| StoreError::Damaged(error.to_string()))?);
@@ -281,7 +285,7 @@ pub(crate) async fn buckets_of(store: &Store) -> StoreResult<BTreeMap<BucketId, 
 }
 
 impl Store {
-    /// One of the two commits that make a bucket of another database than the first.
+    /// Runs one of the two commits that create a bucket in an additional database.
     async fn create_part(&self, request: &CreateBucket, part: BucketPart) -> StoreResult<Arc<Bucket>> {
         let CreateBucket { tenant, name, owner, tags, object_ownership, lock } = request.clone();
         let versioning = convert::first_versioning(lock.is_some());
@@ -291,9 +295,9 @@ impl Store {
 }
 
 macro_rules! forward {
-    ($($method:ident($request:ident: $type:ty) by $bucket:expr => $answer:ty;)*) => {
+    ($($method:ident($request:ident: $type:ty) by $bucket:expr => $result:ty;)*) => {
         $(
-            fn $method(&self, $request: $type) -> BoxFuture<'_, StoreResult<$answer>> {
+            fn $method(&self, $request: $type) -> BoxFuture<'_, StoreResult<$result>> {
                 match self.of($bucket) {
                     Ok(store) => store.$method($request),
                     Err(error) => Box::pin(std::future::ready(Err(error))),
@@ -386,7 +390,7 @@ impl ObjectStore for DividedStore {
     }
 
     fn copy_object(&self, request: CopyObject) -> BoxFuture<'_, StoreResult<Written>> {
-        // Across databases the bytes are copied, too: a blob and all that refers to it are in one (B6).
+        // Across databases the data is copied, because a blob and all its references must be in one database (B6).
         Box::pin(async move { self.of(request.bucket)?.copy(self.of(request.source.bucket)?, request).await })
     }
 
@@ -407,14 +411,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_differ_by_a_digit_fall_to_all_databases() {
+    fn similar_names_are_spread_over_all_databases() {
         for count in 1..=5 {
-            let mut fallen = vec![0; count];
+            let mut counts = vec![0; count];
             for number in 0..1000 {
-                fallen[place_of(TenantId::DEFAULT, &format!("bucket-{number}"), count)] += 1;
+                counts[shard_of(TenantId::DEFAULT, &format!("bucket-{number}"), count)] += 1;
             }
             let fair = 1000 / count;
-            assert!(fallen.iter().all(|fallen| (fair * 3 / 4..=fair * 5 / 4).contains(fallen)), "{fallen:?}");
+            assert!(counts.iter().all(|counts| (fair * 3 / 4..=fair * 5 / 4).contains(counts)), "{counts:?}");
         }
     }
 }

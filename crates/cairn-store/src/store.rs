@@ -1,4 +1,4 @@
-//! The store as a whole: what it is made of, how it starts and stops, how it is doing.
+//! The [`Store`]: its components, start-up, shutdown and status.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +25,7 @@ use tokio::task::JoinHandle;
 
 use crate::api::StoreResult;
 use crate::audit::{AuditConfig, AuditReport, AuditRun, Audits};
-use crate::catalog_adapter::{CatalogAdapter, bounded};
+use crate::catalog_adapter::{CatalogAdapter, with_timeout};
 use crate::config::StoreConfig;
 use crate::core::Core;
 use crate::identity::settings_cache::SettingsCache;
@@ -33,14 +33,14 @@ use crate::objects::reaper::{Reaper, ReaperProgress};
 use crate::objects::trash::Trash;
 use crate::secrets::KeyRing;
 
-/// The shortest grace that any gateway may be given.
+/// The shortest grace period that any gateway may be configured with.
 pub const GARBAGE_GRACE_MIN: Duration = Duration::from_secs(10);
-/// How often it is looked whether a zone that writes pass by takes them again.
-const PROBE_EVERY: Duration = Duration::from_secs(1);
+/// How often a zone with an open circuit breaker is probed.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a store is made of.
+/// The components of a store.
 pub struct StoreParts {
-    /// All metadata.
+    /// The metadata catalog.
     pub catalog: Arc<dyn Catalog>,
     /// The three zones, in the order of their indices.
     pub zones: [Arc<dyn Zone>; ZONE_COUNT],
@@ -48,7 +48,7 @@ pub struct StoreParts {
     pub random: Arc<dyn Random>,
     /// The master key or keys (K1).
     pub keys: KeyRing,
-    /// Limits and pauses.
+    /// Limits and intervals.
     pub config: StoreConfig,
 }
 
@@ -61,94 +61,94 @@ struct Workers {
     suspects: QuarantineWorker,
     reaper: Reaper,
     trash: Trash,
-    keeper: SessionSupervisor,
+    session_supervisor: SessionSupervisor,
 }
 
 struct Running {
-    /// Ends the workers, then the session.
+    /// The workers are stopped before the session.
     stop_workers: watch::Sender<bool>,
     stop_session: watch::Sender<bool>,
     workers: Vec<JoinHandle<()>>,
     session: JoinHandle<()>,
 }
 
-/// Objects over a catalog and three zones: [`crate::api::ObjectStore`], the workers that keep them whole, and administration.
+/// Implements [`crate::api::ObjectStore`] and administration on a catalog and three zones, and runs the background jobs.
 pub struct Store {
     pub(crate) core: Arc<Core>,
     pub(crate) settings: SettingsCache,
-    /// One change of secrets at a time: each reads, then writes.
+    /// Serializes changes to secrets, each of which reads and then writes.
     pub(crate) changing_secrets: tokio::sync::Mutex<()>,
     workers: Arc<Workers>,
     audits: Audits,
     running: Mutex<Option<Running>>,
-    /// Kept where the store was moved away: it changes nothing any more.
-    stands_still: Mutex<Option<Standstill>>,
+    /// The permanent write freeze of a store that has been migrated.
+    write_freeze: Mutex<Option<Standstill>>,
 }
 
-/// How a store is doing.
+/// The status of a store.
 #[derive(Debug, Clone)]
 pub struct StoreStatus {
-    /// The open writer session; without one nothing can be written.
+    /// The open writer session. Without one, nothing can be written.
     pub session: Option<SessionId>,
-    /// Each zone.
+    /// The health of each zone.
     pub zones: [ZoneHealth; ZONE_COUNT],
-    /// Bytes of the memory for bodies on their way in: all, and free.
+    /// The total and free bytes of the memory budget for request bodies.
     pub write_memory: (usize, usize),
-    /// Uploads under way.
+    /// The number of uploads in progress.
     pub uploads: usize,
-    /// Repair, and rebuilding of zones.
+    /// Repair and zone rebuilds.
     pub repair: RepairProgress,
-    /// Removing condemned blobs.
+    /// The deletion of unreferenced blobs.
     pub condemned: DeletionProgress,
-    /// Collecting orphans.
+    /// The garbage collection of orphaned chunks.
     pub collector: CollectorProgress,
-    /// Giving space back that live chunks stand in the way of.
+    /// Compaction.
     pub compaction: CompactionProgress,
     /// Scrubbing.
     pub scrub: ScrubProgress,
-    /// Looking through places of zones that have forgotten something.
+    /// The verification of quarantined volumes.
     pub suspects: QuarantineProgress,
-    /// Taking abandoned parts apart.
+    /// The release of abandoned parts.
     pub reaper: ReaperProgress,
-    /// What the replica layer has counted.
+    /// The replica layer's counters.
     pub counts: ReplicaCounts,
 }
 
-/// What the replica layer has counted since the start; see [`cairn_replica::replicator::Counters`].
+/// The replica layer's counters since start-up; see [`cairn_replica::replicator::Counters`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReplicaCounts {
-    /// Chunks that became safe.
+    /// Chunks that reached a write quorum.
     pub chunks_written: u64,
-    /// Chunks for which no quorum was found.
+    /// Chunks that did not reach a write quorum.
     pub chunks_failed: u64,
-    /// Late copies named on their blobs.
+    /// Straggler copies that were added to their blobs.
     pub stragglers_folded: u64,
-    /// Late copies that were refused, and deleted.
+    /// Straggler copies that were rejected and deleted.
     pub stragglers_refused: u64,
-    /// Writes given up because their zone was too slow.
+    /// Writes that were abandoned because their zone was too slow.
     pub writes_abandoned: u64,
-    /// Copies deleted because nothing names them.
+    /// Unreferenced copies that were deleted.
     pub copies_discarded: u64,
-    /// Reads that asked a second zone for lack of an answer.
+    /// Reads that were hedged to a second zone.
     pub reads_hedged: u64,
-    /// Data bytes that readers took from memory.
+    /// Data bytes that were read from the cache.
     pub bytes_from_cache: u64,
-    /// Data bytes that readers took from zones.
+    /// Data bytes that were read from zones.
     pub bytes_from_zones: u64,
-    /// Copies found damaged, each once.
+    /// Corrupt copies, each counted once.
     pub damage_found: u64,
 }
 
 impl Store {
-    /// Starts a store: workers, and a writer session as soon as the catalog gives one. To be called within a tokio runtime. Requests may come
-    /// at once; what cannot be answered yet waits ([`StoreConfig::patience`]).
+    /// Starts the background jobs, and opens a writer session as soon as the catalog allows. Call it within a Tokio runtime.
+    /// Requests are accepted at once, and wait up to [`StoreConfig::patience`] until they can be served.
     #[must_use]
     pub fn start(parts: StoreParts) -> Arc<Self> {
         let StoreParts { catalog, zones, random, keys, mut config } = parts;
         let limits = catalog.limits();
-        // The sessions that it would close may be other gateways'.
+        // In a shared catalog, the open sessions may belong to other gateways.
         config.sole_writer &= !catalog.is_shared();
-        // S4 and B5 are about one and the same grace. Other gateways may have been given a shorter one.
+        // S4 and B5 must use the same grace period, and other gateways may be configured with a shorter one.
         config.replicator.garbage_grace =
             if catalog.is_shared() { limits.garbage_grace.min(GARBAGE_GRACE_MIN) } else { limits.garbage_grace };
         config.replicator.blob_chunks_max = config.replicator.blob_chunks_max.min(limits.blob_chunks_max);
@@ -167,7 +167,7 @@ impl Store {
             suspects: QuarantineWorker::new(Arc::clone(&replicator), config.suspects.clone()),
             reaper: Reaper::new(Arc::clone(&catalog), &config),
             trash: Trash::new(Arc::clone(&catalog), Arc::clone(&replicator), &config),
-            keeper: SessionSupervisor::new(Arc::clone(&replicator), config.session.clone()),
+            session_supervisor: SessionSupervisor::new(Arc::clone(&replicator), config.session.clone()),
         });
         let settings = SettingsCache::new(config.settings.clone(), keys);
         let core = Arc::new(Core { catalog, replicator, random, config, stopping: AtomicBool::new(false) });
@@ -179,12 +179,12 @@ impl Store {
             workers,
             audits: Audits::default(),
             running: Mutex::new(Some(running)),
-            stands_still: Mutex::default(),
+            write_freeze: Mutex::default(),
         })
     }
 
-    /// Stops: new writes are refused, what is under way and the workers are waited for, at most this long; then the session is closed, so that
-    /// the next start need not wait for its silence (S1). Requests should have been drained before.
+    /// Rejects new writes and waits up to `at_most` for running writes and workers. It then closes the session, so that the next
+    /// start need not wait for its expiry (S1). Drain requests before calling this.
     pub async fn stop(&self, at_most: Duration) {
         self.core.stopping.store(true, Ordering::Relaxed);
         self.audits.stop();
@@ -200,46 +200,46 @@ impl Store {
         self.core.replicator.drain(end.saturating_duration_since(tokio::time::Instant::now())).await;
         stop_session.send_replace(true);
         let mut session = session;
-        // Closing is one commit; it gets some time even where draining took all of it.
+        // Closing is one commit, which gets some time even if draining used all of it.
         let closing = end.max(tokio::time::Instant::now() + Duration::from_secs(1));
         if tokio::time::timeout_at(closing, &mut session).await.is_err() {
-            tracing::warn!("the writer session could not be closed; it dies of silence");
+            tracing::warn!("could not close the writer session; it will expire");
             session.abort();
         }
         self.core.replicator.abort();
     }
 
-    /// Whether writes can be taken: a session is open, and two zones take writes.
+    /// Whether the store can accept writes: a session is open and two zones are writable.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let zones = self.core.replicator.zones();
-        // Of clusters, whoever keeps them says whether they are there. That writes pass one by tells as well that it is slow: a balancer that took a gateway out for that would end all its
-        // connections when it has most to do.
-        let are_kept = self.core.catalog.is_shared();
+        // In clustered mode, the zones' supervisor decides whether they are online. An open circuit breaker may only mean that a
+        // zone is slow, and a load balancer that removed the gateway for that would drop its connections at peak load.
+        let is_clustered = self.core.catalog.is_shared();
         let writable = ZoneIndex::ALL.into_iter().filter(|zone| {
             let health = zones.health(*zone);
-            health.incarnation.is_some() && (health.writes_pass || are_kept)
+            health.incarnation.is_some() && (health.writes_pass || is_clustered)
         });
         let has_session = self.core.replicator.session().is_some_and(|session| session.is_open());
         has_session && writable.count() >= 2 && !self.core.stopping.load(Ordering::Relaxed)
     }
 
-    /// Whether this gateway does this piece of background work now, for all that share the catalog; not where nobody can say.
+    /// Whether this gateway currently runs this background job for all that share the catalog; `false` if that is unknown.
     pub async fn does(&self, work: Work) -> bool {
         self.core.replicator.does(work).await.unwrap_or(false)
     }
 
-    /// From now on nothing changes any more.
-    pub(crate) fn keep_still(&self, standstill: Standstill) {
-        *self.stands_still.lock() = Some(standstill);
+    /// Keeps the write freeze for the rest of the process.
+    pub(crate) fn keep_frozen(&self, standstill: Standstill) {
+        *self.write_freeze.lock() = Some(standstill);
     }
 
-    /// The writer sessions that it keeps open.
-    pub(crate) fn kept_sessions(&self) -> Vec<SessionId> {
-        self.workers.keeper.kept()
+    /// The writer sessions that this store keeps open.
+    pub(crate) fn own_sessions(&self) -> Vec<SessionId> {
+        self.workers.session_supervisor.kept()
     }
 
-    /// How it is doing.
+    /// The current status.
     #[must_use]
     pub fn status(&self) -> StoreStatus {
         let replicator = &self.core.replicator;
@@ -272,44 +272,44 @@ impl Store {
         }
     }
 
-    /// What writes and reads in each zone came to since the start, in this order, for monitoring.
+    /// The write and read counters of each zone since start-up, in that order.
     #[must_use]
     pub fn zone_operations(&self) -> [[OperationCounts; 2]; ZONE_COUNT] {
         ZoneIndex::ALL.map(|zone| self.core.replicator.zones().operation_counts(zone))
     }
 
-    /// Begins to look at everything that is stored; `false` where an audit runs already.
+    /// Starts an audit; returns `false` if one is already running.
     pub fn start_audit(&self, config: AuditConfig) -> bool {
         self.audits.start(AuditRun::new(Arc::clone(&self.core), config))
     }
 
-    /// Ends the audit that runs, if one does.
+    /// Stops the running audit, if any.
     pub fn stop_audit(&self) {
         self.audits.stop();
     }
 
-    /// How the last audit is going, or went; `None` where there was none since the start.
+    /// The report of the running or most recent audit since start-up.
     #[must_use]
     pub fn audit(&self) -> Option<AuditReport> {
         self.audits.report()
     }
 
-    /// A change of what [`SettingsCache`] keeps: seen by the next request through this store, whatever the answer was.
+    /// Changes something that [`SettingsCache`] holds. The next request through this store sees it, whatever the result.
     pub(crate) async fn change_settings<'a, T>(
         &'a self,
         change: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>,
     ) -> StoreResult<T> {
-        let forget = Forget(&self.settings);
-        let answer = self.core.change(change).await;
-        drop(forget);
-        answer
+        let invalidate = InvalidateOnDrop(&self.settings);
+        let result = self.core.change(change).await;
+        drop(invalidate);
+        result
     }
 }
 
-/// Makes the cache ask again, also when the change's future is dropped: the change may have happened.
-pub(crate) struct Forget<'a>(pub(crate) &'a SettingsCache);
+/// Invalidates the cache on drop, so also when a change's future is dropped: the change may have happened.
+pub(crate) struct InvalidateOnDrop<'a>(pub(crate) &'a SettingsCache);
 
-impl Drop for Forget<'_> {
+impl Drop for InvalidateOnDrop<'_> {
     fn drop(&mut self) {
         self.0.changed();
     }
@@ -334,10 +334,10 @@ fn run(core: &Arc<Core>, workers: &Arc<Workers>) -> Running {
     let (probed, mut stop) = (Arc::clone(core), stop_workers.subscribe());
     handles.push(tokio::spawn(async move {
         let probed = &probed;
-        // Each by itself: one that hangs keeps no other from being found well.
+        // Each zone is probed independently, so that a hung one does not delay the recovery of another.
         let probing = join_all(ZoneIndex::ALL.map(|zone| async move {
             loop {
-                tokio::time::sleep(PROBE_EVERY).await;
+                tokio::time::sleep(PROBE_INTERVAL).await;
                 probed.replicator.probe(zone).await;
             }
         }));
@@ -349,19 +349,19 @@ fn run(core: &Arc<Core>, workers: &Arc<Workers>) -> Running {
     }));
     let (core, workers, stop) = (Arc::clone(core), Arc::clone(workers), stop_session.subscribe());
     let session = tokio::spawn(async move {
-        if core.config.sole_writer && !close_left_sessions(&core, stop.clone()).await {
+        if core.config.sole_writer && !close_stale_sessions(&core, stop.clone()).await {
             return;
         }
-        workers.keeper.run(stop).await;
+        workers.session_supervisor.run(stop).await;
     });
     Running { stop_workers, stop_session, workers: handles, session }
 }
 
-/// Closes the sessions of this store's earlier processes (L10), before one of its own is opened. Says whether to go on.
-async fn close_left_sessions(core: &Core, mut stop: watch::Receiver<bool>) -> bool {
+/// Closes the sessions of this store's earlier processes (L10), before a new one is opened. Returns `false` on shutdown.
+async fn close_stale_sessions(core: &Core, mut stop: watch::Receiver<bool>) -> bool {
     while !*stop.borrow() {
         let closing = core.catalog.close_silent_sessions(CloseSilentSessions { silent_for: Duration::ZERO });
-        match bounded(core.config.catalog_deadline, closing).await {
+        match with_timeout(core.config.catalog_deadline, closing).await {
             Ok(_) => return true,
             Err(error) => tracing::warn!(%error, "waiting for the catalog"),
         }
@@ -377,7 +377,7 @@ async fn close_left_sessions(core: &Core, mut stop: watch::Receiver<bool>) -> bo
 impl Drop for Store {
     fn drop(&mut self) {
         self.audits.stop();
-        // As a crash would: workers hold what they need of the store themselves.
+        // Behaves like a crash. The workers hold their own references to what they need.
         if let Some(Running { workers, session, .. }) = self.running.lock().take() {
             for worker in workers {
                 worker.abort();

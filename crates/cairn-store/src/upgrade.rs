@@ -15,16 +15,16 @@ use crate::store::Store;
 impl Store {
     /// The format of this catalog database, and whether older gateways use it.
     pub async fn format_status(&self) -> StoreResult<FormatStatus> {
-        self.core.ask(|catalog| catalog.format_status()).await
+        self.core.query(|catalog| catalog.format_status()).await
     }
 
     /// Locks out gateways that do not support `format`, waits until their leases have expired, and then raises the format of this
     /// catalog database. This cannot be undone. It is safe to repeat after an error or a crash.
     pub async fn raise_format(&self, format: StoreFormat) -> StoreResult<()> {
-        let mut patience = self.core.patience();
+        let mut retries = self.core.retry_budget();
         loop {
             match self.core.change(|catalog| catalog.raise_format(format)).await {
-                Err(StoreError::OutcomeUnknown(_)) if patience.pause().await => {}
+                Err(StoreError::OutcomeUnknown(_)) if retries.pause().await => {}
                 result => return result,
             }
         }
@@ -32,7 +32,7 @@ impl Store {
 
     /// Gives a new store the current format. A store is new until its first tenant exists, which can never be deleted.
     pub async fn finalize_if_new(&self) -> StoreResult<()> {
-        let tenants = self.core.ask(|catalog| catalog.list_tenants(ListAfter { after: None, limit: 1 })).await?;
+        let tenants = self.core.query(|catalog| catalog.list_tenants(ListAfter { after: None, limit: 1 })).await?;
         if tenants.entries.is_empty() { self.raise_format(StoreFormat::CURRENT).await } else { Ok(()) }
     }
 

@@ -103,7 +103,7 @@ fn an_invalid_root_key_is_rejected_before_the_store_is_created() {
     let half = serve(root.path(), &arguments, &[("CAIRN_ROOT_ACCESS_KEY_ID", "A")]);
     assert_fails(&half, 1, &["set both CAIRN_ROOT_ACCESS_KEY_ID and CAIRN_ROOT_SECRET_ACCESS_KEY, or neither"]);
     let short = [("CAIRN_ROOT_ACCESS_KEY_ID", "A"), ("CAIRN_ROOT_SECRET_ACCESS_KEY", "s")];
-    assert_fails(&serve(root.path(), &arguments, &short), 1, &["cannot be used", "a secret access key has"]);
+    assert_fails(&serve(root.path(), &arguments, &short), 1, &["cannot be used", "a secret access key must have"]);
     std::fs::write(root.path().join("cairn-data/root-credentials"), "nothing").unwrap();
     assert_fails(&serve(root.path(), &arguments, &[]), 1, &["is not a root key", "Restore it, or remove it"]);
     assert!(!root.path().join("cairn-data/geneva").exists());

@@ -1,4 +1,4 @@
-//! Bodies on their way in: pulled by the store, verified by whoever gives them.
+//! Request bodies, which the store reads and the caller verifies.
 
 use std::future::{Future, poll_fn};
 use std::task::{Context, Poll};
@@ -6,20 +6,20 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use cairn_types::{Checksum, ETag};
 
-/// An object's bytes on their way in, hashed as they are pulled. Nothing is pulled ahead: a store that is slow slows the client.
+/// An incoming body that is hashed as it is read. Nothing is read ahead, so a slow store applies backpressure to the client.
 pub trait ObjectBody: Send {
-    /// The next bytes, never empty; `None` at the end. The bytes of one body are [`ObjectBody::length`] in number (or fewer, where
-    /// that is not exact), or it fails.
+    /// The next non-empty piece; `None` at the end. The body fails unless it has [`ObjectBody::length`] bytes, or at most that
+    /// many if the length is not exact.
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, BodyFailed>>>;
 
-    /// After the end, once: compares all that was promised (length, digests, signatures, trailer) and gives what was computed. To be
-    /// called before the commit; without its `Ok` nothing may become visible.
+    /// Verifies the length, digests, signatures and trailer, and returns the computed digests. Call it once, after the last
+    /// piece. Nothing may be committed unless it succeeds.
     fn poll_finish(&mut self, context: &mut Context<'_>) -> Poll<Result<Digests, BodyFailed>>;
 
-    /// How many bytes there will be: exactly, or at most where [`ObjectBody::has_exact_length`] says so.
+    /// The size in bytes. It is an upper bound unless [`ObjectBody::has_exact_length`].
     fn length(&self) -> u64;
 
-    /// Whether [`ObjectBody::length`] is exact. The file of a form ends where it ends; only the form's length is known before.
+    /// Whether [`ObjectBody::length`] is exact. In a POST Object upload, only the size of the whole form is known in advance.
     fn has_exact_length(&self) -> bool {
         true
     }
@@ -40,16 +40,16 @@ pub trait ObjectBodyExt: ObjectBody {
 
 impl<B: ObjectBody + ?Sized> ObjectBodyExt for B {}
 
-/// A body could not be read to its end, or is not what was promised. Its owner knows why, and tells the client.
+/// A body could not be read or failed verification. The caller that supplied it has the cause and reports it to the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the body failed")]
 pub struct BodyFailed;
 
-/// What was computed over a body.
+/// The digests of a body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Digests {
-    /// The entity tag.
+    /// The ETag.
     pub etag: ETag,
-    /// The checksum that the object or part keeps, if any.
+    /// The checksum to store with the object or part, if any.
     pub checksum: Option<Checksum>,
 }

@@ -1,4 +1,4 @@
-//! Multipart uploads: what is asked of the store, and what it answers.
+//! The request and response types of multipart uploads.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,56 +10,56 @@ use super::{Digests, ListEntry, ListPosition, ObjectLock, Page, SourceVersion, S
 /// See [`super::ObjectStore::create_upload`].
 #[derive(Debug, Clone)]
 pub struct CreateUpload {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Under which key.
+    /// The object key.
     pub key: ObjectKey,
-    /// The headers to keep.
+    /// The headers to store.
     pub metadata: ObjectMetadata,
-    /// The tags to keep, in the order of their names.
+    /// The tags, sorted by name.
     pub tags: Tags,
-    /// Which checksum the parts have, and what the object's will cover.
+    /// The checksum algorithm of the parts, and the checksum type of the object.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
-    /// Who began it.
+    /// The account that starts the upload.
     pub initiator: AccountId,
-    /// How its version will be locked, as for a write.
+    /// The Object Lock state of the future version, as for a PUT.
     pub lock: Option<ObjectLock>,
-    /// Kept and shown; all classes are stored alike.
+    /// The storage class. All classes are stored alike.
     pub storage_class: StorageClass,
 }
 
-/// Names an upload as clients do; an upload of another bucket or key is [`super::StoreError::NoSuchUpload`].
+/// Identifies an upload as S3 clients do. A wrong bucket or key gives [`super::StoreError::NoSuchUpload`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UploadName {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Under which key.
+    /// The object key.
     pub key: ObjectKey,
-    /// Which one.
+    /// The upload id.
     pub upload_id: UploadId,
 }
 
 /// An open upload.
 #[derive(Debug, Clone)]
 pub struct Upload {
-    /// Its name.
+    /// The bucket, key and upload id.
     pub name: UploadName,
-    /// The headers to keep.
+    /// The headers to store.
     pub metadata: ObjectMetadata,
-    /// Which checksum the parts have, and what the object's will cover.
+    /// The checksum algorithm of the parts, and the checksum type of the object.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
-    /// Who began it.
+    /// The account that started the upload.
     pub initiator: AccountId,
-    /// When, milliseconds since 1970.
+    /// When the upload started, in milliseconds since 1970.
     pub initiated_ms: u64,
-    /// Kept and shown; all classes are stored alike.
+    /// The storage class.
     pub storage_class: StorageClass,
 }
 
 /// See [`super::ObjectStore::upload_part`].
 #[derive(Debug, Clone)]
 pub struct UploadPart {
-    /// Of which upload.
+    /// The upload.
     pub upload: UploadName,
     /// 1 to 10,000.
     pub part_number: u32,
@@ -68,15 +68,15 @@ pub struct UploadPart {
 /// See [`super::ObjectStore::copy_part`].
 #[derive(Debug, Clone)]
 pub struct CopyPart {
-    /// Of which upload.
+    /// The upload.
     pub upload: UploadName,
     /// 1 to 10,000.
     pub part_number: u32,
-    /// The bytes.
+    /// The source version.
     pub source: SourceVersion,
-    /// Which of them.
+    /// The byte range of the source.
     pub range: Range<u64>,
-    /// What the caller knows of that range.
+    /// The digests of that range.
     pub digests: Digests,
 }
 
@@ -85,72 +85,72 @@ pub struct CopyPart {
 pub struct Part {
     /// 1 to 10,000.
     pub part_number: u32,
-    /// Tells this part from others that had its number: the catalog's sequence.
+    /// The catalog's sequence number, which distinguishes this part from earlier parts with the same number.
     pub revision: u64,
-    /// Bytes.
+    /// The size in bytes.
     pub length: u64,
-    /// Its entity tag.
+    /// The ETag.
     pub etag: ETag,
-    /// Its checksum.
+    /// The checksum.
     pub checksum: Option<Checksum>,
-    /// When it was committed, milliseconds since 1970.
+    /// The commit time, in milliseconds since 1970.
     pub last_modified_ms: u64,
 }
 
 /// See [`super::ObjectStore::list_parts`].
 #[derive(Debug, Clone)]
 pub struct ListParts {
-    /// Of which upload.
+    /// The upload.
     pub upload: UploadName,
-    /// Only numbers above this one; 0 for all.
+    /// Lists only higher part numbers; 0 for all.
     pub after: u32,
-    /// At most so many, at least 1.
+    /// The maximum number of parts, at least 1.
     pub limit: u32,
 }
 
 /// See [`super::ObjectStore::upload_for_completion`].
 #[derive(Debug, Clone)]
 pub enum UploadState {
-    /// It is open and has these parts, in the order of their numbers.
+    /// The upload is open and has these parts, sorted by part number.
     Open(Arc<Upload>, Vec<Part>),
-    /// It has become this version.
+    /// The upload was completed as this version.
     Completed(Written),
 }
 
 /// See [`super::ObjectStore::complete_upload`].
 #[derive(Debug, Clone)]
 pub struct CompleteUpload {
-    /// Which upload.
+    /// The upload.
     pub upload: UploadName,
-    /// Number and [`Part::revision`] of the parts that make the object, numbers rising, at least one.
+    /// The number and [`Part::revision`] of each part of the object, in ascending order. There must be at least one.
     pub parts: Vec<(u32, u64)>,
-    /// The object's entity tag and checksum, which the caller made from the parts'.
+    /// The object's ETag and checksum, which the caller computed from those of the parts.
     pub digests: Digests,
-    /// Under which condition.
+    /// The precondition.
     pub condition: WriteCondition,
 }
 
-/// Where a listing of uploads goes on.
+/// The position after which a listing of uploads resumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UploadPosition {
-    /// As for objects.
+    /// After a key or common prefix.
     Name(ListPosition),
-    /// Behind this upload of this key (which may have ended since).
+    /// After this upload of this key. The upload need not be open any more.
     Upload(ObjectKey, UploadId),
 }
 
 /// See [`super::ObjectStore::list_uploads`].
 #[derive(Debug, Clone)]
 pub struct ListUploads {
-    /// Where.
+    /// The bucket.
     pub bucket: BucketId,
-    /// As for objects.
+    /// See [`super::ListObjects::prefix`].
     pub prefix: String,
-    /// As for objects.
+    /// See [`super::ListObjects::delimiter`].
     pub delimiter: Option<String>,
-    /// Where to go on.
+    /// The position after which to resume.
     pub after: Option<UploadPosition>,
-    /// At most so many entries, at least 1.
+    /// The maximum number of entries, at least 1.
     pub limit: u32,
 }
 

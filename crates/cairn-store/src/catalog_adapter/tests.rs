@@ -105,26 +105,26 @@ fn sessions_are_opened_kept_and_closed() {
 }
 
 #[test]
-fn work_is_one_sessions_until_it_is_silent_or_gives_way() {
+fn a_lease_is_held_until_it_expires_or_is_released() {
     simulate(async {
         let World { port, .. } = world().await;
         let (one, other) = (port.open_session().await.unwrap(), port.open_session().await.unwrap());
         let lease = || "repair".to_owned();
         assert!(port.take_work(lease(), one).await.unwrap() && !port.take_work(lease(), other).await.unwrap());
         port.leave_work(lease(), other).await.unwrap();
-        assert!(!port.take_work(lease(), other).await.unwrap(), "who has it not cannot give it back");
+        assert!(!port.take_work(lease(), other).await.unwrap(), "only the holder can release a lease");
         port.leave_work(lease(), one).await.unwrap();
         assert!(port.take_work(lease(), other).await.unwrap() && !port.take_work(lease(), one).await.unwrap());
         tokio::time::sleep(Duration::from_secs(30)).await;
         assert!(port.heartbeat(one).await.unwrap());
-        assert!(port.take_work(lease(), one).await.unwrap(), "the other one is silent");
+        assert!(port.take_work(lease(), one).await.unwrap(), "the other session has timed out");
         port.close_session(one).await.unwrap();
-        assert!(!port.take_work(lease(), one).await.unwrap(), "a closed session has nothing");
+        assert!(!port.take_work(lease(), one).await.unwrap(), "a closed session holds no lease");
     });
 }
 
 #[test]
-fn pages_go_on_where_they_ended() {
+fn pages_resume_where_they_ended() {
     simulate(async {
         let world = world().await;
         let session = world.port.open_session().await.unwrap();
@@ -146,7 +146,7 @@ fn pages_go_on_where_they_ended() {
             seen.dedup();
             assert_eq!(seen.len(), expected);
         }
-        // Long runs of condemned blobs between others do not end a walk that goes on from the last blob it was given.
+        // A long run of blobs pending deletion does not end a scan that resumes from the last blob it received.
         for number in 3..17 {
             world.delete(number).await;
         }
@@ -163,7 +163,7 @@ fn pages_go_on_where_they_ended() {
 
         assert!(
             world.port.condemned_due(ZoneIndex(1), None, 100).await.unwrap().page.blobs.is_empty(),
-            "the grace has not passed"
+            "the grace period has not passed"
         );
         tokio::time::sleep(Duration::from_secs(61)).await;
         let (mut from, mut due) = (None, Vec::new());
@@ -179,7 +179,7 @@ fn pages_go_on_where_they_ended() {
         assert_eq!(due.len(), 14);
         tokio::time::sleep(Duration::from_secs(100)).await;
         let overdue = world.port.condemned_due(ZoneIndex(1), None, 100).await.unwrap().overdue;
-        assert!((101..110).contains(&overdue.as_secs()), "{overdue:?} after a grace of a minute");
+        assert!((101..110).contains(&overdue.as_secs()), "{overdue:?} after a grace period of a minute");
         world.port.confirm_deleted(ZoneIndex(1), due.clone()).await.unwrap();
         assert!(world.port.condemned_due(ZoneIndex(1), None, 100).await.unwrap().page.blobs.is_empty());
         assert_eq!(world.port.condemned_due(ZoneIndex(0), None, 100).await.unwrap().page.blobs.len(), 14);
@@ -196,7 +196,7 @@ fn a_closed_session_adds_nothing_and_loses_nothing() {
         let add = |serial| vec![AddLocators { blob, zone: ZoneIndex(2), places: vec![(0, replica(2, serial))] }];
         assert_eq!(world.port.add_locators(session, add(7)).await.unwrap(), [AddOutcome::Added]);
         world.port.close_session(session).await.unwrap();
-        // The answer to the first attempt was lost: told `Refused`, the copier would delete what the blob names (B4).
+        // The response to the first attempt was lost. After `Refused`, the caller would delete a referenced copy (B4).
         assert_eq!(world.port.add_locators(session, add(7)).await.unwrap(), [AddOutcome::Added]);
         assert_eq!(world.port.add_locators(session, add(8)).await.unwrap(), [AddOutcome::Refused]);
         let places = vec![(ChunkId { blob, ordinal: 0 }, replica(2, 7)), (ChunkId { blob, ordinal: 0 }, replica(2, 8))];
@@ -205,7 +205,7 @@ fn a_closed_session_adds_nothing_and_loses_nothing() {
 }
 
 #[test]
-fn rebuilding_goes_on_until_every_cursor_is_gone() {
+fn rebuilding_continues_until_every_cursor_is_gone() {
     simulate(async {
         let world = world().await;
         let session = world.port.open_session().await.unwrap();
@@ -248,7 +248,7 @@ fn the_bookmark_of_the_scrub_is_kept_in_the_catalog() {
         for (before, after, text) in [(None, Some(bookmark), "7 12 9"), (Some(bookmark), None, "")] {
             assert!(port.move_scrub_bookmark(before, after).await.unwrap());
             let late = Some(ScrubBookmark { last_session: SessionId(8), ..bookmark });
-            assert!(!other.move_scrub_bookmark(before, late).await.unwrap(), "who has slept moves nothing");
+            assert!(!other.move_scrub_bookmark(before, late).await.unwrap(), "a stale gateway cannot move the bookmark");
             assert_eq!(other.scrub_bookmark().await.unwrap(), after);
             assert_eq!(catalog.note("scrub-1".to_owned()).await.unwrap().unwrap().text, text);
         }

@@ -1,6 +1,7 @@
-//! Tenants, accounts, access keys: what an administrator does, as plain methods of [`Store`] for the admin API.
+//! The administration of tenants, accounts and access keys, as methods of [`Store`] for the admin API.
 //!
-//! Secrets are sealed before they reach the catalog (K1), and leave here once, when they are made. Lists never have them (invariant 7).
+//! Secrets are encrypted before they reach the catalog (K1) and are returned only once, when they are created. Listings never
+//! include them (invariant 7).
 
 use std::ops::ControlFlow;
 
@@ -16,37 +17,37 @@ use crate::api::{Bucket, SecretAccessKey, StoreError, StoreResult};
 use crate::convert;
 use crate::error::store_error;
 use crate::secrets::{KeyRing, MasterKeyId, SecretError};
-use crate::store::{Forget, Store};
+use crate::store::{InvalidateOnDrop, Store};
 
-/// The shortest secret that may be imported, characters. (AWS's have 40; other S3 services allow 8.)
+/// The minimum length of an imported secret, in characters. AWS's secrets have 40; other S3 services allow 8.
 pub const SECRET_LENGTH_MIN: usize = 8;
-/// The longest, characters.
+/// The maximum length of an imported secret, in characters.
 pub const SECRET_LENGTH_MAX: usize = 256;
 
-/// Why something was not administered. Except for [`StoreError::OutcomeUnknown`], nothing changed.
+/// Why an administrative operation failed. Except after [`StoreError::OutcomeUnknown`], nothing has changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AdministrationError {
-    /// There is none of that name.
+    /// The tenant, account, access key or bucket does not exist.
     #[error("no such {0}")]
     NotFound(&'static str),
-    /// There is one of that name already.
-    #[error("that {0} exists")]
+    /// The tenant, account or access key already exists.
+    #[error("the {0} already exists")]
     Exists(&'static str),
-    /// It still holds something.
+    /// The tenant or account still owns something.
     #[error("the {0} is in use")]
     InUse(&'static str),
-    /// The request makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// A secret could not be sealed or opened.
+    /// A secret could not be encrypted or decrypted.
     #[error(transparent)]
     Secret(#[from] SecretError),
-    /// The store cannot do this, or not now.
+    /// The store failed or is unavailable.
     #[error(transparent)]
     Store(StoreError),
 }
 
-/// What administration answers.
+/// The result of an administrative operation.
 pub type AdministrationResult<T> = Result<T, AdministrationError>;
 
 impl From<CatalogError> for AdministrationError {
@@ -65,114 +66,114 @@ impl From<CatalogError> for AdministrationError {
 /// A tenant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tenant {
-    /// Its id.
+    /// The tenant's id.
     pub id: TenantId,
-    /// Its name.
+    /// The tenant's name.
     pub name: TenantName,
-    /// The identity behind the name, such as a namespace's UID.
+    /// The external identity that owns the name, such as a namespace's UID.
     pub uid: Option<String>,
-    /// When it was made, milliseconds since 1970.
+    /// The creation time, in milliseconds since 1970.
     pub created_ms: u64,
-    /// How many buckets it may have; as many as it likes where this is not given.
+    /// The maximum number of buckets; `None` for no limit.
     pub buckets_max: Option<u64>,
 }
 
 /// An account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Account {
-    /// Its canonical id.
+    /// The canonical user id.
     pub id: AccountId,
-    /// Its tenant.
+    /// The tenant that the account belongs to.
     pub tenant: TenantId,
-    /// Its name for people.
+    /// The display name.
     pub name: String,
-    /// When it was made, milliseconds since 1970.
+    /// The creation time, in milliseconds since 1970.
     pub created_ms: u64,
 }
 
 /// A bucket in the trash.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TrashedBucket {
-    /// Its id.
+    /// The bucket's id.
     pub id: BucketId,
-    /// The tenant that it was of.
+    /// The bucket's former tenant.
     pub tenant: TenantId,
-    /// The name that it had.
+    /// The bucket's former name.
     pub name: BucketName,
-    /// When it was deleted, milliseconds since 1970.
+    /// The deletion time, in milliseconds since 1970.
     pub since_ms: u64,
 }
 
-/// An access key as administrators see it: without its secret.
+/// An access key without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessKeyInfo {
-    /// The public half.
+    /// The access key id.
     pub access_key_id: String,
-    /// The scope in which its requests resolve bucket names.
+    /// The tenant in which the key's requests resolve bucket names.
     pub tenant: TenantId,
-    /// Who it acts for.
+    /// The account that the key acts for.
     pub account: AccountId,
-    /// That account's name for people.
+    /// The account's display name.
     pub account_name: String,
-    /// What it opens.
+    /// The key's permissions.
     pub grants: Vec<Grant>,
-    /// Whether it opens anything at all.
+    /// Whether the key is enabled.
     pub enabled: bool,
-    /// From then on it opens nothing (catalog time, T1).
+    /// When the key expires, in catalog time (T1).
     pub expires: Option<CatalogTime>,
-    /// For people.
+    /// A free-text description.
     pub description: String,
-    /// When it was made, milliseconds since 1970.
+    /// The creation time, in milliseconds since 1970.
     pub created_ms: u64,
 }
 
-/// What a key is to be.
+/// The properties of a new access key.
 #[derive(Debug, Clone)]
 pub struct NewAccessKey {
-    /// Who it acts for.
+    /// The account that the key acts for.
     pub account: AccountId,
-    /// What it opens.
+    /// The key's permissions.
     pub grants: Vec<Grant>,
-    /// From then on it opens nothing.
+    /// When the key expires.
     pub expires: Option<CatalogTime>,
-    /// For people.
+    /// A free-text description.
     pub description: String,
 }
 
-/// What of a key changes; `None` stays.
+/// A change to an access key. A field that is `None` is left unchanged.
 #[derive(Debug, Clone, Default)]
 pub struct AccessKeyChange {
-    /// What it opens.
+    /// The new permissions.
     pub grants: Option<Vec<Grant>>,
-    /// Whether it opens anything.
+    /// Whether the key is enabled.
     pub enabled: Option<bool>,
-    /// From when on it opens nothing, or never.
+    /// The new expiry time; `Some(None)` for no expiry.
     pub expires: Option<Option<CatalogTime>>,
 }
 
-/// Both halves of a key. The secret one is shown to its owner, once, and nowhere else.
+/// An access key id with its secret. The secret is shown once, to its owner.
 #[derive(Debug, Clone)]
 pub struct Credentials {
-    /// The public half.
+    /// The access key id.
     pub access_key_id: String,
-    /// The secret half.
+    /// The secret access key.
     pub secret: SecretAccessKey,
 }
 
-/// A piece of a longer list.
+/// One page of a listing.
 pub use crate::api::Page;
 
-/// What [`Store::reseal_access_keys`] did.
+/// The result of [`Store::reseal_access_keys`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Resealed {
-    /// Keys that are now sealed under the current master key.
+    /// The number of secrets that were re-encrypted under the current master key.
     pub resealed: u64,
-    /// Keys that were already.
+    /// The number of secrets that already used it.
     pub current: u64,
 }
 
 impl Credentials {
-    /// New ones: an id of 20 and a secret of 40 characters, as AWS's are, of letters and digits only, so that no tool needs quotes.
+    /// Generates an id of 20 and a secret of 40 characters, like AWS. Both are alphanumeric, so they never need quoting.
     #[must_use]
     pub fn generate(random: &dyn Random) -> Self {
         const UPPER: &[u8] = b"ABCDEFGHJKLMNPQRSTUVWXYZ23456789";
@@ -181,20 +182,20 @@ impl Credentials {
         Self { access_key_id: format!("CAIRN{}", text_of(random, UPPER, 15)), secret: SecretAccessKey::new(&secret) }
     }
 
-    /// Takes credentials that exist already. Errors: [`AdministrationError::Invalid`].
+    /// Validates imported credentials. Errors: [`AdministrationError::Invalid`].
     pub fn existing(access_key_id: &str, secret: &str) -> AdministrationResult<Self> {
         if !(1..=128).contains(&access_key_id.len()) || !access_key_id.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(AdministrationError::Invalid("an access key's id has 1 to 128 visible characters of ASCII".to_owned()));
+            return Err(AdministrationError::Invalid("an access key id must have 1 to 128 visible ASCII characters".to_owned()));
         }
         if !(SECRET_LENGTH_MIN..=SECRET_LENGTH_MAX).contains(&secret.chars().count()) {
-            let bounds = format!("a secret access key has {SECRET_LENGTH_MIN} to {SECRET_LENGTH_MAX} characters");
+            let bounds = format!("a secret access key must have {SECRET_LENGTH_MIN} to {SECRET_LENGTH_MAX} characters");
             return Err(AdministrationError::Invalid(bounds));
         }
         Ok(Self { access_key_id: access_key_id.to_owned(), secret: SecretAccessKey::new(secret) })
     }
 }
 
-/// Random characters of an alphabet of at most 256, each equally likely.
+/// Uniformly random characters from an alphabet of at most 256.
 fn text_of(random: &dyn Random, alphabet: &[u8], length: usize) -> String {
     let mut text = String::with_capacity(length);
     let fair = 256 - 256 % alphabet.len();
@@ -242,13 +243,13 @@ fn trashed(found: catalog::FoundBucket) -> Option<TrashedBucket> {
     (!is_over).then_some(TrashedBucket { id: found.id, tenant, name, since_ms: since.wall.0 })
 }
 
-/// Canonical ids are no secret. With the moment when the tenant was made, no two stores give the same.
+/// Canonical ids are not secret. The tenant's creation time keeps them distinct between stores.
 fn own_account_id(tenant: &Tenant, name: &str) -> AccountId {
     let text = format!("cairn account\n{}\n{}\n{name}", tenant.id.0, tenant.created_ms);
     AccountId(Sha256::digest(text.as_bytes()).into())
 }
 
-fn ask_error(error: StoreError) -> AdministrationError {
+fn query_error(error: StoreError) -> AdministrationError {
     AdministrationError::Store(error)
 }
 
@@ -257,56 +258,57 @@ impl Store {
         &'a self,
         change: impl FnMut(&'a dyn catalog::Catalog) -> catalog::CatalogFuture<'a, T>,
     ) -> AdministrationResult<T> {
-        let _forget = Forget(&self.settings);
-        Ok(self.core.insist(change).await?)
+        let _invalidate = InvalidateOnDrop(&self.settings);
+        Ok(self.core.with_retries(change).await?)
     }
 
     // -- tenants ----------------------------------------------------------------------------------------------------------------------
 
-    /// Makes a tenant. The first one of a store is its default. Errors: [`AdministrationError::Exists`].
+    /// Creates a tenant. A store's first tenant is its default. Errors: [`AdministrationError::Exists`].
     pub async fn create_tenant(&self, name: TenantName, uid: Option<String>) -> AdministrationResult<Tenant> {
         let request = catalog::CreateTenant { name, uid };
         self.administer(|catalog| catalog.create_tenant(request.clone())).await.map(tenant)
     }
 
-    /// Gives a tenant's name to another identity, which inherits all it has. Errors: [`AdministrationError::NotFound`].
+    /// Binds a tenant, with everything it owns, to another external identity. Errors: [`AdministrationError::NotFound`].
     pub async fn adopt_tenant(&self, tenant_id: TenantId, uid: Option<String>) -> AdministrationResult<Tenant> {
         let request = catalog::AdoptTenant { tenant: tenant_id, uid };
         self.administer(|catalog| catalog.adopt_tenant(request.clone())).await.map(tenant)
     }
 
-    /// Says how many buckets a tenant may have. Those that it has stay. Errors: [`AdministrationError::NotFound`].
+    /// Sets a tenant's bucket limit. Existing buckets stay. Errors: [`AdministrationError::NotFound`].
     pub async fn limit_tenant(&self, tenant_id: TenantId, buckets_max: Option<u64>) -> AdministrationResult<Tenant> {
         let request = catalog::LimitTenant { tenant: tenant_id, buckets_max };
         self.administer(|catalog| catalog.limit_tenant(request.clone())).await.map(tenant)
     }
 
-    /// Removes a tenant without accounts and buckets. Errors: [`AdministrationError::NotFound`], [`AdministrationError::InUse`].
+    /// Deletes a tenant that has no accounts and no buckets. Errors: [`AdministrationError::NotFound`],
+    /// [`AdministrationError::InUse`].
     pub async fn delete_tenant(&self, tenant: TenantId) -> AdministrationResult<()> {
         self.administer(|catalog| catalog.delete_tenant(tenant)).await
     }
 
-    /// The tenant of this name.
+    /// Returns a tenant by name.
     pub async fn tenant_by_name(&self, name: &str) -> AdministrationResult<Option<Tenant>> {
-        let found = self.core.ask(|catalog| catalog.tenant_by_name(name.to_owned())).await;
-        Ok(found.map_err(ask_error)?.map(tenant))
+        let found = self.core.query(|catalog| catalog.tenant_by_name(name.to_owned())).await;
+        Ok(found.map_err(query_error)?.map(tenant))
     }
 
-    /// The tenant of this id.
+    /// Returns a tenant by id.
     pub async fn tenant(&self, id: TenantId) -> AdministrationResult<Option<Tenant>> {
-        Ok(self.core.ask(|catalog| catalog.tenant(id)).await.map_err(ask_error)?.map(tenant))
+        Ok(self.core.query(|catalog| catalog.tenant(id)).await.map_err(query_error)?.map(tenant))
     }
 
-    /// Tenants in the order of their ids.
+    /// Lists tenants by id.
     pub async fn list_tenants(&self, after: Option<TenantId>, limit: u32) -> AdministrationResult<Page<Tenant>> {
         let request = catalog::ListAfter { after, limit };
-        let page = self.core.ask(|catalog| catalog.list_tenants(request.clone())).await.map_err(ask_error)?;
+        let page = self.core.query(|catalog| catalog.list_tenants(request.clone())).await.map_err(query_error)?;
         Ok(convert::page(page, tenant))
     }
 
     // -- accounts ---------------------------------------------------------------------------------------------------------------------
 
-    /// Makes an account with a random id. Errors: [`AdministrationError::NotFound`] (the tenant).
+    /// Creates an account with a random id. Errors: [`AdministrationError::NotFound`] (the tenant).
     pub async fn create_account(&self, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
         let mut id = [0; 32];
         self.core.random.fill(&mut id);
@@ -314,12 +316,13 @@ impl Store {
         self.administer(|catalog| catalog.create_account(request.clone())).await.map(account)
     }
 
-    /// The account of this name that a tenant has once, if it was made by [`Store::ensure_own_account`].
+    /// Returns the account that [`Store::ensure_own_account`] created for this tenant and name.
     pub async fn own_account(&self, tenant: &Tenant, name: &str) -> AdministrationResult<Option<Account>> {
         self.account(own_account_id(tenant, name)).await
     }
 
-    /// Makes the account of this name that a tenant has once, or finds it: its id follows from both, so that gateways which are asked at one time make one.
+    /// Creates or returns a tenant's unique account of this name. Its id is derived from both, so concurrent gateways create only
+    /// one.
     pub async fn ensure_own_account(&self, tenant: &Tenant, name: &str) -> AdministrationResult<Account> {
         let id = own_account_id(tenant, name);
         let request = catalog::CreateAccount { id, tenant: tenant.id, name: name.to_owned() };
@@ -329,35 +332,38 @@ impl Store {
         }
     }
 
-    /// Removes an account without keys and buckets. Errors: [`AdministrationError::NotFound`], [`AdministrationError::InUse`].
+    /// Deletes an account that has no keys and no buckets. Errors: [`AdministrationError::NotFound`],
+    /// [`AdministrationError::InUse`].
     pub async fn delete_account(&self, account: AccountId) -> AdministrationResult<()> {
         self.administer(|catalog| catalog.delete_account(account)).await
     }
 
-    /// The account of this id.
+    /// Returns an account by id.
     pub async fn account(&self, id: AccountId) -> AdministrationResult<Option<Account>> {
-        Ok(self.core.ask(|catalog| catalog.account(id)).await.map_err(ask_error)?.map(account))
+        Ok(self.core.query(|catalog| catalog.account(id)).await.map_err(query_error)?.map(account))
     }
 
-    /// Accounts in the order of their ids.
+    /// Lists accounts by id.
     pub async fn list_accounts(&self, after: Option<AccountId>, limit: u32) -> AdministrationResult<Page<Account>> {
         let request = catalog::ListAfter { after, limit };
-        let page = self.core.ask(|catalog| catalog.list_accounts(request.clone())).await.map_err(ask_error)?;
+        let page = self.core.query(|catalog| catalog.list_accounts(request.clone())).await.map_err(query_error)?;
         Ok(convert::page(page, account))
     }
 
     // -- access keys ------------------------------------------------------------------------------------------------------------------
 
-    /// Makes a key with new credentials, and shows them: they cannot be had again. Errors: [`AdministrationError::NotFound`] (the account).
+    /// Creates a key and returns its new credentials, which cannot be retrieved later. Errors: [`AdministrationError::NotFound`]
+    /// (the account).
     pub async fn create_access_key(&self, key: NewAccessKey) -> AdministrationResult<Credentials> {
         let credentials = Credentials::generate(&*self.core.random);
         self.import_access_key(key, &credentials).await?;
         Ok(credentials)
     }
 
-    /// Makes a key of credentials that exist already. Errors: [`AdministrationError::NotFound`] (the account), [`AdministrationError::Exists`].
+    /// Creates a key from existing credentials. Errors: [`AdministrationError::NotFound`] (the account),
+    /// [`AdministrationError::Exists`].
     pub async fn import_access_key(&self, key: NewAccessKey, credentials: &Credentials) -> AdministrationResult<AccessKeyInfo> {
-        let _alone = self.changing_secrets.lock().await;
+        let _guard = self.changing_secrets.lock().await;
         self.add_access_key(key, credentials).await
     }
 
@@ -374,7 +380,7 @@ impl Store {
         Ok(self.settings.key_ring().seal(secret.expose(), access_key_id, &*self.core.random)?)
     }
 
-    /// Changes what a key opens. Errors: [`AdministrationError::NotFound`].
+    /// Changes a key's permissions, state or expiry. Errors: [`AdministrationError::NotFound`].
     pub async fn update_access_key(&self, access_key_id: &str, change: AccessKeyChange) -> AdministrationResult<AccessKeyInfo> {
         let AccessKeyChange { grants, enabled, expires } = change;
         let access_key_id = access_key_id.to_owned();
@@ -382,19 +388,19 @@ impl Store {
         self.administer(|catalog| catalog.update_access_key(request.clone())).await.map(access_key)
     }
 
-    /// Revokes a key, everywhere within a second (R3). Errors: [`AdministrationError::NotFound`].
+    /// Revokes a key on all gateways within a second (R3). Errors: [`AdministrationError::NotFound`].
     pub async fn revoke_access_key(&self, access_key_id: &str) -> AdministrationResult<()> {
         let name = catalog::AccessKeyName { access_key_id: access_key_id.to_owned() };
         self.administer(|catalog| catalog.delete_access_key(name.clone())).await
     }
 
-    /// The key of this id, without its secret.
+    /// Returns a key without its secret.
     pub async fn access_key_info(&self, access_key_id: &str) -> AdministrationResult<Option<AccessKeyInfo>> {
         let name = catalog::AccessKeyName { access_key_id: access_key_id.to_owned() };
-        Ok(self.core.ask(|catalog| catalog.access_key(name.clone())).await.map_err(ask_error)?.map(access_key))
+        Ok(self.core.query(|catalog| catalog.access_key(name.clone())).await.map_err(query_error)?.map(access_key))
     }
 
-    /// Keys in the order of their ids, of one account or of all, without their secrets.
+    /// Lists the keys of one account or of all, by id and without secrets.
     pub async fn list_access_keys(
         &self,
         account: Option<AccountId>,
@@ -402,22 +408,22 @@ impl Store {
         limit: u32,
     ) -> AdministrationResult<Page<AccessKeyInfo>> {
         let request = catalog::ListAccessKeys { account, after, limit };
-        let page = self.core.ask(|catalog| catalog.list_access_keys(request.clone())).await.map_err(ask_error)?;
+        let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await.map_err(query_error)?;
         Ok(convert::page(page, access_key))
     }
 
-    // -- the start of a store ---------------------------------------------------------------------------------------------------------
+    // -- initialization ---------------------------------------------------------------------------------------------------------
 
-    /// Makes sure that the default tenant exists, with an account of this name, and that these credentials open everything. Repeated it changes
-    /// nothing; with another secret it replaces the old one. Errors: [`AdministrationError::Invalid`] where the id is another key's, which does
-    /// not open everything.
+    /// Ensures that the default tenant exists with an account of this name, and that these credentials are a root key. It is
+    /// idempotent, and a different secret replaces the old one. Errors: [`AdministrationError::Invalid`] if the id belongs to a
+    /// key that is not a root key.
     pub async fn ensure_root(
         &self,
         tenant: &TenantName,
         account: &str,
         credentials: &Credentials,
     ) -> AdministrationResult<AccountId> {
-        let _alone = self.changing_secrets.lock().await;
+        let _guard = self.changing_secrets.lock().await;
         if self.tenant(TenantId::DEFAULT).await?.is_none() {
             match self.create_tenant(tenant.clone(), None).await {
                 Ok(_) | Err(AdministrationError::Exists(_)) => {}
@@ -426,7 +432,7 @@ impl Store {
         }
         let root = Grant { scope: GrantScope::Store, access: Access::Administer };
         let name = catalog::AccessKeyName { access_key_id: credentials.access_key_id.clone() };
-        let found = self.core.ask(|catalog| catalog.access_key(name.clone())).await.map_err(ask_error)?;
+        let found = self.core.query(|catalog| catalog.access_key(name.clone())).await.map_err(query_error)?;
         let Some(found) = found else {
             let owner = self.account_named(TenantId::DEFAULT, account).await?;
             let key = NewAccessKey { account: owner, grants: vec![root], expires: None, description: "root".to_owned() };
@@ -434,11 +440,13 @@ impl Store {
             return Ok(owner);
         };
         if !found.record.grants.contains(&root) {
-            return Err(AdministrationError::Invalid("the root key's id is that of a key that is not root".to_owned()));
+            return Err(AdministrationError::Invalid(
+                "the root key's id belongs to an existing key that is not a root key".to_owned(),
+            ));
         }
         let same = match self.settings.key_ring().open(&found.record.sealed_secret, &found.access_key_id) {
             Ok(secret) => secret.as_slice() == credentials.secret.expose(),
-            // Sealed under a master key that is lost: whoever gives the root key anew means it.
+            // The secret's master key is lost, so the configured root key replaces it.
             Err(SecretError::UnknownKey(_)) => false,
             Err(error) => return Err(error.into()),
         };
@@ -455,14 +463,14 @@ impl Store {
         Ok(found.record.account)
     }
 
-    /// Whether there is a key that opens everything.
+    /// Whether an enabled root key exists.
     pub async fn has_root(&self) -> AdministrationResult<bool> {
         const PAGE: u32 = 1000;
         let root = Grant { scope: GrantScope::Store, access: Access::Administer };
         let mut after = None;
         loop {
             let request = catalog::ListAccessKeys { account: None, after: after.take(), limit: PAGE };
-            let page = self.core.ask(|catalog| catalog.list_access_keys(request.clone())).await.map_err(ask_error)?;
+            let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await.map_err(query_error)?;
             if page.entries.iter().any(|key| key.record.enabled && key.record.grants.contains(&root)) {
                 return Ok(true);
             }
@@ -473,11 +481,11 @@ impl Store {
         }
     }
 
-    /// Whether these are a root key as it is now.
+    /// Whether these credentials match an enabled root key.
     pub async fn opens_everything(&self, credentials: &Credentials) -> AdministrationResult<bool> {
         let root = Grant { scope: GrantScope::Store, access: Access::Administer };
         let name = catalog::AccessKeyName { access_key_id: credentials.access_key_id.clone() };
-        let found = self.core.ask(|catalog| catalog.access_key(name.clone())).await.map_err(ask_error)?;
+        let found = self.core.query(|catalog| catalog.access_key(name.clone())).await.map_err(query_error)?;
         Ok(found.is_some_and(|found| {
             let secret = self.settings.key_ring().open(&found.record.sealed_secret, &found.access_key_id);
             let is_it = secret.is_ok_and(|secret| secret.as_slice() == credentials.secret.expose());
@@ -485,7 +493,7 @@ impl Store {
         }))
     }
 
-    /// The account of this name in a tenant, made where there is none.
+    /// Returns a tenant's account of this name, and creates it if there is none.
     async fn account_named(&self, tenant: TenantId, name: &str) -> AdministrationResult<AccountId> {
         const PAGE: u32 = 1000;
         let mut after = None;
@@ -503,27 +511,27 @@ impl Store {
 
     // -- the master key ---------------------------------------------------------------------------------------------------------------
 
-    /// The master key that secrets are sealed under.
+    /// The id of the master key that encrypts new secrets.
     #[must_use]
     pub fn master_key_id(&self) -> MasterKeyId {
         self.settings.key_ring().current().id()
     }
 
-    /// Goes over to another master key: new secrets are sealed under its current one, those of its former ones still open. Call
-    /// [`Store::reseal_access_keys`] next, and drop the former ones once that has ended well.
+    /// Switches to another master key. New secrets use the ring's current key, and its former keys still decrypt. Call
+    /// [`Store::reseal_access_keys`] next, and drop the former keys once that has succeeded.
     pub fn set_keys(&self, keys: KeyRing) {
         self.settings.set_key_ring(keys);
     }
 
-    /// Seals every secret under the current master key. Can be repeated at any time. Errors: [`AdministrationError::Secret`] where one does not
-    /// open; those before it are sealed anew.
+    /// Re-encrypts every secret under the current master key; idempotent. Errors: [`AdministrationError::Secret`] if one cannot
+    /// be decrypted. The secrets before it stay re-encrypted.
     pub async fn reseal_access_keys(&self) -> AdministrationResult<Resealed> {
         const PAGE: u32 = 256;
         let mut done = Resealed::default();
         let mut after = None;
         loop {
             let request = catalog::ListAccessKeys { account: None, after: after.take(), limit: PAGE };
-            let page = self.core.ask(|catalog| catalog.list_access_keys(request.clone())).await.map_err(ask_error)?;
+            let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await.map_err(query_error)?;
             after = page.entries.last().map(|last| last.access_key_id.clone());
             for key in page.entries {
                 match self.reseal(&key.access_key_id).await? {
@@ -538,11 +546,11 @@ impl Store {
     }
 
     async fn reseal(&self, access_key_id: &str) -> AdministrationResult<ControlFlow<()>> {
-        let _alone = self.changing_secrets.lock().await;
+        let _guard = self.changing_secrets.lock().await;
         let keys = self.settings.key_ring();
         let name = catalog::AccessKeyName { access_key_id: access_key_id.to_owned() };
-        // Read again: its secret may have changed since the list was made.
-        let found = self.core.ask(|catalog| catalog.access_key(name.clone())).await.map_err(ask_error)?;
+        // Read again, because the secret may have changed since the listing.
+        let found = self.core.query(|catalog| catalog.access_key(name.clone())).await.map_err(query_error)?;
         let Some(found) = found.filter(|found| keys.is_outdated(&found.record.sealed_secret)) else {
             return Ok(ControlFlow::Break(()));
         };
@@ -559,41 +567,43 @@ impl Store {
 
     // -- buckets ----------------------------------------------------------------------------------------------------------------------
 
-    /// The bucket of this name, as the catalog has it now.
+    /// Returns a bucket by name, bypassing the cache.
     pub async fn find_bucket(&self, tenant: TenantId, name: &BucketName) -> AdministrationResult<Option<Bucket>> {
-        let found = self.core.ask(|catalog| catalog.bucket_by_name(tenant, name.clone())).await.map_err(ask_error)?;
+        let found = self.core.query(|catalog| catalog.bucket_by_name(tenant, name.clone())).await.map_err(query_error)?;
         Ok(found.map(|found| Bucket::clone(&convert::bucket(found))))
     }
 
-    /// Puts a bucket into the trash with all that it holds. Errors: [`AdministrationError::NotFound`], [`StoreError::ObjectLock`] while something in it may be retained.
+    /// Moves a bucket to the trash with its contents. Errors: [`AdministrationError::NotFound`], and [`StoreError::ObjectLock`]
+    /// while a version may be locked.
     pub async fn trash_bucket(&self, bucket: BucketId) -> AdministrationResult<TrashedBucket> {
         let found = self.administer(|catalog| catalog.trash_bucket(bucket)).await?;
         trashed(found).ok_or(AdministrationError::NotFound("bucket"))
     }
 
-    /// Takes a bucket out of the trash, under its old name or another one. Errors: [`AdministrationError::NotFound`], [`StoreError::BucketExists`].
+    /// Restores a bucket from the trash, under its former name or a new one. Errors: [`AdministrationError::NotFound`],
+    /// [`StoreError::BucketExists`].
     pub async fn restore_bucket(&self, bucket: BucketId, name: Option<BucketName>) -> AdministrationResult<Bucket> {
         let request = catalog::RestoreBucket { bucket, name };
         let found = self.administer(|catalog| catalog.restore_bucket(request.clone())).await?;
         Ok(Bucket::clone(&convert::bucket(found)))
     }
 
-    /// Buckets in the trash that can be had back. `after` is the name that the last one has there.
+    /// Lists the restorable buckets in the trash. `after` is the previous entry's name in the trash.
     pub async fn trash(&self, after: Option<String>, limit: u32) -> AdministrationResult<Page<TrashedBucket>> {
         let mut request = catalog::ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit };
         loop {
-            let page = self.core.ask(|catalog| catalog.list_buckets(request.clone())).await.map_err(ask_error)?;
+            let page = self.core.query(|catalog| catalog.list_buckets(request.clone())).await.map_err(query_error)?;
             request.after = page.entries.last().map(|last| last.record.name.to_string());
             let entries: Vec<_> = page.entries.into_iter().filter_map(trashed).collect();
-            // A page of nothing but buckets whose days are over would not say where to go on (R2).
+            // A page with only buckets that are being purged would give the caller no position to resume from (R2).
             if !entries.is_empty() || !page.is_truncated || request.after.is_none() {
                 return Ok(Page { entries, is_truncated: page.is_truncated });
             }
         }
     }
 
-    /// What a bucket holds. Errors: [`StoreError::NoSuchBucket`].
+    /// Returns a bucket's usage. Errors: [`StoreError::NoSuchBucket`].
     pub async fn usage(&self, bucket: BucketId) -> StoreResult<UsageRecord> {
-        self.core.ask(|catalog| catalog.usage(bucket)).await
+        self.core.query(|catalog| catalog.usage(bucket)).await
     }
 }

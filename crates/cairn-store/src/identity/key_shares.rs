@@ -1,14 +1,15 @@
-//! The master key in three shares, of which any two make it and one says nothing (K1).
+//! Splits the master key into three shares. Any two recover it, and one reveals nothing (K1).
 //!
-//! Each zone keeps one share in its directory, so that one stolen disk or backup opens nothing. Shares are made anew, as a new *generation*,
-//! whenever a zone begins a new life; only shares of one generation fit together. The old generation is kept until the new one stands in two
-//! zones ([`removable`]), so that a crash at any moment leaves two shares that fit.
+//! Each zone keeps one share in its directory, so one stolen disk or backup decrypts nothing. A new *generation* of shares is
+//! created whenever a zone starts a new incarnation, and only shares of one generation combine. The old generation is kept until
+//! two zones have the new one ([`removable`]), so a crash at any point leaves two matching shares.
 //!
-//! Shamir's scheme over GF(256), byte by byte (A. Shamir, "How to share a secret", 1979): a line through the secret at 0, with a random slope.
-//! The arithmetic does not branch on, or index by, secret bytes.
+//! The scheme is Shamir's over GF(256), byte by byte (A. Shamir, "How to share a secret", 1979): a line with a random slope and
+//! the secret at 0. The arithmetic never branches on or indexes by secret bytes.
 //!
-//! A share's file: `CAIRNSHR` · format (1 byte, 1) · store id (16) · zone (1) · generation (8) · master key id (8) · point (1) · share (32) ·
-//! CRC32C of all before (4, little-endian). Numbers big-endian. The master key id tells whether two shares made the right key.
+//! A share file holds `CAIRNSHR` · format (1 byte, 1) · store id (16) · zone (1) · generation (8) · master key id (8) · point (1)
+//! · share (32) · CRC32C of the preceding bytes (4, little-endian). The other numbers are big-endian. The master key id verifies
+//! a recovered key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -26,25 +27,25 @@ use crate::secrets::{MASTER_KEY_LENGTH, MasterKey, MasterKeyId};
 
 const MAGIC: &[u8; 8] = b"CAIRNSHR";
 const FORMAT: u8 = 1;
-/// Bytes of a share's file.
+/// The size of a share file in bytes.
 pub const FILE_LENGTH: usize = 8 + 1 + 16 + 1 + 8 + 8 + 1 + MASTER_KEY_LENGTH + 4;
-/// What the names of shares' files begin with in a zone's directory; the generation follows.
+/// The prefix of share file names in a zone directory. The generation follows it.
 pub const FILE_PREFIX: &str = "key-share-";
-/// Shares that make the key.
+/// The number of shares that recover the key.
 pub const THRESHOLD: usize = 2;
 
 /// One zone's share of a master key. Wiped from memory when dropped.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeyShare {
-    /// The store that the key is of.
+    /// The store that the key belongs to.
     pub store: StoreId,
-    /// The zone that keeps it.
+    /// The zone that keeps the share.
     pub zone: ZoneIndex,
-    /// Which sharing it belongs to. Only shares of one generation fit together.
+    /// Only shares of the same generation combine.
     pub generation: u64,
-    /// The key that is shared.
+    /// The id of the shared key.
     pub key_id: MasterKeyId,
-    /// Where on the line.
+    /// The share's x coordinate.
     point: u8,
     share: Zeroizing<[u8; MASTER_KEY_LENGTH]>,
 }
@@ -61,21 +62,21 @@ impl fmt::Debug for KeyShare {
     }
 }
 
-/// Why there is no key.
+/// Why the key cannot be recovered.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ShareError {
-    /// Not a share, or of a later version of Cairn, or damaged.
-    #[error("this is no share of a master key that this version knows: {0}")]
+    /// The file is not a share, is corrupt, or was written by a newer version of Cairn.
+    #[error("invalid master key share: {0}")]
     File(&'static str),
-    /// No generation of which two zones have a share.
-    #[error("no generation of the master key's shares stands in two zones; found {0}")]
+    /// No generation has shares in two zones.
+    #[error("no generation of the master key has shares in two zones; found {0}")]
     TooFew(String),
-    /// Shares that should fit make another key: one of them was changed.
-    #[error("the shares of generation {0} do not make the key that they name")]
+    /// Matching shares yield the wrong key, so one of them was altered.
+    #[error("the shares of generation {0} do not yield the expected master key")]
     Mismatch(u64),
 }
 
-/// A key that was made of shares.
+/// A key that was recovered from shares.
 #[derive(Debug, Clone)]
 pub struct Recovered {
     /// The key.
@@ -97,7 +98,7 @@ fn multiply(one: u8, other: u8) -> u8 {
     product
 }
 
-/// The inverse, 0 of 0: the 254th power (Fermat).
+/// The multiplicative inverse, computed as the 254th power (Fermat). It maps 0 to 0.
 fn invert(value: u8) -> u8 {
     let mut square = value;
     let mut power = 1;
@@ -111,13 +112,13 @@ fn invert(value: u8) -> u8 {
 
 // -- sharing ------------------------------------------------------------------------------------------------------------------------------
 
-/// Shares a key: one share for each zone, in their order. A generation is used once.
+/// Splits a key into one share for each zone, in zone order. Each generation must be used only once.
 #[must_use]
 pub fn split(key: &MasterKey, store: StoreId, generation: u64, random: &dyn Random) -> [KeyShare; ZONE_COUNT] {
     let mut slope = Zeroizing::new([0; MASTER_KEY_LENGTH]);
     random.fill(slope.as_mut());
     ZoneIndex::ALL.map(|zone| {
-        // Not 0: there the secret itself lies.
+        // Never 0, where the secret is.
         let point = zone.0 + 1;
         let mut share = Zeroizing::new(*key.expose());
         for (byte, slope) in share.iter_mut().zip(slope.iter()) {
@@ -127,7 +128,7 @@ pub fn split(key: &MasterKey, store: StoreId, generation: u64, random: &dyn Rand
     })
 }
 
-/// The key that two shares of one sharing lie on a line with.
+/// Recovers the key from two shares of one generation.
 fn join(one: &KeyShare, other: &KeyShare) -> MasterKey {
     let across = invert(one.point ^ other.point);
     let (weight, other_weight) = (multiply(other.point, across), multiply(one.point, across));
@@ -138,10 +139,10 @@ fn join(one: &KeyShare, other: &KeyShare) -> MasterKey {
     MasterKey::new(key)
 }
 
-/// Makes the key of what was found in the zones: of the newest generation of which two shares fit. Shares of other stores, and shares that are
-/// not in the zone they were made for, must have been left out by the caller. Errors: [`ShareError::TooFew`], [`ShareError::Mismatch`].
+/// Recovers the key from the newest generation that has two matching shares. The caller must have removed shares of other stores
+/// and shares that were found in the wrong zone. Errors: [`ShareError::TooFew`], [`ShareError::Mismatch`].
 pub fn recover(shares: &[KeyShare]) -> Result<Recovered, ShareError> {
-    // A crash while the first key of a store was shared may have left a share of a key that was never used under the same generation.
+    // A crash while a store's first key was being split may have left a share of an unused key with the same generation.
     let mut groups: BTreeMap<(u64, MasterKeyId), Vec<&KeyShare>> = BTreeMap::new();
     for share in shares {
         groups.entry((share.generation, share.key_id)).or_default().push(share);
@@ -157,7 +158,7 @@ pub fn recover(shares: &[KeyShare]) -> Result<Recovered, ShareError> {
         let Some((one, key)) = pairs.map(|(one, other)| (one, join(one, other))).find(|(one, key)| key.id() == one.key_id) else {
             continue;
         };
-        // Those that lie on the same line; one that was changed does not stand anywhere.
+        // Counts only the shares on the same line, so an altered share counts as missing.
         let fits = |share: &&&KeyShare| share.point == one.point || join(one, share).id() == key.id();
         let zones = shares.iter().filter(fits).map(|share| share.zone).collect();
         return Ok(Recovered { key, generation: *generation, zones });
@@ -170,8 +171,8 @@ pub fn recover(shares: &[KeyShare]) -> Result<Recovered, ShareError> {
     Err(ShareError::TooFew(if found.is_empty() { "none".to_owned() } else { found.join(", ") }))
 }
 
-/// The generations of which no share is needed any more: those below the newest that stands in two zones, of the key in use and of keys that
-/// never came into use (a start that crashed while it shared the store's first key leaves such). Pure.
+/// The generations that are no longer needed: all below the newest that has shares of `key` in two zones. That includes shares of
+/// unused keys, which a crash during a store's first start can leave.
 #[must_use]
 pub fn removable(shares: &[KeyShare], key: MasterKeyId) -> BTreeSet<u64> {
     let mut standing: BTreeMap<u64, ZoneSet> = BTreeMap::new();
@@ -186,7 +187,7 @@ pub fn removable(shares: &[KeyShare], key: MasterKeyId) -> BTreeSet<u64> {
 // -- files --------------------------------------------------------------------------------------------------------------------------------
 
 impl KeyShare {
-    /// The share as its file has it.
+    /// Encodes the share's file.
     #[must_use]
     pub fn encode(&self) -> Zeroizing<Vec<u8>> {
         let mut file = Zeroizing::new(Vec::with_capacity(FILE_LENGTH));
@@ -205,17 +206,17 @@ impl KeyShare {
 
     /// The inverse of [`KeyShare::encode`]. Errors: [`ShareError::File`].
     pub fn decode(file: &[u8]) -> Result<Self, ShareError> {
-        let mut rest = file.strip_prefix(MAGIC).ok_or(ShareError::File("it begins with other bytes"))?;
+        let mut rest = file.strip_prefix(MAGIC).ok_or(ShareError::File("wrong magic number"))?;
         let [format] = take(&mut rest)?;
         if format != FORMAT {
-            return Err(ShareError::File("its format is of another version"));
+            return Err(ShareError::File("unsupported format version"));
         }
         if file.len() != FILE_LENGTH {
-            return Err(ShareError::File("it has another length"));
+            return Err(ShareError::File("wrong length"));
         }
-        let (body, checksum) = file.split_last_chunk().ok_or(ShareError::File("it is too short"))?;
+        let (body, checksum) = file.split_last_chunk().ok_or(ShareError::File("the file is too short"))?;
         if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
-            return Err(ShareError::File("its checksum is wrong"));
+            return Err(ShareError::File("checksum mismatch"));
         }
         let store = StoreId(u128::from_be_bytes(take(&mut rest)?));
         let [zone] = take(&mut rest)?;
@@ -225,7 +226,7 @@ impl KeyShare {
         let share = Zeroizing::new(take(&mut rest)?);
         let zone = ZoneIndex(zone);
         if !ZoneIndex::ALL.contains(&zone) || point == 0 {
-            return Err(ShareError::File("it is of no zone"));
+            return Err(ShareError::File("invalid zone or point"));
         }
         Ok(Self { store, zone, generation, key_id, point, share })
     }
@@ -236,12 +237,12 @@ impl KeyShare {
 }
 
 fn take<const LENGTH: usize>(bytes: &mut &[u8]) -> Result<[u8; LENGTH], ShareError> {
-    let (head, rest) = bytes.split_first_chunk().ok_or(ShareError::File("it is too short"))?;
+    let (head, rest) = bytes.split_first_chunk().ok_or(ShareError::File("the file is too short"))?;
     *bytes = rest;
     Ok(*head)
 }
 
-/// Writes a share into its zone's directory, durably and whole or not at all. Written again it replaces the file.
+/// Writes a share into its zone directory, atomically and durably. It replaces an existing file.
 pub async fn write_share(disk: &dyn Disk, directory: &Path, share: &KeyShare) -> io::Result<()> {
     let path = directory.join(share.file_name());
     let beside = directory.join(format!("{}.new", share.file_name()));
@@ -256,7 +257,7 @@ pub async fn write_share(disk: &dyn Disk, directory: &Path, share: &KeyShare) ->
     disk.sync_directory(directory).await
 }
 
-/// The generations of which files stand in a zone's directory, in rising order, with their shares; those that cannot be read say why.
+/// Reads the share files in a zone directory, sorted by generation. An invalid file is returned with its error.
 pub async fn read_shares(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<(u64, Result<KeyShare, ShareError>)>> {
     let mut shares = Vec::new();
     for name in disk.read_directory(directory).await? {
@@ -267,7 +268,7 @@ pub async fn read_shares(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<(u
             if share.generation == generation {
                 Ok(share)
             } else {
-                Err(ShareError::File("it is of another generation than its name"))
+                Err(ShareError::File("the generation does not match the file name"))
             }
         });
         shares.push((generation, share));
@@ -276,7 +277,7 @@ pub async fn read_shares(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<(u
     Ok(shares)
 }
 
-/// Removes a generation's share from a zone's directory. One that is not there is passed over.
+/// Removes a generation's share from a zone directory, if it exists.
 pub async fn remove_share(disk: &dyn Disk, directory: &Path, generation: u64) -> io::Result<()> {
     match disk.remove_file(&directory.join(format!("{FILE_PREFIX}{generation}"))).await {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

@@ -1,11 +1,12 @@
-//! Secrets at rest (K1): encrypted under a master key that the catalog never sees.
+//! Encrypts ("seals") secrets at rest under a master key that the catalog never sees (K1).
 //!
-//! - The cipher is XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha-03): nonces of 192 random bits never repeat by chance, whoever makes them.
-//! - An envelope is bound to the access key id that it belongs to: moved to another key's record, it does not open.
-//! - An envelope names the master key it was made under, so that keys can be rotated one record at a time ([`KeyRing`]).
-//! - Keys are wiped from memory when dropped, and nothing here shows itself in a log (invariant 7).
+//! - The cipher is XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha-03). Its random 192-bit nonces do not collide, even across
+//!   gateways.
+//! - An envelope is bound to its access key id, so it cannot be decrypted in another key's record.
+//! - An envelope records its master key's id, so keys can be rotated one record at a time ([`KeyRing`]).
+//! - Keys are wiped from memory when dropped, and no type here prints a secret (invariant 7).
 //!
-//! An envelope: format (1 byte, 1) · master key id (8) · nonce (24) · ciphertext and tag (secret + 16).
+//! An envelope holds format (1 byte, 1) · master key id (8) · nonce (24) · ciphertext and tag (secret + 16).
 
 use std::fmt;
 
@@ -20,14 +21,14 @@ use zeroize::Zeroizing;
 const FORMAT: u8 = 1;
 const NONCE_LENGTH: usize = 24;
 const TAG_LENGTH: usize = 16;
-/// What the associated data of an access key's secret begins with, so that no envelope of another purpose opens as one.
+/// The prefix of the associated data, which separates access key secrets from envelopes for any other purpose.
 const PURPOSE: &[u8] = b"cairn access key secret\0";
 const ID_PURPOSE: &[u8] = b"cairn master key id\0";
 
-/// Bytes of a master key.
+/// The size of a master key in bytes.
 pub const MASTER_KEY_LENGTH: usize = 32;
 
-/// Tells master keys apart, and tells a right one from a wrong one. Says nothing of the key.
+/// Identifies and verifies a master key without revealing it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MasterKeyId(pub [u8; 8]);
 
@@ -56,29 +57,29 @@ impl fmt::Debug for MasterKey {
     }
 }
 
-/// Why a secret could not be had. It says nothing of the secret.
+/// Why a secret could not be encrypted or decrypted. It reveals nothing about the secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
-    /// Not an envelope, or of a later version of Cairn.
-    #[error("this is no sealed secret that this version knows")]
+    /// The data is not an envelope, or was written by a newer version of Cairn.
+    #[error("the encrypted secret has an unknown format")]
     Envelope,
-    /// Sealed under another master key.
-    #[error("the secret is sealed under master key {0}, which is not at hand")]
+    /// The secret was encrypted under another master key.
+    #[error("the secret is encrypted under master key {0}, which is not available")]
     UnknownKey(MasterKeyId),
-    /// Changed, or moved here from another access key.
-    #[error("the sealed secret does not verify")]
+    /// The envelope was altered, or belongs to another access key.
+    #[error("the encrypted secret failed authentication")]
     Forged,
-    /// Longer than the cipher takes.
-    #[error("the secret cannot be sealed")]
+    /// The secret exceeds the cipher's limit.
+    #[error("the secret is too long to encrypt")]
     TooLong,
 }
 
 impl MasterKey {
-    /// The key of these bytes, which should come from a cryptographic generator.
+    /// Wraps key bytes, which should come from a cryptographic generator.
     #[must_use]
     pub fn new(key: Zeroizing<[u8; MASTER_KEY_LENGTH]>) -> Self {
         let mut digest = [0; 8];
-        // A key of 32 bytes is always taken.
+        // HMAC accepts a key of any length.
         if let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(key.as_ref()) {
             mac.update(ID_PURPOSE);
             for (place, byte) in digest.iter_mut().zip(mac.finalize().into_bytes()) {
@@ -88,7 +89,7 @@ impl MasterKey {
         Self { id: MasterKeyId(digest), key }
     }
 
-    /// A new key.
+    /// Generates a key.
     #[must_use]
     pub fn generate(random: &dyn Random) -> Self {
         let mut key = Zeroizing::new([0; MASTER_KEY_LENGTH]);
@@ -96,13 +97,13 @@ impl MasterKey {
         Self::new(key)
     }
 
-    /// Its name.
+    /// The key's id.
     #[must_use]
     pub fn id(&self) -> MasterKeyId {
         self.id
     }
 
-    /// Its bytes, to be kept in shares ([`crate::key_shares`]). Never for a log.
+    /// The key's bytes, for splitting into shares ([`crate::key_shares`]). Never log them.
     #[must_use]
     pub fn expose(&self) -> &[u8; MASTER_KEY_LENGTH] {
         &self.key
@@ -117,7 +118,7 @@ fn associated_data(id: MasterKeyId, access_key_id: &str) -> Vec<u8> {
     [PURPOSE, &[FORMAT], &id.0, access_key_id.as_bytes()].concat()
 }
 
-/// The master key that secrets are sealed under now, and those that earlier ones may still be sealed under.
+/// The current master key, and former keys that older secrets may still use.
 #[derive(Debug, Clone)]
 pub struct KeyRing {
     current: MasterKey,
@@ -125,25 +126,25 @@ pub struct KeyRing {
 }
 
 impl KeyRing {
-    /// Only one key.
+    /// A ring with one key.
     #[must_use]
     pub fn new(current: MasterKey) -> Self {
         Self { current, former: Vec::new() }
     }
 
-    /// While keys are rotated: seals under the first, opens under all.
+    /// A ring for a rotation: it encrypts with `current` and decrypts with any of the keys.
     #[must_use]
     pub fn with_former(current: MasterKey, former: Vec<MasterKey>) -> Self {
         Self { current, former }
     }
 
-    /// The key that secrets are sealed under.
+    /// The key that encrypts new secrets.
     #[must_use]
     pub fn current(&self) -> &MasterKey {
         &self.current
     }
 
-    /// Seals a secret of this access key.
+    /// Encrypts the secret of this access key.
     pub fn seal(&self, secret: &[u8], access_key_id: &str, random: &dyn Random) -> Result<Bytes, SecretError> {
         let id = self.current.id;
         let mut nonce = [0; NONCE_LENGTH];
@@ -153,7 +154,7 @@ impl KeyRing {
         Ok([&[FORMAT][..], &id.0, &nonce, &sealed].concat().into())
     }
 
-    /// Opens what [`KeyRing::seal`] made for this access key.
+    /// Decrypts what [`KeyRing::seal`] produced for this access key.
     pub fn open(&self, envelope: &[u8], access_key_id: &str) -> Result<Zeroizing<Vec<u8>>, SecretError> {
         let (id, rest) = split_id(envelope)?;
         let (nonce, sealed) = rest.split_first_chunk::<NONCE_LENGTH>().ok_or(SecretError::Envelope)?;
@@ -166,7 +167,7 @@ impl KeyRing {
         key.cipher().decrypt(&XNonce::from(*nonce), payload).map(Zeroizing::new).map_err(|_| SecretError::Forged)
     }
 
-    /// Whether an envelope is to be sealed anew, because its key is not the current one.
+    /// Whether an envelope uses a former key and needs re-encryption.
     #[must_use]
     pub fn is_outdated(&self, envelope: &[u8]) -> bool {
         split_id(envelope).is_ok_and(|(id, _)| id != self.current.id)

@@ -1,11 +1,12 @@
-//! What every request needs to know, from memory: access keys and buckets (R3).
+//! The cache of access keys and buckets, which every request needs (R3).
 //!
-//! The catalog's epoch of settings rises with every change of any of them. What was read at one epoch is true for as long as the epoch is the
-//! same; so an entry is used only when the catalog has confirmed its very epoch within the last second
-//! ([`SettingsConfig::confirmed_for_max`]), counted from when it was asked (an engine that asks all the time may have been asked before the request came). Past that the request waits for the catalog, and fails where it
-//! does not answer: nobody is let in by memory alone. Changes made through this store are seen by its next request.
+//! The catalog's settings epoch rises with every change to any of them, so a value stays valid while the epoch is unchanged. An
+//! entry is used only if the catalog has confirmed its epoch within the last second ([`SettingsConfig::confirmed_for_max`]). The
+//! age counts from when the catalog was queried, which for a heartbeat may be before the request arrived. After that, a request
+//! waits for the catalog and fails if it does not respond, so a stale cache never grants access. A change through this store is
+//! visible to its next request.
 //!
-//! What is not there is not remembered: names made up by a stranger would push out those that are in use.
+//! Misses are not cached, because random names from an attacker would evict the entries in use.
 
 use std::borrow::Borrow;
 use std::collections::HashMap;
@@ -24,26 +25,26 @@ use crate::convert;
 use crate::core::Core;
 use crate::secrets::KeyRing;
 
-/// What the catalog has confirmed.
+/// The catalog's latest confirmation.
 #[derive(Debug, Clone, Copy)]
 struct Confirmed {
     epoch: u64,
-    /// When it was asked.
-    asked: Instant,
-    /// Catalog time then, or a little later.
+    /// When the catalog was queried.
+    queried: Instant,
+    /// The catalog time at that instant, or slightly later.
     time: CatalogTime,
 }
 
 impl Confirmed {
-    /// Catalog time now, at least: it follows this machine's monotonic clock (T1).
+    /// A lower bound on the current catalog time, advanced by the local monotonic clock (T1).
     fn time_now(&self) -> CatalogTime {
-        self.time.after(self.asked.elapsed())
+        self.time.after(self.queried.elapsed())
     }
 }
 
-/// An access key as it is kept. Whether it is enabled and current is judged with each use.
+/// A cached access key. Its expiry is checked on each use.
 #[derive(Clone)]
-struct KeptKey {
+struct CachedKey {
     key: Arc<AccessKey>,
     expires: Option<CatalogTime>,
 }
@@ -54,14 +55,14 @@ struct Entry<T> {
     value: T,
 }
 
-/// A map of bounded size. What has not been used since half of it was filled anew goes.
-struct Bounded<Key, Value> {
+/// A bounded map with two generations. An entry is evicted if it is not used while half the capacity is refilled.
+struct BoundedMap<Key, Value> {
     young: HashMap<Key, Value>,
     old: HashMap<Key, Value>,
     half: usize,
 }
 
-impl<Key: Hash + Eq + Clone, Value: Clone> Bounded<Key, Value> {
+impl<Key: Hash + Eq + Clone, Value: Clone> BoundedMap<Key, Value> {
     fn new(count_max: usize) -> Self {
         Self { young: HashMap::new(), old: HashMap::new(), half: (count_max / 2).max(1) }
     }
@@ -97,18 +98,17 @@ impl<Key: Hash + Eq + Clone, Value: Clone> Bounded<Key, Value> {
 
 struct State {
     confirmed: Option<Confirmed>,
-    /// Counts the changes made here, so that a confirmation that was asked for before one is not used after it.
+    /// Counts local changes, so that a confirmation that was requested before a change is not used after it.
     changes: u64,
-    /// When the last of them was: what was confirmed before it is not used behind it.
+    /// The time of the last local change. Earlier confirmations are not used.
     changed: Option<Instant>,
-    access_keys: Bounded<Box<str>, Entry<KeptKey>>,
-    /// Names of buckets by tenant: a tenant's id in text before the name would cost no less.
-    buckets: Bounded<(TenantId, Box<str>), Entry<Arc<Bucket>>>,
-    /// Buckets whose names stand in another database.
-    bodies: Bounded<BucketId, Entry<Arc<Bucket>>>,
+    access_keys: BoundedMap<Box<str>, Entry<CachedKey>>,
+    /// Buckets by tenant and name.
+    buckets: BoundedMap<(TenantId, Box<str>), Entry<Arc<Bucket>>>,
+    /// Buckets whose names are in another database.
+    bodies: BoundedMap<BucketId, Entry<Arc<Bucket>>>,
 }
 
-/// See the module's documentation.
 pub(crate) struct SettingsCache {
     config: SettingsConfig,
     state: Mutex<State>,
@@ -122,14 +122,14 @@ impl SettingsCache {
             confirmed: None,
             changes: 0,
             changed: None,
-            access_keys: Bounded::new(config.access_keys_max),
-            buckets: Bounded::new(config.buckets_max),
-            bodies: Bounded::new(config.buckets_max),
+            access_keys: BoundedMap::new(config.access_keys_max),
+            buckets: BoundedMap::new(config.buckets_max),
+            bodies: BoundedMap::new(config.buckets_max),
         };
         Self { config, state: Mutex::new(state), refreshing: tokio::sync::Mutex::new(()), keys: Mutex::new(Arc::new(keys)) }
     }
 
-    /// The keys that secrets are sealed under.
+    /// The master keys.
     pub(crate) fn key_ring(&self) -> Arc<KeyRing> {
         Arc::clone(&self.keys.lock())
     }
@@ -139,7 +139,7 @@ impl SettingsCache {
         self.changed();
     }
 
-    /// Settings were changed through this store, or may have been: the next request asks the catalog.
+    /// Reports that settings may have changed through this store, so that the next request queries the catalog.
     pub(crate) fn changed(&self) {
         let mut state = self.state.lock();
         state.confirmed = None;
@@ -147,43 +147,43 @@ impl SettingsCache {
         state.changed = Some(Instant::now());
     }
 
-    fn known(&self, age_max: Duration) -> Option<Confirmed> {
-        self.state.lock().confirmed.filter(|confirmed| confirmed.asked.elapsed() < age_max)
+    fn confirmed_within(&self, age_max: Duration) -> Option<Confirmed> {
+        self.state.lock().confirmed.filter(|confirmed| confirmed.queried.elapsed() < age_max)
     }
 
-    /// An epoch that was confirmed recently enough to answer a request that is here now (R3).
+    /// Returns an epoch that was confirmed recently enough for a request that arrives now (R3).
     async fn confirmed(&self, core: &Core) -> StoreResult<Confirmed> {
-        if let Some(confirmed) = self.known(self.config.refresh_after) {
+        if let Some(confirmed) = self.confirmed_within(self.config.refresh_after) {
             return Ok(confirmed);
         }
         let _refreshing = match self.refreshing.try_lock() {
-            Ok(alone) => alone,
-            Err(_) => match self.known(self.config.confirmed_for_max) {
+            Ok(guard) => guard,
+            Err(_) => match self.confirmed_within(self.config.confirmed_for_max) {
                 Some(confirmed) => return Ok(confirmed),
                 None => self.refreshing.lock().await,
             },
         };
-        let mut patience = core.patience();
+        let mut retries = core.retry_budget();
         loop {
-            if let Some(confirmed) = self.known(self.config.refresh_after) {
+            if let Some(confirmed) = self.confirmed_within(self.config.refresh_after) {
                 return Ok(confirmed);
             }
             let changes = self.state.lock().changes;
             let since = self.since();
-            let settings = core.ask(|catalog| catalog.confirm_settings(since)).await?;
-            // Counted from when the catalog was asked, which may have been before this.
-            let confirmed = Confirmed { epoch: settings.epoch, asked: settings.confirmed, time: settings.time };
-            let is_fresh = confirmed.asked.elapsed() < self.config.confirmed_for_max;
+            let settings = core.query(|catalog| catalog.confirm_settings(since)).await?;
+            // The age counts from when the catalog was queried, which may be before this call.
+            let confirmed = Confirmed { epoch: settings.epoch, queried: settings.confirmed, time: settings.time };
+            let is_fresh = confirmed.queried.elapsed() < self.config.confirmed_for_max;
             if self.keep(confirmed, changes) && is_fresh {
                 return Ok(confirmed);
             }
-            if !is_fresh && !patience.pause().await {
+            if !is_fresh && !retries.pause().await {
                 return Err(StoreError::Unavailable("the catalog is too slow to confirm settings".to_owned()));
             }
         }
     }
 
-    /// From when on a confirmation is of use: not from before a change that was made here, and not so old that it is over at once.
+    /// The earliest usable confirmation: after the last local change, and not about to expire.
     fn since(&self) -> Instant {
         let age_max = (self.config.confirmed_for_max + self.config.refresh_after) / 2;
         let now = Instant::now();
@@ -191,7 +191,7 @@ impl SettingsCache {
         self.state.lock().changed.map_or(recent, |changed| changed.max(recent))
     }
 
-    /// Keeps what was confirmed, unless something was changed here since it was asked.
+    /// Stores a confirmation, unless a local change happened since it was requested.
     fn keep(&self, confirmed: Confirmed, changes: u64) -> bool {
         let mut state = self.state.lock();
         let is_unchanged = state.changes == changes;
@@ -203,22 +203,22 @@ impl SettingsCache {
 
     pub(crate) async fn access_key(&self, core: &Core, access_key_id: &str) -> StoreResult<Option<Arc<AccessKey>>> {
         let confirmed = self.confirmed(core).await?;
-        let is_current = |kept: &KeptKey| kept.expires.is_none_or(|expires| confirmed.time_now() < expires);
+        let is_current = |cached: &CachedKey| cached.expires.is_none_or(|expires| confirmed.time_now() < expires);
         let entry = self.state.lock().access_keys.get(access_key_id);
         if let Some(entry) = entry.filter(|entry| entry.epoch == confirmed.epoch) {
-            return Ok(Some(entry.value).filter(is_current).map(|kept| kept.key));
+            return Ok(Some(entry.value).filter(is_current).map(|cached| cached.key));
         }
         let name = AccessKeyName { access_key_id: access_key_id.to_owned() };
-        // Read after its epoch was: should it be newer, it is read once more than needed.
-        let found = core.ask(|catalog| catalog.access_key(name.clone())).await?.filter(|found| found.record.enabled);
+        // Read after the epoch. If the value is newer than that, the only cost is one extra read later.
+        let found = core.query(|catalog| catalog.access_key(name.clone())).await?.filter(|found| found.record.enabled);
         let Some(found) = found else {
             self.state.lock().access_keys.remove(access_key_id);
             return Ok(None);
         };
-        let kept = KeptKey { expires: found.record.expires, key: self.unsealed(found)? };
-        let entry = Entry { epoch: confirmed.epoch, value: kept.clone() };
+        let cached = CachedKey { expires: found.record.expires, key: self.unsealed(found)? };
+        let entry = Entry { epoch: confirmed.epoch, value: cached.clone() };
         self.state.lock().access_keys.insert(access_key_id.into(), entry);
-        Ok(Some(kept).filter(is_current).map(|kept| kept.key))
+        Ok(Some(cached).filter(is_current).map(|cached| cached.key))
     }
 
     fn unsealed(&self, found: FoundAccessKey) -> StoreResult<Arc<AccessKey>> {
@@ -228,7 +228,7 @@ impl SettingsCache {
             StoreError::Internal(format!("access key {access_key_id}: {error}"))
         })?;
         let secret = std::str::from_utf8(&secret)
-            .map_err(|_| StoreError::Internal(format!("access key {access_key_id}: its secret is no text")))?;
+            .map_err(|_| StoreError::Internal(format!("access key {access_key_id}: the secret is not UTF-8")))?;
         Ok(Arc::new(AccessKey {
             secret: SecretAccessKey::new(secret),
             access_key_id: access_key_id.into(),
@@ -247,7 +247,7 @@ impl SettingsCache {
         if let Some(entry) = entry.filter(|entry| entry.epoch == confirmed.epoch) {
             return Ok(Some(entry.value));
         }
-        let Some(found) = core.ask(|catalog| catalog.bucket_by_name(tenant, valid.clone())).await? else {
+        let Some(found) = core.query(|catalog| catalog.bucket_by_name(tenant, valid.clone())).await? else {
             self.state.lock().buckets.remove(&key);
             return Ok(None);
         };
@@ -256,21 +256,21 @@ impl SettingsCache {
         Ok(Some(bucket))
     }
 
-    /// A bucket of this database, by what the first one says of its name; `None` where it was removed.
+    /// Returns the bucket in this database that a name in the first database points to; `None` if it was deleted.
     pub(crate) async fn bucket_body(&self, core: &Core, named: &Bucket) -> StoreResult<Option<Arc<Bucket>>> {
         let confirmed = self.confirmed(core).await?;
         let entry = self.state.lock().bodies.get(&named.id);
         if let Some(entry) = entry.filter(|entry| entry.epoch == confirmed.epoch) {
             return Ok(Some(entry.value));
         }
-        let found = core.ask(|catalog| catalog.bucket(named.id)).await?;
-        // An id is given once; a database that was put back to an earlier state may give it again, to somebody else.
+        let found = core.query(|catalog| catalog.bucket(named.id)).await?;
+        // A database that was rolled back may have reused the id for another bucket.
         let is_named = |found: &FoundBucket| found.record.tenant == named.tenant && found.record.name == named.name;
         let Some(found) = found.filter(is_named) else {
             self.state.lock().bodies.remove(&named.id);
             return Ok(None);
         };
-        // Accounts are known to the first database only.
+        // Only the first database has the accounts.
         let bucket = Arc::new(Bucket { owner_name: named.owner_name.clone(), ..Bucket::clone(&convert::bucket(found)) });
         self.state.lock().bodies.insert(named.id, Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) });
         Ok(Some(bucket))

@@ -1,4 +1,4 @@
-//! [`ObjectStore`] for [`Store`]: each operation is one commit of the catalog, or one question to it.
+//! Implements [`ObjectStore`] for [`Store`]. Each operation is one catalog commit or query.
 
 mod read;
 pub(crate) mod reaper;
@@ -26,7 +26,7 @@ use crate::convert;
 use crate::error::store_error;
 use crate::store::Store;
 
-/// What a GET asks the catalog for.
+/// The catalog query for a GET or HEAD.
 fn get_version(request: &GetObject, with_content: bool) -> catalog::GetVersion {
     catalog::GetVersion {
         bucket: request.bucket,
@@ -59,10 +59,10 @@ impl Store {
 
     async fn get(&self, request: GetObject) -> StoreResult<OpenObject> {
         let began = Instant::now();
-        let question = get_version(&request, true);
-        let found = self.core.ask(|catalog| catalog.get_version(question.clone())).await?;
+        let query = get_version(&request, true);
+        let found = self.core.query(|catalog| catalog.get_version(query.clone())).await?;
         let (head, content) = convert::head(found);
-        let content = content.ok_or_else(|| StoreError::Internal("the catalog gave no content".to_owned()))?;
+        let content = content.ok_or_else(|| StoreError::Internal("the catalog returned no content".to_owned()))?;
         let version = catalog::SourceVersion {
             bucket: request.bucket,
             key: request.key,
@@ -73,18 +73,18 @@ impl Store {
         Ok(OpenObject { head, content })
     }
 
-    /// The version that a copy is made of, if it is still what the caller saw.
+    /// Returns the source of a copy if it is unchanged since the caller read it.
     async fn source(&self, source: &SourceVersion, with_content: bool) -> StoreResult<catalog::FoundVersion> {
-        let question = catalog::GetVersion {
+        let query = catalog::GetVersion {
             bucket: source.bucket,
             key: source.key.clone(),
             version_id: Some(source.version_id),
             part_number: None,
             with_content,
         };
-        match self.core.ask(|catalog| catalog.get_version(question.clone())).await {
+        match self.core.query(|catalog| catalog.get_version(query.clone())).await {
             Ok(found) if found.version.summary.sequence == source.revision => Ok(found),
-            // Whatever is not there any more: to whoever copies, the source has changed.
+            // For a copy, any missing source counts as a changed source.
             Ok(_)
             | Err(
                 StoreError::NoSuchBucket | StoreError::NoSuchKey | StoreError::NoSuchVersion | StoreError::IsDeleteMarker { .. },
@@ -93,7 +93,7 @@ impl Store {
         }
     }
 
-    /// Copies a version of this store or of another database's, from where the bytes are copied, too.
+    /// Copies a version from `from`. Within one database the data is shared; across databases it is copied.
     pub(crate) async fn copy(&self, from: &Self, request: CopyObject) -> StoreResult<Written> {
         let CopyObject { source, bucket, key, metadata, tags, checksum, condition, lock, storage_class } = request;
         let summary = from.source(&source, false).await?.version;
@@ -128,16 +128,16 @@ impl Store {
                 });
                 written.await
             }
-            answer => answer,
+            result => result,
         };
         written.map(convert::written).map_err(store_error)
     }
 
-    /// Stores a range of a version again, where it is in too many pieces to be shared, or in another database.
+    /// Copies a range of a version's data, if it has too many extents to be shared or is in another database.
     async fn copy_bytes(&self, from: &Self, source: &SourceVersion, range: std::ops::Range<u64>) -> StoreResult<StoredBody> {
         let began = Instant::now();
         let (head, content) = convert::head(from.source(source, true).await?);
-        let content = content.ok_or_else(|| StoreError::Internal("the catalog gave no content".to_owned()))?;
+        let content = content.ok_or_else(|| StoreError::Internal("the catalog returned no content".to_owned()))?;
         let opened = read::open(&from.core, convert::source(source.clone()), head.length, content, began);
         let length = range.end.saturating_sub(range.start);
         self.core.take_stream(read::stream(opened, range), length).await.map_err(|error| match error {
@@ -162,7 +162,7 @@ impl Store {
         part.await.map(convert::part).map_err(store_error)
     }
 
-    /// As [`Store::copy`], for a part.
+    /// Like [`Store::copy`], for a part.
     pub(crate) async fn put_part_copy(&self, from: &Self, request: CopyPart) -> StoreResult<Part> {
         let CopyPart { upload, part_number, source, range, digests } = request;
         let upload = convert::upload_name(upload);
@@ -196,7 +196,7 @@ impl Store {
                 });
                 part.await
             }
-            answer => answer,
+            result => result,
         };
         part.map(convert::part).map_err(store_error)
     }
@@ -209,27 +209,27 @@ impl Store {
                 .into_iter()
                 .map(|(part_number, revision)| catalog::NamedPart { part_number, sequence: revision })
                 .collect(),
-            // Judged by the caller, who has seen these very revisions of the parts.
+            // The caller has validated the sizes of exactly these part revisions.
             part_length_min: 0,
             object_length_max: u64::MAX,
             etag: request.digests.etag,
             checksum: request.digests.checksum,
             condition: convert::condition(request.condition),
         };
-        let mut patience = self.core.patience();
+        let mut retries = self.core.retry_budget();
         loop {
             match self.core.change(|catalog| catalog.complete_upload(request.clone())).await {
-                // Repeated, it gives the same answer and changes nothing.
-                Err(StoreError::OutcomeUnknown(_)) if patience.pause().await => {}
-                answer => return answer.map(convert::written),
+                // A completion is idempotent, so it is safe to retry.
+                Err(StoreError::OutcomeUnknown(_)) if retries.pause().await => {}
+                result => return result.map(convert::written),
             }
         }
     }
 
     async fn parts(&self, request: ObjectParts) -> StoreResult<FoundParts> {
         let ObjectParts { bucket, key, version_id, after, limit } = request;
-        let question = catalog::GetVersion { bucket, key, version_id, part_number: None, with_content: false };
-        let found = self.core.ask(|catalog| catalog.get_version(question.clone())).await?;
+        let query = catalog::GetVersion { bucket, key, version_id, part_number: None, with_content: false };
+        let found = self.core.query(|catalog| catalog.get_version(query.clone())).await?;
         let body = found.version.details.body.clone();
         let (head, _) = convert::head(found);
         let Body::Manifest { id: manifest, part_count } = body else {
@@ -237,8 +237,8 @@ impl Store {
         };
         // Parts are counted from 1, and ordinals from 0.
         let from = catalog::ManifestPosition::Ordinal(after);
-        let question = catalog::ManifestParts { manifest, from, limit, with_content: false };
-        let page = self.core.ask(|catalog| catalog.manifest_parts(question.clone())).await?;
+        let query = catalog::ManifestParts { manifest, from, limit, with_content: false };
+        let page = self.core.query(|catalog| catalog.manifest_parts(query.clone())).await?;
         Ok(FoundParts { head, part_count, page: convert::object_parts(page) })
     }
 
@@ -250,16 +250,16 @@ impl Store {
     async fn delete_some(&self, bucket: BucketId, targets: Vec<DeleteTarget>) -> StoreResult<Vec<StoreResult<Deleted>>> {
         let at_once = self.core.catalog.limits().delete_count_max.max(1);
         let targets: Vec<catalog::DeleteTarget> = targets.into_iter().map(convert::delete_target).collect();
-        let mut answers = Vec::with_capacity(targets.len());
+        let mut results = Vec::with_capacity(targets.len());
         for targets in targets.chunks(at_once) {
             let request = catalog::DeleteVersions { bucket, targets: targets.to_vec() };
             let deleted = self.core.change(|catalog| catalog.delete_versions(request.clone())).await?;
             if deleted.len() != targets.len() {
-                return Err(StoreError::OutcomeUnknown("the catalog gave fewer answers than it was asked for".to_owned()));
+                return Err(StoreError::OutcomeUnknown("the catalog returned the wrong number of results".to_owned()));
             }
-            answers.extend(deleted.into_iter().map(|answer| answer.map(|answer| convert::deleted(&answer)).map_err(store_error)));
+            results.extend(deleted.into_iter().map(|result| result.map(|result| convert::deleted(&result)).map_err(store_error)));
         }
-        Ok(answers)
+        Ok(results)
     }
 }
 
@@ -305,14 +305,14 @@ impl ObjectStore for Store {
         Box::pin(async move {
             let ListBuckets { tenant, prefix, after, limit } = request;
             let request = catalog::ListBuckets { tenant, prefix, after, limit };
-            let page = self.core.ask(|catalog| catalog.list_buckets(request.clone())).await?;
+            let page = self.core.query(|catalog| catalog.list_buckets(request.clone())).await?;
             Ok(convert::page(page, convert::bucket))
         })
     }
 
     fn bucket_config(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<BucketConfig>> {
         Box::pin(
-            async move { Ok(self.core.ask(|catalog| catalog.bucket(bucket)).await?.ok_or(StoreError::NoSuchBucket)?.config) },
+            async move { Ok(self.core.query(|catalog| catalog.bucket(bucket)).await?.ok_or(StoreError::NoSuchBucket)?.config) },
         )
     }
 
@@ -353,8 +353,8 @@ impl ObjectStore for Store {
 
     fn head_object(&self, request: GetObject) -> BoxFuture<'_, StoreResult<ObjectHead>> {
         Box::pin(async move {
-            let question = get_version(&request, false);
-            let found = self.core.ask(|catalog| catalog.get_version(question.clone())).await?;
+            let query = get_version(&request, false);
+            let found = self.core.query(|catalog| catalog.get_version(query.clone())).await?;
             Ok(convert::head(found).0)
         })
     }
@@ -398,7 +398,7 @@ impl ObjectStore for Store {
             let ListObjects { bucket, prefix, delimiter, after, limit } = request;
             let request =
                 catalog::ListObjects { scope: scope(bucket, prefix, delimiter, limit), after: after.map(convert::position) };
-            let page = self.core.ask(|catalog| catalog.list_objects(request.clone())).await?;
+            let page = self.core.query(|catalog| catalog.list_objects(request.clone())).await?;
             Ok(convert::entries(page, convert::listed_object))
         })
     }
@@ -410,7 +410,7 @@ impl ObjectStore for Store {
                 scope: scope(bucket, prefix, delimiter, limit),
                 after: after.map(convert::version_position),
             };
-            let page = self.core.ask(|catalog| catalog.list_versions(request.clone())).await?;
+            let page = self.core.query(|catalog| catalog.list_versions(request.clone())).await?;
             Ok(convert::entries(page, convert::listed_version))
         })
     }
@@ -428,7 +428,7 @@ impl ObjectStore for Store {
     fn upload(&self, upload: UploadName) -> BoxFuture<'_, StoreResult<Arc<Upload>>> {
         Box::pin(async move {
             let name = convert::upload_name(upload);
-            self.core.ask(|catalog| catalog.upload(name.clone())).await.map(convert::upload)
+            self.core.query(|catalog| catalog.upload(name.clone())).await.map(convert::upload)
         })
     }
 
@@ -444,7 +444,7 @@ impl ObjectStore for Store {
         Box::pin(async move {
             let ListParts { upload, after, limit } = request;
             let request = catalog::ListParts { upload: convert::upload_name(upload), after, limit };
-            let page = self.core.ask(|catalog| catalog.list_parts(request.clone())).await?;
+            let page = self.core.query(|catalog| catalog.list_parts(request.clone())).await?;
             Ok(convert::page(page, convert::part))
         })
     }
@@ -452,7 +452,7 @@ impl ObjectStore for Store {
     fn upload_for_completion(&self, upload: UploadName) -> BoxFuture<'_, StoreResult<UploadState>> {
         Box::pin(async move {
             let name = convert::upload_name(upload);
-            let state = self.core.ask(|catalog| catalog.upload_for_completion(name.clone())).await?;
+            let state = self.core.query(|catalog| catalog.upload_for_completion(name.clone())).await?;
             Ok(match state {
                 catalog::UploadState::Open(upload, parts) => {
                     UploadState::Open(convert::upload(*upload), parts.into_iter().map(convert::part).collect())
@@ -480,7 +480,7 @@ impl ObjectStore for Store {
                 scope: scope(bucket, prefix, delimiter, limit),
                 after: after.map(convert::upload_position),
             };
-            let page = self.core.ask(|catalog| catalog.list_uploads(request.clone())).await?;
+            let page = self.core.query(|catalog| catalog.list_uploads(request.clone())).await?;
             Ok(convert::entries(page, convert::upload))
         })
     }

@@ -1,8 +1,8 @@
-//! A version's bytes on their way out.
+//! Streams a version's data.
 //!
-//! A version is runs of blobs and inline bytes, or the parts of a completed upload, which are asked for a page at a time, so that memory does
-//! not grow with an object. Bytes are verified below (B1). A zone or a catalog that does not answer for a moment is waited for, and the read
-//! goes on behind the last byte that was given; a version that was deleted under a long read ends it (S4).
+//! A version consists of blob ranges and inline data, or of parts. Parts are fetched a page at a time, so memory does not grow
+//! with the object. The replica layer verifies the data (B1). After a brief outage of a zone or the catalog, the read resumes
+//! after the last byte that it returned. A long read fails if its version is deleted meanwhile (S4).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -19,11 +19,11 @@ use futures::stream::{self, BoxStream, StreamExt};
 use tokio::time::Instant;
 
 use crate::api::{ObjectContent, ObjectReader, StoreError, StoreResult};
-use crate::catalog_adapter::{bounded, port_blob, port_error};
-use crate::core::{Core, Patience};
+use crate::catalog_adapter::{port_blob, port_error, with_timeout};
+use crate::core::{Core, RetryBudget};
 use crate::error::read_error;
 
-/// Where an object's bytes are.
+/// Where an object's data is.
 enum Layout {
     Extents(FoundExtents),
     Manifest(ManifestId),
@@ -38,7 +38,7 @@ struct VersionReader {
     layout: Layout,
 }
 
-/// A way to the bytes of a version that was found at `began`.
+/// Opens a version that was read from the catalog at `began`.
 pub(crate) fn open(
     core: &Arc<Core>,
     version: SourceVersion,
@@ -54,7 +54,7 @@ pub(crate) fn open(
     ObjectContent::Chunks(Box::new(VersionReader { core: Arc::clone(core), version, length, began, layout }))
 }
 
-/// The bytes of a range of what was opened.
+/// Streams a range of an opened version.
 pub(crate) fn stream(content: ObjectContent, range: Range<u64>) -> BoxStream<'static, StoreResult<Bytes>> {
     match content {
         ObjectContent::Inline(bytes) => {
@@ -71,7 +71,7 @@ pub(crate) fn stream(content: ObjectContent, range: Range<u64>) -> BoxStream<'st
 }
 
 fn outside(range: &Range<u64>, length: u64) -> StoreError {
-    StoreError::Internal(format!("bytes {}..{} of {length} were asked for", range.start, range.end))
+    StoreError::Internal(format!("the range {}..{} is outside an object of {length} bytes", range.start, range.end))
 }
 
 impl ObjectReader for VersionReader {
@@ -112,12 +112,12 @@ impl ObjectReader for VersionReader {
     }
 }
 
-/// S4: asks whether the version is still there.
+/// Checks that the version still exists (S4).
 fn recheck(core: &Arc<Core>, version: SourceVersion) -> Recheck {
     let (catalog, deadline) = (Arc::clone(&core.catalog), core.config.catalog_deadline);
     Arc::new(move || {
         let (catalog, version) = (Arc::clone(&catalog), version.clone());
-        Box::pin(async move { bounded(deadline, catalog.version_exists(version)).await.map_err(port_error) })
+        Box::pin(async move { with_timeout(deadline, catalog.version_exists(version)).await.map_err(port_error) })
     })
 }
 
@@ -125,30 +125,30 @@ fn port_blobs(blobs: Vec<(BlobId, BlobRecord)>) -> BTreeMap<BlobId, Arc<Blob>> {
     blobs.into_iter().map(|(id, record)| (id, port_blob(id, record))).collect()
 }
 
-/// A run of bytes that is known and not yet read.
+/// A queued piece of the object.
 enum Segment {
     Inline(Bytes),
     Blob(Arc<Blob>, Range<u64>),
 }
 
-/// A run that is being read.
+/// The blob range that is being read.
 struct Current {
     blob: Arc<Blob>,
-    /// What of it has not been given yet.
+    /// The part that has not been returned yet.
     range: Range<u64>,
     reader: BlobReader,
-    patience: Option<Patience>,
+    retries: Option<RetryBudget>,
 }
 
 struct Reading {
     core: Arc<Core>,
     recheck: Recheck,
     began: Instant,
-    /// Where in the object the next byte to give lies, and where the last one.
+    /// The object offset of the next byte, and the end of the range.
     position: u64,
     end: u64,
     segments: VecDeque<Segment>,
-    /// Where to ask for more segments.
+    /// The manifest from which more segments are fetched.
     manifest: Option<ManifestId>,
     current: Option<Current>,
 }
@@ -157,7 +157,7 @@ impl Reading {
     async fn next(&mut self) -> Option<StoreResult<Bytes>> {
         while self.position < self.end {
             let step = match self.current.take() {
-                Some(current) => self.go_on(current).await,
+                Some(current) => self.read_current(current).await,
                 None => match self.segments.pop_front() {
                     Some(Segment::Inline(bytes)) => Ok(Some(bytes)),
                     Some(Segment::Blob(blob, range)) => self.begin(blob, range).map(|()| None),
@@ -188,29 +188,29 @@ impl Reading {
 
     fn begin(&mut self, blob: Arc<Blob>, range: Range<u64>) -> StoreResult<()> {
         let reader = self.reader(&blob, &range)?;
-        self.current = Some(Current { blob, range, reader, patience: None });
+        self.current = Some(Current { blob, range, reader, retries: None });
         Ok(())
     }
 
-    /// Reads on in the current run; `None` at its end, and after a pause.
-    async fn go_on(&mut self, mut current: Current) -> StoreResult<Option<Bytes>> {
+    /// Reads from the current blob. Returns `None` at its end and after a retry delay.
+    async fn read_current(&mut self, mut current: Current) -> StoreResult<Option<Bytes>> {
         match current.reader.next().await {
             Some(Ok(bytes)) => {
                 current.range.start += bytes.len() as u64;
-                current.patience = None;
+                current.retries = None;
                 self.current = Some(current);
                 Ok(Some(bytes))
             }
             None if current.range.is_empty() => Ok(None),
             None => Err(StoreError::Damaged("a blob is shorter than its record says".to_owned())),
             Some(Err(error @ ReadError::Unavailable)) => {
-                let patience = current.patience.get_or_insert_with(|| self.core.patience());
-                if !patience.pause().await {
+                let retries = current.retries.get_or_insert_with(|| self.core.retry_budget());
+                if !retries.pause().await {
                     return Err(read_error(error));
                 }
-                // Copies may have moved meanwhile: repaired, rebuilt.
-                let question = self.core.catalog.blobs(vec![current.blob.id]);
-                if let Ok(found) = bounded(self.core.config.catalog_deadline, question).await {
+                // A repair or rebuild may have moved the copies meanwhile.
+                let query = self.core.catalog.blobs(vec![current.blob.id]);
+                if let Ok(found) = with_timeout(self.core.config.catalog_deadline, query).await {
                     let (id, record) = found.into_iter().next().flatten().ok_or(StoreError::NoSuchVersion)?;
                     current.blob = port_blob(id, record);
                 }
@@ -222,7 +222,7 @@ impl Reading {
         }
     }
 
-    /// Asks for the parts from the present position on.
+    /// Fetches the next page of parts, from the current position.
     async fn load_page(&mut self) -> StoreResult<()> {
         let Some(manifest) = self.manifest else {
             return Err(StoreError::Damaged("a version's extents are shorter than the version".to_owned()));
@@ -230,7 +230,7 @@ impl Reading {
         let limit = self.core.config.manifest_page.max(1);
         let request = ManifestParts { manifest, from: ManifestPosition::Offset(self.position), limit, with_content: true };
         let core = Arc::clone(&self.core);
-        let page = core.ask(|catalog| catalog.manifest_parts(request.clone())).await?;
+        let page = core.query(|catalog| catalog.manifest_parts(request.clone())).await?;
         let blobs = port_blobs(page.blobs);
         for part in page.parts {
             if part.span.offset >= self.end {
@@ -244,7 +244,7 @@ impl Reading {
         Ok(())
     }
 
-    /// Queues what lies in the range of these extents, the first of which begins at `start` of the object.
+    /// Queues the pieces of these extents that are in the range. The first extent is at object offset `start`.
     fn queue(
         &mut self,
         extents: &[Extent],
@@ -272,7 +272,7 @@ impl Reading {
                     slice.transpose()?.map(Segment::Inline)
                 }
                 Extent::Blob { id, offset, .. } if from < to => {
-                    let blob = blobs.get(id).ok_or_else(|| damaged("an extent names a blob that is not there"))?;
+                    let blob = blobs.get(id).ok_or_else(|| damaged("an extent references a missing blob"))?;
                     Some(Segment::Blob(Arc::clone(blob), offset + within.start..offset + within.end))
                 }
                 Extent::Blob { .. } => None,

@@ -1,5 +1,5 @@
-//! Taking apart parts that nothing refers to any more: of aborted uploads, replaced parts, completed uploads without versions. Until then their
-//! bytes are referred to, and no collector touches them (S3).
+//! Releases unreferenced parts: those of aborted uploads, replaced parts, and manifests without versions. Until then their data
+//! stays referenced and is not collected (S3).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,19 +8,18 @@ use cairn_catalog::{Catalog, CatalogResult, Reap};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::catalog_adapter::bounded;
+use crate::catalog_adapter::with_timeout;
 use crate::config::{ReaperConfig, StoreConfig};
 
-/// How taking apart is going.
+/// The reaper's counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReaperProgress {
-    /// Parts that were taken apart.
+    /// The number of released parts.
     pub parts: u64,
-    /// Records of completed uploads that had served their time.
+    /// The number of expired completion records that were removed.
     pub completions: u64,
 }
 
-/// Takes apart.
 pub(crate) struct Reaper {
     catalog: Arc<dyn Catalog>,
     config: ReaperConfig,
@@ -37,10 +36,10 @@ impl Reaper {
         *self.progress.lock()
     }
 
-    /// One commit; says whether there is more to do at once.
+    /// Runs one commit and returns whether more work is due.
     pub(crate) async fn tick(&self) -> CatalogResult<bool> {
         let request = Reap { limit: self.config.parts_max.max(1) };
-        let reaped = bounded(self.deadline, self.catalog.reap(request)).await?;
+        let reaped = with_timeout(self.deadline, self.catalog.reap(request)).await?;
         let mut progress = self.progress.lock();
         progress.parts += reaped.parts;
         progress.completions += reaped.completions;
@@ -52,7 +51,7 @@ impl Reaper {
             let more = match self.tick().await {
                 Ok(more) => more,
                 Err(error) => {
-                    tracing::warn!(%error, "taking abandoned parts apart waits for the catalog");
+                    tracing::warn!(%error, "cannot release abandoned parts; retrying");
                     false
                 }
             };

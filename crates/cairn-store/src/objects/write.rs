@@ -1,10 +1,10 @@
-//! Bodies on their way in: verified, stored, committed, in this order.
+//! Stores, verifies and commits request bodies.
 //!
-//! - A short body rides inside the commit; a longer one is cut and stored by the replica layer while it comes in, within the memory that all
-//!   bodies share, and the commit names its blobs.
-//! - Nothing is committed before the body has confirmed all that was promised of it ([`ObjectBodyExt::finish`]).
-//! - A commit that was refused leaves nothing: what was stored is deleted. One whose outcome is unknown, or whose future is dropped, leaves
-//!   the chunks alone: the commit may name them, and if it does not, the collector finds them (S2).
+//! - A small body is stored inline in the commit. The replica layer splits and stores a larger one as it arrives, within a shared
+//!   memory budget, and the commit references its blobs.
+//! - Nothing is committed before the body has passed verification ([`ObjectBodyExt::finish`]).
+//! - After a rejected commit, the stored chunks are deleted. After an unknown outcome or a dropped future they stay, because the
+//!   commit may reference them. If it does not, the garbage collector removes them (S2).
 
 use std::collections::VecDeque;
 
@@ -18,13 +18,13 @@ use crate::api::{Digests, ObjectBody, ObjectBodyExt, StoreError, StoreResult};
 use crate::core::Core;
 use crate::error::write_error;
 
-/// Where bytes come from.
+/// The source of a body.
 pub(crate) enum Source<'a> {
     /// A client.
     Client(&'a mut dyn ObjectBody),
-    /// A client, after these bytes of it.
-    Begun(VecDeque<Bytes>, &'a mut dyn ObjectBody),
-    /// Another version, whose bytes cannot be shared.
+    /// A client, whose first pieces have already been read.
+    Buffered(VecDeque<Bytes>, &'a mut dyn ObjectBody),
+    /// Another version whose data cannot be shared.
     Version(BoxStream<'static, StoreResult<Bytes>>),
 }
 
@@ -32,7 +32,7 @@ impl Source<'_> {
     async fn next(&mut self) -> Option<StoreResult<Bytes>> {
         match self {
             Self::Client(body) => body.next().await.map(|bytes| bytes.map_err(StoreError::from)),
-            Self::Begun(held, body) => match held.pop_front() {
+            Self::Buffered(held, body) => match held.pop_front() {
                 Some(bytes) => Some(Ok(bytes)),
                 None => body.next().await.map(|bytes| bytes.map_err(StoreError::from)),
             },
@@ -41,18 +41,18 @@ impl Source<'_> {
     }
 }
 
-/// Bytes that are where the commit wants them.
+/// A body that is ready to be committed.
 pub(crate) enum StoredBody {
-    /// In memory: they ride inside the commit.
+    /// In memory, to be stored inline.
     Inline(Bytes),
-    /// In two zones at least.
+    /// Stored in at least two zones.
     Blobs(FinishedWrite),
 }
 
-/// Counts what a source gave against what it promised: a record must never say more or less than the chunks hold.
+/// Checks a source's actual size against its declared size, so that a record always matches its chunks.
 struct Count {
     expected: u64,
-    /// Whether fewer are wrong as well.
+    /// Whether a shorter body is an error too.
     is_exact: bool,
     seen: u64,
 }
@@ -68,35 +68,35 @@ impl Count {
     }
 
     fn wrong(&self) -> StoreError {
-        StoreError::Internal(format!("a body of {} bytes gave {}", self.expected, self.seen))
+        StoreError::Internal(format!("a body declared {} bytes but had {}", self.expected, self.seen))
     }
 }
 
 impl Core {
-    /// Takes a client's body in and verifies it.
+    /// Stores and verifies a client's body.
     pub(crate) async fn take_body(&self, body: &mut dyn ObjectBody) -> StoreResult<(StoredBody, Digests)> {
         let length = body.length();
         if !body.has_exact_length() {
-            return self.take_open_body(body).await;
+            return self.take_unsized_body(body).await;
         }
         if self.is_inline(length) {
             let bytes = collect(Source::Client(&mut *body), length).await?;
             let digests = body.finish().await?;
             return Ok((StoredBody::Inline(bytes), digests));
         }
-        // Dropped on any failure, and when the request is: that discards what was stored.
+        // Dropping the writer, on an error or with the request, discards the stored chunks.
         let writer = self.fill(Source::Client(&mut *body), length, true).await?;
         let digests = body.finish().await?;
         Ok((StoredBody::Blobs(writer.finish().await.map_err(write_error)?), digests))
     }
 
-    /// As [`Core::take_body`], for a body whose end is not known: as much of it is held as may ride inside the commit.
-    async fn take_open_body(&self, body: &mut dyn ObjectBody) -> StoreResult<(StoredBody, Digests)> {
+    /// Like [`Core::take_body`], for a body of unknown size. It is buffered up to the inline limit.
+    async fn take_unsized_body(&self, body: &mut dyn ObjectBody) -> StoreResult<(StoredBody, Digests)> {
         let mut held = VecDeque::new();
         let mut size = 0;
         while self.is_inline(size) {
             let Some(bytes) = body.next().await.transpose()? else {
-                let bytes = collect(Source::Begun(held, &mut *body), size).await?;
+                let bytes = collect(Source::Buffered(held, &mut *body), size).await?;
                 let digests = body.finish().await?;
                 return Ok((StoredBody::Inline(bytes), digests));
             };
@@ -104,12 +104,12 @@ impl Core {
             held.push_back(bytes);
         }
         let length = body.length();
-        let writer = self.fill(Source::Begun(held, &mut *body), length, false).await?;
+        let writer = self.fill(Source::Buffered(held, &mut *body), length, false).await?;
         let digests = body.finish().await?;
         Ok((StoredBody::Blobs(writer.finish().await.map_err(write_error)?), digests))
     }
 
-    /// Stores bytes that need no verification beyond their length.
+    /// Stores data that needs no verification except its length.
     pub(crate) async fn take_stream(
         &self,
         stream: BoxStream<'static, StoreResult<Bytes>>,
@@ -127,18 +127,18 @@ impl Core {
         usize::try_from(length).is_ok_and(|length| length <= self.catalog.limits().inline_length_max)
     }
 
-    /// Stores all of a source's bytes, so many or at most so many; the last of them may still be on their way.
+    /// Passes all of a source's data to a writer. The last chunks may still be in flight on return.
     async fn fill(&self, mut source: Source<'_>, length: u64, is_exact: bool) -> StoreResult<BlobWriter> {
-        let mut patience = self.patience();
-        self.two_zones(&mut patience).await?;
-        drop(self.session(&mut patience).await?);
+        let mut retries = self.retry_budget();
+        self.wait_for_quorum(&mut retries).await?;
+        drop(self.session(&mut retries).await?);
         let mut writer = self.replicator.writer(Some(length)).map_err(write_error)?;
         let mut count = Count { expected: length, is_exact, seen: 0 };
         loop {
             let next = tokio::select! {
                 biased;
                 next = source.next() => next,
-                // Others wait for memory while this body waits for its client: what it holds goes out.
+                // Other uploads wait for memory while this one waits for its client, so it flushes its buffer.
                 () = writer.pressed() => {
                     writer.flush().map_err(write_error)?;
                     continue;
@@ -164,18 +164,18 @@ impl Core {
                 self.commit(|catalog, session| commit(catalog, session, NewContent::Inline(bytes.clone()))).await
             }
             StoredBody::Blobs(stored) => {
-                // Under the session that the chunks were written under, which `stored` holds (S1, S2).
+                // The commit uses the session that the chunks were written under, which `stored` holds (S1, S2).
                 let session = stored.session();
                 let blobs: Vec<NewBlob> =
                     stored.contents().iter().map(|(id, content)| NewBlob { id: *id, content: content.clone() }).collect();
-                let answer = self.insist(|catalog| commit(catalog, session, NewContent::Blobs(blobs.clone()))).await;
-                match &answer {
+                let result = self.with_retries(|catalog| commit(catalog, session, NewContent::Blobs(blobs.clone()))).await;
+                match &result {
                     Ok(_) => stored.committed(),
-                    // Dropped, not discarded: the commit may name them.
+                    // Dropped and not discarded, because the commit may reference the chunks.
                     Err(CatalogError::OutcomeUnknown(_)) => drop(stored),
                     Err(_) => stored.discard(),
                 }
-                answer
+                result
             }
         }
     }
@@ -183,7 +183,7 @@ impl Core {
 
 async fn collect(mut source: Source<'_>, length: u64) -> StoreResult<Bytes> {
     let mut count = Count { expected: length, is_exact: true, seen: 0 };
-    // Nothing is copied when the body comes in one piece, as short ones do.
+    // A body that arrives in one piece, as small ones do, is not copied.
     let mut first = Bytes::new();
     let mut all: Option<BytesMut> = None;
     while let Some(bytes) = source.next().await.transpose()? {

@@ -235,7 +235,8 @@ async fn a_move_does_not_end_while_another_gateway_may_write() {
         async move { moving.run(never()).await }
     });
     moving.end();
-    until(&moving, |report| report.problem.as_ref().is_some_and(|problem| problem.contains("another gateway may write"))).await;
+    until(&moving, |report| report.problem.as_ref().is_some_and(|problem| problem.contains("another gateway can still write")))
+        .await;
     world.put("on", &sample(10, 1)).await.unwrap();
     assert_eq!(moved(&*world.catalog).await.unwrap(), Moved::No);
     world.catalog.close_session(another).await.unwrap();

@@ -31,7 +31,7 @@ fn the_field_is_a_field() {
 }
 
 #[test]
-fn any_two_shares_make_the_key() {
+fn any_two_shares_recover_the_key() {
     for seed in 0..50 {
         let all = shares(seed, 1);
         for pair in [[0, 1], [0, 2], [1, 2], [2, 0], [1, 0]] {
@@ -44,8 +44,8 @@ fn any_two_shares_make_the_key() {
 }
 
 #[test]
-fn one_share_says_nothing() {
-    // For every key there is a slope that gives this very share: with any one share each key is as likely as before.
+fn one_share_reveals_nothing() {
+    // For every key, some slope yields this share, so one share leaves all keys equally likely.
     let share = &shares(1, 1)[1];
     let other = key(2);
     let across = invert(share.point);
@@ -54,7 +54,7 @@ fn one_share_says_nothing() {
         assert_eq!(key ^ multiply(slope, share_point()), *share);
     }
     assert!(matches!(recover(std::slice::from_ref(share)), Err(ShareError::TooFew(_))));
-    assert!(matches!(recover(&[share.clone(), share.clone()]), Err(ShareError::TooFew(_))), "twice the same share is one");
+    assert!(matches!(recover(&[share.clone(), share.clone()]), Err(ShareError::TooFew(_))), "a duplicate share counts once");
     assert_eq!(recover(&[]).unwrap_err(), ShareError::TooFew("none".to_owned()));
 }
 
@@ -67,13 +67,13 @@ fn generations_do_not_mix() {
     let (old, new) = (shares(1, 1), shares(2, 2));
     assert!(matches!(recover(&[old[0].clone(), new[1].clone()]), Err(ShareError::TooFew(_))));
     let of_old = recover(&[old[0].clone(), old[1].clone(), new[2].clone()]).unwrap();
-    assert_eq!((of_old.generation, of_old.key.id()), (1, key(1).id()), "the new one does not stand in two zones yet");
+    assert_eq!((of_old.generation, of_old.key.id()), (1, key(1).id()), "the new generation is not in two zones yet");
     let of_new = recover(&[old[0].clone(), old[1].clone(), new[2].clone(), new[0].clone()]).unwrap();
     assert_eq!((of_new.generation, of_new.key.id()), (2, key(2).id()));
 }
 
 #[test]
-fn a_changed_share_is_found_and_passed_over() {
+fn an_altered_share_is_detected_and_ignored() {
     for place in 0..3 {
         let mut all = shares(1, 1);
         all[place].share[7] ^= 1;
@@ -81,14 +81,14 @@ fn a_changed_share_is_found_and_passed_over() {
         assert_eq!((recovered.key.expose(), recovered.zones), (key(1).expose(), ZoneSet::ALL.without(all[place].zone)));
         let pair = [all[place].clone(), all[(place + 1) % 3].clone()];
         assert_eq!(recover(&pair).unwrap_err(), ShareError::Mismatch(1));
-        // An older generation that fits is better than none.
+        // An older, intact generation is used instead.
         let older = [&pair[..], &shares(1, 0)[..2]].concat();
         assert_eq!(recover(&older).unwrap().generation, 0);
     }
 }
 
 #[test]
-fn a_share_of_a_key_that_was_never_used_does_not_disturb() {
+fn a_share_of_an_unused_key_is_ignored() {
     let (unused, used) = (shares(1, 1), shares(2, 1));
     let recovered = recover(&[unused[0].clone(), used[1].clone(), used[2].clone()]).unwrap();
     assert_eq!((recovered.key.expose(), recovered.zones.len()), (key(2).expose(), 2));
@@ -96,7 +96,7 @@ fn a_share_of_a_key_that_was_never_used_does_not_disturb() {
 }
 
 #[test]
-fn an_old_generation_goes_only_when_a_newer_one_stands_in_two_zones() {
+fn an_old_generation_is_removable_only_once_two_zones_have_a_newer_one() {
     let shares_of = |seed: u64, standing: &[(u64, u8)]| -> Vec<KeyShare> {
         let of = |(generation, bits): &(u64, u8)| {
             let zones = ZoneSet::from_bits(*bits).unwrap();
@@ -110,7 +110,7 @@ fn an_old_generation_goes_only_when_a_newer_one_stands_in_two_zones() {
     assert_eq!(goes(&[(1, 7), (2, 3)]), [1]);
     assert_eq!(goes(&[(1, 1), (2, 3), (3, 4)]), [1]);
     assert_eq!(goes(&[(1, 1), (2, 2), (3, 4)]), [] as [u64; 0]);
-    // A share of a key that never came into use goes with the generations around it, and makes none of ours go.
+    // A share of an unused key is removed with the old generations, and never causes ours to be removed.
     let with_stray = |own: &[(u64, u8)], stray: &[(u64, u8)]| {
         let all = [shares_of(1, own), shares_of(2, stray)].concat();
         removable(&all, key(1).id()).into_iter().collect::<Vec<_>>()
@@ -120,7 +120,7 @@ fn an_old_generation_goes_only_when_a_newer_one_stands_in_two_zones() {
 }
 
 #[test]
-fn the_format_stands() {
+fn the_format_is_stable() {
     let share = KeyShare {
         store: StoreId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10),
         zone: ZoneIndex(2),
@@ -138,11 +138,11 @@ fn the_format_stands() {
     assert_eq!(*share.encode(), expected);
     assert_eq!(expected.len(), FILE_LENGTH);
     assert_eq!(KeyShare::decode(&expected).unwrap(), share);
-    assert!(!format!("{share:?}").contains("ab, ab"), "a share does not show itself");
+    assert!(!format!("{share:?}").contains("ab, ab"), "Debug must not print the share");
 }
 
 #[test]
-fn damaged_files_are_refused() {
+fn corrupt_files_are_refused() {
     let file = shares(1, 1)[0].encode();
     for place in 0..file.len() {
         for bit in 0..8 {

@@ -7,18 +7,18 @@ fn ring(seed: u64) -> KeyRing {
 }
 
 #[test]
-fn what_was_sealed_opens_for_its_own_key_id_only() {
+fn a_secret_decrypts_only_for_its_own_key_id() {
     let (ring, random) = (ring(1), SimRandom::new(2));
     for secret in [&b""[..], b"s", &[7; 300]] {
         let sealed = ring.seal(secret, "AKIA", &random).unwrap();
         assert_eq!(ring.open(&sealed, "AKIA").unwrap().as_slice(), secret);
         assert_eq!(ring.open(&sealed, "AKIB").unwrap_err(), SecretError::Forged);
-        assert_ne!(ring.seal(secret, "AKIA", &random).unwrap(), sealed, "each has a nonce of its own");
+        assert_ne!(ring.seal(secret, "AKIA", &random).unwrap(), sealed, "each envelope has a new nonce");
     }
 }
 
 #[test]
-fn every_changed_bit_is_found() {
+fn every_flipped_bit_is_detected() {
     let ring = ring(1);
     let sealed = ring.seal(b"secret", "AKIA", &SimRandom::new(2)).unwrap();
     for place in 0..sealed.len() {
@@ -46,8 +46,8 @@ fn keys_are_rotated_one_secret_at_a_time() {
 }
 
 #[test]
-fn the_format_stands() {
-    // Made by this code once; a later version opens it for ever.
+fn the_format_is_stable() {
+    // The fixture was written by this code, and every later version must decrypt it.
     let ring = KeyRing::new(MasterKey::new(Zeroizing::new([0x42; 32])));
     let sealed = hex(FIXTURE);
     assert_eq!(ring.open(&sealed, "AKIAIOSFODNN7EXAMPLE").unwrap().as_slice(), b"wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY");
@@ -61,7 +61,7 @@ fn hex(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn nothing_shows_a_key() {
+fn debug_output_omits_the_key() {
     let key = MasterKey::new(Zeroizing::new([0x42; 32]));
     let shown = format!("{key:?} {:?}", KeyRing::new(key.clone()));
     assert!(!shown.contains("42, 42") && !shown.contains("66, 66") && !shown.contains("4242"), "{shown}");

@@ -2,7 +2,7 @@ use super::*;
 
 #[test]
 fn the_bounded_map_keeps_what_is_used() {
-    let mut map: Bounded<u32, u32> = Bounded::new(10);
+    let mut map: BoundedMap<u32, u32> = BoundedMap::new(10);
     map.insert(0, 100);
     for key in 1..1_000 {
         map.insert(key, key);
