@@ -280,7 +280,7 @@ impl AuditRun {
         match stored_bytes {
             Ok(stored_bytes) if stored_bytes == length => {}
             Ok(stored_bytes) => {
-                self.broken(format!("object {name}/{}: only {stored_bytes} of its {length} bytes are stored", listed.key))
+                self.broken(format!("object {name}/{}: only {stored_bytes} of its {length} bytes are stored", listed.key));
             }
             Err(why) => self.broken(format!("object {name}/{}: {why}", listed.key)),
         }

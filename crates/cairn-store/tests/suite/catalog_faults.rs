@@ -1,4 +1,4 @@
-//! A catalog that is away, hangs, or answers that nothing is known.
+//! A catalog that is unavailable, hangs, or reports unknown outcomes.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,11 +17,11 @@ fn is_put(command: &Command) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_short_absence_is_waited_for() {
+async fn a_short_outage_is_waited_out() {
     let world = World::new().await;
     let bytes = sample(40 * MIB, 1);
     world.put("key", &bytes).await.unwrap();
-    world.faults.on_all(Fault::Away);
+    world.faults.on_all(Fault::Offline);
     let faults = world.faults.clone();
     tokio::spawn(async move {
         tokio::time::sleep(Duration::from_secs(20)).await;
@@ -37,10 +37,10 @@ async fn a_short_absence_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_absence_is_told_in_bounded_time_and_leaves_nothing() {
+async fn a_long_outage_fails_in_bounded_time_and_leaves_nothing() {
     let world = World::new().await;
     world.put("key", &sample(10, 1)).await.unwrap();
-    for fault in [Fault::Away, Fault::Hang] {
+    for fault in [Fault::Offline, Fault::Hang] {
         world.faults.on_all(fault);
         let began = Instant::now();
         assert!(matches!(world.get("key").await, Err(StoreError::Unavailable(_))));
@@ -49,7 +49,7 @@ async fn a_long_absence_is_told_in_bounded_time_and_leaves_nothing() {
             let began = Instant::now();
             let error = world.put("key", &sample(length, 2)).await.unwrap_err();
             match fault {
-                Fault::Away => assert!(matches!(error, StoreError::Unavailable(_)), "{error:?}"),
+                Fault::Offline => assert!(matches!(error, StoreError::Unavailable(_)), "{error:?}"),
                 _ => assert!(matches!(error, StoreError::OutcomeUnknown(_) | StoreError::Unavailable(_)), "{error:?}"),
             }
             assert!(began.elapsed() <= Duration::from_secs(61), "{:?}", began.elapsed());
@@ -100,7 +100,7 @@ async fn a_request_dropped_during_its_commit_keeps_its_chunks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_completion_whose_answer_is_lost_is_asked_again() {
+async fn a_completion_whose_response_is_lost_is_retried() {
     let world = World::new().await;
     let upload = world.begin("key").await;
     let part = world.part(&upload, 1, &sample(MIB, 1)).await.unwrap();
@@ -110,12 +110,12 @@ async fn a_completion_whose_answer_is_lost_is_asked_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_is_let_in_by_memory_alone() {
+async fn a_stale_cache_grants_no_access() {
     let world = World::new().await;
     assert!(world.store.access_key("root").await.unwrap().is_some());
     assert!(world.store.bucket(TenantId::DEFAULT, "bucket").await.unwrap().is_some());
-    world.faults.on_all(Fault::Away);
-    // Confirmed less than a second ago (R3): one of these may wait for the catalog, and gives up in time.
+    world.faults.on_all(Fault::Offline);
+    // Confirmed less than a second ago (R3). One request may wait for the catalog, and it times out.
     tokio::time::sleep(Duration::from_millis(400)).await;
     assert!(world.store.access_key("root").await.unwrap().is_some());
     tokio::time::sleep(Duration::from_millis(601)).await;
@@ -129,7 +129,7 @@ async fn nobody_is_let_in_by_memory_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_object_in_parts_is_read_over_an_absence() {
+async fn a_multipart_read_survives_an_outage() {
     let world = World::new().await;
     let upload = world.begin("key").await;
     let (mut parts, mut all) = (Vec::new(), Vec::new());
@@ -140,7 +140,7 @@ async fn an_object_in_parts_is_read_over_an_absence() {
     }
     world.complete(&upload, &parts).await.unwrap();
     let opened = world.open("key").await.unwrap();
-    world.faults.on_all(Fault::Away);
+    world.faults.on_all(Fault::Offline);
     let faults = world.faults.clone();
     tokio::spawn(async move {
         tokio::time::sleep(Duration::from_secs(10)).await;
@@ -150,12 +150,12 @@ async fn an_object_in_parts_is_read_over_an_absence() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_confirmation_on_its_way_does_not_hide_a_change() {
+async fn a_confirmation_in_flight_does_not_hide_a_change() {
     let world = World::new().await;
     assert!(world.store.access_key("root").await.unwrap().is_some());
     tokio::time::sleep(Duration::from_secs(2)).await;
-    // The question of this request is answered by the catalog before the key goes, and the answer comes after.
-    world.faults.on_questions(Fault::Late);
+    // The catalog runs this request's query before the key is revoked, and the response arrives afterwards.
+    world.faults.on_queries(Fault::Late);
     let store = world.store.clone();
     let early = tokio::spawn(async move { store.access_key("root").await });
     tokio::time::sleep(Duration::from_millis(10)).await;
@@ -165,13 +165,13 @@ async fn a_confirmation_on_its_way_does_not_hide_a_change() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_catalog_too_slow_to_confirm_lets_nobody_in() {
+async fn a_catalog_too_slow_to_confirm_grants_no_access() {
     let mut config = crate::common::quick();
     config.settings.confirmed_for_max = Duration::from_millis(150);
     config.settings.refresh_after = Duration::from_millis(100);
     let world = World::with(config, crate::common::limits()).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    world.faults.on_questions(Fault::Late);
+    world.faults.on_queries(Fault::Late);
     let began = Instant::now();
     assert!(matches!(world.store.access_key("root").await, Err(StoreError::Unavailable(_))));
     assert!(began.elapsed() <= Duration::from_secs(32), "{:?}", began.elapsed());
@@ -179,7 +179,8 @@ async fn a_catalog_too_slow_to_confirm_lets_nobody_in() {
     assert!(world.store.access_key("root").await.unwrap().is_some());
 }
 
-/// L10: at its start a store closes the sessions that it finds, for its earlier processes had them. Where the catalog is shared they are other gateways', whatever the configuration says.
+/// L10: at start-up a store closes the open sessions, which belonged to its earlier processes. In a shared catalog they belong to
+/// other gateways, whatever the configuration says.
 #[tokio::test(start_paused = true)]
 async fn the_sessions_of_other_gateways_are_left_alone() {
     for is_shared in [false, true] {

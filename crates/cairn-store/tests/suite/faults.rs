@@ -1,4 +1,4 @@
-//! Zones that are gone, hang, lie and come back; clients that go away; processes that end.
+//! Zones that go offline, hang, corrupt data and return; clients that disconnect; processes that crash.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use cairn_zone::ZoneError;
 use futures::StreamExt;
 
 fn away() -> Fault {
-    Fault::Error(ZoneError::Away("test".to_owned()))
+    Fault::Error(ZoneError::Offline("test".to_owned()))
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_one_zone_away_everything_goes_on_and_the_zone_catches_up() {
+async fn with_one_zone_offline_requests_succeed_and_the_zone_catches_up() {
     let world = World::new().await;
     let before = sample(3 * MIB, 1);
     world.put("before", &before).await.unwrap();
@@ -33,7 +33,7 @@ async fn with_one_zone_away_everything_goes_on_and_the_zone_catches_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hung_zone_slows_nobody_for_long() {
+async fn a_hung_zone_delays_requests_only_briefly() {
     let world = World::new().await;
     world.put("warm", &sample(MIB, 0)).await.unwrap();
     for zone in 0..3 {
@@ -71,7 +71,7 @@ async fn flipped_bits_never_reach_a_client() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_chunks_are_read_elsewhere_and_brought_back() {
+async fn lost_chunks_are_read_elsewhere_and_repaired() {
     let world = World::new().await;
     let bytes = sample(10 * MIB, 1);
     world.put("key", &bytes).await.unwrap();
@@ -128,7 +128,7 @@ async fn a_read_waits_for_zones_that_come_back() {
         back.extend_from_slice(&piece.unwrap());
     }
     assert!(back == bytes);
-    // And not for ever.
+    // The wait is bounded.
     world.zones[2].go_offline("test");
     let began = tokio::time::Instant::now();
     let error = world.get("key").await.unwrap_err();
@@ -169,11 +169,11 @@ async fn requests_dropped_at_any_moment_leave_nothing() {
         match world.get(&name).await {
             Ok(back) => {
                 committed += 1;
-                assert!(back == bytes, "half a body");
+                assert!(back == bytes, "a partial body");
             }
             Err(error) => {
                 assert_eq!(error, StoreError::NoSuchKey);
-                assert!(ended.is_err(), "acknowledged and not there");
+                assert!(ended.is_err(), "an acknowledged write is missing");
             }
         }
     }
@@ -234,12 +234,12 @@ async fn an_orderly_stop_ends_writes_and_closes_the_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_was_closed_under_it_is_replaced() {
+async fn a_session_that_the_catalog_has_closed_is_replaced() {
     let world = World::new().await;
     world.put("key", &sample(100, 1)).await.unwrap();
     let session = world.store.status().session.unwrap();
     cairn_catalog::SessionCatalog::close_session(&*world.catalog, session).await.unwrap();
-    // A short body is at hand and is committed under the next session; a long one was stored under the closed one.
+    // A small body is still in memory and commits under the next session. A large one was stored under the closed one.
     world.put("key", &sample(100, 2)).await.unwrap();
     assert!(world.store.status().session.unwrap() > session);
     let next = world.store.status().session.unwrap();
@@ -256,13 +256,13 @@ async fn sessions_are_replaced_from_time_to_time() {
     world.put("warm", &sample(1, 0)).await.unwrap();
     let first = world.store.status().session.unwrap();
     let mut body = Body::new(&sample(MIB, 1)).delay(Duration::from_secs(100));
-    // A client so slow that its session is replaced under it keeps it until it is done (S1).
+    // A slow client keeps its session until it finishes, even if the session is replaced meanwhile (S1).
     world.store.put_object(world.put_request("slow"), &mut body).await.unwrap();
     assert!(world.store.status().session.unwrap() > first);
     assert!(world.get("slow").await.unwrap() == sample(MIB, 1));
     tokio::time::sleep(Duration::from_secs(10)).await;
     let open = cairn_catalog::SessionCatalog::sessions(&*world.catalog).await.unwrap().open;
-    assert_eq!(open.len(), 1, "the replaced session is closed once nobody holds it");
+    assert_eq!(open.len(), 1, "the replaced session is closed once it is unused");
 }
 
 #[tokio::test(start_paused = true)]
@@ -279,10 +279,10 @@ async fn a_straggler_is_folded_in() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_answers_and_refused_commits_together_leave_nothing() {
+async fn lost_responses_and_refused_commits_together_leave_nothing() {
     let world = World::new().await;
     for zone in &world.zones {
-        zone.inject(Rule::on(Operation::Write, Fault::ErrorAfter(ZoneError::Away("lost".to_owned()))).chance(0.2));
+        zone.inject(Rule::on(Operation::Write, Fault::ErrorAfter(ZoneError::Offline("lost".to_owned()))).chance(0.2));
         zone.inject(Rule::on(Operation::Write, away()).chance(0.1));
     }
     for round in 0..60 {
@@ -299,9 +299,10 @@ async fn lost_answers_and_refused_commits_together_leave_nothing() {
     world.settled(Duration::from_secs(7_200)).await;
 }
 
-/// A balancer ends all connections of a gateway that says that it is not ready: so slow zones do not make it say so where others watch over them.
+/// A load balancer drops all connections of a gateway that is not ready. In clustered mode, slow zones therefore do not affect
+/// readiness.
 #[tokio::test(start_paused = true)]
-async fn zones_that_are_slow_do_not_take_a_gateway_of_several_out() {
+async fn slow_zones_do_not_make_a_clustered_gateway_unready() {
     let world = World::new().await;
     world.put("warm", &sample(MIB, 0)).await.unwrap();
     for zone in [1, 2] {
@@ -310,12 +311,12 @@ async fn zones_that_are_slow_do_not_take_a_gateway_of_several_out() {
     for round in 0..4 {
         assert!(world.put("slow", &sample(MIB, round)).await.is_err());
     }
-    assert!(!world.store.is_ready(), "on one machine nobody else tells");
+    assert!(!world.store.is_ready(), "in embedded mode, slow zones affect readiness");
     world.faults.is_shared.store(true, std::sync::atomic::Ordering::Relaxed);
     assert!(world.store.is_ready());
 }
 
-/// Whoever waits for "ready" sends no writes meanwhile, so none would ever find out that there is space again.
+/// Clients that wait for readiness send no writes, so the store must detect free space by itself.
 #[tokio::test(start_paused = true)]
 async fn a_store_is_ready_again_by_itself_once_its_zones_have_space() {
     let world = World::new().await;
@@ -338,9 +339,10 @@ async fn a_store_is_ready_again_by_itself_once_its_zones_have_space() {
     assert!(!world.store.status().zones[1].is_full);
 }
 
-/// Whoever is told that a bucket is gone may make it anew. A gateway that still took it for the old one would list, and delete, what is in the trash.
+/// A client may recreate a bucket once its deletion is acknowledged. A gateway with a stale cache would then list and delete
+/// objects in the trash.
 #[tokio::test(start_paused = true)]
-async fn a_bucket_that_was_made_anew_is_the_new_one_to_every_gateway() {
+async fn every_gateway_sees_a_recreated_bucket_as_the_new_one() {
     let world = World::new().await;
     world.faults.is_shared.store(true, std::sync::atomic::Ordering::Relaxed);
     let other = world.another_gateway();

@@ -1,13 +1,13 @@
-//! The store over zones and a catalog that fail as they are told. One program, because each takes its time to build and link.
+//! Tests the store on zones and a catalog with injected faults. It is one binary, to save build and link time.
 
 mod catalog_faults;
 mod common;
-mod divided;
 mod faults;
-mod moving;
+mod migration;
 mod multipart;
 mod objects;
 mod ranges;
 mod reference;
 mod settings;
+mod sharding;
 mod trash;

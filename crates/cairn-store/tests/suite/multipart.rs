@@ -1,4 +1,4 @@
-//! Uploads in parts, copies by reference, and what becomes of their bytes.
+//! Multipart uploads, copies by reference, and the release of their data.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ async fn many_parts_become_one_object() {
     let Ok(UploadState::Open(_, found)) = world.store.upload_for_completion(upload.clone()).await else { panic!("not open") };
     assert_eq!(found, parts);
     let written = world.complete(&upload, &parts).await.unwrap();
-    assert_eq!(world.complete(&upload, &parts).await.unwrap(), written, "a repeated completion gets the same answer");
+    assert_eq!(world.complete(&upload, &parts).await.unwrap(), written, "a retried completion gets the same response");
     assert!(
         matches!(world.store.upload_for_completion(upload.clone()).await, Ok(UploadState::Completed(again)) if again == written)
     );
@@ -35,7 +35,7 @@ async fn many_parts_become_one_object() {
     assert!(read(content, part.range).await.unwrap() == sample(1_000 + 500 * 37, 500));
     world.settled(Duration::from_secs(60)).await;
     world.delete("key", None).await;
-    // Its manifest is taken apart after the grace, and its blobs are condemned then.
+    // The manifest is released after the grace period, and its blobs then become pending deletion.
     tokio::time::sleep(Duration::from_secs(700)).await;
     world.settled(Duration::from_secs(7_200)).await;
     assert!(world.stored(1).await.is_empty());
@@ -76,7 +76,7 @@ async fn a_copy_shares_bytes_and_outlives_its_source() {
         world.delete("source", None).await;
         tokio::time::sleep(Duration::from_secs(3_600)).await;
         assert!(world.get("copy").await.unwrap() == bytes);
-        // Onto itself, as rename in place of metadata is.
+        // A copy onto itself, which is how clients replace metadata.
         world.copy(world.source("copy").await.unwrap(), "copy").await.unwrap();
         assert!(world.get("copy").await.unwrap() == bytes);
         let gone = world.source("copy").await.unwrap();
@@ -107,7 +107,7 @@ async fn an_object_of_parts_is_copied_by_reference() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_source_in_too_many_pieces_is_copied_by_its_bytes() {
+async fn a_source_with_too_many_extents_is_copied_by_value() {
     let mut limits = crate::common::limits();
     limits.extents_max = 4;
     let world = World::with(crate::common::quick(), limits).await;
@@ -134,7 +134,7 @@ async fn a_source_in_too_many_pieces_is_copied_by_its_bytes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn crumbs_are_shared_only_while_they_cost_the_catalog_little() {
+async fn small_extents_are_shared_only_while_they_are_cheap() {
     for (count, length, is_shared) in [(64, 300, true), (65, 300, false), (16, 16 * KIB, true), (17, 16 * KIB, false)] {
         let world = World::new().await;
         let (crumbs, crumb, mut parts) = (world.begin("source").await, sample(length, 1), Vec::new());
@@ -153,7 +153,7 @@ async fn crumbs_are_shared_only_while_they_cost_the_catalog_little() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn copies_race_deletes_and_every_answer_is_true() {
+async fn copies_race_deletes_and_every_response_is_correct() {
     let world = World::new().await;
     let mut copied = 0;
     for round in 0..100_u64 {
@@ -212,14 +212,14 @@ async fn a_long_read_ends_when_its_version_is_deleted() {
                 world.delete("key", None).await;
             }
             let began = tokio::time::Instant::now();
-            // More than half of the grace of 600 s (S4), then one piece at a time until the grace is long over.
+            // Waits for more than half of the 600 s grace period (S4), then reads slowly until it is long over.
             tokio::time::sleep(Duration::from_secs(301)).await;
             let mut ended = None;
             while let Some(piece) = stream.next().await {
                 match piece {
                     Ok(piece) => back.extend_from_slice(&piece),
                     Err(error) => {
-                        // Before the bytes may go, not because they went.
+                        // The read fails before its data may be deleted, not because it was.
                         assert!(began.elapsed() < Duration::from_secs(500), "{:?}", began.elapsed());
                         ended = Some(error);
                     }

@@ -1,4 +1,4 @@
-//! Bodies of every size, in and out.
+//! Writes and reads of bodies of every size.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use cairn_store::api::{ObjectStore, StoreError, Versioning, WriteCondition};
 use cairn_testkit::faulty_zone::{Fault, Operation, Rule};
 use cairn_types::VersionId;
 
-/// Around every boundary: nothing, the inline limit, a frame, a chunk (8,388,096 bytes of data in 8 MiB stored), and more of each.
+/// Sizes around every boundary: zero, the inline limit, a frame, a chunk (8,388,096 data bytes in 8 MiB), and multiples.
 const LENGTHS: [usize; 17] = [
     0,
     1,
@@ -39,12 +39,12 @@ async fn every_length_comes_back_as_it_went_in() {
         let opened = world.open(&name).await.unwrap();
         assert_eq!((opened.head.length, opened.head.etag), (length as u64, md5(&bytes)));
         let back = read(opened.content, 0..length as u64).await.unwrap();
-        assert!(back == bytes, "{length} bytes came back as others");
+        assert!(back == bytes, "a body of {length} bytes was read back changed");
     }
     world.settled(Duration::from_secs(60)).await;
 }
 
-/// The file of a form says where it ends by ending.
+/// The size of a POST Object upload is known only when it ends.
 #[tokio::test(start_paused = true)]
 async fn a_body_may_be_shorter_than_it_said() {
     let world = World::new().await;
@@ -55,10 +55,10 @@ async fn a_body_may_be_shorter_than_it_said() {
             world.store.put_object(world.put_request("open"), &mut body).await.unwrap();
             let head = world.store.head_object(world.get_request("open")).await.unwrap();
             assert_eq!((head.length, head.etag), (length as u64, md5(&bytes)));
-            assert!(world.get("open").await.unwrap() == bytes, "{length} bytes came back as others");
+            assert!(world.get("open").await.unwrap() == bytes, "a body of {length} bytes was read back changed");
         }
     }
-    // Longer it may not be, and what is not whole is not there.
+    // A body that is too long or truncated is not stored.
     let bytes = sample(MIB, 9);
     let refused = world.store.put_object(world.put_request("longer"), &mut Body::new(&bytes).at_most(MIB as u64 - 1)).await;
     assert!(matches!(refused, Err(StoreError::Internal(_))));
@@ -81,7 +81,7 @@ async fn an_overwritten_or_deleted_body_leaves_the_zones() {
         world.delete("key", None).await;
         assert_eq!(world.get("key").await.unwrap_err(), StoreError::NoSuchKey);
     }
-    assert!(!world.stored(0).await.is_empty(), "the grace has not passed");
+    assert!(!world.stored(0).await.is_empty(), "the grace period has not passed");
     world.settled(Duration::from_secs(3_600)).await;
     assert!(world.stored(0).await.is_empty());
 }
@@ -99,7 +99,7 @@ async fn a_body_that_fails_changes_nothing_and_leaves_nothing() {
     }
     assert_eq!(world.get("key").await.unwrap(), sample(10, 1));
     world.settled(Duration::from_secs(5)).await;
-    assert_eq!(world.store.status().collector.deleted, 0, "what failed is deleted at once, not by the collector");
+    assert_eq!(world.store.status().collector.deleted, 0, "a failed body is deleted at once, not by the collector");
 }
 
 #[tokio::test(start_paused = true)]
@@ -161,15 +161,15 @@ async fn one_of_many_racing_writers_wins() {
         let puts = (0..64_u64).map(|writer| {
             let mut request = world.put_request(&name);
             request.condition = WriteCondition::Absent;
-            // Inline ones and stored ones against each other.
+            // Inline and chunked bodies race each other.
             let bytes = sample(if writer % 2 == 0 { 1_000 } else { 20 * KIB }, writer);
             let store = &world.store;
             async move { (store.put_object(request, &mut Body::new(&bytes)).await, bytes) }
         });
-        let answers = futures::future::join_all(puts).await;
-        let winners: Vec<_> = answers.iter().filter(|(answer, _)| answer.is_ok()).collect();
+        let responses = futures::future::join_all(puts).await;
+        let winners: Vec<_> = responses.iter().filter(|(response, _)| response.is_ok()).collect();
         assert_eq!(winners.len(), 1);
-        assert!(answers.iter().all(|(answer, _)| matches!(answer, Ok(_) | Err(StoreError::PreconditionFailed))));
+        assert!(responses.iter().all(|(response, _)| matches!(response, Ok(_) | Err(StoreError::PreconditionFailed))));
         assert!(world.get(&name).await.unwrap() == winners[0].1);
     }
     world.settled(Duration::from_secs(60)).await;
@@ -200,12 +200,12 @@ async fn memory_of_bodies_stays_within_its_bound() {
         lowest = lowest.min(free);
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    assert!(lowest < MIB, "the bound was never felt: {lowest} bytes stayed free");
+    assert!(lowest < MIB, "the budget was never reached: {lowest} bytes stayed free");
     for (writer, put) in (0..).zip(puts) {
         put.await.unwrap().unwrap();
         assert!(world.get(&format!("{writer}")).await.unwrap() == sample(3 * MIB, writer));
     }
-    assert_eq!(world.store.status().write_memory, (8 * MIB, 8 * MIB), "all of it is given back");
+    assert_eq!(world.store.status().write_memory, (8 * MIB, 8 * MIB), "all memory is released");
 }
 
 #[tokio::test(start_paused = true)]
@@ -216,13 +216,13 @@ async fn clients_that_stall_do_not_hold_the_memory_of_others() {
     let stalled: Vec<_> = (0..4_u64)
         .map(|writer| {
             let (store, request) = (world.store.clone(), world.put_request(&format!("stalled {writer}")));
-            // A piece each minute: the first fills no chunk.
+            // One piece a minute, and the first does not fill a chunk.
             let body = Body::new(&sample(MIB, writer)).pieces(249 * KIB).delay(Duration::from_secs(60));
             tokio::spawn(async move { store.put_object(request, &mut { body }).await })
         })
         .collect();
     tokio::time::sleep(Duration::from_secs(61)).await;
-    assert!(world.store.status().write_memory.1 < 50_000, "they hold too much of it for another one's first piece");
+    assert!(world.store.status().write_memory.1 < 50_000, "the test needs too little memory for another client's first piece");
     let began = tokio::time::Instant::now();
     world.put("quick", &sample(3 * MIB, 9)).await.unwrap();
     assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());

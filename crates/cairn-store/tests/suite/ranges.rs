@@ -6,15 +6,15 @@ use cairn_store::api::{CopyPart, Digests, ObjectStore};
 use cairn_testkit::sim_environment::simulate;
 use proptest::prelude::*;
 
-/// How an object comes to be.
+/// How an object is created.
 #[derive(Debug, Clone)]
-enum Making {
+enum Creation {
     Put(usize),
-    /// Lengths of parts.
+    /// A multipart upload with parts of these lengths.
     Parts(Vec<usize>),
-    /// Parts by reference to ranges of an object of one piece, as fractions of it.
+    /// Parts that are copied from ranges of a single-part object, given as fractions.
     Copies(usize, Vec<(f64, f64)>),
-    /// The same of an object that is itself in parts.
+    /// The same from a multipart object.
     CopiesOfParts(Vec<usize>, Vec<(f64, f64)>),
 }
 
@@ -26,12 +26,12 @@ fn cuts() -> impl Strategy<Value = Vec<(f64, f64)>> {
     prop::collection::vec((0.0..1.0, 0.0..1.0), 1..6)
 }
 
-fn making() -> impl Strategy<Value = Making> {
+fn creation() -> impl Strategy<Value = Creation> {
     prop_oneof![
-        length().prop_map(Making::Put),
-        prop::collection::vec(prop_oneof![0..40 * KIB, 0..MIB], 1..40).prop_map(Making::Parts),
-        (length(), cuts()).prop_map(|(length, cuts)| Making::Copies(length, cuts)),
-        (prop::collection::vec(0..40 * KIB, 1..8), cuts()).prop_map(|(parts, cuts)| Making::CopiesOfParts(parts, cuts)),
+        length().prop_map(Creation::Put),
+        prop::collection::vec(prop_oneof![0..40 * KIB, 0..MIB], 1..40).prop_map(Creation::Parts),
+        (length(), cuts()).prop_map(|(length, cuts)| Creation::Copies(length, cuts)),
+        (prop::collection::vec(0..40 * KIB, 1..8), cuts()).prop_map(|(parts, cuts)| Creation::CopiesOfParts(parts, cuts)),
     ]
 }
 
@@ -41,14 +41,14 @@ fn cut(length: usize, (one, other): (f64, f64)) -> std::ops::Range<usize> {
     place(one).min(place(other))..place(one).max(place(other))
 }
 
-async fn make(world: &World, name: &str, making: &Making) -> Bytes {
-    match making {
-        Making::Put(length) => {
+async fn make(world: &World, name: &str, creation: &Creation) -> Bytes {
+    match creation {
+        Creation::Put(length) => {
             let bytes = sample(*length, 1);
             world.put(name, &bytes).await.unwrap();
             bytes
         }
-        Making::Parts(lengths) => {
+        Creation::Parts(lengths) => {
             let upload = world.begin(name).await;
             let (mut all, mut parts) = (Vec::new(), Vec::new());
             for (number, length) in (1..).step_by(3).zip(lengths) {
@@ -59,12 +59,12 @@ async fn make(world: &World, name: &str, making: &Making) -> Bytes {
             world.complete(&upload, &parts).await.unwrap();
             all.into()
         }
-        Making::Copies(length, cuts) => {
-            let source = Box::pin(make(world, "source", &Making::Put(*length))).await;
+        Creation::Copies(length, cuts) => {
+            let source = Box::pin(make(world, "source", &Creation::Put(*length))).await;
             copy_cuts(world, name, &source, cuts).await
         }
-        Making::CopiesOfParts(lengths, cuts) => {
-            let source = Box::pin(make(world, "source", &Making::Parts(lengths.clone()))).await;
+        Creation::CopiesOfParts(lengths, cuts) => {
+            let source = Box::pin(make(world, "source", &Creation::Parts(lengths.clone()))).await;
             copy_cuts(world, name, &source, cuts).await
         }
     }
@@ -83,7 +83,7 @@ async fn copy_cuts(world: &World, name: &str, bytes: &Bytes, cuts: &[(f64, f64)]
         parts.push(world.store.copy_part(request).await.unwrap());
     }
     world.complete(&upload, &parts).await.unwrap();
-    // The source may go: its bytes stay for whoever refers to them (B5).
+    // The data outlives its source while a copy references it (B5).
     world.delete("source", None).await;
     all.into()
 }
@@ -92,10 +92,10 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn ranges_are_what_the_model_says(making in making(), cuts in prop::collection::vec((0.0..1.0, 0.0..1.0), 1..12)) {
+    fn ranges_are_what_the_model_says(creation in creation(), cuts in prop::collection::vec((0.0..1.0, 0.0..1.0), 1..12)) {
         simulate(async {
             let world = World::new().await;
-            let model = make(&world, "key", &making).await;
+            let model = make(&world, "key", &creation).await;
             assert!(world.get("key").await.unwrap() == model);
             for places in cuts {
                 let range = cut(model.len(), places);
@@ -103,7 +103,7 @@ proptest! {
                 let back = read(content, range.start as u64..range.end as u64).await.unwrap();
                 assert!(back == model[range.clone()], "{range:?} of {}", model.len());
             }
-            // Past the end there is nothing, and no panic.
+            // A range past the end fails without a panic.
             let length = model.len() as u64;
             if let content @ cairn_store::api::ObjectContent::Chunks(_) = world.open("key").await.unwrap().content {
                 assert!(read(content, length..length + 1).await.is_err());

@@ -1,6 +1,6 @@
-//! The store against the plainest one there is: the same random operations, the same answers.
+//! Compares the store with the in-memory reference store on the same random operations.
 //!
-//! Ids, revisions and times are each store's own and are compared by what they stand for: the n-th version that was made, the n-th upload.
+//! Each store has its own ids, revisions and times, so those are compared by what they refer to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -73,12 +73,11 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// So many tags.
 fn tags(count: usize) -> Tags {
     (0..count).map(|number| (format!("tag {number}"), format!("{count}"))).collect()
 }
 
-/// One of the stores, with names for what it has made.
+/// One of the two stores, with names for the ids that it has assigned.
 struct Side {
     store: Arc<dyn ObjectStore>,
     bucket: Arc<Bucket>,
@@ -86,15 +85,15 @@ struct Side {
     versions: Vec<VersionId>,
     uploads: Vec<UploadName>,
     parts: BTreeMap<(usize, u32), Part>,
-    /// Uploads that were completed. Repeating that is for `upload_for_completion` to answer; this store also bears it itself.
+    /// The completed uploads. `upload_for_completion` handles a retried completion, and the real store also accepts one directly.
     completed: BTreeSet<usize>,
 }
 
-/// Long enough to hold every entry of a listing.
+/// A limit that fits every entry of a listing.
 const ALL: u32 = 1_000;
 
 impl Side {
-    /// What this version is called in both stores.
+    /// The name of this version in both stores.
     fn called(&self, version: VersionId) -> String {
         match self.versions.iter().position(|known| *known == version) {
             _ if version == VersionId::Null => "null".to_owned(),
@@ -123,9 +122,9 @@ impl Side {
         }
     }
 
-    fn told<T>(&self, answer: StoreResult<T>, tell: impl FnOnce(T) -> String) -> String {
-        match answer {
-            Ok(answer) => tell(answer),
+    fn told<T>(&self, response: StoreResult<T>, tell: impl FnOnce(T) -> String) -> String {
+        match response {
+            Ok(response) => tell(response),
             Err(error) => self.error(&error),
         }
     }
@@ -201,7 +200,7 @@ impl Side {
                 }
             }
             Step::Delete { name, version, condition } => {
-                // Deletions are not asked for `Absent`.
+                // Deletions never use `Absent`.
                 let condition = if matches!(condition, Condition::Absent) { Condition::None } else { *condition };
                 let condition = self.condition(*name, condition).await;
                 let target = DeleteTarget {
@@ -210,9 +209,9 @@ impl Side {
                     condition,
                     bypasses_governance: false,
                 };
-                let answers = self.store.delete_objects(bucket, vec![target]).await;
-                let answer = answers.map(|mut answers| answers.remove(0)).and_then(|answer| answer);
-                match answer {
+                let responses = self.store.delete_objects(bucket, vec![target]).await;
+                let response = responses.map(|mut responses| responses.remove(0)).and_then(|response| response);
+                match response {
                     Ok(deleted) => {
                         let version = deleted.version_id.map(|version| self.made(version));
                         format!("{version:?} {}", deleted.is_delete_marker)
@@ -276,8 +275,8 @@ impl Side {
             Step::PutPart { upload, number, length, seed } => {
                 let Some((place, upload)) = self.upload(*upload) else { return "none".to_owned() };
                 let request = UploadPart { upload, part_number: *number };
-                let answer = self.store.upload_part(request, &mut Body::new(&sample(*length, *seed))).await;
-                self.keep_part(place, answer)
+                let response = self.store.upload_part(request, &mut Body::new(&sample(*length, *seed))).await;
+                self.keep_part(place, response)
             }
             Step::CopyPart { upload, number, from, share } => {
                 let Some((place, upload)) = self.upload(*upload) else { return "none".to_owned() };
@@ -290,8 +289,8 @@ impl Side {
                 let range = place_of(share.0.min(share.1))..place_of(share.0.max(share.1));
                 let digests = Digests { etag: md5(&range.start.to_be_bytes()), checksum: None };
                 let request = CopyPart { upload, part_number: *number, source, range, digests };
-                let answer = self.store.copy_part(request).await;
-                self.keep_part(place, answer)
+                let response = self.store.copy_part(request).await;
+                self.keep_part(place, response)
             }
             Step::Complete { upload, keep } => {
                 let Some((place, upload)) = self.upload(*upload) else { return "none".to_owned() };
@@ -325,8 +324,8 @@ impl Side {
         }
     }
 
-    fn keep_part(&mut self, place: usize, answer: StoreResult<Part>) -> String {
-        match answer {
+    fn keep_part(&mut self, place: usize, response: StoreResult<Part>) -> String {
+        match response {
             Ok(part) => {
                 let told = format!("part {} {} {}", part.part_number, part.length, part.etag);
                 self.parts.insert((place, part.part_number), part);
@@ -442,13 +441,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn both_stores_give_the_same_answers(steps in prop::collection::vec(step(), 1..60)) {
+    fn both_stores_return_the_same_results(steps in prop::collection::vec(step(), 1..60)) {
         simulate(async {
             let (world, [mut store, mut reference]) = sides().await;
             for (place, step) in steps.iter().enumerate() {
                 let (one, other) = (store.take(step).await, reference.take(step).await);
                 assert_eq!(one, other, "step {place}: {step:?} of {steps:#?}");
-                // Ids of uploads are random, and order listings of one key by their beginning.
+                // Upload ids are random, so the uploads of one key are ordered by their start time.
                 tokio::time::sleep(std::time::Duration::from_millis(1)).await;
             }
             drop(world);

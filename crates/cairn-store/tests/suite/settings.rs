@@ -1,4 +1,4 @@
-//! Keys, accounts, buckets: what every request needs to know is never older than a second (R3), and secrets are sealed (K1).
+//! Keys, accounts and buckets: cached settings are never more than a second stale (R3), and secrets are encrypted (K1).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ fn key_of(world: &World) -> NewAccessKey {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_open_what_they_were_given_until_they_are_revoked() {
+async fn keys_have_their_grants_until_they_are_revoked() {
     let world = World::new().await;
     let store = &world.store;
     let made = store.create_access_key(key_of(&world)).await.unwrap();
@@ -66,7 +66,7 @@ async fn a_change_by_another_gateway_is_seen_within_a_second() {
     let seen = |name: &'static str| world.store.bucket(TenantId::DEFAULT, name);
     assert!(world.store.access_key(&made.access_key_id).await.unwrap().is_some());
     assert!(seen("bucket").await.unwrap().is_some());
-    // Past this store: as another process does it.
+    // Bypasses this store, as another gateway would.
     let name = AccessKeyName { access_key_id: made.access_key_id.clone() };
     world.catalog.delete_access_key(name).await.unwrap();
     world.catalog.delete_bucket(DeleteBucket { bucket: world.bucket.id, abort_uploads: true }).await.unwrap();
@@ -93,12 +93,12 @@ async fn buckets_are_made_listed_and_removed() {
     assert_eq!(world.store.delete_bucket(made.id).await.unwrap_err(), StoreError::NoSuchBucket);
     world.put("key", &crate::common::sample(1, 1)).await.unwrap();
     assert_eq!(world.store.delete_bucket(world.bucket.id).await.unwrap_err(), StoreError::BucketNotEmpty);
-    // A name that is used again is another bucket.
+    // A reused name belongs to a different bucket.
     assert_ne!(make("another").await.unwrap().id, made.id);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_root_key_is_what_it_was_given_to_be() {
+async fn the_root_key_matches_the_configured_one() {
     let world = World::new().await;
     let name = "default".parse().unwrap();
     let root = Credentials::existing("root", "another secret").unwrap();
@@ -108,7 +108,7 @@ async fn the_root_key_is_what_it_was_given_to_be() {
     assert_eq!((key.grants[0].scope, key.grants[0].access), (GrantScope::Tenant, Access::Administer));
     let epoch = world.catalog.settings_epoch().await.unwrap();
     world.store.ensure_root(&name, "root", &root).await.unwrap();
-    assert_eq!(world.catalog.settings_epoch().await.unwrap(), epoch, "repeated, it changes nothing");
+    assert_eq!(world.catalog.settings_epoch().await.unwrap(), epoch, "a repeated call changes nothing");
     let off = UpdateAccessKey {
         access_key_id: "root".to_owned(),
         grants: None,
@@ -129,7 +129,7 @@ async fn the_root_key_is_what_it_was_given_to_be() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn secrets_are_sealed_and_sealed_anew_under_another_master_key() {
+async fn secrets_are_encrypted_and_re_encrypted_under_a_new_master_key() {
     let world = World::new().await;
     let mut made = Vec::new();
     for _ in 0..300 {
@@ -156,7 +156,7 @@ async fn secrets_are_sealed_and_sealed_anew_under_another_master_key() {
         let found = world.store.access_key(&key.access_key_id).await.unwrap().unwrap();
         assert_eq!(found.secret.expose(), key.secret.expose());
     }
-    // Without the key nothing opens, and nobody is let in.
+    // Without the master key, no secret decrypts and no request is authenticated.
     let other = MasterKey::generate(&SimRandom::new(3));
     world.store.set_keys(KeyRing::new(other));
     assert!(matches!(world.store.access_key("root").await, Err(StoreError::Internal(_))));

@@ -1,4 +1,4 @@
-//! The trash: buckets come back out of it whole until their days are over, and then never. What is retained outlasts it (K3).
+//! A bucket in the trash can be restored intact until it expires, and never afterwards. Locked versions outlast the expiry (K3).
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ async fn put(world: &World, bucket: BucketId, name: &str) {
     world.store.put_object(request, &mut Body::new(&sample(10, 1))).await.unwrap();
 }
 
-/// Retains a version that is there, so that nobody can remove it for this long.
+/// Locks an existing version for this long.
 async fn retain(world: &World, bucket: BucketId, name: &str, duration: Duration) {
     let until = world.catalog.time().await.unwrap().after(duration);
     let retention = Some(Retention { mode: RetentionMode::Compliance, until });
@@ -32,18 +32,18 @@ async fn retain(world: &World, bucket: BucketId, name: &str, duration: Duration)
     world.store.change_object(ChangeObject { bucket, key: key(name), version_id: None, change }).await.unwrap();
 }
 
-/// Lets catalog time pass, which follows the wall here, and the store look into its trash behind that.
+/// Advances catalog time, which follows the wall clock here, and lets the store check its trash.
 async fn pass(world: &World, duration: Duration) {
     world.clock.jump_wall(i64::try_from(duration.as_secs()).unwrap());
     tokio::time::sleep(world.config.trash.look_every * 2).await;
 }
 
-async fn is_there(world: &World, bucket: BucketId) -> bool {
+async fn exists(world: &World, bucket: BucketId) -> bool {
     world.catalog.bucket(bucket).await.unwrap().is_some()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bucket_comes_back_whole_until_its_days_are_over_and_then_never() {
+async fn a_bucket_is_restorable_only_until_it_expires() {
     let world = World::new().await;
     let (bucket, bytes) = (world.bucket.id, sample(3 * MIB, 1));
     world.put("large", &bytes).await.unwrap();
@@ -58,7 +58,7 @@ async fn a_bucket_comes_back_whole_until_its_days_are_over_and_then_never() {
 
     world.store.trash_bucket(bucket).await.unwrap();
     pass(&world, 7 * DAY).await;
-    assert!(!is_there(&world, bucket).await, "its days are over");
+    assert!(!exists(&world, bucket).await, "the bucket has expired");
     let late = world.store.restore_bucket(bucket, None).await.unwrap_err();
     assert_eq!(late, AdministrationError::NotFound("bucket"));
     world.settled(HOUR).await;
@@ -66,7 +66,7 @@ async fn a_bucket_comes_back_whole_until_its_days_are_over_and_then_never() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_retained_outlasts_the_days_in_the_trash_and_keeps_its_bucket() {
+async fn a_locked_version_keeps_its_bucket_in_the_trash_after_expiry() {
     let world = World::new().await;
     let lock = Some(LockConfiguration::default());
     let (refused, caught) = (make_bucket(&world, "refused", lock).await, make_bucket(&world, "caught", lock).await);
@@ -79,43 +79,43 @@ async fn what_is_retained_outlasts_the_days_in_the_trash_and_keeps_its_bucket() 
         Err(AdministrationError::Store(StoreError::ObjectLock(LockRefusal::Locked { until: Some(_) }))) => {}
         other => panic!("retained, not {other:?}"),
     }
-    // By a request that had found the bucket before it was deleted.
+    // Locked by a request that had resolved the bucket before it was deleted.
     world.store.trash_bucket(caught).await.unwrap();
     retain(&world, caught, "retained", 30 * DAY).await;
 
     pass(&world, 7 * DAY).await;
     assert_eq!(world.store.usage(refused).await.unwrap().objects, 2);
-    assert_eq!(world.store.usage(caught).await.unwrap().objects, 1, "what is retained stays, and nothing else");
+    assert_eq!(world.store.usage(caught).await.unwrap().objects, 1, "only the locked version stays");
     let late = world.store.restore_bucket(caught, None).await.unwrap_err();
     assert_eq!(late, AdministrationError::NotFound("bucket"));
     pass(&world, 23 * DAY).await;
-    assert!(!is_there(&world, caught).await, "nothing retains it any more");
-    assert!(is_there(&world, refused).await, "nobody has deleted it");
+    assert!(!exists(&world, caught).await, "the retention has ended");
+    assert!(exists(&world, refused).await, "the bucket was never deleted");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bucket_that_cannot_be_removed_holds_up_none_behind_it() {
+async fn a_bucket_that_cannot_be_purged_does_not_block_others() {
     let world = World::new().await;
     for name in ["one", "two", "three"] {
         let bucket = make_bucket(&world, name, None).await;
         put(&world, bucket, "key").await;
         world.store.trash_bucket(bucket).await.unwrap();
     }
-    // In the order in which they are looked at.
+    // In the order in which they are purged.
     let trash = world.store.trash(None, 10).await.unwrap().entries;
     let [stuck, second, third] = [0, 1, 2].map(|place: usize| trash[place].id);
     let is_stuck = move |command: &Command| matches!(command, Command::DeleteVersions(request) if request.bucket == stuck);
-    world.faults.on_commands(Fault::Away, u32::MAX, is_stuck);
+    world.faults.on_commands(Fault::Offline, u32::MAX, is_stuck);
     pass(&world, 7 * DAY).await;
-    assert!(is_there(&world, stuck).await, "it could not be removed");
-    assert!(!is_there(&world, second).await && !is_there(&world, third).await, "those behind it wait for it");
+    assert!(exists(&world, stuck).await, "it could not be removed");
+    assert!(!exists(&world, second).await && !exists(&world, third).await, "a stuck bucket blocks the others");
     world.faults.heal();
     pass(&world, Duration::ZERO).await;
-    assert!(!is_there(&world, stuck).await, "the next round takes it up again");
+    assert!(!exists(&world, stuck).await, "the next round retries it");
 }
 
 #[tokio::test(start_paused = true)]
-async fn buckets_whose_days_are_over_hide_none_behind_them() {
+async fn expired_buckets_do_not_hide_restorable_ones() {
     let world = World::new().await;
     let buckets = [make_bucket(&world, "one", None).await, make_bucket(&world, "other", None).await];
     for bucket in buckets {

@@ -60,7 +60,7 @@ async fn add(world: &World<'_>, session: SessionId, addition: AddLocators) -> Re
     world.catalog.add_locators(batch).await.map(|outcomes| outcomes[0])
 }
 
-/// A closed session commits nothing more, of any kind (S2).
+/// A closed session commits nothing of any kind (S2).
 pub async fn refuses_closed_sessions(world: &World<'_>) {
     let upload = super::uploads::create(world, "u").await;
     let written = world.put("a", 1, "x").await;
@@ -97,7 +97,7 @@ pub async fn refuses_closed_sessions(world: &World<'_>) {
     assert_eq!(world.object_names("", None).await, ["a", "b"]);
 }
 
-/// Sessions that are not heard of are closed; the answer tells who is left (S2).
+/// Sessions without heartbeats are closed, and the result lists the remaining ones (S2).
 pub async fn closes_silent_sessions(world: &World<'_>) {
     let minute = Duration::from_secs(60);
     let second = world.catalog.open_session(OpenSession { gateway: "second".to_owned() }).await.unwrap();
@@ -109,7 +109,7 @@ pub async fn closes_silent_sessions(world: &World<'_>) {
     assert!(view.is_closed(world.session));
     let all = world.catalog.close_silent_sessions(CloseSilentSessions { silent_for: Duration::ZERO }).await;
     let view = if world.catalog.is_shared() {
-        // They are other processes', for all that anybody knows (L10).
+        // In a shared catalog, the sessions may belong to other processes (L10).
         assert!(matches!(all, Err(CatalogError::Refused(_))), "{all:?}");
         world.subject.pass(minute).await;
         world.catalog.close_silent_sessions(CloseSilentSessions { silent_for: minute }).await.unwrap()
@@ -117,17 +117,17 @@ pub async fn closes_silent_sessions(world: &World<'_>) {
         all.unwrap()
     };
     assert_eq!((view.open.len(), view.newest), (0, second));
-    // Ids are never given again.
+    // Ids are never reused.
     let third = world.catalog.open_session(OpenSession { gateway: "third".to_owned() }).await.unwrap();
     assert!(third > second);
 }
 
-/// A commit counts what zones have confirmed in their present lives, chunk by chunk (B3).
+/// A commit counts, for each chunk, only the copies in current incarnations (B3).
 pub async fn counts_only_current_incarnations(world: &World<'_>) {
     let lost = |blob: &NewBlob| CatalogError::QuorumLost(blob.id);
     let one = world.blob(&[1], &[1]);
     expect_error(commit(world, "a", one.clone()).await, &lost(&one));
-    // Each chunk needs two zones, and not always the same.
+    // Each chunk needs two zones, but not the same two.
     let mut spread = world.blob(&[1, 1], &[0, 1, 2]);
     spread.content.chunks[0].replicas[0] = None;
     spread.content.chunks[1].replicas[2] = None;
@@ -136,7 +136,7 @@ pub async fn counts_only_current_incarnations(world: &World<'_>) {
     let mut thin = world.blob(&[1, 1], &[0, 1, 2]);
     thin.content.chunks[1].replicas = [None, None, thin.content.chunks[1].replicas[2].clone()];
     expect_error(commit(world, "a", thin.clone()).await, &lost(&thin));
-    // One of the two answers is of a life that is over, or of one that the catalog does not know yet.
+    // One of the two copies is in a retired incarnation, or in one that the catalog does not know yet.
     for incarnation in [0, 2] {
         let mut odd = world.blob(&[1], &[0, 1]);
         odd.content.chunks[0].replicas[1] = Some(replica(incarnation, "x"));
@@ -148,13 +148,13 @@ pub async fn counts_only_current_incarnations(world: &World<'_>) {
     let mut good = world.blob(&[1], &[0, 1, 2]);
     let id = commit(world, "good", good.clone()).await.unwrap();
     let found = world.catalog.blobs(vec![id]).await.unwrap().remove(0).unwrap().1;
-    // The place in the old life is not written down.
+    // The copy in the retired incarnation is not recorded.
     good.content.chunks[0].replicas[1] = None;
     assert_eq!(found.content, good.content);
     assert_eq!(world.object_names("", None).await, ["good", "spread"]);
 }
 
-/// Blobs that cannot be are refused whole.
+/// A request with an invalid blob is rejected completely.
 pub async fn refuses_impossible_blobs(world: &World<'_>) {
     let mut other_session = world.blob(&[1], &[0, 1]);
     other_session.id.session = SessionId(world.session.0 + 1);
@@ -165,7 +165,8 @@ pub async fn refuses_impossible_blobs(world: &World<'_>) {
     expect_refused(commit(world, "a", world.blob(&vec![1; chunks], &[0, 1])).await);
     let blob = world.blob(&[1], &[0, 1]);
     commit(world, "a", blob.clone()).await.unwrap();
-    // Once and never again, also not twice in one body. Not refused: whoever is refused discards his chunks, and these are named.
+    // A blob is committed only once. A repeat gets an unknown outcome, because after a rejection the writer would delete
+    // referenced chunks.
     expect_unknown(commit(world, "b", blob).await);
     let twice = world.blob(&[1], &[0, 1]);
     let content = NewContent::Blobs(vec![twice.clone(), twice]);
@@ -181,8 +182,8 @@ fn expect_unknown<T: std::fmt::Debug>(result: cairn_catalog::CatalogResult<T>) {
     }
 }
 
-/// A blob that lacks a zone stands in the index from its commit on (design, invariant 5), under the zones that it lacks.
-pub async fn writes_down_what_is_missing(world: &World<'_>) {
+/// An under-replicated blob is indexed under its missing zones from its commit on (invariant 5).
+pub async fn indexes_under_replicated_blobs(world: &World<'_>) {
     let whole = commit(world, "whole", world.blob(&[1], &[0, 1, 2])).await.unwrap();
     let mut without_c = Vec::new();
     for number in 0..3 {
@@ -193,7 +194,7 @@ pub async fn writes_down_what_is_missing(world: &World<'_>) {
     assert_eq!(incomplete(world, zones(&[ZONE_A, ZONE_B])).await, [without_a]);
     assert_eq!(incomplete(world, zones(&[ZONE_B])).await, []);
     assert_eq!(incomplete(world, ZoneSet::ALL).await.len(), 4);
-    // What is condemned is not repaired.
+    // A blob that is pending deletion is not repaired.
     world.delete("a", None).await.unwrap();
     assert_eq!(incomplete(world, zones(&[ZONE_A])).await, []);
     let all = world.catalog.blob_page(ListBlobs { after: None, limit: 100 }).await.unwrap();
@@ -212,12 +213,12 @@ pub async fn writes_down_what_is_missing(world: &World<'_>) {
     assert_eq!(paged, all.blobs);
 }
 
-/// Of two copies of one chunk in one zone one is named; the other's copier is told to delete its own (B4).
+/// Of two copies of a chunk in one zone, one is recorded and the writer of the other must delete it (B4).
 pub async fn adds_locators_once(world: &World<'_>) {
     let id = commit(world, "a", world.blob(&[1, 1], &[0, 1])).await.unwrap();
     let session = world.catalog.open_session(OpenSession { gateway: "repair".to_owned() }).await.unwrap();
     let (first, second) = (replica(1, "first"), replica(1, "second"));
-    // All of a request's places or none.
+    // A request adds all of its locators or none.
     let partly_wrong = addition(id, ZONE_C, &[(0, first.clone()), (7, first.clone())]);
     assert_eq!(add(world, session, partly_wrong).await, Ok(AddOutcome::Refused));
     let stale = addition(id, ZONE_C, &[(0, replica(9, "x"))]);
@@ -225,13 +226,13 @@ pub async fn adds_locators_once(world: &World<'_>) {
     assert_eq!(add(world, session, addition(id, ZONE_C, &[(0, first.clone())])).await, Ok(AddOutcome::Added));
     assert_eq!(incomplete(world, ZoneSet::ALL).await, [id]);
     assert_eq!(add(world, session, addition(id, ZONE_C, &[(0, second.clone())])).await, Ok(AddOutcome::Refused));
-    // An answer that was lost can be asked for again.
+    // A request whose response was lost can be retried.
     let both = addition(id, ZONE_C, &[(0, first), (1, second.clone())]);
     assert_eq!(add(world, session, both.clone()).await, Ok(AddOutcome::Added));
     assert_eq!(add(world, session, both).await, Ok(AddOutcome::Added));
     assert_eq!(incomplete(world, ZoneSet::ALL).await, []);
     assert_eq!(add(world, session, addition(id, ZONE_A, &[(0, second.clone())])).await, Ok(AddOutcome::Refused));
-    // Unknown and condemned blobs take no more copies.
+    // Unknown blobs and blobs pending deletion accept no copies.
     let unknown = BlobId { session, counter: 77 };
     assert_eq!(add(world, session, addition(unknown, ZONE_C, &[(0, second.clone())])).await, Ok(AddOutcome::Refused));
     let dying = commit(world, "b", world.blob(&[1], &[0, 1])).await.unwrap();
@@ -240,8 +241,8 @@ pub async fn adds_locators_once(world: &World<'_>) {
     assert_eq!(incomplete(world, ZoneSet::ALL).await, []);
 }
 
-/// A damaged place is taken off when it is still the one that is named, and never the last of its chunk.
-pub async fn takes_damaged_places_off_but_never_the_last(world: &World<'_>) {
+/// A corrupt copy's locator is removed if it is still the recorded one, unless it is the chunk's last.
+pub async fn clears_corrupt_locators_but_never_the_last(world: &World<'_>) {
     let blob = world.blob(&[1, 1], &[0, 1, 2]);
     let place = |ordinal: usize, zone: usize| blob.content.chunks[ordinal].replicas[zone].clone().unwrap();
     let id = commit(world, "a", blob.clone()).await.unwrap();
@@ -257,19 +258,19 @@ pub async fn takes_damaged_places_off_but_never_the_last(world: &World<'_>) {
     assert!(!clear(ZONE_A, &[(0, place(0, 0))]).await);
     assert!(clear(ZONE_B, &[(0, place(0, 1)), (1, place(1, 1))]).await);
     assert_eq!(incomplete(world, zones(&[ZONE_B])).await, [id]);
-    // Of chunk 0 only zone 2 is left: all of the request is passed over.
+    // Chunk 0 is only in zone 2, so the whole request is ignored.
     assert!(!clear(ZONE_C, &[(1, place(1, 2)), (0, place(0, 2))]).await);
     let found = world.catalog.blobs(vec![id]).await.unwrap().remove(0).unwrap().1;
     assert_eq!(found.content.chunks[0].replicas[2], Some(place(0, 2)));
     assert_eq!(found.content.chunks[1].replicas[2], Some(place(1, 2)));
-    // And comes back by a new copy.
+    // A repair restores the copy.
     let again = addition(id, ZONE_A, &[(0, replica(1, "repaired"))]);
     assert_eq!(add(world, world.session, again).await, Ok(AddOutcome::Added));
 }
 
-/// A move names the new place in the stead of the very one that it was made from, under an open session, in the zone's present life; else nothing
-/// changes (B2, B4, S2).
-pub async fn moves_places_within_a_zone(world: &World<'_>) {
+/// A move replaces exactly the locator that it was copied from. It needs an open session and the zone's current incarnation, and
+/// otherwise changes nothing (B2, B4, S2).
+pub async fn moves_locators_within_a_zone(world: &World<'_>) {
     let blob = world.blob(&[1, 1], &[0, 1]);
     let old = blob.content.chunks[1].replicas[0].clone().unwrap();
     let id = commit(world, "a", blob.clone()).await.unwrap();
@@ -277,14 +278,14 @@ pub async fn moves_places_within_a_zone(world: &World<'_>) {
     let chunk = ChunkId { blob: id, ordinal: 1 };
     let step = async |session: SessionId, chunk: ChunkId, zone: ZoneIndex, from: &Replica, to: &Replica| {
         let moves = vec![MoveLocator { chunk, zone, from: from.clone(), to: to.clone() }];
-        world.catalog.move_locators(MoveLocatorsBatch { session, moves }).await.map(|answers| answers[0])
+        world.catalog.move_locators(MoveLocatorsBatch { session, moves }).await.map(|responses| responses[0])
     };
     let (new, newer) = (replica(1, "moved"), replica(1, "moved again"));
     for (chunk, zone, from, to) in [
         (chunk, ZONE_A, &replica(1, "another"), &new),
         (ChunkId { ordinal: 7, ..chunk }, ZONE_A, &old, &new),
         (ChunkId { blob: BlobId { session, counter: 77 }, ordinal: 1 }, ZONE_A, &old, &new),
-        // Nothing is there to be moved: that would be an addition.
+        // The zone has no copy to move, so this would be an addition.
         (chunk, ZONE_C, &old, &new),
         (chunk, ZONE_A, &old, &replica(9, "of another life")),
     ] {
@@ -293,7 +294,7 @@ pub async fn moves_places_within_a_zone(world: &World<'_>) {
     let found = async || world.catalog.blobs(vec![id]).await.unwrap().remove(0).unwrap().1.content;
     assert_eq!(found().await, blob.content, "nothing has changed");
     assert_eq!(step(session, chunk, ZONE_A, &old, &new).await, Ok(true));
-    // An answer that was lost can be asked for again, and what was moved on since is not taken back.
+    // A request whose response was lost can be retried, and a retry does not undo a later move.
     assert_eq!(step(session, chunk, ZONE_A, &old, &new).await, Ok(true));
     assert_eq!(step(session, chunk, ZONE_A, &new, &newer).await, Ok(true));
     assert_eq!(step(session, chunk, ZONE_A, &old, &new).await, Ok(false));
@@ -301,8 +302,8 @@ pub async fn moves_places_within_a_zone(world: &World<'_>) {
     expected.chunks[1].replicas[0] = Some(newer.clone());
     assert_eq!(found().await, expected);
     assert_eq!(incomplete(world, zones(&[ZONE_A, ZONE_B])).await, []);
-    assert_eq!(incomplete(world, zones(&[ZONE_C])).await, [id], "the index says what it said");
-    // A closed session moves nothing, and nothing of a condemned blob is moved.
+    assert_eq!(incomplete(world, zones(&[ZONE_C])).await, [id], "the index is unchanged");
+    // A closed session moves nothing, and a blob pending deletion is not moved.
     world.catalog.close_session(session).await.unwrap();
     expect_error(step(session, chunk, ZONE_A, &newer, &new).await, &CatalogError::SessionClosed);
     world.delete("a", None).await.unwrap();
@@ -310,8 +311,8 @@ pub async fn moves_places_within_a_zone(world: &World<'_>) {
     assert_eq!(found().await, expected);
 }
 
-/// A blob without references waits for its grace, then for every zone's confirmation, then is forgotten (B5).
-pub async fn condemns_and_forgets(world: &World<'_>) {
+/// An unreferenced blob waits for its grace period and then for every zone's confirmation, before its record is removed (B5).
+pub async fn deletes_unreferenced_blobs_after_the_grace_period(world: &World<'_>) {
     let grace = world.catalog.limits().garbage_grace;
     let mut ids = Vec::new();
     for number in 0..3 {
@@ -325,7 +326,7 @@ pub async fn condemns_and_forgets(world: &World<'_>) {
         let confirmed = ids.iter().map(|id| (*id, zones)).collect();
         world.catalog.confirm_deletions(ConfirmDeletions { confirmed }).await.unwrap();
     };
-    // Nothing is confirmed before its time, nor of what is still in use.
+    // A confirmation is ignored during the grace period and for a live blob.
     confirm(&[ids[0], kept], ZoneSet::ALL).await;
     assert!(world.catalog.blobs(vec![ids[0]]).await.unwrap()[0].is_some());
     world.subject.pass(grace.saturating_sub(Duration::from_secs(1))).await;
@@ -333,22 +334,22 @@ pub async fn condemns_and_forgets(world: &World<'_>) {
     world.subject.pass(Duration::from_secs(2)).await;
     assert_eq!(condemned(world, ZoneSet::ALL).await, ids);
     confirm(&ids[..2], zones(&[ZONE_A, ZONE_B])).await;
-    // Zone 2 is away: it alone has something left to do for those two.
+    // Zone 2 is offline, so only it still has to delete these two.
     assert_eq!(condemned(world, zones(&[ZONE_A, ZONE_B])).await, ids[2..]);
     assert_eq!(condemned(world, zones(&[ZONE_C])).await.len(), 3);
     confirm(&[ids[0], kept], zones(&[ZONE_C])).await;
     confirm(&[ids[0]], ZoneSet::ALL).await;
     let found = world.catalog.blobs(vec![ids[0], ids[1], kept]).await.unwrap();
     assert_eq!(found.iter().map(Option::is_some).collect::<Vec<_>>(), [false, true, true]);
-    // Who was condemned stays so: nothing revives it.
+    // A blob that is pending deletion cannot be revived.
     assert_eq!(world.references(ids[1]).await, None);
     confirm(&ids[1..], ZoneSet::ALL).await;
     assert_eq!(condemned(world, ZoneSet::ALL).await, []);
     assert_eq!(world.references(kept).await, Some(1));
 }
 
-/// The collector's question: is this very place named? (S2)
-pub async fn names_chunks_by_their_very_places(world: &World<'_>) {
+/// The garbage collector's query: whether exactly this locator is referenced (S2).
+pub async fn references_chunks_by_their_exact_locators(world: &World<'_>) {
     let blob = world.blob(&[1, 1], &[0, 1]);
     let id = commit(world, "a", blob.clone()).await.unwrap();
     let named = async |blob: BlobId, ordinal: u32, zone: ZoneIndex, replica: Replica| {
@@ -362,13 +363,13 @@ pub async fn names_chunks_by_their_very_places(world: &World<'_>) {
     assert!(!named(id, 9, ZONE_A, place.clone()).await);
     assert!(!named(BlobId { counter: 99, ..id }, 1, ZONE_A, place.clone()).await);
     assert!(!named(id, 1, ZONE_A, Replica { incarnation: Incarnation(2), ..place.clone() }).await);
-    // A condemned blob still names its chunks: its own way of deletion is under way.
+    // A blob pending deletion still references its chunks, which the deletion job removes.
     world.delete("a", None).await.unwrap();
     assert!(named(id, 1, ZONE_A, place).await);
 }
 
-/// After a zone lost its memory, a walk over all blobs writes down what it lacks (B2), however far at a time.
-pub async fn walks_over_all_blobs_after_a_loss(world: &World<'_>) {
+/// After a zone has lost its data, a scan of all blobs records what it is missing, in steps of any size (B2).
+pub async fn scans_all_blobs_after_a_zone_loses_its_data(world: &World<'_>) {
     let mut ids = Vec::new();
     for number in 0..5 {
         ids.push(commit(world, &format!("k{number}"), world.blob(&[1], &[0, 1, 2])).await.unwrap());
@@ -395,9 +396,9 @@ pub async fn walks_over_all_blobs_after_a_loss(world: &World<'_>) {
     assert!(second > Incarnation(1));
     assert_eq!(view.incarnations(), [Incarnation(1), second, Incarnation(1)]);
     assert!(view.zones[1].rebuild.is_some());
-    // What is written while the walk is under way is right from the start.
+    // A blob that is written during the scan is indexed correctly at once.
     let fresh = commit(world, "fresh", world.blob(&[1], &[0, 2])).await.unwrap();
-    // So is what is changed: the copy in the new life counts, the one in the old life was replaced.
+    // So is a changed blob: the copy in the new incarnation replaces the one in the old.
     let repaired = addition(ids[4], ZONE_B, &[(0, replica(second.0, "again"))]);
     assert_eq!(add(world, world.session, repaired).await, Ok(AddOutcome::Added));
 
@@ -405,12 +406,12 @@ pub async fn walks_over_all_blobs_after_a_loss(world: &World<'_>) {
         let request = AdvanceRebuild { zone: ZONE_B, incarnation, to, limit };
         world.catalog.advance_rebuild(request).await.unwrap()
     };
-    // Of another incarnation: passed over.
+    // A request for another incarnation is ignored.
     assert_eq!(advance(Incarnation(1), None, 100).await.examined, 0);
     let progress = advance(second, None, 2).await;
     assert_eq!((progress.examined, progress.indexed, progress.finished), (2, 2, false));
     assert_eq!(incomplete(world, zones(&[ZONE_B])).await, [ids[0], ids[1], fresh]);
-    // No further than asked.
+    // The scan stops at the requested blob.
     let progress = advance(second, Some(ids[2]), 100).await;
     assert_eq!((progress.examined, progress.finished), (1, false));
     assert_eq!(advance(second, Some(ids[1]), 100).await.examined, 0);
@@ -433,15 +434,15 @@ pub async fn walks_over_all_blobs_after_a_loss(world: &World<'_>) {
     assert_eq!(found, expected);
     assert_eq!(incomplete(world, zones(&[ZONE_A])).await, [without_a]);
     assert!(!found.contains(&dying));
-    // A second loss begins the walk anew.
+    // A second loss restarts the scan.
     let view = world.subject.retire(ZONE_B).await.unwrap();
     assert!(view.zones[1].rebuild.is_some());
     while !advance(view.zones[1].incarnation, None, 3).await.finished {}
     assert_eq!(incomplete(world, zones(&[ZONE_B])).await.len(), 7);
 }
 
-/// A body of more pieces than one commit lets go of is let go of later, and wholly.
-pub async fn lets_go_of_scattered_bodies_in_steps(world: &World<'_>) {
+/// A body with more extents than one commit releases is released completely, in later steps.
+pub async fn releases_scattered_bodies_in_steps(world: &World<'_>) {
     let blobs: Vec<NewBlob> = (0..100).map(|_| world.blob(&[1], &[0, 1, 2])).collect();
     let ids: Vec<BlobId> = blobs.iter().map(|blob| blob.id).collect();
     let request = world.put_request("a", 1, NewContent::Blobs(blobs));
@@ -456,10 +457,10 @@ pub async fn lets_go_of_scattered_bodies_in_steps(world: &World<'_>) {
         etag: super::etag(1),
         checksum: None,
     };
-    // So many crumbs are not shared, and the attempt leaves no reference behind.
+    // This many small extents are not shared, and the attempt leaves no reference behind.
     assert!(matches!(world.catalog.copy_part(copy(1, 0..90)).await, Err(CatalogError::SourceTooScattered)));
     world.catalog.copy_part(copy(1, 30..90)).await.unwrap();
-    // Replacing that part lets go of 60 pieces, and takes 20 others, of which some are the same.
+    // Replacing the part releases 60 extents and references 20, some of them the same.
     world.catalog.copy_part(copy(1, 80..100)).await.unwrap();
     world.reap().await;
     assert_eq!(world.references(ids[30]).await, Some(1));

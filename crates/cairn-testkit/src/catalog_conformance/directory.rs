@@ -14,7 +14,7 @@ use cairn_types::{AccountId, BucketId, CatalogTime, TenantId};
 
 use super::{World, expect_error, expect_refused};
 
-/// Names are unique, ids too, and nothing is removed that something hangs on.
+/// Names and ids are unique, and a tenant or account that still owns something cannot be deleted.
 pub async fn makes_and_removes_tenants_and_accounts(world: &World<'_>) {
     let catalog = &world.catalog;
     let create = |name: &str| catalog.create_tenant(CreateTenant { name: name.parse().unwrap(), uid: Some("uid".to_owned()) });
@@ -43,7 +43,7 @@ pub async fn makes_and_removes_tenants_and_accounts(world: &World<'_>) {
     catalog.delete_tenant(tenant.id).await.unwrap();
     expect_error(catalog.delete_tenant(tenant.id).await, &CatalogError::NotFound("tenant"));
     assert_eq!(catalog.tenant_by_name("team".to_owned()).await, Ok(None));
-    // The name is free, the id is not.
+    // The name can be reused, but the id is not.
     assert_ne!(create("team").await.unwrap().id, tenant.id);
     expect_error(catalog.delete_tenant(world.tenant).await, &CatalogError::InUse("tenant"));
     let tenants = catalog.list_tenants(ListAfter { after: None, limit: 10 }).await.unwrap();
@@ -61,7 +61,7 @@ fn key_request(world: &World<'_>, id: &str) -> CreateAccessKey {
     }
 }
 
-/// Keys are kept with what they open, changed in part, and gone when revoked.
+/// Keys are stored with their grants, can be partly updated, and are gone once revoked.
 pub async fn keeps_access_keys(world: &World<'_>) {
     let catalog = &world.catalog;
     let name = |id: &str| AccessKeyName { access_key_id: id.to_owned() };
@@ -96,13 +96,13 @@ pub async fn keeps_access_keys(world: &World<'_>) {
     assert_eq!(catalog.access_key(name("AKIA1")).await, Ok(None));
     expect_error(catalog.delete_access_key(name("AKIA1")).await, &CatalogError::NotFound("access key"));
     expect_error(catalog.update_access_key(nothing).await, &CatalogError::NotFound("access key"));
-    // No secret shows itself (invariant 7).
+    // `Debug` prints no secret (invariant 7).
     let shown = format!("{:?}", catalog.create_access_key(key_request(world, "AKIA3")).await.unwrap());
     assert!(!shown.contains("sealed"), "{shown}");
 }
 
-/// A tenant has as many buckets as it may have, and one more when it has given one up.
-pub async fn bounds_the_buckets_of_a_tenant(world: &World<'_>) {
+/// A tenant cannot exceed its bucket limit, and deleting a bucket makes room for another.
+pub async fn limits_the_buckets_of_a_tenant(world: &World<'_>) {
     let catalog = &world.catalog;
     let tenant = catalog.create_tenant(CreateTenant { name: "bounded".parse().unwrap(), uid: None }).await.unwrap().id;
     let limit = |buckets_max| catalog.limit_tenant(LimitTenant { tenant, buckets_max });
@@ -123,13 +123,13 @@ pub async fn bounds_the_buckets_of_a_tenant(world: &World<'_>) {
     let made = futures::future::join_all(["one", "two", "three", "four", "five"].map(create)).await;
     assert_eq!(made.iter().filter(|made| made.is_ok()).count(), 2, "{made:?}");
     assert!(made.iter().all(|made| made.is_ok() || made.as_ref() == Err(&full)), "{made:?}");
-    // One that is there is told so, also where there is no room.
+    // An existing bucket is reported as such, even at the limit.
     let there = made.into_iter().flatten().next().unwrap();
     let again = create(there.record.name.as_str()).await;
     expect_error(again, &CatalogError::BucketExists { owner: world.account });
     catalog.delete_bucket(DeleteBucket { bucket: there.id, abort_uploads: false }).await.unwrap();
     create("six").await.unwrap();
-    assert_eq!(limit(Some(1)).await.unwrap().record.buckets_max, Some(1), "what it has stays");
+    assert_eq!(limit(Some(1)).await.unwrap().record.buckets_max, Some(1), "existing buckets stay");
     expect_error(create("seven").await, &full);
     limit(None).await.unwrap();
     create("seven").await.unwrap();
@@ -137,7 +137,7 @@ pub async fn bounds_the_buckets_of_a_tenant(world: &World<'_>) {
     expect_error(catalog.limit_tenant(nobody).await, &CatalogError::NotFound("tenant"));
 }
 
-/// A name is taken within its tenant, and free again, with another id, once its bucket is gone.
+/// A bucket name is unique within its tenant. After a deletion it can be reused, with a new id.
 pub async fn keeps_names_of_buckets_in_their_tenants(world: &World<'_>) {
     let catalog = &world.catalog;
     let request = CreateBucket {
@@ -158,7 +158,7 @@ pub async fn keeps_names_of_buckets_in_their_tenants(world: &World<'_>) {
     assert_eq!(found, elsewhere);
     assert_eq!((found.owner_name.as_str(), found.record.owner), ("tester", world.account));
     assert_eq!(found.record.object_ownership, ObjectOwnership::ObjectWriter);
-    // Whose name was taken has changed nothing.
+    // The rejected request has changed nothing.
     assert_eq!(tags_of(world, world.bucket).await, Ok(Vec::new()));
     assert_eq!(tags_of(world, elsewhere.id).await, Ok(request.tags.clone()));
     catalog.delete_bucket(DeleteBucket { bucket: world.bucket, abort_uploads: false }).await.unwrap();
@@ -172,7 +172,7 @@ pub async fn keeps_names_of_buckets_in_their_tenants(world: &World<'_>) {
     expect_error(catalog.create_bucket(nowhere).await, &CatalogError::NotFound("tenant"));
 }
 
-/// A bucket's body is made where neither tenants nor accounts are known, its name in another catalog (ADR 16).
+/// A bucket's body is created in a catalog without tenants or accounts, and its name in another (ADR 16).
 pub async fn keeps_names_and_bodies_of_buckets_apart(world: &World<'_>) {
     let catalog = &world.catalog;
     let request = CreateBucket {
@@ -188,7 +188,7 @@ pub async fn keeps_names_and_bodies_of_buckets_apart(world: &World<'_>) {
     let body = catalog.create_bucket(request.clone()).await.unwrap();
     let other = catalog.create_bucket(request.clone()).await.unwrap();
     assert_eq!((body.id.database(), other.id.database()), (3, 3));
-    assert_ne!(body.id, other.id, "bodies are told by their ids");
+    assert_ne!(body.id, other.id, "bodies are distinguished by their ids");
     assert_eq!(catalog.bucket(body.id).await, Ok(Some(body.clone())));
     assert_eq!(tags_of(world, body.id).await, Ok(request.tags.clone()));
     assert_eq!(catalog.bucket_by_name(TenantId(999), request.name.clone()).await, Ok(None));
@@ -202,7 +202,7 @@ pub async fn keeps_names_and_bodies_of_buckets_apart(world: &World<'_>) {
         catalog.create_bucket(CreateBucket { tenant: TenantId(999), ..named.clone() }).await,
         &CatalogError::NotFound("tenant"),
     );
-    // To one that is here, or that the first catalog would keep itself.
+    // A name cannot point to a bucket in this catalog, or to one of the first database.
     for wrong in [body.id, world.bucket, BucketId(1 << 40)] {
         expect_refused(catalog.create_bucket(CreateBucket { part: BucketPart::Name(wrong), ..named.clone() }).await);
     }
@@ -210,7 +210,7 @@ pub async fn keeps_names_and_bodies_of_buckets_apart(world: &World<'_>) {
     assert_eq!((name.id, name.owner_name.as_str()), (id, "tester"));
     assert_eq!(catalog.bucket_by_name(world.tenant, named.name.clone()).await, Ok(Some(name)));
     expect_error(catalog.create_bucket(named.clone()).await, &CatalogError::BucketExists { owner: world.account });
-    // The body of another bucket of that name goes without it.
+    // Deleting the body of another bucket with the same name leaves the name alone.
     let delete = |bucket| catalog.delete_bucket(DeleteBucket { bucket, abort_uploads: true });
     delete(body.id).await.unwrap();
     assert!(catalog.bucket_by_name(world.tenant, named.name.clone()).await.unwrap().is_some());
@@ -219,7 +219,7 @@ pub async fn keeps_names_and_bodies_of_buckets_apart(world: &World<'_>) {
     assert!(catalog.bucket(other.id).await.unwrap().is_some());
 }
 
-/// A bucket goes only when no version and no delete marker is in it.
+/// A bucket can be deleted only if it has no versions and no delete markers.
 pub async fn removes_empty_buckets_only(world: &World<'_>) {
     let delete = |bucket| world.catalog.delete_bucket(DeleteBucket { bucket, abort_uploads: true });
     world.put("a", 1, "x").await;
@@ -238,7 +238,7 @@ pub async fn removes_empty_buckets_only(world: &World<'_>) {
             expect_error(delete(world.bucket).await, &CatalogError::BucketNotEmpty);
         }
     }
-    // The neighbours' rows are not this bucket's.
+    // The rows of adjacent buckets do not count.
     let neighbour = world.in_bucket(world.make_bucket("neighbour", Versioning::Enabled).await);
     neighbour.put("a", 1, "x").await;
     neighbour.delete("b", None).await.unwrap();
@@ -248,7 +248,7 @@ pub async fn removes_empty_buckets_only(world: &World<'_>) {
     assert_eq!(neighbour.version_names().await, ["a 1*", "b marker*"]);
 }
 
-/// Pages in order, from anywhere.
+/// Listings are ordered and can resume anywhere.
 pub async fn lists_buckets_and_keys(world: &World<'_>) {
     for name in ["zoo", "abc", "abd", "b.c"] {
         world.make_bucket(name, Versioning::Unversioned).await;
@@ -285,8 +285,8 @@ pub async fn lists_buckets_and_keys(world: &World<'_>) {
     expect_error(world.catalog.delete_account(other).await, &CatalogError::InUse("account"));
 }
 
-/// The epoch rises with every change that a cache must hear of, and with no other (R3).
-pub async fn tells_when_settings_change(world: &World<'_>) {
+/// The epoch rises with every change that a cache must see, and with no other (R3).
+pub async fn raises_the_epoch_when_settings_change(world: &World<'_>) {
     let catalog = &world.catalog;
     let mut last = catalog.settings_epoch().await.unwrap();
     let mut rose = async |expected: bool, what: &str| {
@@ -345,7 +345,7 @@ pub(super) fn cors_rule() -> CorsRule {
     }
 }
 
-/// Tags and rules of CORS are each bucket's own, and gone with it.
+/// Tags and CORS rules belong to one bucket and are deleted with it.
 pub async fn keeps_settings_of_buckets(world: &World<'_>) {
     let catalog = &world.catalog;
     let set = |bucket, setting| catalog.configure_bucket(ConfigureBucket { bucket, setting });
@@ -364,7 +364,7 @@ pub async fn keeps_settings_of_buckets(world: &World<'_>) {
     set(world.bucket, BucketSetting::Config(KindChange::delete::<CorsRecord>())).await.unwrap();
     assert_eq!(catalog.bucket(world.bucket).await.unwrap().unwrap().config.get::<CorsRecord>(), Ok(None));
     assert_eq!(tags_of(world, world.bucket).await, Ok(tags));
-    // A new bucket is told that it blocks all, and has controls; what is deleted stays so.
+    // A new bucket blocks all public access and has ownership controls. A deleted setting stays deleted.
     let of = async |bucket| {
         let record = catalog.bucket(bucket).await.unwrap().unwrap().record;
         (record.public_access_block, record.object_ownership)
@@ -378,7 +378,7 @@ pub async fn keeps_settings_of_buckets(world: &World<'_>) {
     set(world.bucket, BucketSetting::ObjectOwnership(ObjectOwnership::BucketOwnerPreferred)).await.unwrap();
     assert_eq!(of(world.bucket).await, (None, ObjectOwnership::BucketOwnerPreferred));
     assert_eq!(of(other).await, (Some(PublicAccessBlock::ALL), ObjectOwnership::BucketOwnerEnforced));
-    // They go with the bucket: the suite's checker of rows would find them.
+    // They are deleted with the bucket, or the row invariants would report them.
     set(other, BucketSetting::Config(KindChange::put(&cors))).await.unwrap();
     set(other, put_tags(&[("a".to_owned(), String::new())])).await.unwrap();
     catalog.delete_bucket(DeleteBucket { bucket: other, abort_uploads: true }).await.unwrap();

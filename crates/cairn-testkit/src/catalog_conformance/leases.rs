@@ -1,4 +1,4 @@
-//! Background work that one gateway does for all.
+//! Leases on background jobs, which one gateway runs for all.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use cairn_types::SessionId;
 
 use super::{World, expect_error, expect_refused};
 
-/// Longer than any machine stands still.
+/// Longer than any pause of the test machine.
 const SILENT_FOR: Duration = Duration::from_mins(10);
 
 fn take(name: &str, session: SessionId) -> TakeLease {
@@ -18,19 +18,19 @@ async fn another(world: &World<'_>) -> SessionId {
     world.catalog.open_session(OpenSession { gateway: "another".to_owned() }).await.unwrap()
 }
 
-/// One gateway has a lease for as long as it is heard of, and whoever has it next can be told from it.
-pub async fn are_held_by_one_for_as_long_as_it_is_heard_of(world: &World<'_>) {
+/// A gateway keeps its lease while it sends heartbeats, and the next holder gets a different token.
+pub async fn are_held_while_their_session_sends_heartbeats(world: &World<'_>) {
     let (catalog, one, other) = (&world.catalog, world.session, another(world).await);
     let first = catalog.take_lease(take("repair", one)).await.unwrap();
     assert_eq!(first.session, one);
-    assert_eq!(catalog.take_lease(take("repair", one)).await.unwrap(), first, "taken again, it is the same");
+    assert_eq!(catalog.take_lease(take("repair", one)).await.unwrap(), first, "the holder keeps the same lease");
     assert_eq!(catalog.take_lease(take("repair", other)).await.unwrap(), first, "it is held");
     let elsewhere = catalog.take_lease(take("reap", other)).await.unwrap();
-    assert_eq!(elsewhere.session, other, "another lease is another one");
+    assert_eq!(elsewhere.session, other, "leases are independent");
     let listed = catalog.leases().await.unwrap();
     assert_eq!(listed, [("reap".to_owned(), elsewhere), ("repair".to_owned(), first)]);
 
-    // The session's heartbeat alone keeps it, however long.
+    // The session's heartbeat alone keeps the lease indefinitely.
     for _ in 0..3 {
         world.subject.pass(SILENT_FOR * 3 / 4).await;
         assert!(catalog.heartbeat_session(one).await.unwrap());
@@ -43,18 +43,18 @@ pub async fn are_held_by_one_for_as_long_as_it_is_heard_of(world: &World<'_>) {
     let second = catalog.take_lease(take("repair", other)).await.unwrap();
     assert_eq!(second.session, other);
     assert!(second.token > first.token && second.since > first.since, "{second:?} follows {first:?}");
-    // The first one was only stopped, and comes back.
+    // The first gateway was only paused, and resumes.
     assert!(catalog.heartbeat_session(one).await.unwrap());
     assert_eq!(catalog.take_lease(take("repair", one)).await.unwrap(), second, "it has lost it");
     catalog.release_lease(ReleaseLease { name: "repair".to_owned(), session: one }).await.unwrap();
-    assert_eq!(catalog.take_lease(take("repair", one)).await.unwrap(), second, "only the holder gives it back");
+    assert_eq!(catalog.take_lease(take("repair", one)).await.unwrap(), second, "only the holder can release it");
     catalog.release_lease(ReleaseLease { name: "repair".to_owned(), session: other }).await.unwrap();
     let third = catalog.take_lease(take("repair", one)).await.unwrap();
     assert!(third.session == one && third.token > second.token);
 }
 
-/// A closed session holds nothing and takes nothing.
-pub async fn go_with_their_session(world: &World<'_>) {
+/// A closed session holds no lease and cannot acquire one.
+pub async fn end_with_their_session(world: &World<'_>) {
     let (catalog, one, other) = (&world.catalog, world.session, another(world).await);
     let first = catalog.take_lease(take("collect", other)).await.unwrap();
     catalog.close_session(other).await.unwrap();

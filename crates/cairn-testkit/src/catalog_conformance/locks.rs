@@ -1,4 +1,4 @@
-//! What may not be removed (Object Lock, K3), and what may not come in (quotas).
+//! Object Lock (K3), quotas and the trash.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use super::{World, attributes, etag, expect_error, key};
 
 const DAY: Duration = Duration::from_hours(24);
 
-/// For so many days by default.
+/// A default retention of this many days.
 fn by_default(mode: RetentionMode, days: u32) -> LockConfiguration {
     LockConfiguration { default_retention: Some(DefaultRetention { mode, period: RetentionPeriod::Days(days) }) }
 }
@@ -58,8 +58,8 @@ fn is_locked<T: std::fmt::Debug>(result: CatalogResult<T>) {
     }
 }
 
-/// What a bucket retains by default stays for as long as that, whoever asks, however it came in, and goes afterwards.
-pub async fn keeps_what_is_retained_until_its_time(world: &World<'_>) {
+/// A bucket's default retention protects every version for its duration, however the version was written, and no longer.
+pub async fn keeps_locked_versions_until_their_retention_ends(world: &World<'_>) {
     let world = world.in_bucket(make_bucket(world, by_default(RetentionMode::Compliance, 1)).await);
     let first = world.put("a", 1, "first").await;
     let blobs = world.put_blobs("b", 2, &[100]).await.0;
@@ -80,7 +80,7 @@ pub async fn keeps_what_is_retained_until_its_time(world: &World<'_>) {
         assert_eq!(mode, RetentionMode::Compliance);
         assert!(until.since(now) <= DAY && until > now.after(DAY / 2), "{name} until {until:?}, and it is {now:?}");
     }
-    // Another version, and a delete marker on top, take nothing away.
+    // A newer version and a delete marker remove nothing.
     world.put("a", 4, "second").await;
     assert!(world.delete("a", None).await.unwrap().is_delete_marker);
     let before = world.version_names().await;
@@ -98,7 +98,7 @@ pub async fn keeps_what_is_retained_until_its_time(world: &World<'_>) {
     for outcome in world.catalog.delete_versions(request).await.unwrap() {
         is_locked(outcome);
     }
-    assert_eq!(world.version_names().await, before, "what was refused changed something");
+    assert_eq!(world.version_names().await, before, "a rejected request changed something");
     world.subject.pass(DAY + Duration::from_secs(1)).await;
     for (name, written) in all {
         assert!(delete(&world, name, written.version_id, false).await.unwrap().changed, "{name}");
@@ -136,8 +136,8 @@ async fn upload(world: &World<'_>, name: &str) -> CatalogResult<Written> {
     world.catalog.complete_upload(request).await
 }
 
-/// Retentions may be made longer by everybody, and in governance mode shorter by who bypasses it; a legal hold holds whoever asks.
-pub async fn judges_changes_of_locks(world: &World<'_>) {
+/// A retention can always be extended, and in governance mode shortened with a bypass. A legal hold cannot be bypassed.
+pub async fn validates_changes_of_locks(world: &World<'_>) {
     let retention =
         |mode, until| VersionChange::Retention { retention: Some(Retention { mode, until }), bypasses_governance: false };
     expect_error(change(world, "a", VersionChange::LegalHold(true)).await, &CatalogError::NoSuchKey);
@@ -174,7 +174,7 @@ pub async fn judges_changes_of_locks(world: &World<'_>) {
     assert_eq!(lock_of(&world, "a").await, Some(held));
     assert!(delete(&world, "a", written.version_id, true).await.unwrap().changed);
 
-    // What is locked keeps versions for ever, and only what keeps versions is locked.
+    // Object Lock requires versioning, which then cannot be suspended.
     let suspend = SetVersioning { bucket: world.bucket, versioning: Versioning::Suspended };
     assert!(matches!(world.catalog.set_versioning(suspend).await, Err(CatalogError::BucketState(_))));
     let plain = world.make_bucket("plain", Versioning::Suspended).await;
@@ -189,7 +189,7 @@ pub async fn judges_changes_of_locks(world: &World<'_>) {
     is_locked(delete(&world, "a", after.version_id, false).await);
 }
 
-/// A bucket takes what its quota allows, to the byte, and gives back whatever it has.
+/// A bucket accepts exactly what its quota allows, and deletions always succeed.
 pub async fn takes_no_more_than_the_quota(world: &World<'_>) {
     let set = async |objects, bytes| {
         let setting = BucketSetting::Quota(Quota { objects, bytes });
@@ -214,7 +214,7 @@ pub async fn takes_no_more_than_the_quota(world: &World<'_>) {
     let large = world.put_request("b", 2, NewContent::Blobs(vec![world.blob(&[900], &[0, 1, 2])]));
     expect_error(world.catalog.put_version(large).await, &full);
 
-    // Versions that are kept count, too; what becomes current again is nothing new.
+    // Noncurrent versions count too, and a version that becomes current again is not new.
     set(Some(2), None).await;
     world.set_versioning(Versioning::Enabled).await;
     put("b", 500).await.unwrap();
@@ -229,8 +229,9 @@ pub async fn takes_no_more_than_the_quota(world: &World<'_>) {
     put("f", 2000).await.unwrap();
 }
 
-/// A bucket in the trash gives its name up and comes back with what it held; while something in it may be retained it stays where it is.
-pub async fn has_a_bucket_back_from_the_trash(world: &World<'_>) {
+/// A bucket in the trash frees its name and is restored with its contents. It cannot be moved there while a version may be
+/// locked.
+pub async fn restores_a_bucket_from_the_trash(world: &World<'_>) {
     let catalog = &world.catalog;
     let written = world.put("a", 1, "kept").await;
     let trashed = catalog.trash_bucket(world.bucket).await.unwrap();
@@ -244,7 +245,7 @@ pub async fn has_a_bucket_back_from_the_trash(world: &World<'_>) {
     expect_error(catalog.put_version(late).await, &CatalogError::NoSuchBucket);
     let late = world.put_request("b", 2, NewContent::Blobs(vec![world.blob(&[10], &[0, 1, 2])]));
     expect_error(catalog.put_version(late).await, &CatalogError::NoSuchBucket);
-    // A gateway may know it by its name for a moment.
+    // A gateway's cache may briefly still resolve the name.
     expect_error(world.delete("a", None).await, &CatalogError::NoSuchBucket);
     let target = DeleteTarget { key: key("a"), version_id: None, condition: WriteCondition::None, bypasses_governance: false };
     let several = DeleteVersions { bucket: world.bucket, targets: vec![target] };

@@ -1,19 +1,19 @@
-//! What every [`Catalog`] must do, as one suite.
+//! The conformance suite for every [`Catalog`].
 //!
-//! An engine's own tests give [`run_all`] a way to make empty catalogs; each test gets one of its own. Nothing is skipped. The tests are
-//! public one by one, so that an engine under trouble can run a single one. [`random::agrees_with_the_reference`] compares an engine with
-//! [`reference::ReferenceBucket`] over any sequence of operations.
+//! A backend's tests pass [`run_all`] a factory of empty catalogs, and each test gets a new one. Nothing is skipped. Each test is
+//! public, so that a backend can run it alone with injected faults. [`random::agrees_with_the_reference`] compares random
+//! sequences of operations with a reference model.
 
 pub mod blobs;
 pub mod directory;
-pub mod forgetting;
 pub mod leases;
 pub mod locks;
-pub mod moving;
+pub mod migration;
 pub mod notes;
 pub mod objects;
 pub mod random;
 pub mod reference;
+pub mod restore;
 pub mod upgrade;
 pub mod uploads;
 
@@ -41,13 +41,14 @@ use self::reference::{Content, Piece};
 pub trait Subject: Send + Sync {
     /// The catalog.
     fn catalog(&self) -> Arc<dyn Catalog>;
-    /// Lets catalog time pass.
+    /// Advances catalog time.
     fn pass(&self, duration: Duration) -> BoxFuture<'_, ()>;
-    /// Whether [`cairn_catalog::ChunkCatalog::retire_incarnation`] begins new lives. Engines whose log alone may do that (L7) refuse it.
+    /// Whether [`cairn_catalog::ChunkCatalog::retire_incarnation`] starts new incarnations. In the embedded backend only the log
+    /// may do that (L7).
     fn begins_lives_on_request(&self) -> bool {
         true
     }
-    /// Begins a zone's new life, and returns once the zone lives it. Which number it has is the engine's to say.
+    /// Starts a zone's next incarnation and returns once it is active. The backend chooses its number.
     fn retire(&self, zone: ZoneIndex) -> BoxFuture<'_, CatalogResult<ZoneView>> {
         Box::pin(async move {
             let catalog = self.catalog();
@@ -61,13 +62,13 @@ pub trait Subject: Send + Sync {
                 .await
         })
     }
-    /// The test is over: judges what is left, and lets go of it.
+    /// Checks the final state and releases the catalog.
     fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }
 }
 
-/// Makes an empty catalog.
+/// Creates an empty catalog.
 pub type Make = dyn Fn() -> BoxFuture<'static, Box<dyn Subject>> + Send + Sync;
 
 macro_rules! run {
@@ -81,16 +82,16 @@ macro_rules! run {
     };
 }
 
-/// Runs the whole suite, each test on an empty catalog. Panics with words at the first thing that is wrong.
+/// Runs the whole suite, each test on an empty catalog. Panics at the first failure.
 pub async fn run_all(make: &Make) {
     run! { make;
         objects::keeps_one_version_while_unversioned;
         objects::keeps_every_version_while_enabled;
         objects::replaces_the_null_version_while_suspended;
         objects::promotes_the_next_version;
-        objects::judges_conditions_in_the_commit;
+        objects::evaluates_conditions_in_the_commit;
         objects::lets_one_of_many_racing_writers_win;
-        objects::deletes_many_each_by_itself;
+        objects::deletes_several_independently;
         objects::copies_by_reference;
         objects::refuses_a_copy_of_what_has_changed;
         objects::copies_a_key_onto_itself;
@@ -112,37 +113,37 @@ pub async fn run_all(make: &Make) {
         uploads::keeps_objects_of_ten_thousand_parts;
         blobs::refuses_closed_sessions;
         blobs::closes_silent_sessions;
-        leases::are_held_by_one_for_as_long_as_it_is_heard_of;
-        forgetting::collects_nothing_until_somebody_has_looked;
-        leases::go_with_their_session;
-        locks::keeps_what_is_retained_until_its_time;
-        locks::judges_changes_of_locks;
+        leases::are_held_while_their_session_sends_heartbeats;
+        restore::collects_nothing_until_a_review;
+        leases::end_with_their_session;
+        locks::keeps_locked_versions_until_their_retention_ends;
+        locks::validates_changes_of_locks;
         locks::takes_no_more_than_the_quota;
-        locks::has_a_bucket_back_from_the_trash;
-        notes::change_only_from_what_was_read;
-        notes::have_bounds;
-        moving::rows_are_given_whole_and_in_order;
-        moving::rows_are_taken_as_they_are;
-        moving::nothing_changes_while_it_stands_still;
+        locks::restores_a_bucket_from_the_trash;
+        notes::change_only_by_compare_and_swap;
+        notes::have_size_limits;
+        migration::rows_are_exported_completely_and_in_order;
+        migration::rows_are_imported_unchanged;
+        migration::nothing_changes_during_a_write_freeze;
         blobs::counts_only_current_incarnations;
         blobs::refuses_impossible_blobs;
-        blobs::writes_down_what_is_missing;
+        blobs::indexes_under_replicated_blobs;
         blobs::adds_locators_once;
-        blobs::takes_damaged_places_off_but_never_the_last;
-        blobs::moves_places_within_a_zone;
-        blobs::condemns_and_forgets;
-        blobs::names_chunks_by_their_very_places;
-        blobs::walks_over_all_blobs_after_a_loss;
-        blobs::lets_go_of_scattered_bodies_in_steps;
+        blobs::clears_corrupt_locators_but_never_the_last;
+        blobs::moves_locators_within_a_zone;
+        blobs::deletes_unreferenced_blobs_after_the_grace_period;
+        blobs::references_chunks_by_their_exact_locators;
+        blobs::scans_all_blobs_after_a_zone_loses_its_data;
+        blobs::releases_scattered_bodies_in_steps;
         directory::makes_and_removes_tenants_and_accounts;
         directory::keeps_access_keys;
         directory::keeps_names_of_buckets_in_their_tenants;
-        directory::bounds_the_buckets_of_a_tenant;
+        directory::limits_the_buckets_of_a_tenant;
         directory::keeps_names_and_bodies_of_buckets_apart;
         directory::removes_empty_buckets_only;
         directory::lists_buckets_and_keys;
         directory::keeps_settings_of_buckets;
-        directory::tells_when_settings_change;
+        directory::raises_the_epoch_when_settings_change;
         upgrade::writes_format_1_until_finalized;
         upgrade::moves_tags_and_cors_when_they_are_next_written;
         upgrade::keeps_a_new_kind_of_bucket_configuration;
@@ -157,7 +158,7 @@ pub async fn run_all(make: &Make) {
 
 /// A catalog with a tenant, an account, a bucket, three zones of incarnation 1 and an open session.
 pub struct World<'a> {
-    /// Lets time pass.
+    /// Controls the catalog's time and zones.
     pub subject: &'a dyn Subject,
     /// The catalog.
     pub catalog: Arc<dyn Catalog>,
@@ -175,13 +176,13 @@ pub struct World<'a> {
 /// A key from a literal.
 ///
 /// # Panics
-/// When it is not one.
+/// If the key is invalid.
 #[must_use]
 pub fn key(text: &str) -> ObjectKey {
     text.parse().expect("a key")
 }
 
-/// An entity tag that differs for different numbers.
+/// An ETag that is distinct for each number.
 #[must_use]
 pub fn etag(number: u64) -> ETag {
     let mut digest = [0; 16];
@@ -189,17 +190,17 @@ pub fn etag(number: u64) -> ETag {
     ETag::of_bytes(digest)
 }
 
-/// A place for a chunk that differs for different texts.
+/// A chunk location that is distinct for each text.
 ///
 /// # Panics
-/// When the text is too long.
+/// If the text is too long.
 #[must_use]
 pub fn replica(incarnation: u64, text: &str) -> Replica {
     let locator = Locator::new(Bytes::copy_from_slice(text.as_bytes())).expect("a locator");
     Replica { incarnation: Incarnation(incarnation), locator }
 }
 
-/// Attributes that tell one write from another.
+/// Attributes that are distinct for each number.
 #[must_use]
 pub fn attributes(number: u64) -> VersionAttributes {
     VersionAttributes {
@@ -216,7 +217,7 @@ impl<'a> World<'a> {
     /// Prepares an empty catalog.
     ///
     /// # Panics
-    /// When it cannot.
+    /// If the catalog fails.
     pub async fn new(subject: &'a dyn Subject) -> Self {
         let catalog = subject.catalog();
         let tenant = CreateTenant { name: "default".parse().expect("a name"), uid: None };
@@ -224,7 +225,7 @@ impl<'a> World<'a> {
         let account = AccountId([7; 32]);
         let request = CreateAccount { id: account, tenant, name: "tester".to_owned() };
         catalog.create_account(request).await.expect("an account");
-        // An engine with a log of its own has formed its zones already.
+        // The embedded backend has already initialized its zones.
         if subject.begins_lives_on_request() {
             for zone in ZoneIndex::ALL {
                 let first = RetireIncarnation { zone, incarnation: Incarnation(1), spares_last_copies: false };
@@ -239,16 +240,16 @@ impl<'a> World<'a> {
         world
     }
 
-    /// The same world, with another bucket in the first one's place.
+    /// The same world with another bucket.
     #[must_use]
     pub fn in_bucket(&self, bucket: BucketId) -> Self {
         Self { bucket, catalog: self.catalog.clone(), next_blob: self.next_blob.clone(), ..*self }
     }
 
-    /// A new bucket.
+    /// Creates a bucket.
     ///
     /// # Panics
-    /// When it cannot be made.
+    /// If the catalog fails.
     pub async fn make_bucket(&self, name: &str, versioning: Versioning) -> BucketId {
         let request = CreateBucket {
             tenant: self.tenant,
@@ -263,13 +264,13 @@ impl<'a> World<'a> {
         self.catalog.create_bucket(request).await.expect("a bucket").id
     }
 
-    /// A name for a new blob.
+    /// A new blob id.
     pub fn blob_id(&self) -> BlobId {
         let counter = self.next_blob.fetch_add(1, Ordering::SeqCst);
         BlobId { session: self.session, counter }
     }
 
-    /// A blob of these chunks that zones of incarnation 1 have confirmed.
+    /// A blob with chunks of these lengths, stored in incarnation 1 of these zones.
     pub fn blob(&self, lengths: &[u32], zones: &[u8]) -> NewBlob {
         let id = self.blob_id();
         let mut chunks = Vec::new();
@@ -284,7 +285,7 @@ impl<'a> World<'a> {
         NewBlob { id, content }
     }
 
-    /// A request to write these bytes into the first bucket.
+    /// A request to write this content to the world's bucket.
     pub fn put_request(&self, name: &str, number: u64, content: NewContent) -> PutVersion {
         PutVersion {
             session: self.session,
@@ -296,19 +297,19 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Writes a short text; the number goes into the attributes.
+    /// Writes a short text, with attributes derived from `number`.
     ///
     /// # Panics
-    /// When it is refused.
+    /// If the write is rejected.
     pub async fn put(&self, name: &str, number: u64, text: &'static str) -> Written {
         let request = self.put_request(name, number, NewContent::Inline(Bytes::from_static(text.as_bytes())));
         self.catalog.put_version(request).await.expect("a write")
     }
 
-    /// Writes blobs that all zones have.
+    /// Writes fully replicated blobs.
     ///
     /// # Panics
-    /// When it is refused.
+    /// If the write is rejected.
     pub async fn put_blobs(&self, name: &str, number: u64, lengths: &[u32]) -> (Written, BlobId) {
         let blob = self.blob(lengths, &[0, 1, 2]);
         let id = blob.id;
@@ -316,22 +317,22 @@ impl<'a> World<'a> {
         (self.catalog.put_version(request).await.expect("a write"), id)
     }
 
-    /// Looks a version of the first bucket up.
+    /// Reads a version's record.
     pub async fn get(&self, name: &str, version_id: Option<VersionId>) -> CatalogResult<FoundVersion> {
         let request = GetVersion { bucket: self.bucket, key: key(name), version_id, part_number: None, with_content: true };
         self.catalog.get_version(request).await
     }
 
-    /// The bytes of a version of the first bucket.
+    /// Reads a version's content.
     pub async fn read(&self, name: &str, version_id: Option<VersionId>) -> CatalogResult<Content> {
         let found = self.get(name, version_id).await?;
         self.content_of(found).await
     }
 
-    /// The bytes of a version that was found.
+    /// The content of a version that has been read.
     ///
     /// # Panics
-    /// When blobs that it names are not given with it.
+    /// If a referenced blob was not returned with it.
     pub async fn content_of(&self, found: FoundVersion) -> CatalogResult<Content> {
         let mut content = Content::default();
         let mut append = |extents: &[Extent], inline: &[Bytes], known: &dyn Fn(BlobId) -> bool| {
@@ -344,7 +345,7 @@ impl<'a> World<'a> {
                         Piece::Bytes(bytes.to_vec())
                     }
                     Extent::Blob { id, offset, length } => {
-                        assert!(known(*id), "blob {id:?} comes with the extents that name it");
+                        assert!(known(*id), "blob {id:?} must be returned with the extents that reference it");
                         Piece::Blob { id: *id, offset: *offset, length: *length }
                     }
                 });
@@ -358,7 +359,7 @@ impl<'a> World<'a> {
             FoundContent::Manifest(manifest) => {
                 let mut ordinal = 0;
                 loop {
-                    // Small pages, so that paging is used.
+                    // Small pages exercise paging.
                     let from = ManifestPosition::Ordinal(ordinal);
                     let page =
                         self.catalog.manifest_parts(ManifestParts { manifest, from, limit: 2, with_content: true }).await?;
@@ -378,25 +379,25 @@ impl<'a> World<'a> {
         Ok(content)
     }
 
-    /// Deletes in the first bucket.
+    /// Deletes a key or version.
     pub async fn delete(&self, name: &str, version_id: Option<VersionId>) -> CatalogResult<Deleted> {
         let target = DeleteTarget { key: key(name), version_id, condition: WriteCondition::None, bypasses_governance: false };
         self.catalog.delete_version(DeleteVersion { bucket: self.bucket, target }).await
     }
 
-    /// Enables or suspends versioning of the first bucket.
+    /// Enables or suspends versioning.
     ///
     /// # Panics
-    /// When it is refused.
+    /// If the request is rejected.
     pub async fn set_versioning(&self, versioning: Versioning) {
         let request = cairn_catalog::SetVersioning { bucket: self.bucket, versioning };
         self.catalog.set_versioning(request).await.expect("the versioning");
     }
 
-    /// What a listing of all of the first bucket's current versions shows.
+    /// Lists all current versions.
     ///
     /// # Panics
-    /// When it fails.
+    /// If the listing fails.
     pub async fn object_names(&self, prefix: &str, delimiter: Option<&str>) -> Vec<String> {
         let request = ListObjects { scope: self.scope(prefix, delimiter, 1000), after: None };
         let page = self.catalog.list_objects(request).await.expect("a listing");
@@ -404,10 +405,10 @@ impl<'a> World<'a> {
         names(&page.entries, |object| object.key.to_string())
     }
 
-    /// All of the first bucket's versions: `key etag`, `key marker`, with a `*` behind the newest.
+    /// Lists all versions as `key etag` or `key marker`, with a `*` after the newest.
     ///
     /// # Panics
-    /// When it fails.
+    /// If the listing fails.
     pub async fn version_names(&self) -> Vec<String> {
         let request = ListVersions { scope: self.scope("", None, 1000), after: None };
         let page = self.catalog.list_versions(request).await.expect("a listing");
@@ -425,20 +426,20 @@ impl<'a> World<'a> {
         })
     }
 
-    /// The scope of a listing of the first bucket.
+    /// The scope of a listing of the world's bucket.
     pub fn scope(&self, prefix: &str, delimiter: Option<&str>, limit: u32) -> ListScope {
         ListScope { bucket: self.bucket, prefix: prefix.to_owned(), delimiter: delimiter.map(str::to_owned), limit }
     }
 
-    /// A version of the first bucket as the source of a copy.
+    /// A written version as the source of a copy.
     pub fn source(&self, name: &str, written: &Written) -> SourceVersion {
         SourceVersion { bucket: self.bucket, key: key(name), version_id: written.version_id, sequence: written.sequence }
     }
 
-    /// How often a blob is referred to; `None` when it is condemned or not known.
+    /// A blob's reference count; `None` if it is pending deletion or unknown.
     ///
     /// # Panics
-    /// When the catalog fails.
+    /// If the catalog fails.
     pub async fn references(&self, id: BlobId) -> Option<u64> {
         let found = self.catalog.blobs(vec![id]).await.expect("blobs");
         let (_, blob) = found.into_iter().next().flatten()?;
@@ -446,13 +447,13 @@ impl<'a> World<'a> {
         blob.condemned.is_none().then_some(blob.references)
     }
 
-    /// Takes everything apart that nothing refers to any more, however many rounds it takes.
+    /// Releases all unreferenced parts.
     ///
     /// # Panics
-    /// When it never ends.
+    /// If that does not finish.
     pub async fn reap(&self) {
         for _ in 0..10_000 {
-            // Few at a time, so that going on is used.
+            // A small limit exercises resuming.
             if !self.catalog.reap(cairn_catalog::Reap { limit: 3 }).await.expect("a round of reaping").more {
                 return;
             }
@@ -461,7 +462,7 @@ impl<'a> World<'a> {
     }
 }
 
-/// The entries of a page, prefixes with dots behind them.
+/// The entries of a page, with dots after common prefixes.
 pub fn names<T>(entries: &[ListEntry<T>], name: impl Fn(&T) -> String) -> Vec<String> {
     entries
         .iter()
@@ -472,19 +473,19 @@ pub fn names<T>(entries: &[ListEntry<T>], name: impl Fn(&T) -> String) -> Vec<St
         .collect()
 }
 
-/// That a result is this error.
+/// Asserts that a result is this error.
 ///
 /// # Panics
-/// When it is not.
+/// If it is not.
 #[track_caller]
 pub fn expect_error<T: std::fmt::Debug>(result: CatalogResult<T>, expected: &CatalogError) {
     assert_eq!(result.expect_err("an error").to_string(), expected.to_string());
 }
 
-/// That a request was refused as impossible.
+/// Asserts that a request was refused as invalid.
 ///
 /// # Panics
-/// When it was not.
+/// If it was not.
 #[track_caller]
 pub fn expect_refused<T: std::fmt::Debug>(result: CatalogResult<T>) {
     match result {

@@ -9,19 +9,19 @@ fn save(name: &str, revision: u64, text: &'static [u8]) -> SaveNote {
     SaveNote { name: name.to_owned(), revision, text: Bytes::from_static(text) }
 }
 
-/// Of two that read the same, one saves; the other learns that it has to read again.
-pub async fn change_only_from_what_was_read(world: &World<'_>) {
+/// Of two writers that read the same revision, one succeeds and the other must read again.
+pub async fn change_only_by_compare_and_swap(world: &World<'_>) {
     let catalog = &world.catalog;
     assert_eq!(catalog.note("store".to_owned()).await, Ok(None));
-    assert_eq!(catalog.save_note(save("store", 1, b"late")).await, Ok(false), "there is none that this could follow");
+    assert_eq!(catalog.save_note(save("store", 1, b"late")).await, Ok(false), "the note does not exist yet");
     assert_eq!(catalog.save_note(save("store", 0, b"first")).await, Ok(true));
     assert_eq!(catalog.save_note(save("store", 0, b"second")).await, Ok(false));
     let found = catalog.note("store".to_owned()).await.unwrap();
     assert_eq!(found, Some(FoundNote { revision: 1, text: Bytes::from_static(b"first") }));
     assert_eq!(catalog.save_note(save("store", 1, b"")).await, Ok(true));
     let found = catalog.note("store".to_owned()).await.unwrap();
-    assert_eq!(found, Some(FoundNote { revision: 2, text: Bytes::new() }), "an empty one is one");
-    assert_eq!(catalog.note("stor".to_owned()).await, Ok(None), "each name is another note");
+    assert_eq!(found, Some(FoundNote { revision: 2, text: Bytes::new() }), "an empty note exists");
+    assert_eq!(catalog.note("stor".to_owned()).await, Ok(None), "names must match exactly");
 
     let racing = (0..16_u8).map(|writer| {
         let note = SaveNote { name: "race".to_owned(), revision: 0, text: Bytes::copy_from_slice(&[writer]) };
@@ -32,8 +32,8 @@ pub async fn change_only_from_what_was_read(world: &World<'_>) {
     assert_eq!(catalog.note("race".to_owned()).await.unwrap().unwrap().revision, 1);
 }
 
-/// What cannot be kept is refused, and the longest is kept as it is.
-pub async fn have_bounds(world: &World<'_>) {
+/// Oversized notes are refused, and one of the maximum size is stored unchanged.
+pub async fn have_size_limits(world: &World<'_>) {
     let catalog = &world.catalog;
     expect_refused(catalog.save_note(save("", 0, b"x")).await);
     expect_refused(catalog.save_note(save(&"x".repeat(NOTE_NAME_LENGTH_MAX + 1), 0, b"x")).await);

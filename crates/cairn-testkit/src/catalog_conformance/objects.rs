@@ -1,4 +1,4 @@
-//! Versions of keys.
+//! Object versions.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use cairn_types::{BucketId, Checksum, ChecksumAlgorithm, VersionId};
 use super::reference::{Content, Piece};
 use super::{World, attributes, etag, expect_error, expect_refused, key};
 
-/// A bucket that never kept versions has one per key, called `null`.
+/// A bucket that was never versioned has one `null` version for each key.
 pub async fn keeps_one_version_while_unversioned(world: &World<'_>) {
     expect_error(world.get("a", None).await, &CatalogError::NoSuchKey);
     let first = world.put("a", 1, "one").await;
@@ -27,14 +27,14 @@ pub async fn keeps_one_version_while_unversioned(world: &World<'_>) {
     let deleted = world.delete("a", None).await.unwrap();
     assert_eq!((deleted.version_id, deleted.is_delete_marker, deleted.changed), (None, false, true));
     expect_error(world.get("a", None).await, &CatalogError::NoSuchKey);
-    // Deleting what is not there is no error.
+    // Deleting a missing key is not an error.
     assert!(!world.delete("a", None).await.unwrap().changed);
     assert!(!world.delete("a", Some(VersionId::Null)).await.unwrap().changed);
     assert_eq!(world.catalog.usage(world.bucket).await, Ok(UsageRecord::default()));
     assert_eq!(world.version_names().await, Vec::<String>::new());
 }
 
-/// Every write and deletion adds to what there is; deleting a version by its name is for good.
+/// With versioning, every write and deletion adds a version. Deleting by version id is permanent.
 pub async fn keeps_every_version_while_enabled(world: &World<'_>) {
     world.put("a", 1, "null").await;
     world.set_versioning(Versioning::Enabled).await;
@@ -53,29 +53,29 @@ pub async fn keeps_every_version_while_enabled(world: &World<'_>) {
     assert!(matches!(world.get("a", Some(marker)).await, Err(CatalogError::IsDeleteMarker { .. })));
     assert_eq!(world.read("a", Some(third.version_id)).await, Ok(Content::of_bytes(b"third")));
     assert_eq!(world.object_names("", None).await, Vec::<String>::new());
-    // A key that never was gets a delete marker as well.
+    // A key that never existed gets a delete marker too.
     world.delete("b", None).await.unwrap();
     assert_eq!(world.version_names().await, ["a marker*", "a 3", "a 2", "a 1 null", "b marker*"]);
-    // An id of another key names nothing here.
+    // A version id of another key does not match.
     expect_error(world.get("b", Some(third.version_id)).await, &CatalogError::NoSuchVersion);
     assert!(!world.delete("b", Some(third.version_id)).await.unwrap().changed);
     let usage = world.catalog.usage(world.bucket).await.unwrap();
     assert_eq!((usage.objects, usage.noncurrent_versions, usage.delete_markers), (0, 3, 2));
     assert_eq!(usage.total_bytes(), 4 + 6 + 5);
-    // The marker goes: the version below is seen again.
+    // Deleting the marker makes the previous version current again.
     let deleted = world.delete("a", Some(marker)).await.unwrap();
     assert!(deleted.is_delete_marker && deleted.changed);
     assert_eq!(world.read("a", None).await, Ok(Content::of_bytes(b"third")));
     assert_eq!(world.version_names().await, ["a 3*", "a 2", "a 1 null", "b marker*"]);
 }
 
-/// While suspended there is one `null` version, wherever it stands, and those with ids stay.
+/// While versioning is suspended, a key has at most one `null` version, and versions with ids stay.
 pub async fn replaces_the_null_version_while_suspended(world: &World<'_>) {
     world.put("a", 1, "one").await;
     world.set_versioning(Versioning::Enabled).await;
     world.put("a", 2, "two").await;
     world.set_versioning(Versioning::Suspended).await;
-    // The null version below the newest goes, the newest moves aside.
+    // The older null version is removed, and the newest version becomes noncurrent.
     let third = world.put("a", 3, "three").await;
     assert_eq!((third.version_id, third.versioning), (VersionId::Null, Versioning::Suspended));
     assert_eq!(world.version_names().await, ["a 3 null*", "a 2"]);
@@ -88,7 +88,7 @@ pub async fn replaces_the_null_version_while_suspended(world: &World<'_>) {
     assert_eq!(world.version_names().await, ["a marker null*", "a 2"]);
     world.put("a", 5, "five").await;
     assert_eq!(world.version_names().await, ["a 5 null*", "a 2"]);
-    // Enabled again, the null version is one like others.
+    // Once versioning is enabled again, the null version is like any other.
     world.set_versioning(Versioning::Enabled).await;
     world.put("a", 6, "six").await;
     assert_eq!(world.version_names().await, ["a 6*", "a 5 null", "a 2"]);
@@ -106,7 +106,7 @@ pub async fn replaces_the_null_version_while_suspended(world: &World<'_>) {
     );
 }
 
-/// When the newest version goes, the next one is the current one, unless it is a delete marker.
+/// When the newest version is deleted, the next becomes current unless it is a delete marker.
 pub async fn promotes_the_next_version(world: &World<'_>) {
     world.set_versioning(Versioning::Enabled).await;
     let first = world.put("a", 1, "one").await;
@@ -118,7 +118,7 @@ pub async fn promotes_the_next_version(world: &World<'_>) {
     world.delete("a", Some(second.version_id)).await.unwrap();
     assert_eq!(world.version_names().await, ["a marker*", "a 1"]);
     assert_eq!(world.object_names("", None).await, Vec::<String>::new());
-    // A version below a marker goes without a trace above.
+    // Deleting a version below a marker does not affect the marker.
     world.delete("a", Some(first.version_id)).await.unwrap();
     assert_eq!(world.version_names().await, ["a marker*"]);
     world.delete("a", Some(marker)).await.unwrap();
@@ -127,8 +127,8 @@ pub async fn promotes_the_next_version(world: &World<'_>) {
     assert_eq!(world.catalog.usage(world.bucket).await, Ok(UsageRecord::default()));
 }
 
-/// Conditions look at the current version; a delete marker counts as absent.
-pub async fn judges_conditions_in_the_commit(world: &World<'_>) {
+/// Preconditions apply to the current version, and a delete marker counts as absent.
+pub async fn evaluates_conditions_in_the_commit(world: &World<'_>) {
     world.set_versioning(Versioning::Enabled).await;
     let put = async |number, condition| {
         let mut request = world.put_request("a", number, NewContent::Inline(Bytes::from_static(b"x")));
@@ -156,7 +156,7 @@ pub async fn judges_conditions_in_the_commit(world: &World<'_>) {
     assert_eq!(world.version_names().await, ["a 4*", "a marker", "a 3", "a 2", "a 1"]);
 }
 
-/// Of racing writers that want the key absent exactly one wins (design, invariant 3).
+/// Exactly one of the racing writers with `If-None-Match: *` wins (invariant 3).
 pub async fn lets_one_of_many_racing_writers_win(world: &World<'_>) {
     for round in 0..20 {
         let name = format!("race-{round}");
@@ -173,8 +173,8 @@ pub async fn lets_one_of_many_racing_writers_win(world: &World<'_>) {
     }
 }
 
-/// Each target of a deletion of many is judged by itself, in order, and the answers are in that order.
-pub async fn deletes_many_each_by_itself(world: &World<'_>) {
+/// The targets of a bulk deletion are evaluated independently, and the results are in request order.
+pub async fn deletes_several_independently(world: &World<'_>) {
     for (number, name) in ["a", "b", "c"].iter().enumerate() {
         world.put(name, number as u64, "x").await;
     }
@@ -207,7 +207,7 @@ fn copy(world: &World<'_>, source: cairn_catalog::SourceVersion, name: &str, num
     }
 }
 
-/// A copy refers to the same blobs, which stay until the last version that names them is gone (B5).
+/// A copy references the same blobs, which stay until the last version that references them is deleted (B5).
 pub async fn copies_by_reference(world: &World<'_>) {
     let (written, blob) = world.put_blobs("a", 1, &[100, 50]).await;
     let inline = world.put("small", 2, "text").await;
@@ -230,19 +230,19 @@ pub async fn copies_by_reference(world: &World<'_>) {
     assert_eq!(world.references(blob).await, None);
 }
 
-/// What is no longer what was read is not copied.
+/// A source that has changed since it was read is not copied.
 pub async fn refuses_a_copy_of_what_has_changed(world: &World<'_>) {
     let written = world.put("a", 1, "one").await;
     let source = world.source("a", &written);
     assert_eq!(world.catalog.version_exists(source.clone()).await, Ok(true));
-    // The same key and version id, another content.
+    // The same key and version id with different content.
     world.put("a", 2, "two").await;
     expect_error(world.catalog.copy_version(copy(world, source.clone(), "b", 3)).await, &CatalogError::SourceChanged);
     assert_eq!(world.catalog.version_exists(source.clone()).await, Ok(false));
     world.delete("a", None).await.unwrap();
     expect_error(world.catalog.copy_version(copy(world, source, "b", 3)).await, &CatalogError::SourceChanged);
     expect_error(world.get("b", None).await, &CatalogError::NoSuchKey);
-    // A version that is no longer current is still there.
+    // A noncurrent version can still be copied.
     world.set_versioning(Versioning::Enabled).await;
     let old = world.put("a", 4, "four").await;
     world.put("a", 5, "five").await;
@@ -250,7 +250,7 @@ pub async fn refuses_a_copy_of_what_has_changed(world: &World<'_>) {
     assert_eq!(world.read("b", None).await, Ok(Content::of_bytes(b"four")));
 }
 
-/// A key copied onto itself, to change its attributes, keeps its bytes.
+/// A key that is copied onto itself, to change its attributes, keeps its data.
 pub async fn copies_a_key_onto_itself(world: &World<'_>) {
     let (written, blob) = world.put_blobs("a", 1, &[10]).await;
     let copied = world.catalog.copy_version(copy(world, world.source("a", &written), "a", 2)).await.unwrap();
@@ -263,7 +263,7 @@ pub async fn copies_a_key_onto_itself(world: &World<'_>) {
     assert_eq!(world.read("small", None).await, Ok(Content::of_bytes(b"text")));
 }
 
-/// What was given with a version is given back, and nothing else.
+/// A version's attributes are returned exactly as they were written.
 pub async fn keeps_attributes(world: &World<'_>) {
     let mut request = world.put_request("a", 1, NewContent::Inline(Bytes::new()));
     request.attributes.checksum = Checksum::full_object(ChecksumAlgorithm::Crc32c, &[1, 2, 3, 4]);
@@ -291,7 +291,7 @@ pub async fn keeps_attributes(world: &World<'_>) {
     expect_refused(world.catalog.put_version(world.put_request("a", 1, NewContent::Blobs(Vec::new()))).await);
 }
 
-/// Versions are in the order of their commits; catalog time never goes back (R2, T1).
+/// Versions are ordered by their commits, and catalog time never goes back (R2, T1).
 pub async fn orders_versions_whatever_the_clock_says(world: &World<'_>) {
     world.set_versioning(Versioning::Enabled).await;
     let mut last = world.catalog.time().await.unwrap();
@@ -306,7 +306,7 @@ pub async fn orders_versions_whatever_the_clock_says(world: &World<'_>) {
     assert_eq!(world.version_names().await, ["a 4*", "a 3", "a 2", "a 1", "a 0"]);
 }
 
-/// Nothing in one bucket is seen in another, and a bucket that is gone says so.
+/// Buckets are isolated from each other, and a deleted bucket gives `NoSuchBucket`.
 pub async fn keeps_buckets_apart(world: &World<'_>) {
     let other = world.in_bucket(world.make_bucket("second", Versioning::Enabled).await);
     world.put("a", 1, "x").await;
@@ -326,7 +326,7 @@ pub async fn keeps_buckets_apart(world: &World<'_>) {
     expect_error(other.catalog.usage(other.bucket).await, &CatalogError::NoSuchBucket);
 }
 
-/// Folders, odd keys, positions inside and outside of folders.
+/// Common prefixes, unusual keys, and positions inside and outside a common prefix.
 pub async fn rolls_folders_up(world: &World<'_>) {
     let keys = ["a", "a/", "a/b", "a/b/c", "a//d", "a0", "ab", "é/x", "z\u{10ffff}", "\u{10ffff}/1", "\u{10ffff}/2"];
     for (number, name) in keys.iter().enumerate() {
@@ -349,13 +349,13 @@ pub async fn rolls_folders_up(world: &World<'_>) {
     assert_eq!(list(ListPosition::Prefix("a/".to_owned()), 1).await, (strings(&["a0"]), true));
     assert_eq!(list(ListPosition::Prefix("z".to_owned()), 9).await, (strings(&["é/...", "\u{10ffff}/..."]), false));
     assert_eq!(list(ListPosition::Prefix("\u{10ffff}/".to_owned()), 9).await, (strings(&[]), false));
-    // Exactly as many as were asked for is not more than were asked for.
+    // A page that is exactly full is not truncated.
     assert!(!list(ListPosition::Key("z".to_owned()), 3).await.1);
     assert!(list(ListPosition::Key("z".to_owned()), 2).await.1);
     assert_eq!(list(ListPosition::Key(String::new()), 0).await, (strings(&[]), false));
 }
 
-/// A walk that deletes what it was shown misses nothing, though what marks its place is gone.
+/// A listing that deletes each page misses nothing, although its position marker is deleted.
 pub async fn pages_through_versions_while_they_are_deleted(world: &World<'_>) {
     for name in ["a", "b", "b/c"] {
         world.put(name, 1, "null").await;
@@ -379,10 +379,10 @@ pub async fn pages_through_versions_while_they_are_deleted(world: &World<'_>) {
                 seen += 1;
                 let id = version.row.version_id();
                 after = Some(VersionPosition::Version(version.key.clone(), id));
-                // On the last round everything goes as it is shown.
+                // The last round deletes every entry as it is listed.
                 if limit == 3 {
                     assert!(world.delete(version.key.as_str(), Some(id)).await.unwrap().changed);
-                    // All that was newer than the first of a page has gone.
+                    // Everything newer than the page's first entry has been deleted.
                     assert!(version.is_latest || place > 0, "{version:?}");
                 } else {
                     assert!(matches!(version.row, ListedRow::Version(_) | ListedRow::Marker(_)));
@@ -398,7 +398,7 @@ pub async fn pages_through_versions_while_they_are_deleted(world: &World<'_>) {
     assert_eq!(world.catalog.usage(world.bucket).await, Ok(UsageRecord::default()));
 }
 
-/// Tags of a version change, current or not, and nothing else of it does; a delete marker has none.
+/// The tags of a current or noncurrent version can change without affecting anything else. A delete marker has none.
 pub async fn changes_tags_alone(world: &World<'_>) {
     let tags = |value: &str| vec![("a".to_owned(), value.to_owned()), ("b".to_owned(), String::new())];
     let tag = |name: &str, version_id, value: &str| {
@@ -415,9 +415,9 @@ pub async fn changes_tags_alone(world: &World<'_>) {
     assert_eq!((tagged.version_id, tagged.versioning), (second.version_id, Versioning::Enabled));
     let mut expected = before.clone();
     expected.version.details.tags = tags("second");
-    assert_eq!(world.get("a", None).await, Ok(expected), "all but the tags is as it was");
+    assert_eq!(world.get("a", None).await, Ok(expected), "only the tags have changed");
     assert_eq!(world.get("a", Some(VersionId::Null)).await.unwrap().version.details.tags, tags("null"));
-    // One that is not current, by its name.
+    // A noncurrent version, by its id.
     tag("a", Some(VersionId::Null), "again").await.unwrap();
     assert_eq!(world.get("a", Some(VersionId::Null)).await.unwrap().version.details.tags, tags("again"));
     assert_eq!(world.version_names().await, ["a 2*", "a 1 null"]);

@@ -1,4 +1,4 @@
-//! Any sequence of operations, compared with [`ReferenceBucket`] after every step.
+//! Random sequences of operations, compared with [`ReferenceBucket`] after every step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -19,15 +19,14 @@ use super::reference::{Content, Line, Object, Piece, ReferenceBucket, Upload};
 use super::uploads::{completion, create};
 use super::{World, attributes, etag, key};
 
-/// Keys that are awkward together: one the beginning of another, delimiters everywhere, bytes below and above `/`, zeros, several bytes to a
-/// character.
+/// Keys that interact badly: prefixes of each other, many delimiters, bytes below and above `/`, zeros and multi-byte characters.
 const KEYS: [&str; 14] =
     ["a", "a/", "a/b", "a/b/c", "a//", "a!", "a0", "ab", "a\u{0}", "a\u{0}\u{1}b", "b/a", "é", "é/é", "\u{10ffff}"];
 const PREFIXES: [&str; 9] = ["", "a", "a/", "a/b", "a\u{0}", "b", "é", "x", "a/b/c/d"];
 const DELIMITERS: [Option<&str>; 6] = [None, Some("/"), Some("b"), Some("//"), Some("/b"), Some("é")];
 const POSITIONS: [&str; 8] = ["", "a", "a/", "a/a", "a/b/", "a\u{0}", "b", "z"];
 
-/// Something to do or to ask. Numbers choose among what there is, whatever that is at the time.
+/// A command or query. Its numbers select among the keys, versions and uploads that exist when it runs.
 #[derive(Debug, Clone)]
 #[allow(missing_docs, reason = "each number chooses what it is called after")]
 pub enum Operation {
@@ -51,9 +50,9 @@ pub enum Operation {
     Complete { upload: u8, parts: u8, condition: u8 },
     /// Abort an upload.
     Abort { upload: u8 },
-    /// Take apart what nothing refers to.
+    /// Release unreferenced parts.
     Reap,
-    /// Let the grace pass.
+    /// Let the grace period pass.
     Pass,
     /// List everything in one of three ways.
     List { what: u8, prefix: u8, delimiter: u8, limit: u8, position: u8, number: u8 },
@@ -61,7 +60,7 @@ pub enum Operation {
 
 /// Sequences of operations.
 pub fn operations(length: impl Into<prop::collection::SizeRange>) -> impl Strategy<Value = Vec<Operation>> {
-    // Few keys are used most of the time, so that things happen to the same ones.
+    // Most operations use a few keys, so that they interact.
     let key = || prop_oneof![3 => 0_u8..3, 1 => 0_u8..KEYS.len() as u8];
     let any_number = any::<u8>;
     let condition = || prop_oneof![3 => Just(0_u8), 1 => any::<u8>()];
@@ -92,10 +91,10 @@ pub fn operations(length: impl Into<prop::collection::SizeRange>) -> impl Strate
     prop::collection::vec(operation, length)
 }
 
-/// The sequence of this seed.
+/// The sequence for this seed.
 ///
 /// # Panics
-/// Never: the strategy always gives a value.
+/// Never: the strategy always yields a value.
 #[must_use]
 pub fn operations_of(seed: u64, length: usize) -> Vec<Operation> {
     let mut bytes = [0; 32];
@@ -105,10 +104,10 @@ pub fn operations_of(seed: u64, length: usize) -> Vec<Operation> {
     operations(length).new_tree(&mut runner).expect("a sequence").current()
 }
 
-/// Does it all to a bucket of its own and to a reference, and compares them at every step.
+/// Applies the operations to a new bucket and to the reference, and compares them after every step.
 ///
 /// # Panics
-/// With words when they differ.
+/// If they differ.
 pub async fn agrees_with_the_reference(world: &World<'_>, operations: &[Operation]) {
     let bucket = world.make_bucket("random", Versioning::Unversioned).await;
     let mut run = Run {
@@ -158,7 +157,7 @@ impl Run<'_> {
         }
     }
 
-    /// An existing version of the key, or one that is not there.
+    /// Selects an existing or a missing version of the key.
     fn version(&self, name: &str, number: u8) -> VersionId {
         let versions = self.model.versions(name);
         match number % 8 {
@@ -170,7 +169,7 @@ impl Run<'_> {
         }
     }
 
-    /// A new body: nothing, a few bytes, or blobs.
+    /// A new body: empty, inline, or in blobs.
     fn content(&mut self, size: u8) -> (NewContent, Content) {
         match size {
             0 => (NewContent::Inline(Bytes::new()), Content::default()),
@@ -193,7 +192,7 @@ impl Run<'_> {
         }
     }
 
-    /// Content that was refused was not committed.
+    /// Forgets the blobs of a rejected write.
     fn forget(&mut self, content: &Content) {
         for blob in content.blobs() {
             self.blobs.remove(&blob);
@@ -307,7 +306,7 @@ impl Run<'_> {
         self.wrote(to, result, expected);
     }
 
-    /// What to delete, and what the answer must be.
+    /// A deletion target and its expected result.
     fn target(&self, name: &str, version: u8, condition: u8) -> (DeleteTarget, CatalogResult<bool>) {
         let version_id = (version % 2 == 1).then(|| self.version(name, version / 2));
         let condition = self.condition(name, condition);
@@ -437,7 +436,7 @@ impl Run<'_> {
         let object = Object { content_type, completion: Some(upload.id), ..self.object(content) };
         if check.is_ok() {
             self.model.uploads.retain(|other| other.id != upload.id);
-            // Again, at once: the same answer, nothing done.
+            // An immediate retry returns the same result and changes nothing.
             assert_eq!(self.world.catalog.complete_upload(request).await, result);
         }
         self.wrote(&upload.key, result, check.map(|()| object));
@@ -450,7 +449,7 @@ impl Run<'_> {
         if number & 0x80 == 0 { ListPosition::Key(text) } else { ListPosition::Prefix(text) }
     }
 
-    /// Whether an entry is what the line says. Lines of items are judged by `is_item`.
+    /// Compares a page with the expected lines. `is_item` compares the items.
     fn compare<T: std::fmt::Debug>(
         entries: &[ListEntry<T>],
         is_truncated: bool,
@@ -547,7 +546,7 @@ impl Run<'_> {
         self.compare_blobs().await;
     }
 
-    /// Every blob is counted exactly; those that nobody names are on their way out, and nothing else is.
+    /// Every reference count is exact, and exactly the unreferenced blobs are pending deletion.
     async fn compare_blobs(&self) {
         let mut references: BTreeMap<BlobId, u64> = BTreeMap::new();
         for blob in self.model.blobs() {

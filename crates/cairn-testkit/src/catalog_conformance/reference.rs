@@ -1,4 +1,4 @@
-//! S3's versioned buckets, as simply as they can be said: per key a list of versions, oldest first. Obviously right, and slow.
+//! The simplest model of a versioned S3 bucket: a list of versions for each key, oldest first. It is slow but easy to verify.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,23 +7,23 @@ use cairn_catalog::{CatalogError, CatalogResult, ListPosition, ListScope, Upload
 use cairn_types::records::{UsageRecord, Versioning};
 use cairn_types::{BlobId, ETag, UploadId, VersionId};
 
-/// A run of a body's bytes.
+/// A contiguous piece of a body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Piece {
-    /// These bytes, which the catalog keeps itself.
+    /// Inline data.
     Bytes(Vec<u8>),
     /// A range of a blob's data.
     Blob {
-        /// Which blob.
+        /// The blob.
         id: BlobId,
-        /// Where in it.
+        /// The offset in the blob.
         offset: u64,
-        /// Bytes.
+        /// The size in bytes.
         length: u64,
     },
 }
 
-/// A body: runs one after the other, none empty, no two of bytes side by side.
+/// A body as a sequence of non-empty pieces. Adjacent inline pieces are merged.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Content(Vec<Piece>);
 
@@ -36,7 +36,7 @@ impl Content {
         content
     }
 
-    /// Appends a run.
+    /// Appends a piece.
     pub fn push(&mut self, piece: Piece) {
         match (self.0.last_mut(), piece) {
             (_, Piece::Bytes(bytes)) if bytes.is_empty() => {}
@@ -52,7 +52,7 @@ impl Content {
         }
     }
 
-    /// Bytes in it.
+    /// The size in bytes.
     #[must_use]
     pub fn length(&self) -> u64 {
         self.0
@@ -64,7 +64,7 @@ impl Content {
             .sum()
     }
 
-    /// Some of its bytes.
+    /// A byte range of the body.
     #[must_use]
     pub fn range(&self, range: std::ops::Range<u64>) -> Self {
         let mut content = Self::default();
@@ -87,7 +87,7 @@ impl Content {
         content
     }
 
-    /// The blobs that it names, each as often as it does.
+    /// The referenced blobs, once for each reference.
     pub fn blobs(&self) -> impl Iterator<Item = BlobId> {
         self.0.iter().filter_map(|piece| match piece {
             Piece::Blob { id, .. } => Some(*id),
@@ -99,44 +99,45 @@ impl Content {
 /// A version or delete marker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
-    /// Its name.
+    /// The version id.
     pub id: VersionId,
-    /// Rises with every version and marker made in the bucket.
+    /// Increases with every version and marker in the bucket.
     pub order: usize,
     /// `None`: a delete marker.
     pub object: Option<Object>,
 }
 
-/// What a version has and a delete marker has not.
+/// The fields that a version has and a delete marker lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Object {
-    /// The entity tag.
+    /// The ETag.
     pub etag: ETag,
-    /// The bytes.
+    /// The data.
     pub content: Content,
-    /// One mark, kept as the content type.
+    /// A test value, stored as the content type.
     pub content_type: Option<Bytes>,
-    /// Which completed upload it is, or was copied from: the copies refer to that upload's parts together, and those to the blobs.
+    /// The completed upload that this version is or was copied from. All copies share its parts, and only the parts reference
+    /// blobs.
     pub completion: Option<UploadId>,
 }
 
 /// An open upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upload {
-    /// Its key.
+    /// The object key.
     pub key: String,
-    /// Its name.
+    /// The upload id.
     pub id: UploadId,
-    /// Its parts.
+    /// The parts by number.
     pub parts: BTreeMap<u32, Object>,
 }
 
-/// A line of a listing: what it is called, and which of its key's rows it is, the newest 0.
+/// One entry of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Line {
-    /// A key's row.
+    /// A key and the index of its row, where 0 is the newest.
     Item(String, usize),
-    /// A folder.
+    /// A common prefix.
     Prefix(String),
 }
 
@@ -151,15 +152,15 @@ impl Line {
 /// A bucket.
 #[derive(Debug, Clone, Default)]
 pub struct ReferenceBucket {
-    /// Its versioning.
+    /// The versioning state.
     pub versioning: Versioning,
     /// The versions of each key, the newest last. No list is empty.
     pub keys: BTreeMap<String, Vec<Version>>,
-    /// The open uploads, in the order of their beginning.
+    /// The open uploads, oldest first.
     pub uploads: Vec<Upload>,
-    /// The order of every version and marker that ever had an id of its own.
+    /// The order of every version and marker that ever had a non-null id.
     pub made: BTreeMap<VersionId, usize>,
-    /// How many versions and markers were made.
+    /// The number of versions and markers ever created.
     pub count: usize,
 }
 
@@ -182,7 +183,7 @@ impl ReferenceBucket {
         self.versions(key).iter().find(|version| version.id == id)
     }
 
-    /// Judges a condition.
+    /// Evaluates a precondition.
     pub fn check(&self, key: &str, condition: &WriteCondition) -> CatalogResult<()> {
         match (condition, self.current(key)) {
             (WriteCondition::None, _) | (WriteCondition::Absent, None) | (WriteCondition::Present, Some(_)) => Ok(()),
@@ -210,7 +211,7 @@ impl ReferenceBucket {
         versions.push(Version { id, order: self.count, object });
     }
 
-    /// A version was written; `id` is what the catalog called it. The condition was judged.
+    /// Records a write whose precondition held. `id` is the version id that the catalog returned.
     pub fn put(&mut self, key: &str, id: VersionId, object: Object) {
         match self.versioning {
             Versioning::Enabled => assert_ne!(id, VersionId::Null),
@@ -219,7 +220,7 @@ impl ReferenceBucket {
         self.push(key, id, Some(object));
     }
 
-    /// A key was deleted without naming a version; `id` is what the catalog answered.
+    /// Records a deletion without a version id. `id` is the one that the catalog returned.
     pub fn delete(&mut self, key: &str, id: Option<VersionId>) {
         match self.versioning {
             Versioning::Unversioned => {
@@ -238,7 +239,7 @@ impl ReferenceBucket {
         }
     }
 
-    /// A version was deleted for good. Gives it, if there was one.
+    /// Records a permanent deletion, and returns the version if it existed.
     pub fn delete_version(&mut self, key: &str, id: VersionId) -> Option<Version> {
         let versions = self.keys.get_mut(key)?;
         let place = versions.iter().position(|version| version.id == id)?;
@@ -249,7 +250,7 @@ impl ReferenceBucket {
         Some(version)
     }
 
-    /// What the bucket holds.
+    /// The bucket's usage.
     #[must_use]
     pub fn usage(&self) -> UsageRecord {
         let mut usage = UsageRecord::default();
@@ -276,7 +277,7 @@ impl ReferenceBucket {
         usage
     }
 
-    /// Every reference to a blob that versions and parts have. The parts of a completed upload have theirs once, however often it was copied.
+    /// Every blob reference of versions and parts. A completed upload's parts count once, however often it was copied.
     pub fn blobs(&self) -> impl Iterator<Item = BlobId> {
         let mut completions = BTreeSet::new();
         let own = move |object: &&Object| object.completion.is_none_or(|upload| completions.insert(upload.0));
@@ -285,7 +286,7 @@ impl ReferenceBucket {
         versions.chain(parts).flat_map(|object| object.content.blobs())
     }
 
-    /// All lines of a listing, from the names in order, each with how many rows it has.
+    /// All lines of a listing, from the sorted keys and their numbers of rows.
     fn lines<'a>(scope: &ListScope, names: impl Iterator<Item = (&'a String, usize)>) -> Vec<Line> {
         let mut lines: Vec<Line> = Vec::new();
         for (name, rows) in names {
@@ -319,14 +320,14 @@ impl ReferenceBucket {
         (behind.into_iter().take(limit).collect(), is_truncated)
     }
 
-    /// What a listing of objects shows.
+    /// The expected listing of objects.
     #[must_use]
     pub fn list_objects(&self, scope: &ListScope, after: Option<&ListPosition>) -> (Vec<Line>, bool) {
         let lines = Self::lines(scope, self.keys.keys().filter(|key| self.current(key).is_some()).map(|key| (key, 1)));
         Self::page(scope, lines, |line| after.is_none_or(|after| Self::is_behind(line, after)))
     }
 
-    /// What a listing of versions shows.
+    /// The expected listing of versions.
     #[must_use]
     pub fn list_versions(&self, scope: &ListScope, after: Option<&VersionPosition>) -> (Vec<Line>, bool) {
         let lines = Self::lines(scope, self.keys.iter().map(|(key, versions)| (key, versions.len())));
@@ -340,7 +341,7 @@ impl ReferenceBucket {
                         VersionId::Null => self.find(name, *id).map(|version| version.order),
                         VersionId::Id(_) => self.made.get(id).copied(),
                     };
-                    // A null version that is gone tells no place: then all of them are shown.
+                    // A deleted null version gives no position, so all versions are listed.
                     order.is_none_or(|order| version.order < order)
                 }
                 line => Self::is_behind(line, &ListPosition::Key(key.as_str().to_owned())),
@@ -348,7 +349,7 @@ impl ReferenceBucket {
         })
     }
 
-    /// What a listing of uploads shows: [`Line::Item`]'s number is the place among the key's uploads, the oldest 0.
+    /// The expected listing of uploads. The number in [`Line::Item`] is the index among the key's uploads, where 0 is the oldest.
     #[must_use]
     pub fn list_uploads(&self, scope: &ListScope, after: Option<&UploadPosition>) -> (Vec<Line>, bool) {
         let mut names: BTreeMap<&String, usize> = BTreeMap::new();

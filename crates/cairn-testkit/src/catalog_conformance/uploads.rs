@@ -13,7 +13,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use super::reference::{Content, Piece};
 use super::{World, attributes, etag, expect_error, expect_refused, key};
 
-/// Opens an upload in the first bucket.
+/// Starts an upload in the world's bucket.
 pub async fn create(world: &World<'_>, name: &str) -> UploadName {
     let request = CreateUpload {
         bucket: world.bucket,
@@ -55,7 +55,7 @@ async fn put_text(world: &World<'_>, upload: &UploadName, part_number: u32, text
     NamedPart { part_number, sequence: part.sequence }
 }
 
-/// A completion of these parts without a bound on their length.
+/// A completion of these parts, without size limits.
 #[must_use]
 pub fn completion(upload: &UploadName, parts: &[NamedPart], number: u64) -> CompleteUpload {
     CompleteUpload {
@@ -73,7 +73,7 @@ async fn complete(world: &World<'_>, upload: &UploadName, parts: &[NamedPart], n
     world.catalog.complete_upload(completion(upload, parts, number)).await
 }
 
-/// Parts become an object in the order of their numbers, with gaps and whatever their order of arrival.
+/// Parts are joined in the order of their numbers, whatever the gaps and the order of arrival.
 pub async fn turns_parts_into_an_object(world: &World<'_>) {
     let upload = create(world, "a").await;
     let blob = world.blob(&[100, 20], &[0, 2]);
@@ -81,7 +81,7 @@ pub async fn turns_parts_into_an_object(world: &World<'_>) {
     let last = put_text(world, &upload, 9, "end").await;
     let middle = put_part(world, &upload, 4, NewContent::Blobs(vec![blob])).await.unwrap();
     let first = put_text(world, &upload, 2, "start").await;
-    // Nothing is seen of it yet.
+    // The object is not visible yet.
     expect_error(world.get("a", None).await, &CatalogError::NoSuchKey);
     assert_eq!(world.object_names("", None).await, Vec::<String>::new());
     let usage = world.catalog.usage(world.bucket).await.unwrap();
@@ -99,7 +99,7 @@ pub async fn turns_parts_into_an_object(world: &World<'_>) {
     assert_eq!(found.summary.etag.part_count, 3);
     let usage = world.catalog.usage(world.bucket).await.unwrap();
     assert_eq!(usage, UsageRecord { objects: 1, object_bytes: 128, ..UsageRecord::default() });
-    // Parts are counted from 1 without gaps once they are an object's.
+    // After completion, parts are numbered from 1 without gaps.
     for (number, offset, length) in [(1, 0, 5), (2, 5, 120), (3, 125, 3)] {
         let request =
             GetVersion { bucket: world.bucket, key: key("a"), version_id: None, part_number: Some(number), with_content: false };
@@ -108,7 +108,7 @@ pub async fn turns_parts_into_an_object(world: &World<'_>) {
     }
     let request = GetVersion { bucket: world.bucket, key: key("a"), version_id: None, part_number: Some(4), with_content: false };
     expect_error(world.catalog.get_version(request).await, &CatalogError::NoSuchPart);
-    // A reader can begin at any byte.
+    // A reader can start at any byte.
     let FoundContent::Manifest(manifest) = world.get("a", None).await.unwrap().content.unwrap() else { panic!("a manifest") };
     for (offset, number) in [(0, 2), (4, 2), (5, 4), (124, 4), (125, 9), (127, 9)] {
         let from = ManifestPosition::Offset(offset);
@@ -118,7 +118,7 @@ pub async fn turns_parts_into_an_object(world: &World<'_>) {
     }
 }
 
-/// A completion that is not right changes nothing.
+/// An invalid completion changes nothing.
 pub async fn refuses_wrong_completions(world: &World<'_>) {
     let upload = create(world, "a").await;
     let one = put_text(world, &upload, 1, "12345").await;
@@ -142,7 +142,7 @@ pub async fn refuses_wrong_completions(world: &World<'_>) {
     let mut conditional = completion(&upload, &[one, changed], 1);
     conditional.condition = WriteCondition::Absent;
     expect_error(world.catalog.complete_upload(conditional).await, &CatalogError::PreconditionFailed);
-    // Another bucket's or key's upload of that name does not exist.
+    // The upload id is not found under another bucket or key.
     let strangers = [
         UploadName { key: key("b"), ..upload.clone() },
         UploadName { upload_id: UploadId([1; 16]), ..upload.clone() },
@@ -156,13 +156,13 @@ pub async fn refuses_wrong_completions(world: &World<'_>) {
     }
     expect_refused(put_part(world, &upload, 0, NewContent::Inline(Bytes::new())).await);
     expect_refused(put_part(world, &upload, 10_001, NewContent::Inline(Bytes::new())).await);
-    // It is all still there.
+    // The upload is still intact.
     long.object_length_max = 8;
     world.catalog.complete_upload(long).await.unwrap();
     assert_eq!(world.read("a", None).await, Ok(Content::of_bytes(b"12345456")));
 }
 
-/// A completion whose answer was lost can be asked for again, and does nothing again.
+/// A completion whose response was lost can be retried, and changes nothing the second time.
 pub async fn repeats_a_completion(world: &World<'_>) {
     world.set_versioning(Versioning::Enabled).await;
     let upload = create(world, "a").await;
@@ -172,7 +172,7 @@ pub async fn repeats_a_completion(world: &World<'_>) {
     assert_eq!(complete(world, &upload, &parts, 1).await, Ok(written.clone()));
     assert_eq!(world.catalog.upload_for_completion(upload.clone()).await, Ok(UploadState::Completed(written)));
     assert_eq!(world.version_names().await, ["a 2*", "a 1"]);
-    // Not with other parts, and the upload is closed for everything else.
+    // A retry with other parts fails, and the upload is closed to everything else.
     expect_error(complete(world, &upload, &parts[..1], 1).await, &CatalogError::NoSuchUpload);
     expect_error(world.catalog.abort_upload(upload.clone()).await, &CatalogError::NoSuchUpload);
     expect_error(put_part(world, &upload, 3, NewContent::Inline(Bytes::new())).await, &CatalogError::NoSuchUpload);
@@ -183,7 +183,7 @@ pub async fn repeats_a_completion(world: &World<'_>) {
     assert_eq!(world.version_names().await, ["a 2*", "a 1"]);
 }
 
-/// A part written again replaces the one before; parts that a completion does not name are let go of.
+/// A rewritten part replaces the earlier one, and parts that a completion omits are released.
 pub async fn replaces_and_drops_parts(world: &World<'_>) {
     let upload = create(world, "a").await;
     let (replaced, kept, unnamed) = (world.blob(&[10], &[0, 1, 2]), world.blob(&[20], &[0, 1, 2]), world.blob(&[30], &[0, 1, 2]));
@@ -203,7 +203,7 @@ pub async fn replaces_and_drops_parts(world: &World<'_>) {
     assert_eq!(world.read("a", None).await.unwrap().length(), 20);
 }
 
-/// An aborted upload is gone at once, and what it held is let go of.
+/// An aborted upload disappears at once, and its parts are released.
 pub async fn aborts(world: &World<'_>) {
     let upload = create(world, "a").await;
     let blob = world.blob(&[10], &[0, 1, 2]);
@@ -218,7 +218,7 @@ pub async fn aborts(world: &World<'_>) {
     world.reap().await;
     assert_eq!(world.references(id).await, None);
     assert_eq!(world.catalog.usage(world.bucket).await, Ok(UsageRecord::default()));
-    // A bucket with open uploads goes only when that is asked for, and takes them along.
+    // A bucket with open uploads is deleted only with `abort_uploads`, which aborts them.
     let blob = world.blob(&[10], &[0, 1, 2]);
     let id = blob.id;
     let upload = create(world, "b").await;
@@ -231,7 +231,7 @@ pub async fn aborts(world: &World<'_>) {
     expect_error(put_part(world, &upload, 2, NewContent::Inline(Bytes::new())).await, &CatalogError::NoSuchBucket);
 }
 
-/// A part can refer to a range of a version's bytes, whatever that version consists of (B5).
+/// A part can reference a byte range of any kind of version (B5).
 pub async fn copies_parts(world: &World<'_>) {
     let (simple, blob) = world.put_blobs("simple", 1, &[100, 50]).await;
     let inline = world.put("inline", 2, "0123456789").await;
@@ -288,7 +288,7 @@ pub async fn copies_parts(world: &World<'_>) {
     assert_eq!((world.references(blob).await, world.references(own_id).await), (None, None));
 }
 
-/// Copies of an object in parts share them; the last one to go takes them along.
+/// Copies of a multipart object share its parts, which are released with the last copy.
 pub async fn shares_parts_between_copies(world: &World<'_>) {
     let upload = create(world, "a").await;
     let blob = world.blob(&[10], &[0, 1, 2]);
@@ -318,8 +318,8 @@ pub async fn shares_parts_between_copies(world: &World<'_>) {
     assert_eq!(world.references(id).await, None);
 }
 
-/// As many parts as there may be, 120 GiB in all, whose bytes are nowhere: what is known of such an object can be written, found, copied and
-/// forgotten like any other.
+/// An object with the maximum number of parts, 120 GiB that are not really stored, can be written, read, copied and deleted like
+/// any other.
 pub async fn keeps_objects_of_ten_thousand_parts(world: &World<'_>) {
     const PARTS: u32 = 10_000;
     const CHUNKS: [u32; 3] = [4 << 20; 3];
@@ -370,7 +370,7 @@ pub async fn keeps_objects_of_ten_thousand_parts(world: &World<'_>) {
     assert_eq!(world.catalog.usage(world.bucket).await, Ok(UsageRecord::default()));
 }
 
-/// Who reads an object in parts while it is deleted can go on for the grace (S4).
+/// A reader of a deleted multipart object can continue during the grace period (S4).
 pub async fn keeps_parts_for_readers(world: &World<'_>) {
     let upload = create(world, "a").await;
     let parts = [put_text(world, &upload, 1, "one").await, put_text(world, &upload, 2, "two").await];
@@ -384,7 +384,7 @@ pub async fn keeps_parts_for_readers(world: &World<'_>) {
     expect_error(world.content_of(found).await, &CatalogError::NoSuchVersion);
 }
 
-/// Uploads in the order of keys and of their beginning, parts in the order of their numbers.
+/// Uploads are listed by key and start time, and parts by number.
 pub async fn lists_uploads_and_parts(world: &World<'_>) {
     let mut uploads = Vec::new();
     for name in ["b", "a", "dir/x", "b", "b", "dir/y"] {
@@ -408,7 +408,7 @@ pub async fn lists_uploads_and_parts(world: &World<'_>) {
     let name = |text: &str| Some(UploadPosition::Name(ListPosition::Key(text.to_owned())));
     assert_eq!(list("", None, name("b"), 9).await, ("2 5".to_owned(), false));
     assert_eq!(list("dir/", None, name("dir/x"), 9).await, ("5".to_owned(), false));
-    // One that has ended still marks a place.
+    // A closed upload still works as a position.
     world.catalog.abort_upload(uploads[0].clone()).await.unwrap();
     assert_eq!(list("", None, behind(0), 9).await, ("3 4 2 5".to_owned(), false));
 

@@ -1,4 +1,4 @@
-//! Listings in memory: everything is walked, nothing is clever, so that it is easy to see that it is right.
+//! In-memory listings. They scan everything, so that they are easy to verify.
 
 use cairn_store::api::{
     ListEntry, ListObjects, ListPosition, ListUploads, ListVersions, ObjectPage, ObjectSummary, Page, UploadPage, UploadPosition,
@@ -8,20 +8,20 @@ use cairn_types::ObjectKey;
 
 use super::BucketState;
 
-/// Takes entries in order, rolls them up and cuts them off.
-struct Roller<'a, T> {
+/// Builds a page from sorted entries, rolling up common prefixes.
+struct PageBuilder<'a, T> {
     prefix: &'a str,
     delimiter: Option<&'a str>,
     limit: usize,
     page: Page<ListEntry<T>>,
 }
 
-impl<'a, T> Roller<'a, T> {
+impl<'a, T> PageBuilder<'a, T> {
     fn new(prefix: &'a str, delimiter: Option<&'a str>, limit: u32) -> Self {
         Self { prefix, delimiter, limit: limit as usize, page: Page { entries: Vec::new(), is_truncated: false } }
     }
 
-    /// Takes an entry; `false` when the page is full.
+    /// Adds an entry; returns `false` if the page is full.
     fn take(&mut self, key: &str, item: impl FnOnce() -> T) -> bool {
         let Some(rest) = key.strip_prefix(self.prefix) else { return true };
         let folder =
@@ -51,7 +51,7 @@ fn is_behind(key: &str, position: &ListPosition) -> bool {
 }
 
 pub(super) fn objects(bucket: &BucketState, request: &ListObjects) -> ObjectPage {
-    let mut roller = Roller::new(&request.prefix, request.delimiter.as_deref(), request.limit);
+    let mut roller = PageBuilder::new(&request.prefix, request.delimiter.as_deref(), request.limit);
     for (key, versions) in &bucket.objects {
         if request.after.as_ref().is_some_and(|after| !is_behind(key.as_str(), after)) {
             continue;
@@ -74,7 +74,7 @@ pub(super) fn objects(bucket: &BucketState, request: &ListObjects) -> ObjectPage
 }
 
 pub(super) fn versions(bucket: &BucketState, request: &ListVersions) -> VersionPage {
-    let mut roller = Roller::new(&request.prefix, request.delimiter.as_deref(), request.limit);
+    let mut roller = PageBuilder::new(&request.prefix, request.delimiter.as_deref(), request.limit);
     'keys: for (key, versions) in &bucket.objects {
         let mut skip = 0;
         match &request.after {
@@ -109,7 +109,7 @@ pub(super) fn versions(bucket: &BucketState, request: &ListVersions) -> VersionP
 }
 
 pub(super) fn uploads(bucket: &BucketState, request: &ListUploads) -> UploadPage {
-    let mut roller = Roller::new(&request.prefix, request.delimiter.as_deref(), request.limit);
+    let mut roller = PageBuilder::new(&request.prefix, request.delimiter.as_deref(), request.limit);
     let mut all: Vec<_> = bucket.uploads.values().collect();
     all.sort_by(|a, b| (&a.upload.name.key, a.sequence).cmp(&(&b.upload.name.key, b.sequence)));
     let begun = |key: &ObjectKey, id| all.iter().find(|open| open.upload.name.key == *key && open.upload.name.upload_id == id);
@@ -118,7 +118,7 @@ pub(super) fn uploads(bucket: &BucketState, request: &ListUploads) -> UploadPage
         let is_behind = match &request.after {
             None => true,
             Some(UploadPosition::Name(position)) => is_behind(key.as_str(), position),
-            // An upload that has ended since leaves no trace of its place: the key's others are shown again.
+            // A closed upload gives no position, so the key's other uploads are listed again.
             Some(UploadPosition::Upload(after, id)) => {
                 key > after || (key == after && begun(after, *id).is_none_or(|marker| open.sequence > marker.sequence))
             }

@@ -1,5 +1,5 @@
-//! Objects in memory: the plainest [`ObjectStore`] that keeps the contract of its module, to test fronts against and to hold the real store
-//! against. One lock around everything makes every operation one commit. Nothing survives the process.
+//! The simplest [`ObjectStore`] that keeps the contract. The S3 layer is tested against it, and the real store is compared with
+//! it. One global lock makes every operation one commit. Nothing survives the process.
 
 mod listing;
 mod uploads;
@@ -25,12 +25,12 @@ use parking_lot::Mutex;
 
 use uploads::OpenUpload;
 
-/// See the module's documentation.
+/// An [`ObjectStore`] in memory.
 pub struct MemoryStore {
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
     state: Mutex<State>,
-    /// Bytes that are answered at once instead of as a stream.
+    /// Bodies up to this size are returned inline instead of as a stream.
     inline_bytes_max: usize,
 }
 
@@ -39,13 +39,13 @@ struct State {
     keys: BTreeMap<String, Arc<AccessKey>>,
     accounts: BTreeMap<AccountId, Box<str>>,
     buckets: BTreeMap<BucketId, BucketState>,
-    /// Only rises: bucket ids, revisions and the order of versions.
+    /// The counter for bucket ids, revisions and the order of versions.
     sequence: u64,
 }
 
 struct BucketState {
     bucket: Arc<Bucket>,
-    /// Per key its versions, the newest last; never empty.
+    /// Each key's versions, newest last; never empty.
     objects: BTreeMap<ObjectKey, Vec<StoredVersion>>,
     uploads: BTreeMap<UploadId, OpenUpload>,
 }
@@ -57,12 +57,12 @@ struct StoredVersion {
     last_modified_ms: u64,
     /// `None` for a delete marker.
     object: Option<Arc<Object>>,
-    beside: Beside,
+    beside: Metadata,
 }
 
-/// What a version has beside its content, and what may change.
+/// A version's mutable metadata.
 #[derive(Clone, Default)]
-struct Beside {
+struct Metadata {
     tags: Tags,
     lock: Option<ObjectLock>,
     storage_class: StorageClass,
@@ -73,7 +73,7 @@ struct Object {
     metadata: ObjectMetadata,
     etag: ETag,
     checksum: Option<Checksum>,
-    /// In order; one for an object that was written in one piece.
+    /// The parts in order; one for an object from a single PUT.
     parts: Vec<StoredPart>,
     length: u64,
     upload_id: Option<UploadId>,
@@ -142,7 +142,7 @@ impl MemoryStore {
         work(buckets.get_mut(&id).ok_or(StoreError::NoSuchBucket)?, sequence)
     }
 
-    /// Reads a body to its end and has it verified.
+    /// Reads and verifies a whole body.
     async fn receive(body: &mut dyn ObjectBody) -> StoreResult<(Bytes, Digests)> {
         let mut bytes = Vec::new();
         while let Some(piece) = body.next().await {
@@ -160,7 +160,7 @@ impl MemoryStore {
         &self,
         id: BucketId,
         key: &ObjectKey,
-        object: (Object, Beside),
+        object: (Object, Metadata),
         condition: &WriteCondition,
     ) -> StoreResult<Written> {
         let (version_id, now) = (VersionId::Id(self.random_id()), self.now_ms());
@@ -222,7 +222,7 @@ impl Object {
         })
     }
 
-    /// The bytes of a range as one part.
+    /// A byte range as one buffer.
     fn slice(&self, range: &Range<u64>) -> Bytes {
         let mut out = Vec::new();
         let mut start = 0_u64;
@@ -253,7 +253,7 @@ impl BucketState {
         }
     }
 
-    /// Whether so many bytes more may come in, and an object of this key.
+    /// Checks the quota for `length` more bytes and, if given, for an object of this key.
     fn check_quota(&self, key: Option<&ObjectKey>, length: u64) -> StoreResult<()> {
         let Quota { objects, bytes } = self.bucket.quota;
         let versions = self.objects.values().flatten().filter_map(|version| version.object.as_ref());
@@ -281,7 +281,7 @@ impl BucketState {
         &mut self,
         key: &ObjectKey,
         object: Option<Arc<Object>>,
-        beside: Beside,
+        beside: Metadata,
         new_id: VersionId,
         now: u64,
         sequence: &mut u64,
@@ -299,7 +299,7 @@ impl BucketState {
     fn write(
         &mut self,
         key: &ObjectKey,
-        (object, mut beside): (Object, Beside),
+        (object, mut beside): (Object, Metadata),
         condition: &WriteCondition,
         new_id: VersionId,
         now: u64,
@@ -332,7 +332,7 @@ impl BucketState {
             self.objects.remove(&target.key);
             return Ok(Deleted::default());
         }
-        let version_id = self.push(&target.key, None, Beside::default(), new_id, now, sequence);
+        let version_id = self.push(&target.key, None, Metadata::default(), new_id, now, sequence);
         Ok(Deleted { version_id: Some(version_id), is_delete_marker: true })
     }
 }
@@ -489,7 +489,7 @@ impl ObjectStore for MemoryStore {
                 parts: vec![StoredPart { bytes, checksum: digests.checksum }],
                 upload_id: None,
             };
-            let beside = Beside { tags: request.tags, lock: request.lock, storage_class: request.storage_class };
+            let beside = Metadata { tags: request.tags, lock: request.lock, storage_class: request.storage_class };
             self.commit(request.bucket, &request.key, (object, beside), &request.condition)
         })
     }
@@ -574,7 +574,7 @@ impl ObjectStore for MemoryStore {
                 length: source.length,
                 upload_id: None,
             };
-            let beside = Beside { tags: request.tags, lock: request.lock, storage_class: request.storage_class };
+            let beside = Metadata { tags: request.tags, lock: request.lock, storage_class: request.storage_class };
             self.commit(request.bucket, &request.key, (object, beside), &request.condition)
         })
     }

@@ -9,13 +9,13 @@ use cairn_store::api::{
 };
 use cairn_types::{CatalogTime, UploadId, VersionId};
 
-use super::{Beside, BucketState, MemoryStore, Object, StoredPart};
+use super::{BucketState, MemoryStore, Metadata, Object, StoredPart};
 
 /// An upload and its parts.
 pub(super) struct OpenUpload {
     pub(super) upload: Arc<Upload>,
-    pub(super) beside: Beside,
-    /// When it was begun, in the order of all changes.
+    pub(super) beside: Metadata,
+    /// The sequence number at which the upload started.
     pub(super) sequence: u64,
     pub(super) parts: BTreeMap<u32, (Part, Bytes)>,
 }
@@ -31,7 +31,7 @@ pub(super) fn create(store: &MemoryStore, request: CreateUpload) -> StoreResult<
     store.with_bucket(request.bucket, |bucket, sequence| {
         ObjectLock::check_new(request.lock, bucket.bucket.lock, CatalogTime(now))?;
         *sequence += 1;
-        let beside = Beside { tags: request.tags, lock: request.lock, storage_class: request.storage_class };
+        let beside = Metadata { tags: request.tags, lock: request.lock, storage_class: request.storage_class };
         let upload = Arc::new(Upload {
             name: UploadName { bucket: request.bucket, key: request.key, upload_id },
             metadata: request.metadata,

@@ -1,4 +1,4 @@
-//! A catalog that is busy, away or hangs, and whose answers get lost.
+//! A catalog that is unavailable, hangs or loses responses on request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,50 +8,50 @@ use cairn_catalog::state::{Answer, Command, Outcome, Query};
 use cairn_catalog::{Backend, BackendCatalog, CatalogError, CatalogFuture, Generations, InMemoryCatalog, Limits};
 use parking_lot::Mutex;
 
-/// What goes wrong.
+/// An injected fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// Nothing is done, and that is said.
-    Away,
-    /// Nothing is done, and nothing is known.
+    /// The call fails with no effect.
+    Offline,
+    /// The call has no effect, and its outcome is unknown.
     UnknownUndone,
-    /// It is done, and nothing is known.
+    /// The call takes effect, and its outcome is unknown.
     UnknownDone,
-    /// Nothing is done, and nothing is ever said.
+    /// The call has no effect and never returns.
     Hang,
-    /// It is done, and nothing is ever said.
+    /// The call takes effect and never returns.
     HangDone,
-    /// It is done, and said 100 ms later.
+    /// The call takes effect and returns 100 ms later.
     Late,
 }
 
 type Which = Box<dyn Fn(&Command) -> bool + Send + Sync>;
 
-/// Which faults there are now.
+/// The active faults.
 #[derive(Default)]
 pub struct Faults {
     commands: Mutex<Option<(Fault, Which, u32)>>,
     queries: Mutex<Option<Fault>>,
-    /// Whether other processes may write, too.
+    /// Whether other processes may write too.
     pub is_shared: AtomicBool,
-    /// Whether it may have forgotten something (P5).
+    /// Whether the catalog may have lost commits (P5).
     pub may_lack: AtomicBool,
 }
 
 impl Faults {
-    /// The next so many commands of this sort.
+    /// Applies a fault to the next `times` matching commands.
     pub fn on_commands(&self, fault: Fault, times: u32, which: impl Fn(&Command) -> bool + Send + Sync + 'static) {
         *self.commands.lock() = Some((fault, Box::new(which), times));
     }
 
-    /// All questions and all commands.
+    /// Applies a fault to all queries and commands.
     pub fn on_all(&self, fault: Fault) {
         self.on_commands(fault, u32::MAX, |_| true);
         *self.queries.lock() = Some(fault);
     }
 
-    /// All questions.
-    pub fn on_questions(&self, fault: Fault) {
+    /// Applies a fault to all queries.
+    pub fn on_queries(&self, fault: Fault) {
         *self.queries.lock() = Some(fault);
     }
 
@@ -84,7 +84,7 @@ const LATE: Duration = Duration::from_millis(100);
 
 async fn fail<T>(fault: Fault) -> Result<T, CatalogError> {
     match fault {
-        Fault::Away => Err(CatalogError::Unavailable("test".to_owned())),
+        Fault::Offline => Err(CatalogError::Unavailable("test".to_owned())),
         Fault::UnknownUndone | Fault::UnknownDone => Err(CatalogError::OutcomeUnknown("test".to_owned())),
         Fault::Hang | Fault::HangDone | Fault::Late => std::future::pending().await,
     }
@@ -134,9 +134,9 @@ impl Backend for FaultyMachine {
             match fault {
                 None => self.inner.machine().ask(query).await,
                 Some(Fault::Late) => {
-                    let answer = self.inner.machine().ask(query).await;
+                    let response = self.inner.machine().ask(query).await;
                     tokio::time::sleep(LATE).await;
-                    answer
+                    response
                 }
                 Some(fault) => fail(fault).await,
             }

@@ -1,4 +1,4 @@
-//! A store over a catalog in memory and three zones in memory that can be made to fail, in virtual time.
+//! A store on an in-memory catalog and three in-memory zones with fault injection, in virtual time.
 #![allow(dead_code, reason = "each test uses a part of it")]
 
 pub mod faulty_catalog;
@@ -45,7 +45,7 @@ pub struct World {
     pub bucket: Arc<Bucket>,
 }
 
-/// Pauses that let a test end soon.
+/// A configuration with short intervals.
 pub fn quick() -> StoreConfig {
     let mut config = StoreConfig::default();
     config.collector.session_check_interval = Duration::from_secs(60);
@@ -58,7 +58,7 @@ pub fn limits() -> Limits {
     Limits { garbage_grace: Duration::from_secs(600), ..Limits::default() }
 }
 
-/// A bucket of the default tenant, without anything.
+/// A request for a plain bucket of the default tenant.
 pub fn new_bucket(name: &str, owner: AccountId) -> CreateBucket {
     CreateBucket {
         tenant: TenantId::DEFAULT,
@@ -92,7 +92,7 @@ impl World {
         Self { store, catalog, faults, zones, random, clock, config, account, bucket }
     }
 
-    /// Another process of this store, after an end like a crash.
+    /// Crashes the store and starts a new process.
     pub fn restart(&mut self) {
         self.store = start(&self.catalog, &self.faults, &self.zones, &self.random, &self.config);
     }
@@ -157,7 +157,7 @@ impl World {
         self.store.copy_object(request).await
     }
 
-    /// Everything that this zone stores.
+    /// All chunks in this zone.
     pub async fn stored(&self, zone: usize) -> BTreeSet<ChunkId> {
         let mut all = BTreeSet::new();
         let mut from = None;
@@ -171,7 +171,7 @@ impl World {
         }
     }
 
-    /// Every chunk that a blob which is not condemned names, with the number of zones that it names it in.
+    /// Every chunk of a live blob, with the number of zones in which the blob references it.
     pub async fn named(&self) -> Vec<(ChunkId, usize)> {
         let page = self.catalog.blob_page(ListBlobs { after: None, limit: 10_000 }).await.unwrap();
         assert_eq!(page.next, None);
@@ -182,7 +182,7 @@ impl World {
         chunks.collect()
     }
 
-    /// Waits until every zone stores exactly what blobs name, each chunk once. All time that passes is virtual.
+    /// Waits, in virtual time, until every zone stores exactly the referenced chunks, each once.
     pub async fn settled(&self, at_most: Duration) {
         let end = tokio::time::Instant::now() + at_most;
         loop {
@@ -231,7 +231,7 @@ pub fn md5(bytes: &[u8]) -> ETag {
     ETag::of_bytes(Md5::digest(bytes).into())
 }
 
-/// Bytes that are nowhere the same.
+/// Pseudo-random bytes.
 pub fn sample(length: usize, seed: u64) -> Bytes {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut bytes = Vec::with_capacity(length + 8);
@@ -265,13 +265,13 @@ pub async fn read(content: ObjectContent, range: std::ops::Range<u64>) -> StoreR
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
     Good,
-    /// The bytes stop.
+    /// The body is truncated.
     Cut,
-    /// All bytes come, and are not what was promised.
+    /// The body is complete but fails verification.
     Wrong,
 }
 
-/// A client's body in pieces.
+/// A client's body that arrives in pieces.
 pub struct Body {
     bytes: Bytes,
     length: u64,
@@ -279,7 +279,7 @@ pub struct Body {
     piece: usize,
     end: End,
     etag: ETag,
-    /// Before each piece.
+    /// The delay before each piece.
     delay: Duration,
     waiting: Option<BoxFuture<'static, ()>>,
 }
@@ -305,7 +305,7 @@ impl Body {
         self
     }
 
-    /// Says only how long it is at most.
+    /// Declares only an upper bound on the length.
     pub fn at_most(mut self, length: u64) -> Self {
         (self.length, self.is_exact) = (length, false);
         self

@@ -1,4 +1,4 @@
-//! Uploads in parts.
+//! Helpers for multipart uploads.
 
 use bytes::Bytes;
 use cairn_store::api::{

@@ -1,15 +1,16 @@
-//! What a catalog says that may have forgotten something (rule P5).
+//! The behaviour of a catalog that may have lost commits (rule P5).
 
 use cairn_catalog::{CatalogError, ChunkPlace, Generations, MoveLocatorsBatch, OpenSession};
 use cairn_types::{BlobId, ChunkId, ZoneIndex};
 
 use super::{World, replica};
 
-/// A catalog that was restored calls nothing garbage before an administrator has looked, and only what he has looked at (P5). One that is not restored by itself says so.
-pub async fn collects_nothing_until_somebody_has_looked(world: &World<'_>) {
+/// A restored catalog reports no garbage until an administrator has reviewed that restore (P5). A catalog that cannot be restored
+/// separately refuses the request.
+pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     let catalog = &world.catalog;
     let new = catalog.generations().await.unwrap();
-    assert!(!new.may_lack(), "{new:?}: a new catalog has nothing to forget");
+    assert!(!new.may_lack(), "{new:?}: a new catalog has lost nothing");
     catalog.close_session(world.session).await.unwrap();
     assert!(catalog.sessions().await.unwrap().is_closed(world.session));
     let chunk = ChunkId { blob: BlobId { session: world.session, counter: 1 }, ordinal: 0 };
@@ -24,17 +25,17 @@ pub async fn collects_nothing_until_somebody_has_looked(world: &World<'_>) {
     }
     let restored = catalog.generations().await.unwrap();
     assert!(restored.may_lack() && restored.now > new.now, "{restored:?}");
-    // What was judged by an earlier generation shows.
+    // The generation shows that earlier decisions are stale.
     assert!(catalog.sessions().await.unwrap().generation > 0);
     assert_eq!(catalog.zones().await.unwrap().generation, catalog.sessions().await.unwrap().generation);
     for _ in 0..2 {
         assert!(!catalog.sessions().await.unwrap().is_closed(world.session));
-        assert_eq!(catalog.named(vec![place.clone()]).await, Ok(vec![true]), "of what is not named nobody knows");
-        // A review of what was there before covers nothing.
+        assert_eq!(catalog.named(vec![place.clone()]).await, Ok(vec![true]), "every chunk must count as referenced");
+        // A review of the earlier generation has no effect.
         catalog.note_reviewed(new).await.unwrap();
     }
     let session = catalog.open_session(OpenSession { gateway: "next".to_owned() }).await.unwrap();
-    assert!(session.0 > world.session.0 + 1_000_000, "{session:?} may have been given already");
+    assert!(session.0 > world.session.0 + 1_000_000, "{session:?} may be a reused id");
     let nothing = MoveLocatorsBatch { session, moves: Vec::new() };
     assert!(matches!(catalog.move_locators(nothing.clone()).await, Err(CatalogError::Unavailable(_))));
     let yet_to_come = Generations { now: restored.now + 1, ..restored };

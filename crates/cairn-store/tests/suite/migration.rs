@@ -1,4 +1,4 @@
-//! A store moves to other engines while clients write, and nothing is lost, doubled or changed.
+//! A store is migrated while clients write, and nothing is lost, duplicated or changed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use cairn_zone::memory::MemoryZone;
 use cairn_zone::{Zone, ZoneError};
 use tokio::sync::watch;
 
-/// Engines that nobody has used, in their fifth life.
+/// An empty target, whose zones are in their fifth incarnation.
 struct Other {
     catalog: Arc<InMemoryCatalog>,
     zones: [cairn_testkit::faulty_zone::FaultyZone; 3],
@@ -41,7 +41,7 @@ impl Other {
         Self { catalog, zones: [11, 12, 13].map(zone), random: Arc::new(SimRandom::new(99)) }
     }
 
-    /// Its master key is another one.
+    /// Starts the target with a different master key.
     fn start(&self, works: bool) -> Arc<Store> {
         Store::start(StoreParts {
             catalog: self.catalog.clone(),
@@ -53,10 +53,10 @@ impl Other {
     }
 }
 
-/// Nobody stops it.
+/// A stop signal that never fires.
 fn never() -> watch::Receiver<bool> {
     let (stop, stopped) = watch::channel(false);
-    // For as long as the test runs.
+    // Keeps the sender alive for the whole test.
     std::mem::forget(stop);
     stopped
 }
@@ -86,7 +86,7 @@ async fn until(moving: &Move, what: impl Fn(&cairn_store::migration::MoveReport)
 }
 
 #[tokio::test(start_paused = true)]
-async fn everything_moves_while_clients_write_and_then_nothing_changes_here() {
+async fn everything_is_migrated_under_load_and_the_source_stays_frozen() {
     let mut world = World::new().await;
     fill(&world).await;
     let open_upload = world.begin("open").await;
@@ -101,7 +101,7 @@ async fn everything_moves_while_clients_write_and_then_nothing_changes_here() {
         async move { moving.run(never()).await }
     });
 
-    // What is acknowledged here until the end is there after it.
+    // Every write that the source acknowledges before the cutover must be in the target.
     let mut acknowledged: BTreeMap<String, Bytes> = BTreeMap::new();
     for round in 0..60_u64 {
         let name = format!("during/{}", round % 17);
@@ -123,7 +123,7 @@ async fn everything_moves_while_clients_write_and_then_nothing_changes_here() {
     assert_eq!(moved(&*world.catalog).await.unwrap(), Moved::Away);
     assert_eq!(moved(&*other.catalog).await.unwrap(), Moved::No);
 
-    // Here nothing changes, and everything is still read.
+    // The source rejects writes and still serves reads.
     let refused = world.put("late", &sample(10, 1)).await;
     assert!(matches!(refused, Err(StoreError::Unavailable(_) | StoreError::Busy(_))), "{refused:?}");
     assert!(world.get("copy").await.unwrap() == sample(4 * MIB, 3));
@@ -134,7 +134,7 @@ async fn everything_moves_while_clients_write_and_then_nothing_changes_here() {
     let before = world.catalog.usage(world.bucket.id).await.unwrap();
     assert_eq!(other.catalog.usage(world.bucket.id).await.unwrap(), before);
 
-    // There all is as it was, and the store lives on: what was deleted goes, what was begun ends.
+    // The target has everything and keeps working: deleted data is collected, and open uploads can be completed.
     world.store = other.start(true);
     for (name, bytes) in &acknowledged {
         assert!(world.get(name).await.unwrap() == *bytes, "{name}");
@@ -148,7 +148,7 @@ async fn everything_moves_while_clients_write_and_then_nothing_changes_here() {
     assert!(world.get("large/0").await.is_err());
     assert!(world.get("parts").await.unwrap().len() == 5 * MIB + 9);
     let root = Credentials::existing("root", "a secret of root").unwrap();
-    assert!(world.store.opens_everything(&root).await.unwrap(), "its secret is sealed anew");
+    assert!(world.store.opens_everything(&root).await.unwrap(), "the secret was re-encrypted");
     world.complete(&open_upload, &[part]).await.unwrap();
     assert!(world.get("open").await.unwrap() == sample(MIB, 5));
     world.put("after", &sample(2 * MIB, 2)).await.unwrap();
@@ -162,11 +162,11 @@ async fn everything_moves_while_clients_write_and_then_nothing_changes_here() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_move_that_is_interrupted_goes_on_from_what_is_there() {
+async fn an_interrupted_migration_resumes() {
     let world = World::new().await;
     fill(&world).await;
     let other = Other::new(&world).await;
-    other.zones[1].inject(Rule::on(Operation::Write, Fault::Error(ZoneError::Away("test".to_owned()))));
+    other.zones[1].inject(Rule::on(Operation::Write, Fault::Error(ZoneError::Offline("test".to_owned()))));
     let mut copied = 0;
     for seconds in [0.0002, 0.05, 0.4] {
         let target = other.start(false);
@@ -174,7 +174,7 @@ async fn a_move_that_is_interrupted_goes_on_from_what_is_there() {
         moving.begin("here").await.unwrap();
         let _ = tokio::time::timeout(Duration::from_secs_f64(seconds), moving.run(never())).await;
         copied += moving.report().blobs_copied;
-        // As a crash: its session is left open, and what it wrote without naming it is garbage.
+        // Simulates a crash, which leaves an open session and orphaned chunks.
         drop(moving);
         drop(target);
     }
@@ -186,13 +186,13 @@ async fn a_move_that_is_interrupted_goes_on_from_what_is_there() {
     assert!(moving.run(never()).await);
     assert_eq!(moving.report().step, MoveStep::Done, "{:?}", moving.report());
     copied += moving.report().blobs_copied;
-    assert!(copied < 40, "{copied}: what was copied once is not copied again");
+    assert!(copied < 40, "{copied}: blobs must not be copied twice");
     let snapshot = other.catalog.machine().snapshot().unwrap();
     assert_eq!(violations(snapshot.as_ref()), Vec::<String>::new());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_holds_something_else_is_not_filled() {
+async fn a_target_that_is_not_empty_is_refused() {
     let (world, another) = (World::new().await, World::new().await);
     let moving = Move::new(world.store.clone(), another.store.clone());
     let refused = moving.begin("here").await.unwrap_err().to_string();
@@ -200,10 +200,10 @@ async fn a_store_that_holds_something_else_is_not_filled() {
     assert_eq!(moved(&*another.catalog).await.unwrap(), Moved::No);
 }
 
-/// The answer to the note that ends it is lost: whether or not it was written, nothing may change here before that is known.
+/// The response to the cutover's note is lost. Writes must stay frozen until it is known whether the note was stored.
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_is_lost_at_the_end_lets_nobody_write_here_again() {
-    for fault in [CatalogFault::UnknownDone, CatalogFault::UnknownUndone, CatalogFault::Away] {
+async fn a_lost_response_at_the_cutover_keeps_the_source_frozen() {
+    for fault in [CatalogFault::UnknownDone, CatalogFault::UnknownUndone, CatalogFault::Offline] {
         let world = World::new().await;
         fill(&world).await;
         let other = Other::new(&world).await;
@@ -215,15 +215,15 @@ async fn an_answer_that_is_lost_at_the_end_lets_nobody_write_here_again() {
         assert!(moving.run(never()).await);
         assert_eq!(moved(&*world.catalog).await.unwrap(), Moved::Away);
         drop(moving);
-        assert!(world.put("late", &sample(10, 1)).await.is_err(), "whatever becomes of the move");
+        assert!(world.put("late", &sample(10, 1)).await.is_err(), "writes stay frozen");
         let session = world.catalog.open_session(OpenSession { gateway: "another".to_owned() }).await;
         assert!(matches!(session, Err(CatalogError::Refused(_))), "{session:?}");
     }
 }
 
-/// Another gateway may write: the move does not end, clients go on, and it can be ended once that one is gone.
+/// While another gateway can write, the cutover is refused and clients continue. It succeeds once that gateway is gone.
 #[tokio::test(start_paused = true)]
-async fn a_move_does_not_end_while_another_gateway_may_write() {
+async fn the_cutover_is_refused_while_another_gateway_can_write() {
     let world = World::new().await;
     fill(&world).await;
     let another = world.catalog.open_session(OpenSession { gateway: "another".to_owned() }).await.unwrap();
@@ -244,9 +244,9 @@ async fn a_move_does_not_end_while_another_gateway_may_write() {
     assert!(running.await.unwrap());
 }
 
-/// The word that no gateway may begin is written, and its answer lost: it is taken back, and whoever wants to writes here.
+/// The note that blocks new sessions is stored, but its response is lost. The note is cleared, and writes resume.
 #[tokio::test(start_paused = true)]
-async fn an_end_that_fails_at_its_beginning_leaves_nothing_behind() {
+async fn a_cutover_that_fails_early_leaves_nothing_behind() {
     let world = World::new().await;
     let other = Other::new(&world).await;
     let moving = Move::new(world.store.clone(), other.start(false));

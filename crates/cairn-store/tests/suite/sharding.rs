@@ -1,4 +1,4 @@
-//! Several catalog databases behind one front (ADR 16).
+//! A store that is sharded over several catalog databases (ADR 16).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,7 +21,7 @@ use cairn_zone::memory::MemoryZone;
 use crate::common::faulty_catalog::{Fault, Faults};
 use crate::common::{Body, MIB, World, key, limits, md5, quick, read, sample, start};
 
-/// A first database, and another one that all new buckets are given to.
+/// The first database, and a second one that gets all new buckets.
 struct Two {
     first: World,
     catalog: Arc<InMemoryCatalog>,
@@ -106,7 +106,7 @@ async fn a_bucket_of_another_database_is_like_any_other() {
     let tags = cairn_store::api::BucketTagsRecord { tags: vec![("team".to_owned(), "alps".to_owned())] };
     assert_eq!(two.front.bucket_config(made.id).await.unwrap().get(), Ok(Some(&tags)));
     assert_eq!(two.create("far").await, Err(StoreError::BucketExists { owner: two.first.account }));
-    // What is set is seen by the next request.
+    // The next request sees a changed setting.
     two.front.set_versioning(made.id, Versioning::Enabled).await.unwrap();
     assert_eq!(two.find("far").await.unwrap().versioning, Versioning::Enabled);
 
@@ -114,7 +114,7 @@ async fn a_bucket_of_another_database_is_like_any_other() {
     two.put(&made, "a", &bytes).await.unwrap();
     assert_eq!(two.get(&made, "a").await.unwrap(), bytes);
     assert_eq!(two.second.usage(made.id).await.unwrap().objects, 1);
-    assert!(two.first.named().await.is_empty(), "the first database knows nothing of its bytes");
+    assert!(two.first.named().await.is_empty(), "the first database has none of the bucket's blobs");
     assert_eq!(two.front.delete_bucket(made.id).await, Err(StoreError::BucketNotEmpty));
     assert_eq!(two.find("far").await.unwrap().id, made.id);
     let version = two.source(&made, "a").await.version_id;
@@ -127,7 +127,7 @@ async fn a_bucket_of_another_database_is_like_any_other() {
     assert_ne!(two.create("far").await.unwrap().id, made.id);
 }
 
-/// B6: a blob and all that refers to it are in one database.
+/// B6: a blob and all its references are in one database.
 #[tokio::test(start_paused = true)]
 async fn copies_between_databases_copy_the_bytes() {
     let two = Two::new().await;
@@ -182,22 +182,22 @@ fn is_removal(command: &Command) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bucket_is_there_with_its_name_or_not_at_all() {
+async fn a_bucket_exists_only_with_its_name() {
     let two = Two::new().await;
-    // Its body is made, and the first database gives it no name: by the answer, or without one.
-    for fault in [Fault::Away, Fault::UnknownUndone] {
+    // The body is created, but the first database does not store the name, with or without saying so.
+    for fault in [Fault::Offline, Fault::UnknownUndone] {
         two.first.faults.on_commands(fault, u32::MAX, is_creation);
         assert!(two.create("far").await.is_err());
         two.first.faults.heal();
         assert_eq!(two.find("far").await, None, "{fault:?}");
     }
-    // It has its name, and nobody was told.
+    // The name is stored, but the response is lost.
     two.first.faults.on_commands(Fault::UnknownDone, 1, is_creation);
     assert!(matches!(two.create("far").await, Err(StoreError::OutcomeUnknown(_))));
     let far = two.find("far").await.unwrap();
     two.put(&far, "a", &sample(10, 3)).await.unwrap();
     assert_eq!(two.create("far").await, Err(StoreError::BucketExists { owner: two.first.account }));
-    // Empty ones without names are nobody's, and stay.
+    // Empty buckets without names are left alone.
     assert_eq!(two.front.tidy().await.unwrap(), Tidied::default());
     assert_eq!(two.listed().await, ["bucket", "far"]);
 }
@@ -217,8 +217,8 @@ async fn a_name_whose_bucket_was_removed_is_free() {
     remove_by_half("two").await;
     assert_eq!(two.listed().await, ["bucket", "one", "two"]);
     assert_eq!(two.find("two").await, None);
-    assert_eq!(two.listed().await, ["bucket", "one"], "whoever looks for it finishes what was begun");
-    // A database that may have forgotten buckets is not believed that there are none (P5).
+    assert_eq!(two.listed().await, ["bucket", "one"], "a lookup completes the interrupted deletion");
+    // A missing body is not trusted in a database that may have lost commits (P5).
     remove_by_half("three").await;
     two.faults.may_lack.store(true, Ordering::SeqCst);
     assert!(matches!(two.create("three").await, Err(StoreError::Unavailable(_))));
@@ -231,7 +231,7 @@ async fn a_name_whose_bucket_was_removed_is_free() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn buckets_get_back_names_that_the_first_database_has_forgotten() {
+async fn names_that_the_first_database_has_lost_are_restored() {
     let two = Two::new().await;
     let (full, taken, empty) =
         (two.create("full").await.unwrap(), two.create("taken").await.unwrap(), two.create("empty").await.unwrap());
@@ -239,28 +239,28 @@ async fn buckets_get_back_names_that_the_first_database_has_forgotten() {
     two.put(&full, "a", &bytes).await.unwrap();
     two.put(&taken, "a", &bytes).await.unwrap();
     for bucket in [&full, &taken, &empty] {
-        // As a backup from before them would have it.
+        // Simulates a restore from an older backup.
         two.first.store.delete_bucket(bucket.id).await.unwrap();
     }
     let other = two.create("taken").await.unwrap();
     assert_eq!(two.front.tidy().await.unwrap(), Tidied { freed: 0, named: 1, nameless: 1 });
     assert_eq!(two.listed().await, ["bucket", "full", "taken"]);
-    // An empty one may never have had a name, unless it is known that names were forgotten.
+    // An empty bucket may never have had a name, unless the first database is known to have lost commits.
     two.first.faults.may_lack.store(true, Ordering::SeqCst);
     assert_eq!(two.front.tidy().await.unwrap(), Tidied { freed: 0, named: 1, nameless: 1 });
     assert_eq!(two.listed().await, ["bucket", "empty", "full", "taken"]);
     let found = two.find("full").await.unwrap();
     assert_eq!(two.get(&found, "a").await.unwrap(), bytes);
     assert_eq!(two.find("taken").await.unwrap().id, other.id);
-    assert!(two.catalog.bucket(taken.id).await.unwrap().is_some(), "nothing is removed that holds something");
+    assert!(two.catalog.bucket(taken.id).await.unwrap().is_some(), "a bucket with objects is never removed");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_database_that_is_away_takes_its_own_buckets_only() {
+async fn an_offline_database_affects_only_its_own_buckets() {
     let two = Two::new().await;
     let far = two.create("far").await.unwrap();
     let (near, bytes) = (two.first.bucket.clone(), sample(100, 5));
-    two.faults.on_all(Fault::Away);
+    two.faults.on_all(Fault::Offline);
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     two.put(&near, "a", &bytes).await.unwrap();
     assert_eq!(two.get(&near, "a").await.unwrap(), bytes);
@@ -271,7 +271,7 @@ async fn a_database_that_is_away_takes_its_own_buckets_only() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_gateway_without_a_bucket_s_database_says_so() {
+async fn a_gateway_reports_a_missing_database() {
     let two = Two::new().await;
     let far = two.create("far").await.unwrap();
     let older = DividedStore::new(Division { store: two.first.store.clone(), takes_buckets: true }, Vec::new());

@@ -1,4 +1,4 @@
-//! Rows that go from one catalog into another.
+//! The export and import of rows, and the write freeze.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use cairn_types::records::{BlobRecord, BucketTagsRecord, Tags, UsageRecord, Vers
 
 use super::{World, expect_error, key};
 
-/// All rows of a table, some at a time.
+/// Reads all rows of a table in pages.
 async fn rows(world: &World<'_>, table: Table, limit: u32) -> Vec<(Bytes, Bytes)> {
     let (mut all, mut after) = (Vec::new(), None);
     loop {
@@ -30,8 +30,8 @@ async fn import(world: &World<'_>, rows: Vec<ImportedRow>) -> Result<(), Catalog
     world.catalog.import_rows(ImportRows { session: world.session, rows }).await
 }
 
-/// Each table is given whole, in the order of its keys, whatever the pages; and a row has one form in every engine.
-pub async fn rows_are_given_whole_and_in_order(world: &World<'_>) {
+/// Each table is exported completely and in key order, for any page size, in the same encoding on every backend.
+pub async fn rows_are_exported_completely_and_in_order(world: &World<'_>) {
     for number in 0..7 {
         world.put(&format!("a/{number}"), number, "text").await;
     }
@@ -60,12 +60,12 @@ pub async fn rows_are_given_whole_and_in_order(world: &World<'_>) {
     }
 }
 
-/// What is brought in stands there as it is given, and what is given out later is above all that was given elsewhere.
-pub async fn rows_are_taken_as_they_are(world: &World<'_>) {
+/// Imported rows are stored unchanged, and later numbers exceed all that the source assigned.
+pub async fn rows_are_imported_unchanged(world: &World<'_>) {
     let catalog = &world.catalog;
     let (_, blob) = world.put_blobs("blob", 1, &[100]).await;
 
-    // A plain row, there and gone again.
+    // A plain row is written and deleted.
     let tags = BucketTagsRecord { tags: Tags::default() }.encode();
     let row = |value| ImportedRow::Plain { table: tables::BUCKET_TAGS, key: tables::bucket_key(world.bucket), value };
     import(world, vec![row(Some(tags.clone()))]).await.unwrap();
@@ -82,7 +82,7 @@ pub async fn rows_are_taken_as_they_are(world: &World<'_>) {
     import(world, vec![usage(more, found)]).await.unwrap();
     assert_eq!(catalog.usage(world.bucket).await.unwrap(), found);
 
-    // A blob that lacks a zone stands in the index of those that do.
+    // An under-replicated blob is indexed.
     let record = BlobRecord::decode(&rows(world, tables::BLOBS, 10).await[0].1).unwrap();
     let mut lacking = record.clone();
     lacking.content.chunks[0].replicas[2] = None;
@@ -104,8 +104,8 @@ pub async fn rows_are_taken_as_they_are(world: &World<'_>) {
     expect_error(catalog.import_rows(closed).await, &CatalogError::SessionClosed);
 }
 
-/// While it stands still nothing changes but what stands beside objects; then everything goes on.
-pub async fn nothing_changes_while_it_stands_still(world: &World<'_>) {
+/// During a write freeze only sessions, leases and notes change. Afterwards writes resume.
+pub async fn nothing_changes_during_a_write_freeze(world: &World<'_>) {
     let catalog = &world.catalog;
     world.put("before", 1, "text").await;
     let standstill = catalog.stand_still().await.unwrap();
@@ -117,7 +117,7 @@ pub async fn nothing_changes_while_it_stands_still(world: &World<'_>) {
     drop(standstill);
     catalog.put_version(request()).await.unwrap();
 
-    // What is under way ends before it stands still.
+    // Commits in progress finish before the freeze starts.
     let writes = (0..20).map(|number| {
         let request = world.put_request(&format!("racing {number}"), number, NewContent::Inline(Bytes::from_static(b"x")));
         let catalog = world.catalog.clone();
