@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 #[allow(clippy::wildcard_imports, reason = "this module implements the whole API")]
 use crate::api::*;
-use crate::state::{Answer, Command, Outcome, Query};
+use crate::state::{Command, Outcome, Query, QueryResult};
 use crate::{Catalog, CatalogError, CatalogFuture, CatalogResult, Limits};
 
 /// Stores the catalog's rows and runs the state machine ([`crate::state`]) on them.
@@ -21,7 +21,7 @@ pub trait Backend: Send + Sync + 'static {
     fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome>;
 
     /// Evaluates a query on a state that includes every acknowledged command (R1).
-    fn ask(&self, query: Query) -> CatalogFuture<'_, Answer>;
+    fn ask(&self, query: Query) -> CatalogFuture<'_, QueryResult>;
 
     /// See [`Catalog::is_shared`].
     fn is_shared(&self) -> bool {
@@ -97,7 +97,7 @@ macro_rules! queries {
             let answer = self.machine.ask(Query::$variant(($($name),*)));
             Box::pin(async move {
                 match answer.await? {
-                    Answer::$variant(output) => Ok(output),
+                    QueryResult::$variant(output) => Ok(output),
                     _ => Err(wrong_variant(stringify!($method))),
                 }
             })
@@ -204,8 +204,8 @@ impl<Machine: Backend> ChunkCatalog for BackendCatalog<Machine> {
         blobs = Blobs(ids: Vec<BlobId>) -> Vec<Option<FoundBlob>>;
         blob_page = BlobPage(request: ListBlobs) -> BlobPage<BlobId>;
         incomplete_blobs = IncompleteBlobs(request: ListIncomplete) -> BlobPage<IncompletePosition>;
-        named = Named(places: Vec<ChunkPlace>) -> Vec<bool>;
-        condemned_blobs = CondemnedBlobs(request: ListCondemned) -> BlobPage<CondemnedPosition>;
+        are_referenced = AreReferenced(places: Vec<ChunkLocation>) -> Vec<bool>;
+        blobs_pending_deletion = BlobsPendingDeletion(request: ListPendingDeletion) -> BlobPage<CondemnedPosition>;
         zones = Zones() -> ZoneView;
     }
 }
@@ -253,7 +253,7 @@ impl<Machine: Backend> DirectoryCatalog for BackendCatalog<Machine> {
         create_bucket = CreateBucket(request: CreateBucket) -> FoundBucket;
         delete_bucket = DeleteBucket(request: DeleteBucket) -> ();
         trash_bucket = TrashBucket(bucket: BucketId) -> FoundBucket;
-        give_up_bucket = GiveUpBucket(bucket: BucketId) -> ();
+        mark_bucket_for_purge = MarkBucketForPurge(bucket: BucketId) -> ();
         restore_bucket = RestoreBucket(request: RestoreBucket) -> FoundBucket;
         set_versioning = SetVersioning(request: SetVersioning) -> BucketRecord;
         configure_bucket = ConfigureBucket(request: ConfigureBucket) -> BucketRecord;
@@ -287,11 +287,11 @@ impl<Machine: Backend> MaintenanceCatalog for BackendCatalog<Machine> {
         self.machine.note_reviewed(seen)
     }
 
-    fn stand_still(&self) -> CatalogFuture<'_, Standstill> {
+    fn freeze_writes(&self) -> CatalogFuture<'_, WriteFreeze> {
         Box::pin(async move {
             let exclusive = Arc::clone(&self.writes).write_owned().await;
             self.machine.settled().await?;
-            Ok(Standstill { _exclusive: exclusive })
+            Ok(WriteFreeze { _exclusive: exclusive })
         })
     }
 
@@ -324,6 +324,6 @@ impl<Machine: Backend> MaintenanceCatalog for BackendCatalog<Machine> {
     }
     queries! {
         rows = Rows(request: ListRows) -> RowPage;
-        given_numbers = GivenNumbers() -> GivenNumbers;
+        assigned_numbers = AssignedNumbers() -> AssignedNumbers;
     }
 }

@@ -94,7 +94,7 @@ pub enum CatalogError {
     #[error("too few zones hold blob {0:?} in their current incarnations")]
     QuorumLost(BlobId),
 
-    // -- administration -----------------------------------------------------------------------------------------------------------
+    // -- administration ---------------------------------------------------------------------------------------------------------
     /// The tenant, account or access key does not exist.
     #[error("no such {0}")]
     NotFound(&'static str),
@@ -108,7 +108,7 @@ pub enum CatalogError {
     #[error("refused: {0}")]
     Refused(String),
 
-    // -- the catalog itself -------------------------------------------------------------------------------------------------------
+    // -- the catalog itself -----------------------------------------------------------------------------------------------------
     /// The catalog is overloaded. Retry later.
     #[error("too busy: {0}")]
     Busy(String),

@@ -7,14 +7,15 @@
 //!
 //! - **One call is one commit.** Every precondition (the bucket exists, the ETag matches, the session is open, the copy source is
 //!   unchanged) is evaluated in the commit that makes the change visible. Operations on one key are linearizable (invariant 3).
-//! - **`Ok` means durable** in two zones. After [`CatalogError::OutcomeUnknown`] the change may or may not have happened. After any
-//!   other error nothing has changed.
-//! - **Reads and listings** include every commit that was acknowledged before the call (R1). A listing is complete or an error (R2).
+//! - **`Ok` means durable** in two zones. After [`CatalogError::OutcomeUnknown`] the change may or may not have happened. After
+//!   any other error nothing has changed.
+//! - **Reads and listings** include every commit that was acknowledged before the call (R1). A listing is complete or an error
+//!   (R2).
 //! - **A key's versions** are ordered by the catalog's sequence, never by a clock (R2).
-//! - **A blob becomes pending deletion** in the commit that drops its last reference, and never earlier (B5). Reference counts, the
-//!   index of under-replicated blobs (B2) and usage change in the same commit as the rows that they describe.
-//! - **The caller authorizes.** Requests identify a bucket by an id that is never reused, so a decision about one bucket cannot apply
-//!   to a later bucket of the same name.
+//! - **A blob becomes pending deletion** in the commit that drops its last reference, and never earlier (B5). Reference counts,
+//!   the index of under-replicated blobs (B2) and usage change in the same commit as the rows that they describe.
+//! - **The caller authorizes.** Requests identify a bucket by an id that is never reused, so a decision about one bucket cannot
+//!   apply to a later bucket of the same name.
 //! - **Futures may be dropped.** The change then has either happened completely or not at all.
 //!
 //! This crate knows S3's semantics but not its HTTP or XML.
@@ -65,7 +66,8 @@ pub trait Catalog:
     /// The limits that this catalog enforces.
     fn limits(&self) -> &Limits;
 
-    /// Whether other processes may write to this catalog. If so, L10 does not hold, and a session that is open at start-up may be theirs.
+    /// Whether other processes may write to this catalog. If so, L10 does not hold, and a session that is open at start-up may be
+    /// theirs.
     fn is_shared(&self) -> bool;
 
     /// The current catalog time (T1).

@@ -7,9 +7,9 @@ pub struct Limits {
     pub inline_length_max: usize,
     /// The most chunks in one blob. The blob's record is rewritten whenever a straggler's copy is added.
     pub blob_chunks_max: usize,
-    /// The most chunks in all blobs of one version or part. A copy rewrites their records in one commit, which must have room for them.
-    /// The largest request body (5 GiB, as on AWS) needs half this many at the smallest target chunk size, 256 KiB. A writer that is
-    /// short of memory never sends a chunk so small that it could exceed this limit.
+    /// The most chunks in all blobs of one version or part. A copy rewrites their records in one commit, which must have room for
+    /// them. The largest request body (5 GiB, as on AWS) needs half this many at the smallest target chunk size, 256 KiB. A
+    /// writer that is short of memory never sends a chunk so small that it could exceed this limit.
     pub content_chunks_max: usize,
     /// The most extents in one version or part. A multipart version has a manifest instead and no such limit.
     pub extents_max: usize,

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::embedded::keyvalue::model::Model;
 use crate::embedded::keyvalue::{Applied, KeyValue, Snapshot};
-use crate::state::{Answer, Command, Outcome, Overlay, Query, StateReader, Transaction, Write, answer, sequence};
+use crate::state::{Command, Outcome, Overlay, Query, QueryResult, StateReader, Transaction, Write, answer, sequence};
 use crate::{Backend, BackendCatalog, CatalogFuture, CatalogResult, Fence, Limits};
 
 /// A catalog in memory, without a log, for tests. Nothing survives the process.
@@ -113,7 +113,7 @@ impl Backend for MemoryMachine {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    fn ask(&self, query: Query) -> CatalogFuture<'_, Answer> {
+    fn ask(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
         Box::pin(async move {
             let state = self.state.lock();
             let snapshot = state.store.snapshot();

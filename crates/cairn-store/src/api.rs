@@ -79,10 +79,12 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// Lists a tenant's buckets by name.
     fn list_buckets(&self, request: ListBuckets) -> BoxFuture<'_, StoreResult<Page<Arc<Bucket>>>>;
 
-    /// A bucket's configuration, read from the catalog. [`Bucket::config`] is the cached copy. Errors: [`StoreError::NoSuchBucket`].
+    /// A bucket's configuration, read from the catalog. [`Bucket::config`] is the cached copy. Errors:
+    /// [`StoreError::NoSuchBucket`].
     fn bucket_config(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<BucketConfig>>;
 
-    /// Sets or deletes one kind of a bucket's configuration. Errors: [`StoreError::NoSuchBucket`], [`StoreError::UpgradeRequired`].
+    /// Sets or deletes one kind of a bucket's configuration. Errors: [`StoreError::NoSuchBucket`],
+    /// [`StoreError::UpgradeRequired`].
     fn change_bucket_config(&self, bucket: BucketId, change: BucketConfigChange) -> BoxFuture<'_, StoreResult<()>>;
 
     /// Sets a bucket's Block Public Access settings; `None` deletes them. Errors: [`StoreError::NoSuchBucket`].

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::{
-    AddLocatorsBatch, AdvanceRebuild, Catalog, CatalogError, CatalogFuture, CatalogResult, ChunkPlace, ClearLocatorsBatch,
-    CloseSilentSessions, CondemnedPosition, ConfirmDeletions, IncompletePosition, ListBlobs, ListCondemned, ListIncomplete,
+    AddLocatorsBatch, AdvanceRebuild, Catalog, CatalogError, CatalogFuture, CatalogResult, ChunkLocation, ClearLocatorsBatch,
+    CloseSilentSessions, CondemnedPosition, ConfirmDeletions, IncompletePosition, ListBlobs, ListIncomplete, ListPendingDeletion,
     MoveLocatorsBatch, OpenSession, ReleaseLease, SaveNote, TakeLease,
 };
 use cairn_replica::catalog_port::{
@@ -54,10 +54,10 @@ impl CatalogAdapter {
     }
 
     /// Determines the outcome of additions whose session is closed, and which therefore cannot change any more.
-    async fn resolve_additions(&self, additions: Vec<Vec<ChunkPlace>>) -> PortResult<Vec<AddOutcome>> {
+    async fn resolve_additions(&self, additions: Vec<Vec<ChunkLocation>>) -> PortResult<Vec<AddOutcome>> {
         let mut outcomes = Vec::with_capacity(additions.len());
         for places in additions {
-            let named = self.call(self.catalog.named(places)).await?;
+            let named = self.call(self.catalog.are_referenced(places)).await?;
             // Additions are atomic, but some locators may have been cleared since. The caller must not delete the remaining ones.
             outcomes.push(if named.contains(&true) { AddOutcome::Added } else { AddOutcome::Refused });
         }
@@ -74,11 +74,11 @@ pub(crate) async fn with_timeout<T>(deadline: Duration, query: CatalogFuture<'_,
 }
 
 /// The copies that an addition would record.
-fn places_of(addition: &AddLocators) -> Vec<ChunkPlace> {
+fn places_of(addition: &AddLocators) -> Vec<ChunkLocation> {
     let AddLocators { blob, zone, places } = addition;
     places
         .iter()
-        .map(|(ordinal, replica)| ChunkPlace {
+        .map(|(ordinal, replica)| ChunkLocation {
             chunk: ChunkId { blob: *blob, ordinal: *ordinal },
             zone: *zone,
             replica: replica.clone(),
@@ -305,12 +305,12 @@ impl BlobCatalog for CatalogAdapter {
     fn move_locators(&self, session: SessionId, moves: Vec<MoveLocator>) -> BoxFuture<'_, PortResult<Vec<bool>>> {
         Box::pin(async move {
             let requested = moves.len();
-            let new = moves.iter().map(|MoveLocator { chunk, zone, to, .. }| ChunkPlace {
+            let new = moves.iter().map(|MoveLocator { chunk, zone, to, .. }| ChunkLocation {
                 chunk: *chunk,
                 zone: *zone,
                 replica: to.clone(),
             });
-            let new: Vec<ChunkPlace> = new.collect();
+            let new: Vec<ChunkLocation> = new.collect();
             let moves = moves
                 .into_iter()
                 .map(|MoveLocator { chunk, zone, from, to }| cairn_catalog::MoveLocator { chunk, zone, from, to })
@@ -319,7 +319,7 @@ impl BlobCatalog for CatalogAdapter {
                 Ok(results) if results.len() == requested => Ok(results),
                 Ok(results) => Err(PortError(format!("{} results for {requested} moves", results.len()))),
                 // As for additions, an earlier attempt may have succeeded, and the current records decide.
-                Err(CatalogError::SessionClosed) => self.call(self.catalog.named(new)).await,
+                Err(CatalogError::SessionClosed) => self.call(self.catalog.are_referenced(new)).await,
                 Err(error) => Err(port_error(error)),
             }
         })
@@ -327,16 +327,16 @@ impl BlobCatalog for CatalogAdapter {
 
     fn named(&self, zone: ZoneIndex, places: Vec<(ChunkId, Replica)>) -> BoxFuture<'_, PortResult<Vec<bool>>> {
         Box::pin(async move {
-            let places = places.into_iter().map(|(chunk, replica)| ChunkPlace { chunk, zone, replica }).collect();
-            self.call(self.catalog.named(places)).await
+            let places = places.into_iter().map(|(chunk, replica)| ChunkLocation { chunk, zone, replica }).collect();
+            self.call(self.catalog.are_referenced(places)).await
         })
     }
 
     fn condemned_due(&self, zone: ZoneIndex, from: Option<Bytes>, count_max: usize) -> BoxFuture<'_, PortResult<DuePage>> {
         Box::pin(async move {
             let from = from.as_ref().map(decode_condemned).transpose()?;
-            let request = ListCondemned { zones: [zone].into_iter().collect(), from, limit: count(count_max) };
-            let found = self.call(self.catalog.condemned_blobs(request)).await?;
+            let request = ListPendingDeletion { zones: [zone].into_iter().collect(), from, limit: count(count_max) };
+            let found = self.call(self.catalog.blobs_pending_deletion(request)).await?;
             let overdue = match found.blobs.iter().filter_map(|(_, record)| Some(record.condemned?.due)).min() {
                 Some(due) => self.call(self.catalog.time()).await?.since(due),
                 None => Duration::ZERO,

@@ -130,7 +130,7 @@ pub(crate) fn deleted(deleted: &catalog::Deleted) -> api::Deleted {
     api::Deleted { version_id: deleted.version_id, is_delete_marker: deleted.is_delete_marker }
 }
 
-// -- listings -------------------------------------------------------------------------------------------------------------------------
+// -- listings -------------------------------------------------------------------------------------------------------------------
 
 pub(crate) fn page<T, U>(page: catalog::Page<T>, entry: impl Fn(T) -> U) -> api::Page<U> {
     api::Page { entries: page.entries.into_iter().map(entry).collect(), is_truncated: page.is_truncated }
@@ -200,7 +200,7 @@ pub(crate) fn listed_version(listed: catalog::ListedVersion) -> api::VersionSumm
     api::VersionSummary { key, version_id, is_latest, last_modified_ms, object }
 }
 
-// -- uploads --------------------------------------------------------------------------------------------------------------------------
+// -- uploads --------------------------------------------------------------------------------------------------------------------
 
 pub(crate) fn upload_name(name: api::UploadName) -> catalog::UploadName {
     let api::UploadName { bucket, key, upload_id } = name;

@@ -14,8 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_catalog::state::{Table, tables};
 use cairn_catalog::{
-    Catalog, CatalogError, GivenNumbers, ImportRows, ImportedRow, ListRows, MOVE_ENDING, MOVED_AWAY, MOVING_NOTE, SaveNote,
-    Standstill,
+    AssignedNumbers, Catalog, CatalogError, ImportRows, ImportedRow, ListRows, MIGRATION_NOTE, NOTE_CUTOVER_PREFIX,
+    NOTE_MIGRATED, SaveNote, WriteFreeze,
 };
 use cairn_replica::WriterSession;
 use cairn_replica::transfer::{TransferError, transfer};
@@ -54,7 +54,7 @@ const NUMBERS_MARGIN: u64 = 1 << 20;
 
 /// Why a pass failed or a migration was refused.
 #[derive(Debug, thiserror::Error)]
-pub enum MoveError {
+pub enum MigrationError {
     /// A catalog call failed.
     #[error("the {0} store's catalog: {1}")]
     Catalog(Side, CatalogError),
@@ -82,16 +82,16 @@ pub enum MoveError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     /// The source.
-    Present,
+    Source,
     /// The target.
-    Other,
+    Target,
 }
 
 impl std::fmt::Display for Side {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str(match self {
-            Self::Present => "source",
-            Self::Other => "target",
+            Self::Source => "source",
+            Self::Target => "target",
         })
     }
 }
@@ -176,36 +176,38 @@ impl Move {
     /// Marks the target as being filled from the store `name`, so that no gateway serves it.
     ///
     /// # Errors
-    /// [`MoveError::Refused`] if the target holds data from elsewhere.
-    pub async fn begin(&self, name: &str) -> Result<(), MoveError> {
+    /// [`MigrationError::Refused`] if the target holds data from elsewhere.
+    pub async fn begin(&self, name: &str) -> Result<(), MigrationError> {
         let catalog = &self.to.core.catalog;
-        let target_error = |error| MoveError::Catalog(Side::Other, error);
-        let generations = self.from.core.catalog.generations().await.map_err(|error| MoveError::Catalog(Side::Present, error))?;
+        let target_error = |error| MigrationError::Catalog(Side::Target, error);
+        let generations =
+            self.from.core.catalog.generations().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
         if generations.may_lack() {
-            return Err(MoveError::Refused(
+            return Err(MigrationError::Refused(
                 "the source's catalog may have lost commits, and that has not been reviewed: see `cairn admin catalog status` first. Nothing was changed.".to_owned(),
             ));
         }
         let text = Bytes::from(format!("filling {name}"));
-        let found = catalog.note(MOVING_NOTE.to_owned()).await.map_err(target_error)?;
+        let found = catalog.note(MIGRATION_NOTE.to_owned()).await.map_err(target_error)?;
         if found.as_ref().is_some_and(|found| found.text == text) {
             return Ok(());
         }
         for table in [tables::TENANTS, tables::ACCOUNTS, tables::BUCKETS, tables::CURRENT] {
             let rows = catalog.rows(ListRows { table, after: None, limit: 1 }).await.map_err(target_error)?.rows;
             if !rows.is_empty() {
-                return Err(MoveError::Refused(
+                return Err(MigrationError::Refused(
                     "the target store is not empty, and its contents did not come from this store. Nothing was changed."
                         .to_owned(),
                 ));
             }
         }
         let revision = found.map_or(0, |found| found.revision);
-        let saved = catalog.save_note(SaveNote { name: MOVING_NOTE.to_owned(), revision, text }).await.map_err(target_error)?;
+        let saved =
+            catalog.save_note(SaveNote { name: MIGRATION_NOTE.to_owned(), revision, text }).await.map_err(target_error)?;
         if saved {
             Ok(())
         } else {
-            Err(MoveError::Refused("another migration is filling the target store. Nothing was changed.".to_owned()))
+            Err(MigrationError::Refused("another migration is filling the target store. Nothing was changed.".to_owned()))
         }
     }
 
@@ -222,8 +224,8 @@ impl Move {
         self.from.keep_frozen(freeze);
         // The source is marked first, so that both stores are never served at once. A lost response may hide a success, so writes
         // stay frozen until the outcome is known.
-        self.save_note_with_retries(Side::Present, MOVED_AWAY).await;
-        self.save_note_with_retries(Side::Other, "").await;
+        self.save_note_with_retries(Side::Source, NOTE_MIGRATED).await;
+        self.save_note_with_retries(Side::Target, "").await;
         let mut report = self.report.lock();
         report.stood_still += began.elapsed();
         (report.step, report.problem) = (MoveStep::Done, None);
@@ -231,14 +233,14 @@ impl Move {
     }
 
     async fn save_note_with_retries(&self, side: Side, text: &str) {
-        let store = if side == Side::Present { &self.from } else { &self.to };
+        let store = if side == Side::Source { &self.from } else { &self.to };
         while let Err(error) = note(&*store.core.catalog, text).await {
-            self.report_error(&MoveError::Catalog(side, error));
+            self.report_error(&MigrationError::Catalog(side, error));
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn run_until_cutover(&self) -> Standstill {
+    async fn run_until_cutover(&self) -> WriteFreeze {
         let mut ending = self.ending.subscribe();
         loop {
             match self.pass().await {
@@ -268,71 +270,71 @@ impl Move {
         }
     }
 
-    fn report_error(&self, error: &MoveError) {
+    fn report_error(&self, error: &MigrationError) {
         tracing::warn!(%error, "the migration is blocked");
         self.report.lock().problem = Some(error.to_string());
     }
 
     /// Freezes writes and makes the target equal to the source. After an error, writes resume.
-    async fn freeze_and_converge(&self) -> Result<Standstill, MoveError> {
+    async fn freeze_and_converge(&self) -> Result<WriteFreeze, MigrationError> {
         let catalog = &self.from.core.catalog;
-        let source_error = |error| MoveError::Catalog(Side::Present, error);
+        let source_error = |error| MigrationError::Catalog(Side::Source, error);
         let took = self.report.lock().pass_took;
         if took > FREEZE_MAX / 2 {
-            return Err(MoveError::Refused(format!(
+            return Err(MigrationError::Refused(format!(
                 "comparing all rows took {} s, and writes would be frozen for twice as long; the limit is {} s",
                 took.as_secs(),
                 FREEZE_MAX.as_secs()
             )));
         }
         let began = Instant::now();
-        let freeze = catalog.stand_still().await.map_err(source_error)?;
+        let freeze = catalog.freeze_writes().await.map_err(source_error)?;
         self.report.lock().step = MoveStep::Ending;
         // From here on no gateway can open a session, and every gateway needs one.
         let session = self.from.core.replicator.session().map_or(0, |session| session.id().0);
         let converge = async {
             // The note may be stored even if the response is lost, so the error path below clears it.
-            note(&**catalog, &format!("{MOVE_ENDING}{session}")).await.map_err(source_error)?;
+            note(&**catalog, &format!("{NOTE_CUTOVER_PREFIX}{session}")).await.map_err(source_error)?;
             self.converge().await
         };
         let converged = match tokio::time::timeout(FREEZE_MAX, converge).await {
             Ok(converged) => converged,
-            Err(_) => Err(MoveError::Refused(
+            Err(_) => Err(MigrationError::Refused(
                 "the write freeze took too long. Writes have resumed, and you can try to finish again".to_owned(),
             )),
         };
         self.report.lock().stood_still = began.elapsed();
         if let Err(error) = converged {
-            self.save_note_with_retries(Side::Present, "").await;
+            self.save_note_with_retries(Side::Source, "").await;
             return Err(error);
         }
         Ok(freeze)
     }
 
-    async fn converge(&self) -> Result<(), MoveError> {
+    async fn converge(&self) -> Result<(), MigrationError> {
         for _ in 0..LAST_PASSES_MAX {
             self.check_sole_writer().await?;
             // Waits for the target's timed-out commits, which could otherwise land after the comparison.
-            let settled = self.to.core.catalog.stand_still().await;
-            drop(settled.map_err(|error| MoveError::Catalog(Side::Other, error))?);
+            let settled = self.to.core.catalog.freeze_writes().await;
+            drop(settled.map_err(|error| MigrationError::Catalog(Side::Target, error))?);
             self.pass().await?;
             if self.report.lock().rows_changed_last == 0 {
                 self.compare_times().await?;
                 return self.check_sole_writer().await;
             }
         }
-        Err(MoveError::Refused(
+        Err(MigrationError::Refused(
             "the rows of the two stores do not converge, which is a bug. This store keeps serving.".to_owned(),
         ))
     }
 
     /// Checks that no other gateway can write to the source.
-    async fn check_sole_writer(&self) -> Result<(), MoveError> {
+    async fn check_sole_writer(&self) -> Result<(), MigrationError> {
         let own = self.from.own_sessions();
-        let open = self.from.core.catalog.sessions().await.map_err(|error| MoveError::Catalog(Side::Present, error))?.open;
+        let open = self.from.core.catalog.sessions().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?.open;
         match open.iter().find(|(session, _)| !own.contains(session)) {
             None => Ok(()),
-            Some((session, record)) => Err(MoveError::Refused(format!(
+            Some((session, record)) => Err(MigrationError::Refused(format!(
                 "another gateway can still write to this store: {} (session {}). Stop all other gateways, wait until their sessions have expired, and finish the migration again. This store keeps serving until then.",
                 record.gateway, session.0
             ))),
@@ -341,16 +343,16 @@ impl Move {
 
     /// Catalog time must never go back (T1). On a target whose clock is behind, retentions would last longer and new rows would
     /// be older than existing ones.
-    async fn compare_times(&self) -> Result<(), MoveError> {
-        let source = self.from.core.catalog.time().await.map_err(|error| MoveError::Catalog(Side::Present, error))?;
+    async fn compare_times(&self) -> Result<(), MigrationError> {
+        let source = self.from.core.catalog.time().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
         loop {
-            let target = self.to.core.catalog.time().await.map_err(|error| MoveError::Catalog(Side::Other, error))?;
+            let target = self.to.core.catalog.time().await.map_err(|error| MigrationError::Catalog(Side::Target, error))?;
             let behind = source.since(target);
             if behind.is_zero() {
                 return Ok(());
             }
             if behind > Duration::from_secs(60) {
-                return Err(MoveError::Refused(format!(
+                return Err(MigrationError::Refused(format!(
                     "the target store's clock is {} s behind this store's: correct it. This store keeps serving.",
                     behind.as_secs()
                 )));
@@ -360,16 +362,17 @@ impl Move {
     }
 
     /// Makes every row of the target equal to the source's.
-    async fn pass(&self) -> Result<(), MoveError> {
+    async fn pass(&self) -> Result<(), MigrationError> {
         let began = Instant::now();
         self.report.lock().rows_compared = 0;
-        for (side, store) in [(Side::Present, &self.from), (Side::Other, &self.to)] {
+        for (side, store) in [(Side::Source, &self.from), (Side::Target, &self.to)] {
             // Without the current incarnations, no copy would count as present.
             let refreshed = store.core.replicator.refresh_incarnations().await;
-            refreshed.map_err(|error| MoveError::Catalog(side, CatalogError::Unavailable(error.to_string())))?;
+            refreshed.map_err(|error| MigrationError::Catalog(side, CatalogError::Unavailable(error.to_string())))?;
         }
-        // In every pass, because the upgrade may be finalized during the migration. The write freeze excludes that in the last ones.
-        self.from.propagate_format(std::slice::from_ref(&self.to)).await.map_err(MoveError::Format)?;
+        // In every pass, because the upgrade may be finalized during the migration. The write freeze excludes that in the last
+        // ones.
+        self.from.propagate_format(std::slice::from_ref(&self.to)).await.map_err(MigrationError::Format)?;
         let mut changed = self.raise_numbers().await?;
         for spec in tables::ALL.iter().filter(|spec| spec.migration == tables::Migration::Copied) {
             changed += self.table(spec.table).await?;
@@ -381,13 +384,15 @@ impl Move {
         Ok(())
     }
 
-    async fn raise_numbers(&self) -> Result<u64, MoveError> {
-        let source = self.from.core.catalog.given_numbers().await.map_err(|error| MoveError::Catalog(Side::Present, error))?;
-        let target = self.to.core.catalog.given_numbers().await.map_err(|error| MoveError::Catalog(Side::Other, error))?;
+    async fn raise_numbers(&self) -> Result<u64, MigrationError> {
+        let source =
+            self.from.core.catalog.assigned_numbers().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
+        let target =
+            self.to.core.catalog.assigned_numbers().await.map_err(|error| MigrationError::Catalog(Side::Target, error))?;
         if target.sequence >= source.sequence && target.session >= source.session {
             return Ok(0);
         }
-        let raised = GivenNumbers {
+        let raised = AssignedNumbers {
             sequence: source.sequence.max(target.sequence) + NUMBERS_MARGIN,
             session: source.session.max(target.session) + NUMBERS_MARGIN,
         };
@@ -395,25 +400,25 @@ impl Move {
         Ok(1)
     }
 
-    async fn import(&self, rows: Vec<ImportedRow>) -> Result<(), MoveError> {
+    async fn import(&self, rows: Vec<ImportedRow>) -> Result<(), MigrationError> {
         let session = self.session().await?;
         self.import_under(&session, rows).await
     }
 
-    async fn import_under(&self, session: &WriterSession, rows: Vec<ImportedRow>) -> Result<(), MoveError> {
+    async fn import_under(&self, session: &WriterSession, rows: Vec<ImportedRow>) -> Result<(), MigrationError> {
         let request = ImportRows { session: session.id(), rows };
         let imported = self.to.core.with_retries(|catalog| catalog.import_rows(request.clone())).await;
-        imported.map_err(|error| MoveError::Catalog(Side::Other, error))
+        imported.map_err(|error| MigrationError::Catalog(Side::Target, error))
     }
 
-    async fn session(&self) -> Result<Arc<WriterSession>, MoveError> {
+    async fn session(&self) -> Result<Arc<WriterSession>, MigrationError> {
         let mut retries = self.to.core.retry_budget();
-        self.to.core.session(&mut retries).await.map_err(MoveError::NotReady)
+        self.to.core.session(&mut retries).await.map_err(MigrationError::NotReady)
     }
 
-    async fn table(&self, table: Table) -> Result<u64, MoveError> {
-        let mut source = Rows::of(&self.from, Side::Present, table);
-        let mut target = Rows::of(&self.to, Side::Other, table);
+    async fn table(&self, table: Table) -> Result<u64, MigrationError> {
+        let mut source = Rows::of(&self.from, Side::Source, table);
+        let mut target = Rows::of(&self.to, Side::Target, table);
         let (mut pending, mut blobs) = (PendingRows::default(), Vec::new());
         let mut changed = 0;
         loop {
@@ -449,7 +454,7 @@ impl Move {
         Ok(changed)
     }
 
-    async fn write(&self, pending: &mut PendingRows) -> Result<(), MoveError> {
+    async fn write(&self, pending: &mut PendingRows) -> Result<(), MigrationError> {
         let rows = std::mem::take(pending).rows;
         let count = rows.len() as u64;
         if count > 0 {
@@ -466,7 +471,7 @@ impl Move {
         key: Bytes,
         source_row: Option<Bytes>,
         target_row: Option<Bytes>,
-    ) -> Result<Option<ImportedRow>, MoveError> {
+    ) -> Result<Option<ImportedRow>, MigrationError> {
         if source_row == target_row {
             return Ok(None);
         }
@@ -478,7 +483,7 @@ impl Move {
                 if found.unwrap_or_default() == wanted.unwrap_or_default() && wanted.is_some() {
                     return Ok(None);
                 }
-                let bucket = tables::read_number(&key).map_err(|error| MoveError::Catalog(Side::Present, error))?;
+                let bucket = tables::read_number(&key).map_err(|error| MigrationError::Catalog(Side::Source, error))?;
                 Ok(Some(ImportedRow::Usage { bucket: BucketId(bucket), found, wanted }))
             }
             tables::ACCESS_KEYS => self.access_key(key, source_row, target_row),
@@ -492,7 +497,7 @@ impl Move {
         key: Bytes,
         source_row: Option<Bytes>,
         target_row: Option<Bytes>,
-    ) -> Result<Option<ImportedRow>, MoveError> {
+    ) -> Result<Option<ImportedRow>, MigrationError> {
         let table = tables::ACCESS_KEYS;
         let Some(source_row) = source_row else { return Ok(Some(ImportedRow::Plain { table, key, value: None })) };
         let source_row = AccessKeyRecord::decode(&source_row)?;
@@ -513,8 +518,8 @@ impl Move {
     }
 
     /// Compares a blob, ignoring its locators, which differ between the stores. Blobs pending deletion are not copied.
-    fn blob(&self, key: &Bytes, source_row: Option<Bytes>, target_row: Option<Bytes>) -> Result<Compared, MoveError> {
-        let id = tables::read_blob_key(key).map_err(|error| MoveError::Catalog(Side::Present, error))?;
+    fn blob(&self, key: &Bytes, source_row: Option<Bytes>, target_row: Option<Bytes>) -> Result<Compared, MigrationError> {
+        let id = tables::read_blob_key(key).map_err(|error| MigrationError::Catalog(Side::Source, error))?;
         let source_row = source_row.map(|row| BlobRecord::decode(&row)).transpose()?.filter(|blob| blob.condemned.is_none());
         let target_row = target_row.map(|row| BlobRecord::decode(&row)).transpose()?;
         let incarnations = self.to.core.replicator.incarnations();
@@ -542,12 +547,12 @@ impl Move {
         })
     }
 
-    async fn is_referenced(&self, id: cairn_types::BlobId) -> Result<bool, MoveError> {
-        let found = self.from.core.catalog.blobs(vec![id]).await.map_err(|error| MoveError::Catalog(Side::Present, error))?;
+    async fn is_referenced(&self, id: cairn_types::BlobId) -> Result<bool, MigrationError> {
+        let found = self.from.core.catalog.blobs(vec![id]).await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
         Ok(found.into_iter().flatten().any(|(_, blob)| blob.condemned.is_none()))
     }
 
-    async fn copy(&self, blobs: Vec<(cairn_types::BlobId, BlobRecord)>) -> Result<(), MoveError> {
+    async fn copy(&self, blobs: Vec<(cairn_types::BlobId, BlobRecord)>) -> Result<(), MigrationError> {
         if blobs.is_empty() {
             return Ok(());
         }
@@ -591,9 +596,9 @@ const CUTOVER_SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn note(catalog: &dyn Catalog, text: &str) -> Result<(), CatalogError> {
     loop {
-        let revision = catalog.note(MOVING_NOTE.to_owned()).await?.map_or(0, |found| found.revision);
+        let revision = catalog.note(MIGRATION_NOTE.to_owned()).await?.map_or(0, |found| found.revision);
         if catalog
-            .save_note(SaveNote { name: MOVING_NOTE.to_owned(), revision, text: Bytes::copy_from_slice(text.as_bytes()) })
+            .save_note(SaveNote { name: MIGRATION_NOTE.to_owned(), revision, text: Bytes::copy_from_slice(text.as_bytes()) })
             .await?
         {
             return Ok(());
@@ -619,11 +624,11 @@ pub enum Moved {
 /// # Errors
 /// Those of [`cairn_catalog::SessionCatalog::note`].
 pub async fn moved(catalog: &dyn Catalog) -> Result<Moved, CatalogError> {
-    let Some(found) = catalog.note(MOVING_NOTE.to_owned()).await?.filter(|found| !found.text.is_empty()) else {
+    let Some(found) = catalog.note(MIGRATION_NOTE.to_owned()).await?.filter(|found| !found.text.is_empty()) else {
         return Ok(Moved::No);
     };
     let text = String::from_utf8_lossy(&found.text).into_owned();
-    Ok(match text.strip_prefix(MOVE_ENDING) {
+    Ok(match text.strip_prefix(NOTE_CUTOVER_PREFIX) {
         // An embedded store has one process at a time, so the process that ran the cutover has exited.
         Some(_) if !catalog.is_shared() => Moved::No,
         Some(session) => {
@@ -632,7 +637,7 @@ pub async fn moved(catalog: &dyn Catalog) -> Result<Moved, CatalogError> {
             let is_alive = cutover_session.is_some_and(|(_, record)| now.since(record.heartbeat) < CUTOVER_SESSION_TIMEOUT);
             if is_alive { Moved::Ending } else { Moved::No }
         }
-        None if text == MOVED_AWAY => Moved::Away,
+        None if text == NOTE_MIGRATED => Moved::Away,
         None => Moved::Filling,
     })
 }
@@ -643,7 +648,7 @@ pub async fn moved(catalog: &dyn Catalog) -> Result<Moved, CatalogError> {
 /// Those of [`cairn_catalog::SessionCatalog::save_note`].
 pub async fn forget_move(catalog: &dyn Catalog) -> Result<(), CatalogError> {
     // This runs at every start, which rarely has anything to clear.
-    let is_noted = catalog.note(MOVING_NOTE.to_owned()).await?.is_some_and(|found| !found.text.is_empty());
+    let is_noted = catalog.note(MIGRATION_NOTE.to_owned()).await?.is_some_and(|found| !found.text.is_empty());
     if is_noted { note(catalog, "").await } else { Ok(()) }
 }
 
@@ -691,11 +696,11 @@ impl<'a> Rows<'a> {
     }
 
     /// Returns the next row without consuming it.
-    async fn first(&mut self) -> Result<Option<&(Bytes, Bytes)>, MoveError> {
+    async fn first(&mut self) -> Result<Option<&(Bytes, Bytes)>, MigrationError> {
         while self.page.is_empty() && !self.is_exhausted {
             let request = ListRows { table: self.table, after: self.after.clone(), limit: PAGE };
             let page = self.store.core.with_retries(|catalog| catalog.rows(request.clone())).await;
-            let page = page.map_err(|error| MoveError::Catalog(self.side, error))?;
+            let page = page.map_err(|error| MigrationError::Catalog(self.side, error))?;
             self.after = page.rows.last().map(|(key, _)| key.clone()).or(self.after.take());
             self.is_exhausted = !page.is_truncated;
             self.page = page.rows.into();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cairn_catalog::{Catalog, CatalogFuture, CloseSilentSessions, Standstill};
+use cairn_catalog::{Catalog, CatalogFuture, CloseSilentSessions, WriteFreeze};
 use cairn_disk::Random;
 use cairn_replica::collector::{Collector, CollectorProgress};
 use cairn_replica::compact::{CompactionProgress, CompactionWorker};
@@ -82,7 +82,7 @@ pub struct Store {
     audits: Audits,
     running: Mutex<Option<Running>>,
     /// The permanent write freeze of a store that has been migrated.
-    write_freeze: Mutex<Option<Standstill>>,
+    write_freeze: Mutex<Option<WriteFreeze>>,
 }
 
 /// The status of a store.
@@ -230,7 +230,7 @@ impl Store {
     }
 
     /// Keeps the write freeze for the rest of the process.
-    pub(crate) fn keep_frozen(&self, standstill: Standstill) {
+    pub(crate) fn keep_frozen(&self, standstill: WriteFreeze) {
         *self.write_freeze.lock() = Some(standstill);
     }
 

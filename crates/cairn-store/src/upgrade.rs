@@ -1,7 +1,7 @@
 //! Raises the store format once every gateway has been upgraded (rules U1 and U2, ADR 24).
 //!
-//! Each catalog database has a format and a fence of its own. A gateway reads a database's rows only through that database, so the
-//! databases of a sharded store are raised independently.
+//! Each catalog database has a format and a fence of its own. A gateway reads a database's rows only through that database, so
+//! the databases of a sharded store are raised independently.
 
 use std::sync::Arc;
 

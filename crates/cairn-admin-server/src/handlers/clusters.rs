@@ -38,9 +38,9 @@ async fn catalog_of(open: &Database) -> ApiResult<CatalogStatus> {
     let primary = match &open.below.form {
         Mode::Directories(_) => None,
         Mode::Clusters { catalog, .. } => catalog.machine().believed_primary().map(|primary| api::CatalogPrimary {
-            host: primary.place.host,
-            port: primary.place.port,
-            timeline: primary.life.timeline,
+            host: primary.endpoint.host,
+            port: primary.endpoint.port,
+            timeline: primary.instance.timeline,
         }),
     };
     let Generations { now, reviewed, unattested } = seen;

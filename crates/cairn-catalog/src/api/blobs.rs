@@ -17,26 +17,30 @@ pub trait ChunkCatalog {
     /// Lists under-replicated blobs (invariant 5). After a zone has lost its data, `advance_rebuild` adds that zone's blobs (B2).
     fn incomplete_blobs(&self, request: ListIncomplete) -> CatalogFuture<'_, BlobPage<IncompletePosition>>;
 
-    /// Records new copies and returns one result for each, in order (B4). A copy is recorded only if the blob exists and is not pending
-    /// deletion, the locators are of the zone's current incarnation, and no chunk has another locator of that incarnation.
+    /// Records new copies and returns one result for each, in order (B4). A copy is recorded only if the blob exists and is not
+    /// pending deletion, the locators are of the zone's current incarnation, and no chunk has another locator of that
+    /// incarnation.
     fn add_locators(&self, request: AddLocatorsBatch) -> CatalogFuture<'_, Vec<AddOutcome>>;
 
     /// Removes the locators of corrupt copies, which makes their blobs under-replicated, and returns for each request whether it
-    /// changed anything. A locator that the blob no longer has is skipped. A request that would remove a chunk's last copy is ignored.
+    /// changed anything. A locator that the blob no longer has is skipped. A request that would remove a chunk's last copy is
+    /// ignored.
     fn clear_locators(&self, request: ClearLocatorsBatch) -> CatalogFuture<'_, Vec<bool>>;
 
-    /// Atomically replaces locators within a zone (B4), and returns for each whether the blob now has the new locator. A replacement
-    /// needs a blob that is not pending deletion and has the old locator, and both locators must be of the current incarnation.
+    /// Atomically replaces locators within a zone (B4), and returns for each whether the blob now has the new locator. A
+    /// replacement needs a blob that is not pending deletion and has the old locator, and both locators must be of the current
+    /// incarnation.
     fn move_locators(&self, request: MoveLocatorsBatch) -> CatalogFuture<'_, Vec<bool>>;
 
     /// For each copy, whether a blob references it by exactly this locator and incarnation. Blobs pending deletion count (S2).
-    fn named(&self, places: Vec<ChunkPlace>) -> CatalogFuture<'_, Vec<bool>>;
+    fn are_referenced(&self, places: Vec<ChunkLocation>) -> CatalogFuture<'_, Vec<bool>>;
 
-    /// Lists blobs whose grace period has ended in catalog time (T1) and whose deletion one of the given zones has not confirmed (B5).
-    fn condemned_blobs(&self, request: ListCondemned) -> CatalogFuture<'_, BlobPage<CondemnedPosition>>;
+    /// Lists blobs whose grace period has ended in catalog time (T1) and whose deletion one of the given zones has not confirmed
+    /// (B5).
+    fn blobs_pending_deletion(&self, request: ListPendingDeletion) -> CatalogFuture<'_, BlobPage<CondemnedPosition>>;
 
-    /// Records that zones have deleted these blobs. The third confirmation removes the blob's record (B5). A blob that is unknown, not
-    /// pending deletion or still in its grace period is skipped.
+    /// Records that zones have deleted these blobs. The third confirmation removes the blob's record (B5). A blob that is
+    /// unknown, not pending deletion or still in its grace period is skipped.
     fn confirm_deletions(&self, request: ConfirmDeletions) -> CatalogFuture<'_, ()>;
 
     /// Releases a batch of unreferenced parts: those of aborted uploads and of manifests without versions. One or more background
@@ -46,8 +50,9 @@ pub trait ChunkCatalog {
     /// Returns the zones' incarnations and the progress of their rebuilds.
     fn zones(&self) -> CatalogFuture<'_, ZoneView>;
 
-    /// Starts a zone's next incarnation. From this commit on, the copies of the old one count as missing and a rebuild cursor points to
-    /// the first blob (B2); a zone's first incarnation needs no cursor. The current incarnation is a no-op, and a lower one is refused.
+    /// Starts a zone's next incarnation. From this commit on, the copies of the old one count as missing and a rebuild cursor
+    /// points to the first blob (B2); a zone's first incarnation needs no cursor. The current incarnation is a no-op, and a lower
+    /// one is refused.
     fn retire_incarnation(&self, request: RetireIncarnation) -> CatalogFuture<'_, ZoneView>;
 
     /// Advances a rebuild cursor and adds the under-replicated blobs that it passes to their index (B2).
@@ -128,7 +133,7 @@ pub struct MoveLocatorsBatch {
 
 /// The location of one copy of a chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ChunkPlace {
+pub struct ChunkLocation {
     /// The chunk.
     pub chunk: ChunkId,
     /// The zone.
@@ -176,9 +181,9 @@ pub struct IncompletePosition {
     pub blob: BlobId,
 }
 
-/// See [`crate::ChunkCatalog::condemned_blobs`].
+/// See [`crate::ChunkCatalog::blobs_pending_deletion`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ListCondemned {
+pub struct ListPendingDeletion {
     /// Lists only blobs whose deletion one of these zones has not confirmed.
     pub zones: ZoneSet,
     /// The position at which to resume.

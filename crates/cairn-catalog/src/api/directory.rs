@@ -11,12 +11,12 @@ use crate::{CatalogFuture, Page};
 
 /// Tenants, accounts, access keys and buckets.
 pub trait DirectoryCatalog {
-    /// A counter that rises with every change to a tenant, account, access key or bucket setting. A cached value is valid while the
-    /// epoch is unchanged (R3).
+    /// A counter that rises with every change to a tenant, account, access key or bucket setting. A cached value is valid while
+    /// the epoch is unchanged (R3).
     fn settings_epoch(&self) -> CatalogFuture<'_, u64>;
 
-    /// The settings epoch, confirmed at `since` or later (R3). A backend that learns it from heartbeats responds from memory, so a
-    /// caller that has changed a setting passes the time of that change.
+    /// The settings epoch, confirmed at `since` or later (R3). A backend that learns it from heartbeats responds from memory, so
+    /// a caller that has changed a setting passes the time of that change.
     fn confirm_settings(&self, since: tokio::time::Instant) -> CatalogFuture<'_, ConfirmedSettings>;
 
     /// Creates a tenant. Errors: `Exists`.
@@ -58,12 +58,13 @@ pub trait DirectoryCatalog {
     fn create_bucket(&self, request: CreateBucket) -> CatalogFuture<'_, FoundBucket>;
     /// Deletes a bucket that has no versions and no delete markers. Errors: `BucketNotEmpty`.
     fn delete_bucket(&self, request: DeleteBucket) -> CatalogFuture<'_, ()>;
-    /// Moves a bucket to the trash with its contents; idempotent. Its name becomes free, and it accepts no writes or deletes. Errors:
-    /// `ObjectLock` if it is not empty and a retention period or legal hold may still apply (K3).
+    /// Moves a bucket to the trash with its contents; idempotent. Its name becomes free, and it accepts no writes or deletes.
+    /// Errors: `ObjectLock` if it is not empty and a retention period or legal hold may still apply (K3).
     fn trash_bucket(&self, bucket: BucketId) -> CatalogFuture<'_, FoundBucket>;
     /// Ends a bucket's time in the trash. It can no longer be restored, so its contents may be deleted. Errors: `NotFound`.
-    fn give_up_bucket(&self, bucket: BucketId) -> CatalogFuture<'_, ()>;
-    /// Restores a bucket from the trash. Errors: `NotFound` (not in the trash, being purged, or its tenant is gone), `BucketExists`.
+    fn mark_bucket_for_purge(&self, bucket: BucketId) -> CatalogFuture<'_, ()>;
+    /// Restores a bucket from the trash. Errors: `NotFound` (not in the trash, being purged, or its tenant is gone),
+    /// `BucketExists`.
     fn restore_bucket(&self, request: RestoreBucket) -> CatalogFuture<'_, FoundBucket>;
     /// Enables or suspends versioning.
     fn set_versioning(&self, request: SetVersioning) -> CatalogFuture<'_, BucketRecord>;

@@ -2,46 +2,46 @@
 
 use cairn_types::StoreFormat;
 
-use crate::{CatalogFuture, GivenNumbers, ImportRows, ListRows, RowPage};
+use crate::{AssignedNumbers, CatalogFuture, ImportRows, ListRows, RowPage};
 
 /// Restores, migrations and upgrades.
 pub trait MaintenanceCatalog {
     /// How often the catalog has lost acknowledged commits, and how much of that an administrator has reviewed (P5).
     fn generations(&self) -> CatalogFuture<'_, Generations>;
 
-    /// Records a restore from a backup. Call it before the first gateway starts, because only a gateway that kept running can detect a
-    /// restore. Garbage collection pauses until `note_reviewed`, and no session id or sequence number is reused. Errors: `Refused` from
-    /// a backend that cannot be restored separately from the zones.
+    /// Records a restore from a backup. Call it before the first gateway starts, because only a gateway that kept running can
+    /// detect a restore. Garbage collection pauses until `note_reviewed`, and no session id or sequence number is reused. Errors:
+    /// `Refused` from a backend that cannot be restored separately from the zones.
     fn note_restored(&self) -> CatalogFuture<'_, ()>;
 
-    /// Resumes garbage collection after an administrator has reviewed `seen`. A later loss needs another review. Errors: `Refused` if
-    /// there was nothing to review.
+    /// Resumes garbage collection after an administrator has reviewed `seen`. A later loss needs another review. Errors:
+    /// `Refused` if there was nothing to review.
     fn note_reviewed(&self, seen: Generations) -> CatalogFuture<'_, ()>;
 
     /// Returns a page of one table's raw rows in key order, for `import_rows` of another catalog. Each page is its own snapshot.
     fn rows(&self, request: ListRows) -> CatalogFuture<'_, RowPage>;
 
     /// The highest sequence number and session id assigned so far.
-    fn given_numbers(&self) -> CatalogFuture<'_, GivenNumbers>;
+    fn assigned_numbers(&self) -> CatalogFuture<'_, AssignedNumbers>;
 
     /// Writes raw rows in one commit. Only the session is validated, so the catalog must not be serving yet.
     fn import_rows(&self, request: ImportRows) -> CatalogFuture<'_, ()>;
 
-    /// Waits for this process's commits in progress, and rejects new ones with `Unavailable` until the guard is dropped. Callers retry
-    /// that error. Sessions, leases and notes keep working.
-    fn stand_still(&self) -> CatalogFuture<'_, Standstill>;
+    /// Waits for this process's commits in progress, and rejects new ones with `Unavailable` until the guard is dropped. Callers
+    /// retry that error. Sessions, leases and notes keep working.
+    fn freeze_writes(&self) -> CatalogFuture<'_, WriteFreeze>;
 
     /// The store format and the state of the fence.
     fn format_status(&self) -> CatalogFuture<'_, FormatStatus>;
 
-    /// Locks out binaries that do not support `format`, waits until their leases have expired, and then raises the store format (U2).
-    /// It never lowers the format, and it is idempotent.
+    /// Locks out binaries that do not support `format`, waits until their leases have expired, and then raises the store format
+    /// (U2). It never lowers the format, and it is idempotent.
     fn raise_format(&self, format: StoreFormat) -> CatalogFuture<'_, ()>;
 }
 
-/// The guard of a write freeze ([`MaintenanceCatalog::stand_still`]).
+/// The guard of a write freeze ([`MaintenanceCatalog::freeze_writes`]).
 #[derive(Debug)]
-pub struct Standstill {
+pub struct WriteFreeze {
     pub(crate) _exclusive: tokio::sync::OwnedRwLockWriteGuard<()>,
 }
 
@@ -50,7 +50,8 @@ pub struct Standstill {
 pub struct FormatStatus {
     /// The format that gateways write (U1).
     pub format: StoreFormat,
-    /// Which binaries may use the catalog. It is ahead of `format` while an upgrade is being finalized, or if that was interrupted.
+    /// Which binaries may use the catalog. It is ahead of `format` while an upgrade is being finalized, or if that was
+    /// interrupted.
     pub fence: Fence,
 }
 

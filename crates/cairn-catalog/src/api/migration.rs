@@ -10,12 +10,12 @@ use crate::state::Table;
 pub const ROW_PAGE_BYTES: usize = 2 * 1024 * 1024;
 
 /// The name of the note that records a store's migration state.
-pub const MOVING_NOTE: &str = "moving";
+pub const MIGRATION_NOTE: &str = "moving";
 /// The note's text in a store that has been migrated. No session can be opened any more.
-pub const MOVED_AWAY: &str = "moved";
+pub const NOTE_MIGRATED: &str = "moved";
 /// The prefix of the note's text during the final comparison, followed by the migration's session. No other session can be
 /// opened.
-pub const MOVE_ENDING: &str = "ending ";
+pub const NOTE_CUTOVER_PREFIX: &str = "ending ";
 
 /// See [`crate::MaintenanceCatalog::rows`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub struct RowPage {
 
 /// The highest numbers that a catalog has assigned. A catalog that imports its rows must not assign them again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct GivenNumbers {
+pub struct AssignedNumbers {
     /// The highest sequence number of a version, part, upload, bucket or tenant (R2).
     pub sequence: u64,
     /// The newest session (S1).
@@ -75,7 +75,7 @@ pub enum ImportedRow {
         wanted: Option<UsageRecord>,
     },
     /// The numbers above which this catalog continues.
-    Numbers(GivenNumbers),
+    Numbers(AssignedNumbers),
 }
 
 /// See [`crate::MaintenanceCatalog::import_rows`].

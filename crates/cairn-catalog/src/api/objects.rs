@@ -28,15 +28,15 @@ pub trait ObjectCatalog {
     /// Changes a version's tags, Object Lock or extended attributes. Errors: those of `get_version`, and `ObjectLock`.
     fn change_version(&self, request: ChangeVersion) -> CatalogFuture<'_, Changed>;
 
-    /// Deletes a version permanently or adds a delete marker, as S3 prescribes for the bucket's versioning state. A missing key is an
-    /// error only with a condition. Errors: `PreconditionFailed`, `NoSuchKey`, `ObjectLock` (with a version id, K3).
+    /// Deletes a version permanently or adds a delete marker, as S3 prescribes for the bucket's versioning state. A missing key
+    /// is an error only with a condition. Errors: `PreconditionFailed`, `NoSuchKey`, `ObjectLock` (with a version id, K3).
     fn delete_version(&self, request: DeleteVersion) -> CatalogFuture<'_, Deleted>;
 
     /// Deletes several versions and returns one result for each, in order. All that succeed share one commit.
     fn delete_versions(&self, request: DeleteVersions) -> CatalogFuture<'_, Vec<CatalogResult<Deleted>>>;
 
-    /// Lists current versions in the byte order of their keys, without keys whose newest version is a delete marker. A common prefix
-    /// costs one seek, however many keys it covers.
+    /// Lists current versions in the byte order of their keys, without keys whose newest version is a delete marker. A common
+    /// prefix costs one seek, however many keys it covers.
     fn list_objects(&self, request: ListObjects) -> CatalogFuture<'_, ObjectPage>;
 
     /// Lists all versions and delete markers: keys in byte order, the newest version of each key first.

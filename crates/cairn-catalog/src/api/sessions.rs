@@ -25,9 +25,9 @@ pub trait SessionCatalog {
     /// Returns the open sessions.
     fn sessions(&self) -> CatalogFuture<'_, SessionView>;
 
-    /// Acquires the lease on a background job if it is free, and returns the holder. A lease is free if it has no holder, or if the
-    /// holder's session is closed or has timed out. The current holder keeps its lease and its token. The session's heartbeat renews
-    /// all of a gateway's leases. Call this before each round of work, because a paused gateway may have lost the lease.
+    /// Acquires the lease on a background job if it is free, and returns the holder. A lease is free if it has no holder, or if
+    /// the holder's session is closed or has timed out. The current holder keeps its lease and its token. The session's heartbeat
+    /// renews all of a gateway's leases. Call this before each round of work, because a paused gateway may have lost the lease.
     ///
     /// A lease only avoids duplicate work: a gateway that was paused mid-round resumes beside the next holder. The checks in each
     /// commit protect the data (B4, B5, S2).

@@ -25,12 +25,14 @@ pub trait UploadCatalog {
     /// Lists an upload's parts by part number.
     fn list_parts(&self, request: ListParts) -> CatalogFuture<'_, Page<FoundUploadPart>>;
 
-    /// Returns an upload with all its parts. For [`crate::Limits::completion_memory`] after completion, it returns the version instead.
+    /// Returns an upload with all its parts. For [`crate::Limits::completion_memory`] after completion, it returns the version
+    /// instead.
     fn upload_for_completion(&self, name: UploadName) -> CatalogFuture<'_, UploadState>;
 
-    /// Turns the listed parts into a version, releases the other parts and closes the upload. The cost is O(parts), whatever their
-    /// size. A retry with the same parts within [`crate::Limits::completion_memory`] returns the same result and changes nothing.
-    /// Errors: those of `put_version`, and `InvalidPart`, `InvalidPartOrder`, `EntityTooSmall`, `EntityTooLarge`, `PartsChanged`.
+    /// Turns the listed parts into a version, releases the other parts and closes the upload. The cost is O(parts), whatever
+    /// their size. A retry with the same parts within [`crate::Limits::completion_memory`] returns the same result and changes
+    /// nothing. Errors: those of `put_version`, and `InvalidPart`, `InvalidPartOrder`, `EntityTooSmall`, `EntityTooLarge`,
+    /// `PartsChanged`.
     fn complete_upload(&self, request: CompleteUpload) -> CatalogFuture<'_, Written>;
 
     /// Closes an upload and releases its parts.
@@ -172,7 +174,7 @@ pub enum UploadState {
 
 /// A part that a completion lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NamedPart {
+pub struct ListedPart {
     /// 1 to 10,000.
     pub part_number: u32,
     /// [`FoundUploadPart::sequence`].
@@ -185,7 +187,7 @@ pub struct CompleteUpload {
     /// The upload.
     pub upload: UploadName,
     /// The parts of the object, in ascending order. There must be at least one.
-    pub parts: Vec<NamedPart>,
+    pub parts: Vec<ListedPart>,
     /// The minimum size in bytes of every part but the last (AWS: 5 MiB).
     pub part_length_min: u64,
     /// The maximum size of the object in bytes.

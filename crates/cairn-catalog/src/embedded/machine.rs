@@ -23,7 +23,7 @@ use super::keyvalue::{KeyValue, KeyValueError, Write};
 use super::log::replicated::Replicated;
 use super::log::sequencer::{Context, Machine, Unavailable};
 use super::log::writes::encoded_length;
-use crate::state::{Answer, Command, Outcome, Overlay, Query, answer, sequence};
+use crate::state::{Command, Outcome, Overlay, Query, QueryResult, answer, sequence};
 use crate::{Backend, BackendCatalog, CatalogError, CatalogFuture, CatalogResult, Fence, Limits, RetireIncarnation};
 
 /// How often a hung read checks whether reads have failed over to another zone.
@@ -167,7 +167,7 @@ impl LogMachine {
     }
 
     async fn send(&self, command: Command) -> CatalogResult<Outcome> {
-        if command.keeps_more() && !self.has_room.load(Ordering::Relaxed) {
+        if command.adds_data() && !self.has_room.load(Ordering::Relaxed) {
             return Err(CatalogError::OutOfSpace("the remaining space on the zones' disks is reserved for deletions".to_owned()));
         }
         match tokio::time::timeout(self.wait_max, self.log.submit(LogRequest::Change(command))).await {
@@ -180,7 +180,7 @@ impl LogMachine {
 
     /// Runs the query on the state that currently serves reads, and also returns that state if it was unreadable. Returns `None`
     /// if the read hung and reads have failed over.
-    async fn query_once(&self, query: Query) -> CatalogResult<Option<(CatalogResult<Answer>, Failover)>> {
+    async fn query_once(&self, query: Query) -> CatalogResult<Option<(CatalogResult<QueryResult>, Failover)>> {
         let deadline = Instant::now() + self.wait_max;
         let (state, permit) = if is_point_read(&query) {
             (self.reader().await?, None)
@@ -309,7 +309,7 @@ impl Backend for LogMachine {
         Box::pin(async move { self.send(Command::HeartbeatSession(SessionId(0))).await.map(drop) })
     }
 
-    fn ask(&self, query: Query) -> CatalogFuture<'_, Answer> {
+    fn ask(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
         Box::pin(async move {
             for _ in 0..ZONE_COUNT {
                 let Some((answer, failover)) = self.query_once(query.clone()).await? else { continue };

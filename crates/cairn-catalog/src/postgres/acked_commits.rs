@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::settings::Life;
+use super::settings::ServerInstance;
 
 /// Older entries prove nothing, because their lane may have expired. Lanes are kept for an hour of catalog time, which gains at
 /// most an hour a day on real time.
@@ -20,7 +20,7 @@ pub(super) struct AckedCommits {
     /// The highest acknowledged commit number of each lane, and when it was acknowledged.
     commits: BTreeMap<i64, (i64, Instant)>,
     /// The server that acknowledged the last heartbeat.
-    life: Option<Life>,
+    instance: Option<ServerInstance>,
     /// The latest catalog time that a heartbeat returned.
     time_ms: u64,
 }
@@ -32,13 +32,13 @@ pub(super) struct Snapshot {
     pub commits: Vec<(i64, i64)>,
     /// Catalog time, in milliseconds.
     pub time_ms: u64,
-    life: Option<Life>,
+    instance: Option<ServerInstance>,
 }
 
 impl Snapshot {
     /// The timeline of the last acknowledged heartbeat, if that went to this cluster.
     pub(super) fn timeline_of(&self, system: i64) -> Option<i64> {
-        self.life.filter(|life| life.system == system).map(|life| life.timeline)
+        self.instance.filter(|instance| instance.system == system).map(|instance| instance.timeline)
     }
 }
 
@@ -55,21 +55,28 @@ impl AckedCommits {
     pub(super) fn snapshot(&mut self, now: Instant) -> Snapshot {
         self.commits.retain(|_, (_, when)| now.saturating_duration_since(*when) < RETENTION);
         if self.commits.is_empty() {
-            self.life = None;
+            self.instance = None;
         }
         let commits = self.commits.iter().map(|(lane, (number, _))| (*lane, *number)).collect();
-        Snapshot { commits, time_ms: self.time_ms, life: self.life }
+        Snapshot { commits, time_ms: self.time_ms, instance: self.instance }
     }
 
     /// Records an acknowledged heartbeat, which replaces the commits that it verified.
-    pub(super) fn beat(&mut self, acked: &Snapshot, (lane, number): (i64, i64), life: Life, time_ms: u64, sent: Instant) {
+    pub(super) fn beat(
+        &mut self,
+        acked: &Snapshot,
+        (lane, number): (i64, i64),
+        instance: ServerInstance,
+        time_ms: u64,
+        sent: Instant,
+    ) {
         for (lane, number) in &acked.commits {
             if self.commits.get(lane).is_some_and(|(known, _)| known <= number) {
                 self.commits.remove(lane);
             }
         }
         self.acknowledged(lane, number, sent);
-        self.life = Some(life);
+        self.instance = Some(instance);
         self.time_ms = self.time_ms.max(time_ms);
     }
 }
@@ -81,7 +88,7 @@ mod tests {
     #[test]
     fn a_heartbeat_replaces_only_the_commits_that_it_verified() {
         let now = Instant::now();
-        let life = Life { system: 1, timeline: 3, started_us: 5 };
+        let instance = ServerInstance { system: 1, timeline: 3, started_us: 5 };
         let mut acked = AckedCommits::default();
         assert_eq!(acked.snapshot(now).timeline_of(1), None, "a gateway without acknowledgements attests nothing");
         acked.acknowledged(7, 1, now);
@@ -91,12 +98,12 @@ mod tests {
         assert_eq!(taken.commits, [(7, 2), (8, 1)]);
         // Acknowledged while the heartbeat was in flight.
         acked.acknowledged(8, 2, now);
-        acked.beat(&taken, (9, 4), life, 10, now);
+        acked.beat(&taken, (9, 4), instance, 10, now);
         let next = acked.snapshot(now);
         assert_eq!((next.commits.as_slice(), next.time_ms), ([(8, 2), (9, 4)].as_slice(), 10));
         assert_eq!((next.timeline_of(1), next.timeline_of(2)), (Some(3), None), "another cluster's timeline is unknown");
         // A lagging server does not lower the recorded time.
-        acked.beat(&next, (9, 5), life, 9, now);
+        acked.beat(&next, (9, 5), instance, 9, now);
         assert_eq!(acked.snapshot(now).time_ms, 10);
         let later = acked.snapshot(now + RETENTION);
         assert_eq!((later.commits.len(), later.timeline_of(1)), (0, None), "the lanes may have expired");

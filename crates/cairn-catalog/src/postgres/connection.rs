@@ -27,7 +27,7 @@ use tokio_postgres::{AsyncMessage, Client, Config, NoTls, Statement};
 
 use super::failure::{Failure, describe};
 use super::primary_monitor::PrimaryMonitor;
-use super::settings::{Life, Place, PostgresSettings, Primary, Replication};
+use super::settings::{Endpoint, PostgresSettings, Primary, Replication, ServerInstance};
 use crate::CatalogError;
 
 /// A connection without a lane. Dropping it closes the socket even with requests outstanding, because a hung server would keep
@@ -47,14 +47,14 @@ impl Drop for RawConnection {
 /// One host of the connection string, resolved to one of its addresses.
 #[derive(Clone)]
 pub(super) struct Target {
-    pub place: Place,
+    pub endpoint: Endpoint,
     config: Config,
 }
 
 /// Which server a new connection may lead to.
 pub(super) enum ExpectedServer<'a> {
     /// Only this server instance.
-    Only(Life),
+    Only(ServerInstance),
     /// Any server that the monitor admits.
     AnyAdmittedBy(&'a PrimaryMonitor),
 }
@@ -129,8 +129,9 @@ impl RawConnection {
     /// Connects to a verified primary on which the schema may be changed.
     pub(super) async fn open_for_migration(settings: &PostgresSettings, target: Target) -> Result<Self, Failure> {
         let raw = Self::open(settings, &target.config).await?;
-        let life = raw.life().await?.ok_or_else(|| Failure::Unreachable("the catalog database is a standby".to_owned()))?;
-        super::primary_monitor::ask_witness(settings, &Primary { place: target.place, life }).await?;
+        let instance =
+            raw.instance().await?.ok_or_else(|| Failure::Unreachable("the catalog database is a standby".to_owned()))?;
+        super::primary_monitor::ask_witness(settings, &Primary { endpoint: target.endpoint, instance }).await?;
         raw.check(settings).await?;
         // Clears earlier warnings.
         raw.has_warned();
@@ -147,10 +148,10 @@ impl RawConnection {
     }
 
     /// The server's identity; `None` if it is a standby.
-    async fn life(&self) -> Result<Option<Life>, Failure> {
+    async fn instance(&self) -> Result<Option<ServerInstance>, Failure> {
         let row = self.client.query_one(&format!("SELECT {INSTANCE}"), &[]).await?;
         let timeline: Option<i64> = row.get(1);
-        Ok(timeline.map(|timeline| Life { system: row.get(0), timeline, started_us: row.get(2) }))
+        Ok(timeline.map(|timeline| ServerInstance { system: row.get(0), timeline, started_us: row.get(2) }))
     }
 
     /// Checks that the server's settings make acknowledged commits durable.
@@ -190,7 +191,7 @@ impl RawConnection {
         cached: &mut Option<Self>,
         settings: &PostgresSettings,
         target: &Target,
-    ) -> Result<Option<Life>, Failure> {
+    ) -> Result<Option<ServerInstance>, Failure> {
         // Taken out of the cache, so that a cancelled probe's connection is not reused.
         let raw = if let Some(raw) = cached.take() {
             raw
@@ -199,9 +200,9 @@ impl RawConnection {
             config.target_session_attrs(TargetSessionAttrs::Any);
             Self::open(settings, &config).await?
         };
-        let life = raw.life().await?;
+        let instance = raw.instance().await?;
         *cached = Some(raw);
-        Ok(life)
+        Ok(instance)
     }
 }
 
@@ -221,12 +222,13 @@ impl Connection {
         wanted: &ExpectedServer<'_>,
     ) -> Result<Self, Failure> {
         let raw = RawConnection::open(settings, &target.config).await?;
-        let life = raw.life().await?.ok_or_else(|| Failure::Unreachable("the catalog database is a standby".to_owned()))?;
-        let primary = Primary { place: target.place, life };
+        let instance =
+            raw.instance().await?.ok_or_else(|| Failure::Unreachable("the catalog database is a standby".to_owned()))?;
+        let primary = Primary { endpoint: target.endpoint, instance };
         // Checked before the lane is created. Otherwise a nearby, replaced primary would win every race against a distant new
         // one.
         match wanted {
-            ExpectedServer::Only(wanted) if *wanted == life => {}
+            ExpectedServer::Only(wanted) if *wanted == instance => {}
             ExpectedServer::Only(_) => return Err(Failure::Unreachable("a different server is now at this address".to_owned())),
             ExpectedServer::AnyAdmittedBy(monitor) => monitor.admit(settings, &primary).await?,
         }
@@ -237,7 +239,7 @@ impl Connection {
         );
         let row = raw.client.query_one(&insert, &[]).await?;
         let lane = row.get(0);
-        if row.get::<_, i64>(1) != life.system || row.get::<_, Option<i64>>(2) != Some(life.timeline) {
+        if row.get::<_, i64>(1) != instance.system || row.get::<_, Option<i64>>(2) != Some(instance.timeline) {
             return Err(Failure::Unreachable("the server's timeline changed during the connection".to_owned()));
         }
         if raw.has_warned() {
@@ -272,7 +274,7 @@ impl Connection {
     }
 
     /// Deletes a batch of expired lanes and returns their number.
-    pub(super) async fn forget_lanes(&self) -> Result<i64, tokio_postgres::Error> {
+    pub(super) async fn expire_lanes(&self) -> Result<i64, tokio_postgres::Error> {
         let statement = self.statement("SELECT forget_lanes($1)").await?;
         let kept_ms = i64::try_from(LANE_RETENTION.as_millis()).unwrap_or(i64::MAX);
         Ok(self.raw.client.query_one(&statement, &[&kept_ms]).await?.get(0))
@@ -312,7 +314,7 @@ where
 }
 
 /// A host's name and port, without a resolved address.
-fn endpoint_of(config: &Config) -> Place {
+fn endpoint_of(config: &Config) -> Endpoint {
     let host = match (config.get_hosts().first(), config.get_hostaddrs().first()) {
         (Some(Host::Tcp(name)), _) => name.clone(),
         #[cfg(unix)]
@@ -320,12 +322,12 @@ fn endpoint_of(config: &Config) -> Place {
         (None, Some(address)) => address.to_string(),
         (None, None) => String::new(),
     };
-    Place { host, port: config.get_ports().first().copied().unwrap_or(5432), address: None }
+    Endpoint { host, port: config.get_ports().first().copied().unwrap_or(5432), address: None }
 }
 
 /// Formats a host as `host:port` for messages.
 pub(super) fn address(host: &Config) -> String {
-    let Place { host: name, port, .. } = endpoint_of(host);
+    let Endpoint { host: name, port, .. } = endpoint_of(host);
     // In a URL whose password has an unescaped `@`, the rest of the password is parsed as the host.
     if name.contains('@') || host.get_dbname().is_some_and(|database| database.contains('@')) {
         return "the host in the URL (write an @ in the password as %40)".to_owned();
@@ -336,20 +338,24 @@ pub(super) fn address(host: &Config) -> String {
 /// Resolves a host to one target for each address, so that each server's address is known. A name may resolve to several servers,
 /// and may change.
 pub(super) async fn resolve_targets(settings: &PostgresSettings, host: &Config) -> Result<Vec<Target>, Failure> {
-    let place = endpoint_of(host);
+    let endpoint = endpoint_of(host);
     let with = |address: Option<IpAddr>| {
         let mut config = host.clone();
         if let Some(address) = address.filter(|_| host.get_hostaddrs().is_empty()) {
             config.hostaddr(address);
         }
-        Target { place: Place { address: address.map(|address| SocketAddr::new(address, place.port)), ..place.clone() }, config }
+        Target {
+            endpoint: Endpoint { address: address.map(|address| SocketAddr::new(address, endpoint.port)), ..endpoint.clone() },
+            config,
+        }
     };
     if let Some(address) = host.get_hostaddrs().first() {
         return Ok(vec![with(Some(*address))]);
     }
     if let Some(Host::Tcp(name)) = host.get_hosts().first() {
         let unknown = |cause: &dyn std::fmt::Display| Failure::Unreachable(format!("cannot resolve the host name: {cause}"));
-        let found = tokio::time::timeout(settings.connect_wait_max, tokio::net::lookup_host((name.as_str(), place.port))).await;
+        let found =
+            tokio::time::timeout(settings.connect_wait_max, tokio::net::lookup_host((name.as_str(), endpoint.port))).await;
         let mut addresses: Vec<IpAddr> =
             found.map_err(|_| unknown(&"timed out"))?.map_err(|error| unknown(&error))?.map(|address| address.ip()).collect();
         addresses.sort_unstable();
@@ -364,19 +370,19 @@ pub(super) async fn resolve_targets(settings: &PostgresSettings, host: &Config) 
 }
 
 /// The target for an endpoint at which a server was found earlier.
-pub(super) fn target_for(settings: &PostgresSettings, place: &Place) -> Result<Target, Failure> {
+pub(super) fn target_for(settings: &PostgresSettings, endpoint: &Endpoint) -> Result<Target, Failure> {
     let has_endpoint = |host: &Config| {
-        let Place { host, port, .. } = endpoint_of(host);
-        host == place.host && port == place.port
+        let Endpoint { host, port, .. } = endpoint_of(host);
+        host == endpoint.host && port == endpoint.port
     };
     let mut config = hosts(settings)?
         .into_iter()
         .find(has_endpoint)
         .ok_or_else(|| Failure::Unreachable("the host is not in the connection string".to_owned()))?;
-    if let Some(address) = place.address.filter(|_| config.get_hostaddrs().is_empty()) {
+    if let Some(address) = endpoint.address.filter(|_| config.get_hostaddrs().is_empty()) {
         config.hostaddr(address.ip());
     }
-    Ok(Target { place: place.clone(), config })
+    Ok(Target { endpoint: endpoint.clone(), config })
 }
 
 /// Whether the host is a DNS name, which may resolve to several servers.
@@ -458,7 +464,8 @@ pub(super) fn hosts(settings: &PostgresSettings) -> Result<Vec<Config>, Failure>
     if hosts.is_empty() { Err(refused().into()) } else { Ok(hosts) }
 }
 
-/// Returns the first attempt that succeeds. If all fail, returns an error that an administrator must resolve, or else every reason.
+/// Returns the first attempt that succeeds. If all fail, returns an error that an administrator must resolve, or else every
+/// reason.
 pub(super) async fn first<T>(attempts: impl Iterator<Item = impl Future<Output = Result<T, Failure>>>) -> Result<T, Failure> {
     let mut attempts: FuturesUnordered<_> = attempts.collect();
     let (mut refusal, mut reasons) = (None, BTreeSet::new());

@@ -97,7 +97,7 @@ impl Heartbeats {
                 Ok(result) => result?,
                 Err(_) => return Err(Failure::Unreachable("the catalog database does not acknowledge a heartbeat".to_owned())),
             }
-            if expires_lanes { forget_lanes(connection).await } else { Ok(connection) }
+            if expires_lanes { expire_lanes(connection).await } else { Ok(connection) }
         });
     }
 
@@ -173,8 +173,8 @@ impl Heartbeats {
 }
 
 /// Deletes expired lanes. The connection is dropped if that times out.
-async fn forget_lanes(connection: Connection) -> Result<Connection, Failure> {
-    match tokio::time::timeout(HEARTBEAT_INTERVAL, connection.forget_lanes()).await {
+async fn expire_lanes(connection: Connection) -> Result<Connection, Failure> {
+    match tokio::time::timeout(HEARTBEAT_INTERVAL, connection.expire_lanes()).await {
         Ok(Ok(count)) => {
             tracing::debug!(count, "deleted expired lanes");
             Ok(connection)

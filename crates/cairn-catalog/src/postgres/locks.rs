@@ -249,7 +249,7 @@ impl Locks {
             | Command::UpdateAccessKey(_)
             | Command::DeleteAccessKey(_)
             | Command::CreateBucket(_)
-            | Command::GiveUpBucket(_)
+            | Command::MarkBucketForPurge(_)
             | Command::RaiseFormat(_)
             | Command::RestoreBucket(_) => self.exclusive(Scope::Directory, &[]),
             Command::SetVersioning(request) => {

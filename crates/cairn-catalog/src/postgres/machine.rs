@@ -23,12 +23,12 @@ use super::primary_monitor::NOT_PROVEN;
 use super::row_cache::RowCache;
 use super::rows::{Fetches, Parameters, Prepared, Purpose, fetch_missing, in_order};
 use super::sessions::Sessions;
-use super::settings::{Life, PostgresSettings};
+use super::settings::{PostgresSettings, ServerInstance};
 use super::writes::{commit, statements};
-use crate::state::quota::bucket_that_grows;
+use crate::state::quota::growing_bucket;
 use crate::state::reader::{Overlay, Table, Write};
 use crate::state::upgrade::newest_kind;
-use crate::state::{Answer, Command, Outcome, Query, StateReader, answer, sequence, tables};
+use crate::state::{Command, Outcome, Query, QueryResult, StateReader, answer, sequence, tables};
 use crate::{
     Backend, CatalogError, CatalogFuture, CatalogResult, CloseSilentSessions, ConfirmedSettings, Fence, Generations, Limits,
     SessionView,
@@ -55,7 +55,7 @@ pub(super) struct Inner {
     /// Each running command holds a clone.
     pub running: Arc<()>,
     /// The store format that a commit has confirmed, and on which server. The fast path does not check the format (U1).
-    confirmed_format: Mutex<Option<(Life, StoreFormat)>>,
+    confirmed_format: Mutex<Option<(ServerInstance, StoreFormat)>>,
 }
 
 impl PostgresMachine {
@@ -80,14 +80,14 @@ impl PostgresMachine {
     }
 
     /// The timeline of the verified primary (P4).
-    pub fn believed_timeline(&self) -> Option<i64> {
-        self.inner.pool.verified_primary().map(|primary| primary.life.timeline)
+    pub fn verified_timeline(&self) -> Option<i64> {
+        self.inner.pool.verified_primary().map(|primary| primary.instance.timeline)
     }
 
     /// Whether the catalog may have lost acknowledged commits that no administrator has reviewed (P5). That follows a restore, or
     /// the promotion of a standby that was behind or could not be verified. Until the review no session counts as closed, so
     /// garbage collection and chunk moves are paused.
-    pub async fn has_forgotten(&self) -> CatalogResult<bool> {
+    pub async fn has_unreviewed_loss(&self) -> CatalogResult<bool> {
         Ok(self.generations().await?.may_lack())
     }
 
@@ -115,10 +115,10 @@ impl PostgresMachine {
     }
 
     /// Deletes expired lanes. Each gateway also does this every minute.
-    pub async fn forget_lanes(&self) -> CatalogResult<u64> {
+    pub async fn expire_lanes(&self) -> CatalogResult<u64> {
         let until = Instant::now() + self.inner.pool.settings().wait_max;
         let connection = self.inner.pool.take(true, until).await?;
-        let deleted = self.inner.pool.under_lease(&connection, connection.forget_lanes()).await;
+        let deleted = self.inner.pool.under_lease(&connection, connection.expire_lanes()).await;
         let deleted = deleted.map_err(|reason| CatalogError::Unavailable(reason.to_owned()))?;
         let deleted = deleted.map_err(|error| as_error(error.into()))?;
         self.inner.pool.release(connection);
@@ -209,7 +209,7 @@ impl Backend for PostgresMachine {
         })
     }
 
-    fn ask(&self, query: Query) -> CatalogFuture<'_, Answer> {
+    fn ask(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
         let task = tokio::spawn(self.inner.clone().run_query(query));
         Box::pin(async move { task.await.unwrap_or_else(|_| Err(CatalogError::Unavailable("the query was aborted".to_owned()))) })
     }
@@ -334,7 +334,7 @@ impl Inner {
         until: Instant,
         cancellation: &Cancellation,
     ) -> CatalogResult<Outcome> {
-        let server = || self.pool.verified_primary().map(|primary| primary.life);
+        let server = || self.pool.verified_primary().map(|primary| primary.instance);
         let unconfirmed = newest_kind(&command).map(|kind| (server(), kind.since)).filter(|(server, needed)| {
             !self.confirmed_format.lock().is_some_and(|(confirmed_on, format)| Some(confirmed_on) == *server && format >= *needed)
         });
@@ -502,7 +502,7 @@ impl Inner {
                 return Ok(Transacted::OtherLocks);
             }
             let numbers = cache.number(tables::META_SEQUENCE);
-            let grows = bucket_that_grows(&command).is_some();
+            let grows = growing_bucket(&command).is_some();
             let statements = statements(sequenced.writes, numbers, connection.lane, grows)?;
             if statements.is_empty() {
                 roll_back(connection).await?;
@@ -548,7 +548,7 @@ impl Inner {
     async fn silent_sessions(self: &Arc<Self>, request: CloseSilentSessions) -> CatalogResult<Vec<SessionId>> {
         let view = self.clone().run_query(Query::Sessions(())).await?;
         let now = self.clone().run_query(Query::Time(())).await?;
-        let (Answer::Sessions(SessionView { open: view, .. }), Answer::Time(now)) = (view, now) else {
+        let (QueryResult::Sessions(SessionView { open: view, .. }), QueryResult::Time(now)) = (view, now) else {
             return Err(CatalogError::Damaged("a query returned the wrong type".to_owned()));
         };
         let is_silent = |record: &SessionRecord| now.since(record.heartbeat) >= request.silent_for;
@@ -559,13 +559,13 @@ impl Inner {
     /// way would look like garbage.
     fn pause_gc_if_unfenced(&self, cache: &mut RowCache, prefetched: &mut Prefetch) {
         if !self.pool.settings().is_old_primary_fenced() {
-            let name = Bytes::from_static(tables::META_FORGOTTEN);
+            let name = Bytes::from_static(tables::META_UNREVIEWED_LOSS);
             prefetched.points.remove(&(tables::META, name.clone()));
             cache.store(tables::META, name, Some(tables::number_value(1)));
         }
     }
 
-    async fn run_query(self: Arc<Self>, query: Query) -> CatalogResult<Answer> {
+    async fn run_query(self: Arc<Self>, query: Query) -> CatalogResult<QueryResult> {
         let until = Instant::now() + self.pool.settings().wait_max;
         let mut attempts = 0;
         loop {
@@ -596,7 +596,11 @@ impl Inner {
         }
     }
 
-    async fn query_state_machine(&self, connection: &PooledConnection, query: &Query) -> Result<CatalogResult<Answer>, Failure> {
+    async fn query_state_machine(
+        &self,
+        connection: &PooledConnection,
+        query: &Query,
+    ) -> Result<CatalogResult<QueryResult>, Failure> {
         let mut cache = RowCache::default();
         // First tries a one-round-trip snapshot of the prefetched rows. If the query needs more, it runs again in an open
         // transaction.

@@ -39,7 +39,7 @@ pub use crate::Generations;
 pub use inspect::{InactiveSlot, Inspected, inspect};
 pub use patroni::{Patroni, PatroniSettings};
 pub use schema::migrate;
-pub use settings::{ConnectionString, Life, Place, PostgresSettings, Primary, Replication, Witness};
+pub use settings::{ConnectionString, Endpoint, PostgresSettings, Primary, Replication, ServerInstance, Witness};
 pub use tls::TlsSettings;
 
 /// The catalog on PostgreSQL.

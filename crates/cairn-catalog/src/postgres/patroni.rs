@@ -55,7 +55,7 @@ pub struct PatroniSettings {
 
 /// One member of etcd.
 #[derive(Debug)]
-struct Endpoint {
+struct EtcdEndpoint {
     host: String,
     port: u16,
     is_https: bool,
@@ -65,7 +65,7 @@ struct Endpoint {
 
 /// The [`Witness`] for a PostgreSQL cluster that Patroni manages.
 pub struct Patroni {
-    endpoints: Vec<Endpoint>,
+    endpoints: Vec<EtcdEndpoint>,
     /// The index of the endpoint that responded last.
     first: AtomicUsize,
     /// The prefix of Patroni's keys.
@@ -94,7 +94,7 @@ impl Patroni {
     pub fn new(settings: PatroniSettings) -> Result<Self, String> {
         let PatroniSettings { endpoints, namespace, scope, tls } = settings;
         let checked = |text: &String| {
-            let endpoint = Endpoint::of(text)?;
+            let endpoint = EtcdEndpoint::of(text)?;
             match (endpoint.is_https, &tls) {
                 (false, Some(_)) => Err(format!(
                     "a CA certificate is configured, but {text} is not encrypted: use https://, or remove the certificate"
@@ -114,7 +114,7 @@ impl Patroni {
     }
 
     async fn lease_remaining(&self, primary: &Primary) -> Result<Duration, String> {
-        let Some(address) = primary.place.address else {
+        let Some(address) = primary.endpoint.address else {
             return Err("a server on a Unix socket has no address to compare with Patroni's leader".to_owned());
         };
         // Tries twice, because a member that has lost its lease takes a new one.
@@ -134,7 +134,7 @@ impl Patroni {
             if !points_to(&state.connection, address).await {
                 return Err(format!("{} holds the leader lock and has another address", state.leader));
             }
-            if state.timeline.is_some_and(|timeline| timeline > primary.life.timeline) {
+            if state.timeline.is_some_and(|timeline| timeline > primary.instance.timeline) {
                 return Err(format!("{} is on a later timeline", state.leader));
             }
             let seconds: i64 = seconds.parse().map_err(|_| parse_error("the lease's TTL"))?;
@@ -178,7 +178,7 @@ impl Patroni {
 }
 
 impl Witness for Patroni {
-    fn keeps_its_right(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>> {
+    fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>> {
         Box::pin(async move { self.lease_remaining(&primary).await })
     }
 }
@@ -189,7 +189,7 @@ impl std::fmt::Debug for Patroni {
     }
 }
 
-impl Endpoint {
+impl EtcdEndpoint {
     fn of(text: &str) -> Result<Self, String> {
         let invalid = || format!("{text} is not a valid etcd endpoint: use http://host:port or https://host:port");
         let uri: hyper::Uri = text.parse().map_err(|_| invalid())?;
@@ -314,7 +314,7 @@ async fn points_to(connection: &str, address: SocketAddr) -> bool {
 /// A fuzz target. The input is tried as an endpoint, as an etcd response, and as three lines with the values of the leader key,
 /// the configuration and the member `one`.
 pub fn fuzz_etcd(data: &[u8]) {
-    let _ = Endpoint::of(&String::from_utf8_lossy(data));
+    let _ = EtcdEndpoint::of(&String::from_utf8_lossy(data));
     let rows = ["leader", "config", "members/one"].into_iter().zip(data.split(|byte| *byte == b'\n')).map(|(key, value)| {
         json!({ "response_range": { "kvs": [{ "key": STANDARD.encode(key), "value": STANDARD.encode(value), "lease": "1" }] } })
     });

@@ -64,9 +64,9 @@ impl Pool {
         self.monitor.verified_primary()
     }
 
-    /// Awaits a response, and accepts it only if the server's lease is still valid afterwards (P4, [`PrimaryMonitor::under_lease`]). Every
-    /// request must go through here. The timeout is needed because heartbeats use other connections and do not detect that this
-    /// one is dead.
+    /// Awaits a response, and accepts it only if the server's lease is still valid afterwards (P4,
+    /// [`PrimaryMonitor::under_lease`]). Every request must go through here. The timeout is needed because heartbeats use other
+    /// connections and do not detect that this one is dead.
     pub(super) async fn under_lease<T>(
         &self,
         connection: &PooledConnection,
@@ -84,7 +84,7 @@ impl Pool {
         connection: &PooledConnection,
         request: impl Future<Output = T>,
     ) -> Result<T, &'static str> {
-        self.monitor.under_lease(connection.primary.life, connection.for_writing, request).await
+        self.monitor.under_lease(connection.primary.instance, connection.for_writing, request).await
     }
 
     /// Records a commit that a verified primary acknowledged (P5).
@@ -120,11 +120,11 @@ impl Pool {
             if let Some(connection) = self.take_idle(&primary, for_writing) {
                 return Ok(PooledConnection { connection, for_writing, since: Instant::now(), _permit: permit });
             }
-            let Ok(target) = target_for(&self.settings, &primary.place) else {
+            let Ok(target) = target_for(&self.settings, &primary.endpoint) else {
                 return Err(CatalogError::Unavailable("the catalog database does not respond".to_owned()));
             };
             // Connects to exactly the verified primary, even if another server is closer.
-            let wanted = ExpectedServer::Only(primary.life);
+            let wanted = ExpectedServer::Only(primary.instance);
             match tokio::time::timeout_at(until, Connection::open_on(&self.settings, target, &wanted)).await {
                 Ok(Ok(connection)) => {
                     return Ok(PooledConnection { connection, for_writing, since: Instant::now(), _permit: permit });
@@ -133,7 +133,7 @@ impl Pool {
                 Ok(Err(Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason))) => {
                     drop(permit);
                     if Instant::now() + RECONNECT_DELAY >= until {
-                        let (host, port) = (&primary.place.host, primary.place.port);
+                        let (host, port) = (&primary.endpoint.host, primary.endpoint.port);
                         tracing::warn!(host, port, error = reason, "cannot connect to the PostgreSQL primary");
                         return Err(CatalogError::Unavailable(reason));
                     }
@@ -148,7 +148,7 @@ impl Pool {
     fn take_idle(&self, primary: &Primary, for_writing: bool) -> Option<Connection> {
         let mut idle = self.idle.lock();
         idle.retain(|(used, connection)| {
-            used.elapsed() < IDLE_MAX && connection.is_open() && connection.primary.life == primary.life
+            used.elapsed() < IDLE_MAX && connection.is_open() && connection.primary.instance == primary.instance
         });
         while let Some((_, connection)) = idle.pop() {
             if !(for_writing && connection.has_old_lane()) {

@@ -14,7 +14,7 @@ use crate::state::queries::index_spans;
 use crate::state::reader::Table;
 use crate::state::uploads::read_upload_id;
 use crate::state::{Command, Query, tables, version_sequence};
-use crate::{ImportedRow, Limits, MOVING_NOTE, NewContent, SourceVersion, UploadName};
+use crate::{ImportedRow, Limits, MIGRATION_NOTE, NewContent, SourceVersion, UploadName};
 
 /// Rows to fetch.
 #[derive(Debug, Default)]
@@ -58,7 +58,7 @@ impl Prefetch {
     }
 
     fn lost_commits(&mut self) {
-        self.point(tables::META, Bytes::from_static(tables::META_FORGOTTEN));
+        self.point(tables::META, Bytes::from_static(tables::META_UNREVIEWED_LOSS));
     }
 
     fn generation(&mut self) {
@@ -206,7 +206,7 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
         Command::CloseSilentSessions(_) => all.sessions(),
         Command::OpenSession(_) => {
             all.point(tables::META, Bytes::from_static(tables::META_SESSION));
-            all.point(tables::NOTES, Bytes::from_static(MOVING_NOTE.as_bytes()));
+            all.point(tables::NOTES, Bytes::from_static(MIGRATION_NOTE.as_bytes()));
         }
         Command::HeartbeatSession(session) | Command::CloseSession(session) => all.session(*session),
         Command::TakeLease(request) => {
@@ -300,7 +300,7 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
                 all.ranges.push(MissingRange { span, from, limit });
             }
         }
-        Query::Named(places) => {
+        Query::AreReferenced(places) => {
             all.lost_commits();
             all.blobs(places.iter().map(|place| place.chunk.blob));
         }

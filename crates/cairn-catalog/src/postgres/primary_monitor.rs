@@ -26,7 +26,7 @@ use super::acked_commits::AckedCommits;
 use super::columns::unsigned;
 use super::connection::{Connection, RawConnection, resolve_targets};
 use super::failure::Failure;
-use super::settings::{Life, Place, PostgresSettings, Primary, Replication};
+use super::settings::{Endpoint, PostgresSettings, Primary, Replication, ServerInstance};
 use super::timekeeper::Timekeeper;
 use crate::{CatalogError, CatalogResult, ConfirmedSettings};
 
@@ -36,8 +36,8 @@ pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const LEASE_DURATION: Duration = Duration::from_secs(3);
 /// How long writes are held back on a new timeline.
 const PROMOTION_WRITE_DELAY: Duration = Duration::from_secs(5);
-/// A gateway that has just started writes at once to a timeline of this age in catalog time. It is longer than [`PROMOTION_WRITE_DELAY`]
-/// because the gateways' clocks differ.
+/// A gateway that has just started writes at once to a timeline of this age in catalog time. It is longer than
+/// [`PROMOTION_WRITE_DELAY`] because the gateways' clocks differ.
 const ESTABLISHED_TIMELINE_AGE: Duration = Duration::from_secs(10);
 /// How long a host must report that it is no longer primary on a timeline before that timeline is ignored.
 const DEMOTION_CONFIRMED_AFTER: Duration = Duration::from_mins(1);
@@ -63,8 +63,8 @@ struct Beat {
 }
 
 impl Beat {
-    fn is_of(&self, life: Life) -> bool {
-        self.primary.life == life && self.has_lease()
+    fn is_of(&self, instance: ServerInstance) -> bool {
+        self.primary.instance == instance && self.has_lease()
     }
 
     fn has_lease(&self) -> bool {
@@ -74,7 +74,7 @@ impl Beat {
 
 /// The last primary that was seen at an endpoint.
 struct Observation {
-    life: Life,
+    instance: ServerInstance,
     answered: Instant,
     /// Since when the endpoint has reported a standby or an earlier timeline.
     denied: Option<Instant>,
@@ -91,7 +91,7 @@ pub(super) struct PrimaryMonitor {
     seen: Mutex<Option<Seen>>,
     /// Set once the server is found without synchronous standbys. Writes then fail until the gateway restarts (P3).
     has_no_standby: AtomicBool,
-    probes: Mutex<BTreeMap<Place, Observation>>,
+    probes: Mutex<BTreeMap<Endpoint, Observation>>,
     has_witness: bool,
     time: Mutex<Timekeeper>,
     pub(super) acked: Mutex<AckedCommits>,
@@ -103,7 +103,7 @@ pub(super) struct PrimaryMonitor {
 /// Asks the witness, if any, whether the server's leader lock outlasts the lease of a heartbeat that is sent now.
 pub(super) async fn ask_witness(settings: &PostgresSettings, primary: &Primary) -> Result<(), Failure> {
     let Some(witness) = &settings.witness else { return Ok(()) };
-    match witness.keeps_its_right(primary.clone()).await {
+    match witness.leader_lease_remaining(primary.clone()).await {
         Ok(remaining) if remaining >= LEASE_DURATION => Ok(()),
         Ok(_) => Err(Failure::Unreachable("the primary's leader lock is about to expire".to_owned())),
         Err(reason) => Err(Failure::Unreachable(format!("cannot confirm that this server is the primary: {reason}"))),
@@ -145,7 +145,7 @@ impl PrimaryMonitor {
 
     /// Checks that a server may become the verified primary: no probe has seen its replacement, and the witness confirms it.
     pub(super) async fn admit(&self, settings: &PostgresSettings, primary: &Primary) -> Result<(), Failure> {
-        self.observe(&primary.place, Some(primary.life));
+        self.observe(&primary.endpoint, Some(primary.instance));
         if self.is_replaced(primary) {
             return Err(Failure::Unreachable("another server is on a later timeline".to_owned()));
         }
@@ -170,7 +170,7 @@ impl PrimaryMonitor {
         let proposed = self.time.lock().propose(monotonic, clock.wall()).cast_signed();
         let acked = self.acked.lock().snapshot(sent);
         let known_ms = acked.time_ms.cast_signed();
-        let known_timeline = acked.timeline_of(primary.life.system);
+        let known_timeline = acked.timeline_of(primary.instance.system);
         let (lanes, numbers): (Vec<i64>, Vec<i64>) = acked.commits.iter().map(|(lane, number)| (*lane, *number)).unzip();
         let lock = super::locks::new_session(settings);
         let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 8] =
@@ -189,7 +189,7 @@ impl PrimaryMonitor {
         if connection.has_warned() {
             return Err(Failure::Unreachable("the database sent a warning during the commit".to_owned()));
         }
-        if row.get::<_, i64>(0) != primary.life.timeline {
+        if row.get::<_, i64>(0) != primary.instance.timeline {
             return Err(Failure::Unreachable("the server's timeline changed during the connection".to_owned()));
         }
         remaining?;
@@ -208,7 +208,7 @@ impl PrimaryMonitor {
         let incarnations: Vec<i64> = row.get(4);
         let incarnations = incarnations.iter().map(|number| Incarnation(unsigned(*number))).collect::<Vec<_>>().try_into().ok();
         let (epoch, time) = (unsigned(row.get(5)), cairn_types::CatalogTime(time_ms));
-        self.observe(&primary.place, Some(primary.life));
+        self.observe(&primary.endpoint, Some(primary.instance));
         let writes_from = self.writes_from(primary, age, sent);
         let mut is_replaced = true;
         self.last.send_if_modified(|last| {
@@ -224,7 +224,7 @@ impl PrimaryMonitor {
             return Err(Failure::Unreachable("another server is on a later timeline".to_owned()));
         }
         // From now on, a server that lacks this heartbeat or anything before it has lost commits.
-        self.acked.lock().beat(&acked, (connection.lane, number), primary.life, time_ms, sent);
+        self.acked.lock().beat(&acked, (connection.lane, number), primary.instance, time_ms, sent);
         Ok(())
     }
 
@@ -236,54 +236,54 @@ impl PrimaryMonitor {
     /// Probes all addresses of one host until the monitor stops. Finding a later timeline ends the current lease at once: that
     /// primary has been replaced, and its commits will be discarded.
     pub(super) async fn probe_host(self: Arc<Self>, settings: PostgresSettings, host: tokio_postgres::Config) {
-        let mut cached: BTreeMap<Place, Option<RawConnection>> = BTreeMap::new();
+        let mut cached: BTreeMap<Endpoint, Option<RawConnection>> = BTreeMap::new();
         let (mut found, mut resolve_next) = (Vec::new(), Instant::now());
         while !self.is_stopped() {
             let next = Instant::now() + HEARTBEAT_INTERVAL;
             if Instant::now() >= resolve_next {
                 // If resolution fails, keep the previous addresses.
                 found = resolve_targets(&settings, &host).await.unwrap_or(found);
-                cached.retain(|place, _| found.iter().any(|target| target.place == *place));
+                cached.retain(|endpoint, _| found.iter().any(|target| target.endpoint == *endpoint));
                 resolve_next = Instant::now() + RESOLVE_INTERVAL;
             }
             let probes = found.iter().map(|target| {
-                let mut raw = cached.remove(&target.place).flatten();
+                let mut raw = cached.remove(&target.endpoint).flatten();
                 let settings = &settings;
                 async move {
                     let probe = tokio::time::timeout(LEASE_DURATION, RawConnection::probe(&mut raw, settings, target)).await;
-                    (target.place.clone(), raw, probe)
+                    (target.endpoint.clone(), raw, probe)
                 }
             });
-            for (place, raw, probe) in join_all(probes).await {
-                if let Ok(Ok(life)) = probe {
-                    self.observe(&place, life);
+            for (endpoint, raw, probe) in join_all(probes).await {
+                if let Ok(Ok(instance)) = probe {
+                    self.observe(&endpoint, instance);
                 }
-                cached.insert(place, raw);
+                cached.insert(endpoint, raw);
             }
             tokio::time::sleep_until(next).await;
         }
     }
 
     /// Records what an endpoint reports; `None` means a standby.
-    fn observe(&self, place: &Place, found: Option<Life>) {
+    fn observe(&self, endpoint: &Endpoint, found: Option<ServerInstance>) {
         let now = Instant::now();
         {
             let mut probes = self.probes.lock();
             let denies = |probe: &Observation| match found {
                 None => true,
-                Some(life) => life.system == probe.life.system && life.timeline < probe.life.timeline,
+                Some(instance) => instance.system == probe.instance.system && instance.timeline < probe.instance.timeline,
             };
-            match probes.get_mut(place).filter(|probe| denies(probe)) {
+            match probes.get_mut(endpoint).filter(|probe| denies(probe)) {
                 // The server was promoted by mistake and is a standby again, or it was recreated. One report is not enough to
                 // trust that.
                 Some(probe) => {
                     if now.duration_since(*probe.denied.get_or_insert(now)) >= DEMOTION_CONFIRMED_AFTER {
-                        probes.remove(place);
+                        probes.remove(endpoint);
                     }
                 }
                 None => {
-                    if let Some(life) = found {
-                        probes.insert(place.clone(), Observation { life, answered: now, denied: None });
+                    if let Some(instance) = found {
+                        probes.insert(endpoint.clone(), Observation { instance, answered: now, denied: None });
                     }
                 }
             }
@@ -300,16 +300,17 @@ impl PrimaryMonitor {
 
     /// Whether another primary was seen on a later timeline or, if there is no witness to choose between them, on the same one.
     fn is_replaced(&self, primary: &Primary) -> bool {
-        let Primary { place, life } = primary;
+        let Primary { endpoint, instance } = primary;
         self.probes.lock().iter().any(|(at, probe)| {
             let is_rival = || {
-                probe.life.timeline == life.timeline
-                    && probe.life.started_us != life.started_us
-                    && at != place
+                probe.instance.timeline == instance.timeline
+                    && probe.instance.started_us != instance.started_us
+                    && at != endpoint
                     && probe.denied.is_none()
                     && probe.answered.elapsed() < LEASE_DURATION
             };
-            probe.life.system == life.system && (probe.life.timeline > life.timeline || (!self.has_witness && is_rival()))
+            probe.instance.system == instance.system
+                && (probe.instance.timeline > instance.timeline || (!self.has_witness && is_rival()))
         })
     }
 
@@ -318,11 +319,11 @@ impl PrimaryMonitor {
     fn writes_from(&self, primary: &Arc<Primary>, age: Duration, sent: Instant) -> Instant {
         let mut seen = self.seen.lock();
         let is_known = |seen: &Seen| {
-            let (Life { system, timeline, started_us }, before) = (primary.life, seen.primary.life);
+            let (ServerInstance { system, timeline, started_us }, before) = (primary.instance, seen.primary.instance);
             // A server that restarted at the same endpoint is the same server.
             system == before.system
                 && timeline == before.timeline
-                && (started_us == before.started_us || primary.place == seen.primary.place)
+                && (started_us == before.started_us || primary.endpoint == seen.primary.endpoint)
         };
         let writes_from = match &*seen {
             Some(before) if is_known(before) => before.writes_from,
@@ -357,16 +358,16 @@ impl PrimaryMonitor {
     /// too.
     pub(super) async fn under_lease<T>(
         &self,
-        life: Life,
+        instance: ServerInstance,
         for_writing: bool,
         request: impl Future<Output = T>,
     ) -> Result<T, &'static str> {
         let answered = tokio::select! {
             biased;
             answered = request => answered,
-            () = self.lease_lost(life, for_writing) => return Err(self.rejection_reason(for_writing)),
+            () = self.lease_lost(instance, for_writing) => return Err(self.rejection_reason(for_writing)),
         };
-        if self.has_lease(life, for_writing) { Ok(answered) } else { Err(self.rejection_reason(for_writing)) }
+        if self.has_lease(instance, for_writing) { Ok(answered) } else { Err(self.rejection_reason(for_writing)) }
     }
 
     fn rejection_reason(&self, for_writing: bool) -> &'static str {
@@ -377,15 +378,15 @@ impl PrimaryMonitor {
         for_writing && self.has_no_standby.load(Ordering::Acquire)
     }
 
-    fn has_lease(&self, life: Life, for_writing: bool) -> bool {
-        !self.are_writes_blocked(for_writing) && self.last.borrow().as_ref().is_some_and(|beat| beat.is_of(life))
+    fn has_lease(&self, instance: ServerInstance, for_writing: bool) -> bool {
+        !self.are_writes_blocked(for_writing) && self.last.borrow().as_ref().is_some_and(|beat| beat.is_of(instance))
     }
 
-    async fn lease_lost(&self, life: Life, for_writing: bool) {
+    async fn lease_lost(&self, instance: ServerInstance, for_writing: bool) {
         let mut beats = self.last.subscribe();
         loop {
             let until = match &*beats.borrow_and_update() {
-                Some(beat) if beat.is_of(life) && !self.are_writes_blocked(for_writing) => beat.sent + LEASE_DURATION,
+                Some(beat) if beat.is_of(instance) && !self.are_writes_blocked(for_writing) => beat.sent + LEASE_DURATION,
                 _ => return,
             };
             if let Ok(Err(_)) = tokio::time::timeout_at(until, beats.changed()).await {

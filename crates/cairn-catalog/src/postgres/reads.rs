@@ -14,7 +14,7 @@ use super::machine::Inner;
 use super::pool::PooledConnection;
 use crate::state::listing::{first_key, object_key, text};
 use crate::state::tables::{behind_all, bucket_key, current_key, read_current_key};
-use crate::state::{Answer, Query};
+use crate::state::{Query, QueryResult};
 use crate::{
     CatalogError, CatalogResult, FoundContent, FoundExtents, FoundVersion, GetVersion, ListEntry, ListObjects, ListedObject, Page,
 };
@@ -28,17 +28,17 @@ impl Inner {
         &self,
         connection: &PooledConnection,
         query: &Query,
-    ) -> Result<Option<CatalogResult<Answer>>, Failure> {
+    ) -> Result<Option<CatalogResult<QueryResult>>, Failure> {
         match query {
             Query::GetVersion(request) if request.version_id.is_none() && request.part_number.is_none() => {
                 match get_current(connection, request).await {
-                    Ok(found) => Ok(found.map(|found| Ok(Answer::GetVersion(found)))),
+                    Ok(found) => Ok(found.map(|found| Ok(QueryResult::GetVersion(found)))),
                     Err(Failure::Rejected(error)) => Ok(Some(Err(error))),
                     Err(failure) => Err(failure),
                 }
             }
             Query::ListObjects(request) => match list_objects(connection, request, self.limits.page_length_max).await {
-                Ok(page) => Ok(Some(Ok(Answer::ListObjects(page)))),
+                Ok(page) => Ok(Some(Ok(QueryResult::ListObjects(page)))),
                 Err(Failure::Rejected(error)) => Ok(Some(Err(error))),
                 Err(failure) => Err(failure),
             },

@@ -48,7 +48,7 @@ fn usage_sums() -> String {
     USAGE.map(|name| format!("sum({name})::bigint")).join(", ")
 }
 
-// -- reading ----------------------------------------------------------------------------------------------------------------------------
+// -- reading --------------------------------------------------------------------------------------------------------------------
 
 /// Converts an SQL row to the state machine's key and value.
 fn read(layout: Layout, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
@@ -269,7 +269,7 @@ fn number_text(key: &[u8], purpose: Purpose) -> Option<&'static str> {
         tables::META_SEQUENCE if purpose == Purpose::Write => Some("SELECT nextval('numbers') - 1"),
         tables::META_SEQUENCE => Some("SELECT CASE WHEN is_called THEN last_value + 4095 ELSE last_value - 1 END FROM numbers"),
         tables::META_GENERATION => Some("SELECT generation FROM identity"),
-        tables::META_FORGOTTEN => Some("SELECT may_lack()"),
+        tables::META_UNREVIEWED_LOSS => Some("SELECT may_lack()"),
         _ => None,
     }
 }

@@ -20,7 +20,7 @@ pub enum Replication {
 
 /// The network location of a server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct Endpoint {
     /// The host as written in the connection string. A name may resolve to another server at any time.
     pub host: String,
     /// The port.
@@ -32,7 +32,7 @@ pub struct Place {
 /// One run of a server, from start to shutdown. The timeline number is not enough: two servers that were promoted independently
 /// have the same number, but different start times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Life {
+pub struct ServerInstance {
     /// The cluster's system identifier (`pg_control_system`).
     pub system: i64,
     /// The server's current timeline.
@@ -45,9 +45,9 @@ pub struct Life {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Primary {
     /// Where the server was reached.
-    pub place: Place,
+    pub endpoint: Endpoint,
     /// The server's identity.
-    pub life: Life,
+    pub instance: ServerInstance,
 }
 
 /// The authority that decides which server is the primary (P4), such as Patroni's lock in etcd.
@@ -62,7 +62,7 @@ pub trait Witness: Send + Sync {
     ///   is the time of a read, and a Patroni that cannot query its PostgreSQL keeps reading without renewing until the lock
     ///   expires.
     /// - While elections are disabled (Patroni's `pause`), the lock guarantees nothing, so the call fails.
-    fn keeps_its_right(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>>;
+    fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>>;
 }
 
 /// The connection settings and timeouts of one catalog database.

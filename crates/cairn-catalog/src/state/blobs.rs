@@ -470,7 +470,7 @@ pub(super) fn confirm_deletions(transaction: &mut Transaction<'_>, request: Conf
 }
 
 /// Whether the chunk's blob references exactly this locator (S2).
-pub(super) fn references(reader: &(impl StateReader + ?Sized), place: &crate::ChunkPlace) -> CatalogResult<bool> {
+pub(super) fn references(reader: &(impl StateReader + ?Sized), place: &crate::ChunkLocation) -> CatalogResult<bool> {
     let stored: Option<Replica> = blob(reader, place.chunk.blob)?
         .and_then(|blob| blob.content.chunks.into_iter().nth(place.chunk.ordinal as usize))
         .and_then(|chunk| chunk.replicas.into_iter().nth(place.zone.get()).flatten());

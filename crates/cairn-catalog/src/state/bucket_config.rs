@@ -7,7 +7,7 @@
 use cairn_types::records::{BucketConfig, BucketConfigChange, BucketTagsRecord, CorsRecord, OfBucket, Registered};
 use cairn_types::{BucketId, StoreFormat};
 
-use super::reader::{StateReader, Table, rows_beginning};
+use super::reader::{StateReader, Table, rows_with_prefix};
 use super::tables::{BUCKET_CONFIG, BUCKET_CORS, BUCKET_TAGS, bucket_config_key, bucket_key, read_bucket_config_key};
 use super::transaction::Transaction;
 use super::upgrade;
@@ -24,7 +24,7 @@ pub(super) fn read(reader: &(impl StateReader + ?Sized), bucket: BucketId) -> Ca
     let old = FORMAT_1_TABLES
         .into_iter()
         .filter_map(|(kind, table)| reader.get(table, &key).map(|value| value.map(|value| (kind, value))).transpose());
-    let new = rows_beginning(reader, BUCKET_CONFIG, &key).map(|row| {
+    let new = rows_with_prefix(reader, BUCKET_CONFIG, &key).map(|row| {
         let (key, value) = row?;
         Ok((read_bucket_config_key(&key)?.1, value))
     });
@@ -55,7 +55,7 @@ pub(super) fn write(transaction: &mut Transaction<'_>, bucket: BucketId, change:
 }
 
 pub(super) fn delete_all(transaction: &mut Transaction<'_>, bucket: BucketId) -> CatalogResult<()> {
-    let rows: Vec<_> = rows_beginning(transaction, BUCKET_CONFIG, &bucket_key(bucket)).collect::<CatalogResult<_>>()?;
+    let rows: Vec<_> = rows_with_prefix(transaction, BUCKET_CONFIG, &bucket_key(bucket)).collect::<CatalogResult<_>>()?;
     for (key, _) in rows {
         transaction.delete(BUCKET_CONFIG, key);
     }

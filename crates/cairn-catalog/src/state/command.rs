@@ -9,16 +9,16 @@ use super::tables::{META_EPOCH, META_TIME};
 use super::transaction::{Transaction, meta};
 use super::{blobs, directory, listing, migration, notes, queries, sessions, upgrade, uploads, versions, zones};
 use crate::{
-    AccessKeyName, AddLocatorsBatch, AddOutcome, AdoptTenant, AdvanceRebuild, BlobPage, CatalogError, CatalogResult,
-    ChangeVersion, Changed, ChunkPlace, ClearLocatorsBatch, CloseSilentSessions, CompleteUpload, CondemnedPosition,
-    ConfigureBucket, ConfirmDeletions, CopyPart, CopyVersion, CreateAccessKey, CreateAccount, CreateBucket, CreateTenant,
-    CreateUpload, DeleteBucket, DeleteVersion, DeleteVersions, Deleted, FoundAccessKey, FoundAccount, FoundBlob, FoundBucket,
-    FoundNote, FoundTenant, FoundUpload, FoundUploadPart, FoundVersion, GetVersion, GivenNumbers, ImportRows, IncompletePosition,
-    LimitTenant, Limits, ListAccessKeys, ListAfter, ListBlobs, ListBuckets, ListCondemned, ListIncomplete, ListObjects,
-    ListParts, ListRows, ListUploads, ListVersions, ManifestPage, ManifestParts, MoveLocatorsBatch, ObjectPage, OpenSession,
-    Page, PutPart, PutVersion, Reap, Reaped, RebuildProgress, ReleaseLease, RestoreBucket, RetireIncarnation, RowPage, SaveNote,
-    SessionView, SetVersioning, SourceVersion, TakeLease, UpdateAccessKey, UploadName, UploadPage, UploadState, VersionPage,
-    Written, ZoneView,
+    AccessKeyName, AddLocatorsBatch, AddOutcome, AdoptTenant, AdvanceRebuild, AssignedNumbers, BlobPage, CatalogError,
+    CatalogResult, ChangeVersion, Changed, ChunkLocation, ClearLocatorsBatch, CloseSilentSessions, CompleteUpload,
+    CondemnedPosition, ConfigureBucket, ConfirmDeletions, CopyPart, CopyVersion, CreateAccessKey, CreateAccount, CreateBucket,
+    CreateTenant, CreateUpload, DeleteBucket, DeleteVersion, DeleteVersions, Deleted, FoundAccessKey, FoundAccount, FoundBlob,
+    FoundBucket, FoundNote, FoundTenant, FoundUpload, FoundUploadPart, FoundVersion, GetVersion, ImportRows, IncompletePosition,
+    LimitTenant, Limits, ListAccessKeys, ListAfter, ListBlobs, ListBuckets, ListIncomplete, ListObjects, ListParts,
+    ListPendingDeletion, ListRows, ListUploads, ListVersions, ManifestPage, ManifestParts, MoveLocatorsBatch, ObjectPage,
+    OpenSession, Page, PutPart, PutVersion, Reap, Reaped, RebuildProgress, ReleaseLease, RestoreBucket, RetireIncarnation,
+    RowPage, SaveNote, SessionView, SetVersioning, SourceVersion, TakeLease, UpdateAccessKey, UploadName, UploadPage,
+    UploadState, VersionPage, Written, ZoneView,
 };
 
 /// Declares an enum of requests and the enum of their results.
@@ -48,7 +48,7 @@ macro_rules! operations {
 impl Command {
     /// Whether the command stores new client data. These are rejected when space is low, while commands that free space continue.
     #[must_use]
-    pub fn keeps_more(&self) -> bool {
+    pub fn adds_data(&self) -> bool {
         matches!(self, Self::PutVersion(_) | Self::CopyVersion(_) | Self::CreateUpload(_) | Self::PutPart(_) | Self::CopyPart(_))
     }
 }
@@ -94,7 +94,7 @@ operations! {
     CreateBucket(CreateBucket) -> FoundBucket;
     DeleteBucket(DeleteBucket) -> ();
     TrashBucket(BucketId) -> FoundBucket;
-    GiveUpBucket(BucketId) -> ();
+    MarkBucketForPurge(BucketId) -> ();
     RestoreBucket(RestoreBucket) -> FoundBucket;
     SetVersioning(SetVersioning) -> BucketRecord;
     ConfigureBucket(ConfigureBucket) -> BucketRecord;
@@ -106,7 +106,7 @@ operations! {
     /// A read of the state. There is one for each reading method of [`crate::Catalog`].
     Query,
     /// The result of the [`Query`] of the same name.
-    Answer;
+    QueryResult;
     GetVersion(GetVersion) -> FoundVersion;
     VersionExists(SourceVersion) -> bool;
     ListObjects(ListObjects) -> ObjectPage;
@@ -119,8 +119,8 @@ operations! {
     Blobs(Vec<BlobId>) -> Vec<Option<FoundBlob>>;
     BlobPage(ListBlobs) -> BlobPage<BlobId>;
     IncompleteBlobs(ListIncomplete) -> BlobPage<IncompletePosition>;
-    Named(Vec<ChunkPlace>) -> Vec<bool>;
-    CondemnedBlobs(ListCondemned) -> BlobPage<CondemnedPosition>;
+    AreReferenced(Vec<ChunkLocation>) -> Vec<bool>;
+    BlobsPendingDeletion(ListPendingDeletion) -> BlobPage<CondemnedPosition>;
     Sessions(()) -> SessionView;
     Leases(()) -> Vec<(String, LeaseRecord)>;
     Note(String) -> Option<FoundNote>;
@@ -139,7 +139,7 @@ operations! {
     Usage(BucketId) -> UsageRecord;
     Time(()) -> CatalogTime;
     Rows(ListRows) -> RowPage;
-    GivenNumbers(()) -> GivenNumbers;
+    AssignedNumbers(()) -> AssignedNumbers;
     Format(()) -> StoreFormat;
 }
 
@@ -216,9 +216,9 @@ fn change(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome
             Outcome::DeleteBucket(())
         }
         Command::TrashBucket(bucket) => Outcome::TrashBucket(directory::trash_bucket(transaction, bucket)?),
-        Command::GiveUpBucket(bucket) => {
-            directory::give_up_bucket(transaction, bucket)?;
-            Outcome::GiveUpBucket(())
+        Command::MarkBucketForPurge(bucket) => {
+            directory::mark_bucket_for_purge(transaction, bucket)?;
+            Outcome::MarkBucketForPurge(())
         }
         Command::RestoreBucket(request) => Outcome::RestoreBucket(directory::restore_bucket(transaction, request)?),
         Command::SetVersioning(request) => Outcome::SetVersioning(directory::set_versioning(transaction, request)?),
@@ -235,48 +235,50 @@ fn change(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome
 }
 
 /// Evaluates a query. Due times are compared with `now`, or with the time of the last commit if that is later.
-pub fn answer(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, query: Query) -> Result<Answer, CatalogError> {
+pub fn answer(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, query: Query) -> Result<QueryResult, CatalogError> {
     let page = limits.page_length_max;
     let time = || Ok::<_, CatalogError>(now.max(CatalogTime(meta(reader, META_TIME)?)));
     Ok(match query {
-        Query::GetVersion(request) => Answer::GetVersion(queries::version(reader, &request)?),
-        Query::VersionExists(version) => Answer::VersionExists(queries::version_exists(reader, &version)?),
-        Query::ListObjects(request) => Answer::ListObjects(listing::objects(reader, page, &request)?),
-        Query::ListVersions(request) => Answer::ListVersions(listing::versions(reader, page, &request)?),
-        Query::Upload(name) => Answer::Upload(uploads::get(reader, name)?),
-        Query::ListParts(request) => Answer::ListParts(queries::list_parts(reader, page, &request)?),
-        Query::UploadForCompletion(name) => Answer::UploadForCompletion(uploads::for_completion(reader, name)?),
-        Query::ListUploads(request) => Answer::ListUploads(listing::uploads(reader, page, &request)?),
-        Query::ManifestParts(request) => Answer::ManifestParts(queries::manifest_parts(reader, page, &request)?),
-        Query::Blobs(ids) => Answer::Blobs(queries::blobs(reader, &ids)?),
-        Query::BlobPage(request) => Answer::BlobPage(queries::blob_page(reader, page, &request)?),
-        Query::IncompleteBlobs(request) => Answer::IncompleteBlobs(queries::incomplete(reader, page, &request)?),
-        Query::Named(places) => {
+        Query::GetVersion(request) => QueryResult::GetVersion(queries::version(reader, &request)?),
+        Query::VersionExists(version) => QueryResult::VersionExists(queries::version_exists(reader, &version)?),
+        Query::ListObjects(request) => QueryResult::ListObjects(listing::objects(reader, page, &request)?),
+        Query::ListVersions(request) => QueryResult::ListVersions(listing::versions(reader, page, &request)?),
+        Query::Upload(name) => QueryResult::Upload(uploads::get(reader, name)?),
+        Query::ListParts(request) => QueryResult::ListParts(queries::list_parts(reader, page, &request)?),
+        Query::UploadForCompletion(name) => QueryResult::UploadForCompletion(uploads::for_completion(reader, name)?),
+        Query::ListUploads(request) => QueryResult::ListUploads(listing::uploads(reader, page, &request)?),
+        Query::ManifestParts(request) => QueryResult::ManifestParts(queries::manifest_parts(reader, page, &request)?),
+        Query::Blobs(ids) => QueryResult::Blobs(queries::blobs(reader, &ids)?),
+        Query::BlobPage(request) => QueryResult::BlobPage(queries::blob_page(reader, page, &request)?),
+        Query::IncompleteBlobs(request) => QueryResult::IncompleteBlobs(queries::incomplete(reader, page, &request)?),
+        Query::AreReferenced(places) => {
             // A lost commit may have referenced any chunk (P5).
             let may_lack = sessions::may_lack(reader)?;
             let is_referenced = |place| if may_lack { Ok(true) } else { blobs::references(reader, place) };
-            Answer::Named(places.iter().map(is_referenced).collect::<CatalogResult<_>>()?)
+            QueryResult::AreReferenced(places.iter().map(is_referenced).collect::<CatalogResult<_>>()?)
         }
-        Query::CondemnedBlobs(request) => Answer::CondemnedBlobs(queries::condemned(reader, page, time()?, &request)?),
-        Query::Sessions(()) => Answer::Sessions(sessions::view(reader)?),
-        Query::Leases(()) => Answer::Leases(sessions::leases(reader)?),
-        Query::Note(name) => Answer::Note(notes::find(reader, &name)?),
-        Query::Zones(()) => Answer::Zones(zones::view(reader)?),
-        Query::SettingsEpoch(()) => Answer::SettingsEpoch(meta(reader, META_EPOCH)?),
-        Query::Tenant(tenant) => Answer::Tenant(directory::tenant(reader, tenant)?),
-        Query::TenantByName(name) => Answer::TenantByName(directory::tenant_by_name(reader, &name)?),
-        Query::ListTenants(request) => Answer::ListTenants(directory::list_tenants(reader, &request)?),
-        Query::Account(account) => Answer::Account(directory::account(reader, account)?),
-        Query::ListAccounts(request) => Answer::ListAccounts(directory::list_accounts(reader, &request)?),
-        Query::AccessKey(name) => Answer::AccessKey(directory::access_key(reader, &name.access_key_id)?),
-        Query::ListAccessKeys(request) => Answer::ListAccessKeys(directory::list_access_keys(reader, &request)?),
-        Query::Bucket(bucket) => Answer::Bucket(directory::bucket(reader, bucket)?),
-        Query::BucketByName((tenant, name)) => Answer::BucketByName(directory::bucket_by_name(reader, tenant, &name)?),
-        Query::ListBuckets(request) => Answer::ListBuckets(directory::list_buckets(reader, &request)?),
-        Query::Usage(bucket) => Answer::Usage(directory::usage(reader, bucket)?),
-        Query::Format(()) => Answer::Format(upgrade::format(reader)?),
-        Query::Time(()) => Answer::Time(time()?),
-        Query::Rows(request) => Answer::Rows(migration::rows(reader, &request)?),
-        Query::GivenNumbers(()) => Answer::GivenNumbers(migration::given(reader)?),
+        Query::BlobsPendingDeletion(request) => {
+            QueryResult::BlobsPendingDeletion(queries::condemned(reader, page, time()?, &request)?)
+        }
+        Query::Sessions(()) => QueryResult::Sessions(sessions::view(reader)?),
+        Query::Leases(()) => QueryResult::Leases(sessions::leases(reader)?),
+        Query::Note(name) => QueryResult::Note(notes::find(reader, &name)?),
+        Query::Zones(()) => QueryResult::Zones(zones::view(reader)?),
+        Query::SettingsEpoch(()) => QueryResult::SettingsEpoch(meta(reader, META_EPOCH)?),
+        Query::Tenant(tenant) => QueryResult::Tenant(directory::tenant(reader, tenant)?),
+        Query::TenantByName(name) => QueryResult::TenantByName(directory::tenant_by_name(reader, &name)?),
+        Query::ListTenants(request) => QueryResult::ListTenants(directory::list_tenants(reader, &request)?),
+        Query::Account(account) => QueryResult::Account(directory::account(reader, account)?),
+        Query::ListAccounts(request) => QueryResult::ListAccounts(directory::list_accounts(reader, &request)?),
+        Query::AccessKey(name) => QueryResult::AccessKey(directory::access_key(reader, &name.access_key_id)?),
+        Query::ListAccessKeys(request) => QueryResult::ListAccessKeys(directory::list_access_keys(reader, &request)?),
+        Query::Bucket(bucket) => QueryResult::Bucket(directory::bucket(reader, bucket)?),
+        Query::BucketByName((tenant, name)) => QueryResult::BucketByName(directory::bucket_by_name(reader, tenant, &name)?),
+        Query::ListBuckets(request) => QueryResult::ListBuckets(directory::list_buckets(reader, &request)?),
+        Query::Usage(bucket) => QueryResult::Usage(directory::usage(reader, bucket)?),
+        Query::Format(()) => QueryResult::Format(upgrade::format(reader)?),
+        Query::Time(()) => QueryResult::Time(time()?),
+        Query::Rows(request) => QueryResult::Rows(migration::rows(reader, &request)?),
+        Query::AssignedNumbers(()) => QueryResult::AssignedNumbers(migration::given(reader)?),
     })
 }

@@ -7,7 +7,7 @@ use cairn_types::codec::Record;
 use cairn_types::{AccountId, BucketId, BucketName, CatalogTime, TenantId};
 
 use super::bucket_config;
-use super::reader::{StateReader, Table, queue_beginning, record, rows_beginning};
+use super::reader::{StateReader, Table, queue_with_prefix, record, rows_with_prefix};
 use super::tables::{
     ACCESS_KEYS, ACCOUNT_BUCKETS, ACCOUNT_KEYS, ACCOUNTS, BUCKET_NAMES, BUCKETS, CURRENT, Key, NONCURRENT, RETAINED,
     TENANT_ACCOUNTS, TENANT_NAMES, TENANTS, UPLOADS, USAGE, account_key, behind_all, bucket_key, bucket_name_key, number_value,
@@ -43,7 +43,7 @@ fn check_text(text: &str) -> CatalogResult<()> {
 }
 
 fn any(reader: &(impl StateReader + ?Sized), table: Table, prefix: &[u8]) -> CatalogResult<bool> {
-    queue_beginning(reader, table, prefix).next().transpose().map(|row| row.is_some())
+    queue_with_prefix(reader, table, prefix).next().transpose().map(|row| row.is_some())
 }
 
 /// Pages through the rows with `prefix` that follow `after`. `map` turns them into at most `limit` entries.
@@ -72,7 +72,7 @@ fn page<T>(
     Ok(Page { entries, is_truncated: false })
 }
 
-// -- tenants ----------------------------------------------------------------------------------------------------------------------------
+// -- tenants --------------------------------------------------------------------------------------------------------------------
 
 pub(super) fn tenant(reader: &(impl StateReader + ?Sized), id: TenantId) -> CatalogResult<Option<FoundTenant>> {
     Ok(record(reader, TENANTS, &tenant_key(id))?.map(|record| FoundTenant { id, record }))
@@ -136,7 +136,7 @@ fn check_bucket_count(transaction: &Transaction<'_>, tenant: &FoundTenant) -> Ca
     let Some(buckets_max) = tenant.record.buckets_max else { return Ok(()) };
     let count = usize::try_from(buckets_max).unwrap_or(usize::MAX);
     // Reads no more rows than the limit.
-    let existing = rows_beginning(transaction, BUCKET_NAMES, &tenant_key(tenant.id)).take(count);
+    let existing = rows_with_prefix(transaction, BUCKET_NAMES, &tenant_key(tenant.id)).take(count);
     let existing = existing.collect::<CatalogResult<Vec<_>>>()?.len();
     if existing < count { Ok(()) } else { Err(CatalogError::QuotaExceeded) }
 }
@@ -155,7 +155,7 @@ pub(super) fn delete_tenant(transaction: &mut Transaction<'_>, id: TenantId) -> 
     transaction.settings_changed()
 }
 
-// -- accounts ---------------------------------------------------------------------------------------------------------------------------
+// -- accounts -------------------------------------------------------------------------------------------------------------------
 
 pub(super) fn account(reader: &(impl StateReader + ?Sized), id: AccountId) -> CatalogResult<Option<FoundAccount>> {
     Ok(record(reader, ACCOUNTS, &account_key(id))?.map(|record| FoundAccount { id, record }))
@@ -203,7 +203,7 @@ pub(super) fn delete_account(transaction: &mut Transaction<'_>, id: AccountId) -
     transaction.settings_changed()
 }
 
-// -- access keys ------------------------------------------------------------------------------------------------------------------------
+// -- access keys ----------------------------------------------------------------------------------------------------------------
 
 fn access_key_row(id: &str) -> Bytes {
     Bytes::copy_from_slice(id.as_bytes())
@@ -305,7 +305,7 @@ pub(super) fn delete_access_key(transaction: &mut Transaction<'_>, name: &Access
     transaction.settings_changed()
 }
 
-// -- buckets ----------------------------------------------------------------------------------------------------------------------------
+// -- buckets --------------------------------------------------------------------------------------------------------------------
 
 /// A bucket's record, or `NoSuchBucket`.
 pub(super) fn bucket_record(reader: &(impl StateReader + ?Sized), id: BucketId) -> CatalogResult<BucketRecord> {
@@ -418,7 +418,7 @@ pub(super) fn delete_bucket(transaction: &mut Transaction<'_>, request: DeleteBu
         return Err(CatalogError::BucketNotEmpty);
     }
     let uploads: Vec<_> =
-        rows_beginning(transaction, UPLOADS, &prefix).take(UPLOADS_ABORTED_MAX + 1).collect::<CatalogResult<_>>()?;
+        rows_with_prefix(transaction, UPLOADS, &prefix).take(UPLOADS_ABORTED_MAX + 1).collect::<CatalogResult<_>>()?;
     if (!request.abort_uploads && !uploads.is_empty()) || uploads.len() > UPLOADS_ABORTED_MAX {
         return Err(CatalogError::BucketNotEmpty);
     }
@@ -429,7 +429,7 @@ pub(super) fn delete_bucket(transaction: &mut Transaction<'_>, request: DeleteBu
     transaction.delete(BUCKETS, bucket_key(id));
     transaction.delete(USAGE, bucket_key(id));
     bucket_config::delete_all(transaction, id)?;
-    let days: Vec<_> = rows_beginning(transaction, RETAINED, &prefix).collect::<CatalogResult<_>>()?;
+    let days: Vec<_> = rows_with_prefix(transaction, RETAINED, &prefix).collect::<CatalogResult<_>>()?;
     for (day, _) in days {
         transaction.delete(RETAINED, day);
     }
@@ -444,7 +444,7 @@ pub(super) fn delete_bucket(transaction: &mut Transaction<'_>, request: DeleteBu
 
 /// An upper bound on the retention of the bucket's versions. A legal hold counts as the end of time.
 fn retained_until(transaction: &Transaction<'_>, id: BucketId) -> CatalogResult<Option<CatalogTime>> {
-    rows_beginning(transaction, RETAINED, &bucket_key(id)).next().map(|row| read_retained_key(&row?.0)).transpose()
+    rows_with_prefix(transaction, RETAINED, &bucket_key(id)).next().map(|row| read_retained_key(&row?.0)).transpose()
 }
 
 pub(super) fn trash_bucket(transaction: &mut Transaction<'_>, id: BucketId) -> CatalogResult<FoundBucket> {
@@ -479,7 +479,7 @@ pub(super) fn restore_bucket(transaction: &mut Transaction<'_>, request: Restore
     rename(transaction, found, scope, name, None)
 }
 
-pub(super) fn give_up_bucket(transaction: &mut Transaction<'_>, id: BucketId) -> CatalogResult<()> {
+pub(super) fn mark_bucket_for_purge(transaction: &mut Transaction<'_>, id: BucketId) -> CatalogResult<()> {
     let mut record = bucket_record(transaction, id)?;
     let Some(trashed) = &mut record.trashed else { return Err(CatalogError::NotFound("bucket")) };
     if !trashed.is_over {

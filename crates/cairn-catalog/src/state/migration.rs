@@ -11,7 +11,7 @@ use super::sessions::check_open;
 use super::tables::{BLOBS, META_SEQUENCE, META_SESSION, USAGE, blob_key, bucket_key, number_value};
 use super::transaction::{Transaction, meta};
 use super::versions::change_usage;
-use crate::{CatalogError, CatalogResult, GivenNumbers, ImportRows, ImportedRow, ListRows, ROW_PAGE_BYTES, RowPage};
+use crate::{AssignedNumbers, CatalogError, CatalogResult, ImportRows, ImportedRow, ListRows, ROW_PAGE_BYTES, RowPage};
 
 /// The maximum number of rows in a page.
 pub(crate) const ROWS_MAX: u32 = 2000;
@@ -34,9 +34,9 @@ pub(super) fn rows(reader: &dyn StateReader, request: &ListRows) -> CatalogResul
     Ok(page)
 }
 
-/// See [`crate::MaintenanceCatalog::given_numbers`].
-pub(super) fn given(reader: &dyn StateReader) -> CatalogResult<GivenNumbers> {
-    Ok(GivenNumbers { sequence: meta(reader, META_SEQUENCE)?, session: meta(reader, META_SESSION)? })
+/// See [`crate::MaintenanceCatalog::assigned_numbers`].
+pub(super) fn given(reader: &dyn StateReader) -> CatalogResult<AssignedNumbers> {
+    Ok(AssignedNumbers { sequence: meta(reader, META_SEQUENCE)?, session: meta(reader, META_SESSION)? })
 }
 
 /// See [`crate::MaintenanceCatalog::import_rows`].
@@ -67,7 +67,7 @@ pub(super) fn import(transaction: &mut Transaction<'_>, request: ImportRows) -> 
                     return Err(CatalogError::Refused("a bucket's usage would become negative".to_owned()));
                 }
             }
-            ImportedRow::Numbers(GivenNumbers { sequence, session }) => {
+            ImportedRow::Numbers(AssignedNumbers { sequence, session }) => {
                 let newest = transaction.meta(META_SESSION)?.max(session);
                 transaction.set_meta(META_SESSION, newest);
                 // Written without a read, which would make the PostgreSQL backend allocate a block of numbers.

@@ -6,7 +6,7 @@
 //!
 //! - [`tables`]: the tables and their keys.
 //! - [`Command`], [`Outcome`], [`evaluate`]: one command on one transaction.
-//! - [`Query`], [`Answer`], [`answer`]: one query on a reader.
+//! - [`Query`], [`QueryResult`], [`answer`]: one query on a reader.
 //! - [`sequence`]: turns a command into its writes, for the backends.
 
 pub(crate) mod blobs;
@@ -29,7 +29,7 @@ pub(crate) mod uploads;
 mod versions;
 mod zones;
 
-pub use command::{Answer, Command, Outcome, Query, answer, evaluate};
+pub use command::{Command, Outcome, Query, QueryResult, answer, evaluate};
 pub use reader::{Overlay, StateReader};
 pub use row::{Table, Write};
 pub use transaction::Transaction;

@@ -18,7 +18,7 @@ use super::uploads::{get as upload, part, read_upload_id};
 use super::versions::{Located, Stored, current, extents_of, locate, newest_noncurrent, not_a_marker, source};
 use crate::{
     BlobPage, CatalogError, CatalogResult, CondemnedPosition, FoundBlob, FoundContent, FoundExtents, FoundPart, FoundUploadPart,
-    FoundVersion, GetVersion, IncompletePosition, ListBlobs, ListCondemned, ListIncomplete, ListParts, ManifestPage,
+    FoundVersion, GetVersion, IncompletePosition, ListBlobs, ListIncomplete, ListParts, ListPendingDeletion, ManifestPage,
     ManifestPart, ManifestParts, ManifestPosition, Page, SourceVersion,
 };
 use cairn_types::records::{ManifestId, PartRecord, ZoneSet};
@@ -267,12 +267,12 @@ pub(super) fn incomplete(
     indexed_blobs(reader, INCOMPLETE, request.zones, request.from.map(incomplete_key).as_deref(), limit, read, |_| true)
 }
 
-/// See [`crate::ChunkCatalog::condemned_blobs`].
+/// See [`crate::ChunkCatalog::blobs_pending_deletion`].
 pub(super) fn condemned(
     reader: &(impl StateReader + ?Sized),
     limit_max: u32,
     now: CatalogTime,
-    request: &ListCondemned,
+    request: &ListPendingDeletion,
 ) -> CatalogResult<BlobPage<CondemnedPosition>> {
     let limit = request.limit.clamp(1, limit_max) as usize;
     let read = |key: &[u8]| read_condemned_key(key).map(|position| (position.blob, position));

@@ -15,7 +15,7 @@ pub const USAGE_BASE: u64 = 1 << 62;
 
 /// The bucket that a command may add to.
 #[must_use]
-pub fn bucket_that_grows(command: &Command) -> Option<BucketId> {
+pub fn growing_bucket(command: &Command) -> Option<BucketId> {
     match command {
         Command::PutVersion(request) => Some(request.bucket),
         Command::CopyVersion(request) => Some(request.bucket),
@@ -41,7 +41,7 @@ impl QuotaCheck {
     /// Returns `None` if there is nothing to check. A write to a bucket in the trash is rejected, because the client could not
     /// read it back.
     pub(super) fn before(reader: &(impl StateReader + ?Sized), command: &Command) -> CatalogResult<Option<Self>> {
-        let Some(bucket) = bucket_that_grows(command) else { return Ok(None) };
+        let Some(bucket) = growing_bucket(command) else { return Ok(None) };
         let Some(BucketRecord { quota, trashed, .. }) = record(reader, BUCKETS, &bucket_key(bucket))? else { return Ok(None) };
         if trashed.is_some() {
             return Err(CatalogError::NoSuchBucket);

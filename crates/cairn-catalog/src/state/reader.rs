@@ -32,14 +32,14 @@ pub fn record<R: Record>(reader: &(impl StateReader + ?Sized), table: Table, key
 }
 
 /// The rows whose keys start with `prefix`, in order.
-pub fn rows_beginning<'a>(reader: &'a (impl StateReader + ?Sized), table: Table, prefix: &[u8]) -> RowIterator<'a> {
+pub fn rows_with_prefix<'a>(reader: &'a (impl StateReader + ?Sized), table: Table, prefix: &[u8]) -> RowIterator<'a> {
     let end = super::tables::behind_all(prefix);
     let to = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     reader.range(table, Bound::Included(prefix), to)
 }
 
 /// The same for a queue, whose consumer deletes the first rows and then scans again.
-pub fn queue_beginning<'a>(reader: &'a (impl StateReader + ?Sized), table: Table, prefix: &[u8]) -> RowIterator<'a> {
+pub fn queue_with_prefix<'a>(reader: &'a (impl StateReader + ?Sized), table: Table, prefix: &[u8]) -> RowIterator<'a> {
     skip_within(reader, table, prefix, prefix)
 }
 

@@ -8,12 +8,12 @@ use cairn_types::SessionId;
 use cairn_types::codec::Record;
 use cairn_types::records::{LeaseRecord, SessionRecord};
 
-use super::reader::{StateReader, record, rows_beginning};
-use super::tables::{LEASES, META_FORGOTTEN, META_GENERATION, META_SESSION, SESSIONS, read_number, session_key};
+use super::reader::{StateReader, record, rows_with_prefix};
+use super::tables::{LEASES, META_GENERATION, META_SESSION, META_UNREVIEWED_LOSS, SESSIONS, read_number, session_key};
 use super::transaction::{Transaction, meta};
 use crate::{
-    CatalogError, CatalogResult, CloseSilentSessions, LEASE_NAME_LENGTH_MAX, MOVE_ENDING, MOVED_AWAY, MOVING_NOTE, OpenSession,
-    ReleaseLease, SessionView, TakeLease,
+    CatalogError, CatalogResult, CloseSilentSessions, LEASE_NAME_LENGTH_MAX, MIGRATION_NOTE, NOTE_CUTOVER_PREFIX, NOTE_MIGRATED,
+    OpenSession, ReleaseLease, SessionView, TakeLease,
 };
 
 /// Rejects a commit whose session is not open (S2).
@@ -26,8 +26,10 @@ pub(super) fn check_open(reader: &(impl StateReader + ?Sized), session: SessionI
 
 pub(super) fn open(transaction: &mut Transaction<'_>, request: OpenSession) -> CatalogResult<SessionId> {
     // No gateway may write during or after a migration's cutover, including one that was partitioned and lost its session.
-    let moving = super::notes::find(transaction, MOVING_NOTE)?;
-    if moving.is_some_and(|note| note.text.starts_with(MOVED_AWAY.as_bytes()) || note.text.starts_with(MOVE_ENDING.as_bytes())) {
+    let moving = super::notes::find(transaction, MIGRATION_NOTE)?;
+    if moving.is_some_and(|note| {
+        note.text.starts_with(NOTE_MIGRATED.as_bytes()) || note.text.starts_with(NOTE_CUTOVER_PREFIX.as_bytes())
+    }) {
         return Err(CatalogError::Refused("the store has been migrated, or its migration is being completed".to_owned()));
     }
     let session = SessionId(transaction.meta(META_SESSION)? + 1);
@@ -97,7 +99,7 @@ pub(super) fn release_lease(transaction: &mut Transaction<'_>, request: ReleaseL
 
 /// See [`crate::SessionCatalog::leases`].
 pub(super) fn leases(reader: &(impl StateReader + ?Sized)) -> CatalogResult<Vec<(String, LeaseRecord)>> {
-    rows_beginning(reader, LEASES, &[])
+    rows_with_prefix(reader, LEASES, &[])
         .map(|row| {
             let (key, value) = row?;
             let name = String::from_utf8(key.to_vec());
@@ -112,7 +114,7 @@ pub(super) fn leases(reader: &(impl StateReader + ?Sized)) -> CatalogResult<Vec<
 pub(super) fn view(reader: &(impl StateReader + ?Sized)) -> CatalogResult<SessionView> {
     let generation = meta(reader, META_GENERATION)?;
     let newest = if may_lack(reader)? { SessionId(0) } else { SessionId(meta(reader, META_SESSION)?) };
-    let open = rows_beginning(reader, SESSIONS, &[])
+    let open = rows_with_prefix(reader, SESSIONS, &[])
         .map(|row| {
             let (key, value) = row?;
             Ok((SessionId(read_number(&key)?), SessionRecord::decode(&value)?))
@@ -123,5 +125,5 @@ pub(super) fn view(reader: &(impl StateReader + ?Sized)) -> CatalogResult<Sessio
 
 /// Whether the catalog may have lost acknowledged commits and no administrator has reviewed that (P5).
 pub(super) fn may_lack(reader: &(impl StateReader + ?Sized)) -> CatalogResult<bool> {
-    Ok(meta(reader, META_FORGOTTEN)? != 0)
+    Ok(meta(reader, META_UNREVIEWED_LOSS)? != 0)
 }

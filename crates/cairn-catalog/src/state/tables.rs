@@ -118,8 +118,8 @@ tables! {
 
     /// `(bucket, key)` → the newest version of each key, unless that is a delete marker. ListObjects reads only this table.
     CURRENT = 1, Versions("current_versions"), Copied;
-    /// `(bucket, escaped key, descending sequence)` → every other version and delete marker. If a key's newest version is a delete
-    /// marker, that marker is the key's first row here, and the key has no row in [`CURRENT`].
+    /// `(bucket, escaped key, descending sequence)` → every other version and delete marker. If a key's newest version is a
+    /// delete marker, that marker is the key's first row here, and the key has no row in [`CURRENT`].
     NONCURRENT = 2, Versions("other_versions"), Copied;
     /// `(bucket, key)` → the sequence of the key's `null` version or marker, if that is in [`NONCURRENT`].
     NULL_VERSIONS = 3, Plain("null_versions"), Copied;
@@ -151,4 +151,4 @@ pub const META_FORMAT: &[u8] = b"format";
 /// In [`META`]: how often the catalog has lost acknowledged commits (P5). Only the PostgreSQL backend sets it.
 pub const META_GENERATION: &[u8] = b"generation";
 /// In [`META`]: nonzero while the catalog may have lost acknowledged commits and no administrator has reviewed that (P5).
-pub const META_FORGOTTEN: &[u8] = b"forgotten";
+pub const META_UNREVIEWED_LOSS: &[u8] = b"forgotten";

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::blobs::{Content, Section, commit_content, release, release_now, sections, share_sections};
 use super::directory::bucket_record;
-use super::reader::{StateReader, queue_beginning, record, rows_beginning};
+use super::reader::{StateReader, queue_with_prefix, record, rows_with_prefix};
 use super::sessions::check_open;
 use super::tables::{
     ABANDONED, COMPLETED, COMPLETED_DUE, MANIFESTS, PARTS, UPLOADS, due_key, owner_key, part_key, read_due_key, read_part_key,
@@ -23,7 +23,7 @@ use super::transaction::Transaction;
 use super::versions::{Target, change_usage, extents_of, manifest, source};
 use super::{WRITES_MAX, WRITES_SOFT_MAX};
 use crate::{
-    CatalogError, CatalogResult, CompleteUpload, CopyPart, CreateUpload, FoundUpload, FoundUploadPart, NamedPart, PutPart, Reap,
+    CatalogError, CatalogResult, CompleteUpload, CopyPart, CreateUpload, FoundUpload, FoundUploadPart, ListedPart, PutPart, Reap,
     Reaped, UploadName, UploadState, VersionAttributes, Written,
 };
 
@@ -200,14 +200,14 @@ pub(super) fn parts<Reader: StateReader + ?Sized>(
     reader: &Reader,
     owner: ManifestId,
 ) -> impl Iterator<Item = CatalogResult<(u32, PartRecord)>> + use<'_, Reader> {
-    rows_beginning(reader, PARTS, &owner_key(owner)).map(|row| {
+    rows_with_prefix(reader, PARTS, &owner_key(owner)).map(|row| {
         let (key, value) = row?;
         Ok((read_part_key(&key)?.1, PartRecord::decode(&value)?))
     })
 }
 
 /// Identifies a list of parts, so that a retried completion is recognized.
-fn digest(parts: &[NamedPart]) -> [u8; 16] {
+fn digest(parts: &[ListedPart]) -> [u8; 16] {
     let mut text = Vec::with_capacity(parts.len() * 12);
     for part in parts {
         text.extend_from_slice(&part.part_number.to_be_bytes());
@@ -315,7 +315,7 @@ type Matched = (Vec<(u32, u64)>, Vec<(u32, Bytes)>);
 fn match_parts(
     transaction: &Transaction<'_>,
     owner: ManifestId,
-    listed: &[NamedPart],
+    listed: &[ListedPart],
     length_min: u64,
 ) -> CatalogResult<Matched> {
     if !listed.is_sorted_by(|one, other| one.part_number < other.part_number) {
@@ -442,7 +442,7 @@ pub(super) fn reap(transaction: &mut Transaction<'_>, request: Reap) -> CatalogR
 }
 
 fn due_rows(transaction: &Transaction<'_>, table: super::reader::Table, limit: u32) -> CatalogResult<Vec<(Bytes, Bytes)>> {
-    queue_beginning(transaction, table, &[]).take(limit as usize + 1).collect()
+    queue_with_prefix(transaction, table, &[]).take(limit as usize + 1).collect()
 }
 
 /// Releases a part's extents, as many as fit in this commit. Returns whether the part was removed.

@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::blobs::{Content, commit_content, release, share};
 use super::directory::bucket_record;
-use super::reader::{StateReader, queue_beginning, record, rows_beginning};
+use super::reader::{StateReader, queue_with_prefix, record, rows_with_prefix};
 use super::sessions::check_open;
 use super::tables::{
     ABANDONED, CURRENT, MANIFESTS, NONCURRENT, NULL_VERSIONS, RETAINED, USAGE, bucket_key, current_key, due_key, noncurrent_key,
@@ -89,7 +89,7 @@ pub(super) fn newest_noncurrent(
     bucket: BucketId,
     key: &[u8],
 ) -> CatalogResult<Option<(u64, Bytes)>> {
-    match rows_beginning(reader, NONCURRENT, &rows_of_key(bucket, key)).next() {
+    match rows_with_prefix(reader, NONCURRENT, &rows_of_key(bucket, key)).next() {
         None => Ok(None),
         Some(row) => {
             let (row_key, row) = row?;
@@ -345,7 +345,7 @@ impl PendingPromotions {
 
 /// Makes the newest remaining row current, unless it is a delete marker.
 fn promote(transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8]) -> CatalogResult<()> {
-    let Some((row_key, row)) = queue_beginning(transaction, NONCURRENT, &rows_of_key(bucket, key)).next().transpose()? else {
+    let Some((row_key, row)) = queue_with_prefix(transaction, NONCURRENT, &rows_of_key(bucket, key)).next().transpose()? else {
         return Ok(());
     };
     let VersionRow::Version(version) = VersionRow::decode(&row)? else {

@@ -142,7 +142,7 @@ impl Subject for OnLog {
         .boxed()
     }
 
-    fn begins_lives_on_request(&self) -> bool {
+    fn starts_incarnations_on_request(&self) -> bool {
         false
     }
 

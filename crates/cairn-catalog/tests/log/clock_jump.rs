@@ -34,7 +34,7 @@ impl Subject for Process {
         tokio::time::sleep(duration).boxed()
     }
 
-    fn begins_lives_on_request(&self) -> bool {
+    fn starts_incarnations_on_request(&self) -> bool {
         false
     }
 }

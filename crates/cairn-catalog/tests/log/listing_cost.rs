@@ -13,7 +13,7 @@ use cairn_catalog::embedded::log::writes::encoded_length;
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::reader::RowIterator;
 use cairn_catalog::state::tables::{CURRENT, NONCURRENT, current_key, noncurrent_key};
-use cairn_catalog::state::{Answer, Command, Outcome, Overlay, Query, StateReader, answer, sequence};
+use cairn_catalog::state::{Command, Outcome, Overlay, Query, QueryResult, StateReader, answer, sequence};
 use cairn_catalog::{
     CatalogResult, DeleteTarget, DeleteVersions, GetVersion, InMemoryCatalog, Limits, ListEntry, ListObjects, ListPosition,
     ListScope, ListUploads, ListVersions, ListedObject, NewContent, ObjectPage, PutVersion, VersionPage, VersionPosition,
@@ -145,7 +145,7 @@ impl Filled {
         self.apply(&writes);
     }
 
-    fn ask(&self, query: Query) -> (Answer, usize, usize) {
+    fn ask(&self, query: Query) -> (QueryResult, usize, usize) {
         let counted = Counted::new(self.store.snapshot());
         let answer = answer(&counted, &Limits::default(), CatalogTime(1), query).expect("an answer");
         (answer, counted.rows.get(), counted.seeks.get())
@@ -188,14 +188,14 @@ impl Filled {
 
     fn objects(&self, scope: ListScope, after: Option<ListPosition>) -> (ObjectPage, usize, usize) {
         match self.ask(Query::ListObjects(ListObjects { scope, after })) {
-            (Answer::ListObjects(page), rows, seeks) => (page, rows, seeks),
+            (QueryResult::ListObjects(page), rows, seeks) => (page, rows, seeks),
             _ => panic!("unexpected response"),
         }
     }
 
     fn versions(&self, scope: ListScope, after: Option<VersionPosition>) -> (VersionPage, usize, usize) {
         match self.ask(Query::ListVersions(ListVersions { scope, after })) {
-            (Answer::ListVersions(page), rows, seeks) => (page, rows, seeks),
+            (QueryResult::ListVersions(page), rows, seeks) => (page, rows, seeks),
             _ => panic!("unexpected response"),
         }
     }
@@ -246,7 +246,7 @@ async fn a_folder_costs_one_seek_however_much_is_in_it() {
     assert!(rows <= 2 * 11 && seeks <= 2 * 12, "{rows} rows, {seeks} seeks");
     // 1,500 uploads under one prefix, and as many for one key.
     let scope = filled.scope("", Some("/"), 1000);
-    let (Answer::ListUploads(page), rows, seeks) = filled.ask(Query::ListUploads(ListUploads { scope, after: None })) else {
+    let (QueryResult::ListUploads(page), rows, seeks) = filled.ask(Query::ListUploads(ListUploads { scope, after: None })) else {
         panic!("unexpected response")
     };
     assert_eq!((page.entries.len(), page.is_truncated), (1000, true));
@@ -528,7 +528,7 @@ async fn a_repeated_listing_needs_no_seeks() {
         let before = filled.store.statistics().seeks;
         let request = ListObjects { scope: filled.scope("", Some("/"), 1000), after: None };
         let answer = answer(&filled.store.snapshot(), &Limits::default(), CatalogTime(1), Query::ListObjects(request));
-        let Ok(Answer::ListObjects(page)) = answer else { panic!("unexpected response") };
+        let Ok(QueryResult::ListObjects(page)) = answer else { panic!("unexpected response") };
         let names = page.entries.iter().map(name).collect::<Vec<_>>();
         (names, filled.store.statistics().seeks - before)
     };

@@ -6,8 +6,8 @@ use std::time::Duration;
 use cairn_catalog::postgres::{PostgresCatalog, PostgresSettings, migrate};
 use cairn_catalog::prelude::*;
 use cairn_catalog::{
-    AddLocatorsBatch, CatalogError, CloseSilentSessions, CompleteUpload, CreateUpload, FoundContent, ListParts, ManifestParts,
-    ManifestPosition, NamedPart, NewBlob, NewContent, OpenSession, PutPart, Reap, RetireIncarnation, TakeLease, UploadName,
+    AddLocatorsBatch, CatalogError, CloseSilentSessions, CompleteUpload, CreateUpload, FoundContent, ListParts, ListedPart,
+    ManifestParts, ManifestPosition, NewBlob, NewContent, OpenSession, PutPart, Reap, RetireIncarnation, TakeLease, UploadName,
     WriteCondition,
 };
 use cairn_testkit::catalog_conformance::{attributes, etag, key, replica};
@@ -53,7 +53,7 @@ pub async fn use_uploads(catalog: &PostgresCatalog, bucket: BucketId, session: S
             let content = NewContent::Blobs(vec![blob(session, *next_blob)]);
             let request = PutPart { session, upload: upload.clone(), part_number, content, etag: etag(1), checksum: None };
             let sequence = catalog.put_part(request).await.expect("a part").sequence;
-            parts.push(NamedPart { part_number, sequence });
+            parts.push(ListedPart { part_number, sequence });
         }
         catalog.upload(upload.clone()).await.expect("an upload");
         if name == "open" {
@@ -247,7 +247,7 @@ async fn unused_lanes_expire() {
     let before = count().await;
     let mut expired = 0;
     loop {
-        match one.machine().forget_lanes().await.expect("a round") {
+        match one.machine().expire_lanes().await.expect("a round") {
             0 => break,
             some => expired += some,
         }
@@ -260,7 +260,7 @@ async fn unused_lanes_expire() {
     let lock_holder = server.connect().await;
     let newest = "BEGIN; UPDATE forgotten_lanes.lanes SET fence = fence WHERE id = (SELECT max(id) FROM forgotten_lanes.lanes)";
     lock_holder.batch_execute(newest).await.expect("a lane in use");
-    one.machine().forget_lanes().await.expect("a round");
+    one.machine().expire_lanes().await.expect("a round");
     assert!(count().await >= 1);
     drop(lock_holder);
     for number in 0..20 {

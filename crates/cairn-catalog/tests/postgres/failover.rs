@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cairn_catalog::postgres::{
-    ConnectionString, Life, PostgresCatalog, PostgresSettings, Primary, Replication, Witness, migrate,
+    ConnectionString, PostgresCatalog, PostgresSettings, Primary, Replication, ServerInstance, Witness, migrate,
 };
 use cairn_catalog::prelude::*;
 use cairn_catalog::{CatalogError, CloseSilentSessions, CreateTenant, OpenSession, WriteCondition};
@@ -116,7 +116,7 @@ async fn fail_over(lose: impl Fn(&Server)) {
     let written = writers.finish().await;
     assert!(written.len() >= 100, "{} writes were acknowledged", written.len());
     verify(&catalog, bucket, &written).await;
-    assert!(!catalog.machine().has_forgotten().await.expect("a response"), "the gateway attests that nothing was lost");
+    assert!(!catalog.machine().has_unreviewed_loss().await.expect("a response"), "the gateway attests that nothing was lost");
     // The gateway has moved to the new timeline.
     let now = standby.connect().await.query_one("SELECT max(timeline) FROM catalog.timelines", &[]).await.expect("timelines");
     assert_eq!(now.get::<_, i64>(0), 2);
@@ -127,7 +127,7 @@ async fn fail_over(lose: impl Fn(&Server)) {
 struct Scripted {
     leader: Mutex<Option<String>>,
     /// If set, only this server instance is confirmed.
-    life: Mutex<Option<Life>>,
+    instance: Mutex<Option<ServerInstance>>,
 }
 
 impl Scripted {
@@ -136,15 +136,15 @@ impl Scripted {
     }
 
     /// Restricts the confirmation to one server instance.
-    fn restrict_to(&self, life: Option<Life>) {
-        *self.life.lock().expect("a lock") = life;
+    fn restrict_to(&self, instance: Option<ServerInstance>) {
+        *self.instance.lock().expect("a lock") = instance;
     }
 }
 
 impl Witness for Scripted {
-    fn keeps_its_right(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>> {
-        let is_meant = self.life.lock().expect("a lock").is_none_or(|life| life == primary.life);
-        let has_it = is_meant && self.leader.lock().expect("a lock").as_ref() == Some(&primary.place.host);
+    fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>> {
+        let is_meant = self.instance.lock().expect("a lock").is_none_or(|instance| instance == primary.instance);
+        let has_it = is_meant && self.leader.lock().expect("a lock").as_ref() == Some(&primary.endpoint.host);
         Box::pin(std::future::ready(if has_it { Ok(Duration::from_secs(7)) } else { Err("Patroni is dead".to_owned()) }))
     }
 }
@@ -204,19 +204,19 @@ async fn a_primary_without_patroni_is_abandoned_before_a_promotion() {
     // Patroni is dead. As the witness promised, its lock outlasts every lease.
     witness.elect(None);
     for _ in 0..600 {
-        if catalog.machine().believed_timeline().is_none() {
+        if catalog.machine().verified_timeline().is_none() {
             break;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert_eq!(catalog.machine().believed_timeline(), None, "the gateway uses a primary that the witness does not confirm");
+    assert_eq!(catalog.machine().verified_timeline(), None, "the gateway uses a primary that the witness does not confirm");
     split.new.promote();
     split.assert_old_primary_commits().await;
     witness.elect(Some(split.new.host()));
     writers.more(100).await;
     let written = writers.finish().await;
     verify(&catalog, bucket, &written).await;
-    assert_eq!(catalog.machine().believed_timeline(), Some(2));
+    assert_eq!(catalog.machine().verified_timeline(), Some(2));
 }
 
 /// P4, without a witness: the gateway leaves a running primary as soon as it sees another server on a later timeline.
@@ -230,17 +230,17 @@ async fn a_later_timeline_on_any_host_ends_the_lease() {
     let catalog = gateway(PostgresSettings { connection, ..settings });
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
     catalog.put_version(put(bucket, session, "before", 1, WriteCondition::None)).await.expect("a write");
-    assert_eq!(catalog.machine().believed_timeline(), Some(1));
+    assert_eq!(catalog.machine().verified_timeline(), Some(1));
     split.wait_for_both_standbys().await;
     split.new.promote();
     split.assert_old_primary_commits().await;
     for _ in 0..600 {
-        if catalog.machine().believed_timeline() == Some(2) {
+        if catalog.machine().verified_timeline() == Some(2) {
             break;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert_eq!(catalog.machine().believed_timeline(), Some(2), "the gateway uses a replaced primary");
+    assert_eq!(catalog.machine().verified_timeline(), Some(2), "the gateway uses a replaced primary");
     catalog.put_version(put(bucket, session, "after", 1, WriteCondition::Absent)).await.expect("a write");
     let everywhere = names(&catalog, bucket).await;
     assert_eq!(everywhere.into_iter().collect::<Vec<_>>(), ["after", "before"]);
@@ -318,7 +318,7 @@ async fn a_loss_is_detected_without_a_clock_rollback() {
     let prompt = gateway(PostgresSettings { connection: split.new.connection(), ..settings });
     prompt.put_version(put(bucket, session, "kept", 1, WriteCondition::None)).await.expect("a write");
     late.put_version(put(bucket, session, "lost", 1, WriteCondition::None)).await.expect("a write that is acknowledged");
-    assert_eq!(late.machine().believed_timeline(), Some(1), "it sees only the old primary");
+    assert_eq!(late.machine().verified_timeline(), Some(1), "it sees only the old primary");
     // The new primary's clock is ahead, as if other gateways had sent heartbeats for a minute.
     let later = "UPDATE catalog.clock SET catalog_ms = catalog_ms + 60000";
     split.new.connect().await.batch_execute(later).await.expect("a later time");
@@ -332,7 +332,7 @@ async fn a_loss_is_detected_without_a_clock_rollback() {
     until("the loss", async || prompt.machine().generations().await.expect("generations").now > 1).await;
     let names = names(&late, bucket).await;
     assert_eq!(names.into_iter().collect::<Vec<_>>(), ["kept"], "the test needs the write to be lost");
-    assert!(prompt.machine().has_forgotten().await.expect("a response"));
+    assert!(prompt.machine().has_unreviewed_loss().await.expect("a response"));
     assert!(prompt.sessions().await.expect("a view").generation > 1);
 }
 
@@ -351,7 +351,10 @@ async fn an_unattested_timeline_needs_a_review() {
     split.new.promote();
     let after = gateway(settings);
     after.put_version(put(bucket, session, "b", 1, WriteCondition::None)).await.expect("a write");
-    assert!(after.machine().has_forgotten().await.expect("a response"), "an unattested timeline must pause garbage collection");
+    assert!(
+        after.machine().has_unreviewed_loss().await.expect("a response"),
+        "an unattested timeline must pause garbage collection"
+    );
     let seen = after.machine().generations().await.expect("generations");
     assert_eq!((seen.now, seen.reviewed, seen.unattested), (1, 1, Some(2)));
     after.close_session(session).await.expect("a close");
@@ -383,21 +386,25 @@ async fn two_servers_on_the_same_timeline_are_distinguished() {
     }
     witness.elect(Some(one.host()));
     catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
-    let is_at = |server: &Server| catalog.machine().believed_primary().is_some_and(|primary| primary.place.host == server.host());
-    assert!(is_at(one) && catalog.machine().believed_timeline() == Some(2));
+    let is_at =
+        |server: &Server| catalog.machine().believed_primary().is_some_and(|primary| primary.endpoint.host == server.host());
+    assert!(is_at(one) && catalog.machine().verified_timeline() == Some(2));
     // The witness confirms an instance with another start time, which is not this server.
-    let life = catalog.machine().believed_primary().expect("a server").life;
-    witness.restrict_to(Some(Life { started_us: life.started_us + 1, ..life }));
+    let instance = catalog.machine().believed_primary().expect("a server").instance;
+    witness.restrict_to(Some(ServerInstance { started_us: instance.started_us + 1, ..instance }));
     until("the end of the lease", async || catalog.machine().believed_primary().is_none()).await;
     witness.restrict_to(None);
     witness.elect(Some(other.host()));
     until("the other one", async || is_at(other)).await;
-    assert_eq!(catalog.machine().believed_timeline(), Some(2));
+    assert_eq!(catalog.machine().verified_timeline(), Some(2));
     match current(&catalog, bucket, "a").await {
         Err(CatalogError::NoSuchKey) => {}
         answer => panic!("{answer:?} came from the first server"),
     }
-    assert!(catalog.machine().has_forgotten().await.expect("a response"), "the loss of an acknowledged write was not detected");
+    assert!(
+        catalog.machine().has_unreviewed_loss().await.expect("a response"),
+        "the loss of an acknowledged write was not detected"
+    );
     // The two servers never assign the same lane id.
     let add = "INSERT INTO catalog.lanes (used_ms) SELECT 0 FROM generate_series(1, 100) RETURNING id";
     let mut lanes = std::collections::BTreeSet::new();
@@ -454,7 +461,7 @@ async fn a_server_that_does_not_wait_for_standbys_is_refused() {
         answer => panic!("{answer:?} for a role that cannot see the standbys"),
     }
     observer.batch_execute("GRANT pg_read_all_stats TO ordinary").await.expect("a grant");
-    until("the grant", async || ordinary.machine().believed_timeline().is_some()).await;
+    until("the grant", async || ordinary.machine().verified_timeline().is_some()).await;
 }
 
 /// S2: during an outage no heartbeat commits, and afterwards catalog time jumps. Each session gets time for a new heartbeat

@@ -552,7 +552,7 @@ async fn slow_heartbeats_keep_the_lease() {
     far.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write, in the end");
     // The leases overlap without a gap.
     for _ in 0..40 {
-        assert!(far.machine().believed_timeline().is_some(), "a slow server lost its lease");
+        assert!(far.machine().verified_timeline().is_some(), "a slow server lost its lease");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -577,7 +577,7 @@ async fn writers_that_wait_for_a_new_primary_do_not_block_readers() {
             let (fresh, write) = (fresh.clone(), put(bucket, session, "b", 1, WriteCondition::None));
             async move { fresh.put_version(write).await }
         });
-        while fresh.machine().believed_timeline().is_none() {
+        while fresh.machine().verified_timeline().is_none() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         let began = tokio::time::Instant::now();
@@ -605,7 +605,7 @@ async fn an_abandoned_command_is_not_started() {
     let (bucket, session) = prepare(&catalog, Versioning::Enabled).await;
     let observer = server.connect().await;
     server.set(&observer, "synchronous_standby_names", "ANY 1 (nobody)").await;
-    while catalog.machine().believed_timeline().is_some() {
+    while catalog.machine().verified_timeline().is_some() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     // There is no verified primary, so neither the fast path write nor the state machine's command is sent.

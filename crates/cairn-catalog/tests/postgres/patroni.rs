@@ -179,19 +179,19 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     let old = catalog.machine().believed_primary().expect("a primary");
-    let leader = members.iter().find(|member| member.host == old.place.host).expect("its member");
+    let leader = members.iter().find(|member| member.host == old.endpoint.host).expect("its member");
     // While Patroni renews the lock, its remaining time exceeds a heartbeat's lease.
-    let remaining = witness.keeps_its_right(old.clone()).await.expect("the remaining time");
+    let remaining = witness.leader_lease_remaining(old.clone()).await.expect("the remaining time");
     assert!(remaining >= Duration::from_secs(8) && remaining < Duration::from_secs(LOCK_SECONDS), "{remaining:?}");
-    let another = hosts.iter().find(|host| **host != old.place.host).expect("another");
+    let another = hosts.iter().find(|host| **host != old.endpoint.host).expect("another");
     let mut elsewhere = old.clone();
-    elsewhere.place.address = Some(format!("{another}:{port}").parse().expect("an address"));
-    assert!(witness.keeps_its_right(elsewhere).await.is_err(), "that server has no lock");
+    elsewhere.endpoint.address = Some(format!("{another}:{port}").parse().expect("an address"));
+    assert!(witness.leader_lease_remaining(elsewhere).await.is_err(), "that server has no lock");
     leader.manager.signal("-STOP");
     // The remaining time never grows again, and the gateway's lease ends before it runs out.
     let (mut last, mut answered) = (remaining, tokio::time::Instant::now());
     loop {
-        match witness.keeps_its_right(old.clone()).await {
+        match witness.leader_lease_remaining(old.clone()).await {
             Ok(left) => {
                 assert!(left <= last, "{left:?} after {last:?}: the lock was renewed");
                 (last, answered) = (left, tokio::time::Instant::now());
@@ -216,5 +216,5 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     writers.more(200).await;
     let written = writers.finish().await;
     verify(&catalog, bucket, &written).await;
-    assert!(!catalog.machine().has_forgotten().await.expect("a response"), "the new primary has every acknowledged commit");
+    assert!(!catalog.machine().has_unreviewed_loss().await.expect("a response"), "the new primary has every acknowledged commit");
 }

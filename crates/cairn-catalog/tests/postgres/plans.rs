@@ -11,7 +11,7 @@ use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresSetting
 use cairn_catalog::prelude::*;
 use cairn_catalog::{
     AccessKeyName, BucketPart, CloseSilentSessions, ConfirmDeletions, CopyVersion, CreateAccessKey, CreateBucket, DeleteTarget,
-    DeleteVersion, DeleteVersions, ListAccessKeys, ListBlobs, ListBuckets, ListCondemned, ListIncomplete, ListObjects,
+    DeleteVersion, DeleteVersions, ListAccessKeys, ListBlobs, ListBuckets, ListIncomplete, ListObjects, ListPendingDeletion,
     ListPosition, ListScope, ListUploads, ListVersions, NewBlob, NewContent, PutVersion, Reap, SourceVersion, TakeLease,
     WriteCondition,
 };
@@ -104,7 +104,7 @@ async fn seeks(rows: u32) {
         user.use_everything().await;
         tokio::time::sleep(Duration::from_millis(1100)).await;
     }
-    user.catalog.machine().forget_lanes().await.expect("a round");
+    user.catalog.machine().expire_lanes().await.expect("a round");
     verify(server.log().get(before..).expect("a log that grows"));
 }
 
@@ -286,7 +286,7 @@ impl User {
         let ids: Vec<BlobId> = page.blobs.iter().map(|(id, _)| *id).collect();
         catalog.blobs(ids.clone()).await.expect("blobs");
         catalog.incomplete_blobs(ListIncomplete { zones: ZoneSet::ALL, from: None, limit: 10 }).await.expect("blobs");
-        catalog.condemned_blobs(ListCondemned { zones: ZoneSet::ALL, from: None, limit: 10 }).await.expect("blobs");
+        catalog.blobs_pending_deletion(ListPendingDeletion { zones: ZoneSet::ALL, from: None, limit: 10 }).await.expect("blobs");
         let confirmed = ids.into_iter().map(|id| (id, ZoneSet::ALL)).collect();
         catalog.confirm_deletions(ConfirmDeletions { confirmed }).await.expect("confirmations");
     }

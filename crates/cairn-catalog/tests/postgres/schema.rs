@@ -5,7 +5,8 @@ use std::time::Duration;
 use cairn_catalog::postgres::{ConnectionString, Generations, PostgresSettings, migrate};
 use cairn_catalog::prelude::*;
 use cairn_catalog::{
-    CatalogError, ChunkPlace, CloseSilentSessions, ListObjects, ListScope, MoveLocatorsBatch, OpenSession, Reap, WriteCondition,
+    CatalogError, ChunkLocation, CloseSilentSessions, ListObjects, ListScope, MoveLocatorsBatch, OpenSession, Reap,
+    WriteCondition,
 };
 use cairn_testkit::catalog_conformance::replica;
 use cairn_types::records::Versioning;
@@ -95,23 +96,23 @@ async fn a_catalog_that_has_lost_commits_collects_nothing() {
     let (_, session) = prepare(&one, Versioning::Unversioned).await;
     one.close_session(session).await.expect("a close");
     assert!(one.sessions().await.expect("a view").is_closed(session));
-    assert!(!other.machine().has_forgotten().await.expect("a response"), "a new catalog has lost nothing");
+    assert!(!other.machine().has_unreviewed_loss().await.expect("a response"), "a new catalog has lost nothing");
     // Simulates a rollback by one hour.
     let observer = server.connect().await;
     observer.batch_execute("UPDATE forgetful.clock SET catalog_ms = catalog_ms - 3600000").await.expect("an earlier time");
     for _ in 0..600 {
-        if other.machine().has_forgotten().await.expect("a response") {
+        if other.machine().has_unreviewed_loss().await.expect("a response") {
             break;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert!(other.machine().has_forgotten().await.expect("a response"), "the rollback was not detected");
+    assert!(other.machine().has_unreviewed_loss().await.expect("a response"), "the rollback was not detected");
     let silent_for = Duration::from_hours(10_000);
     // The collector also checks the candidates that it already has in memory (S2).
     let chunk = ChunkId { blob: BlobId { session, counter: 1 }, ordinal: 0 };
-    let place = ChunkPlace { chunk, zone: ZoneIndex::ALL[0], replica: replica(1, "somewhere") };
+    let place = ChunkLocation { chunk, zone: ZoneIndex::ALL[0], replica: replica(1, "somewhere") };
     for catalog in [&one, &other] {
-        assert_eq!(catalog.named(vec![place.clone()]).await, Ok(vec![true]), "every chunk must count as referenced");
+        assert_eq!(catalog.are_referenced(vec![place.clone()]).await, Ok(vec![true]), "every chunk must count as referenced");
         let nothing = MoveLocatorsBatch { session, moves: Vec::new() };
         assert_eq!(catalog.move_locators(nothing).await, Err(CatalogError::SessionClosed));
         assert!(!catalog.sessions().await.expect("a view").is_closed(session));
@@ -124,7 +125,7 @@ async fn a_catalog_that_has_lost_commits_collects_nothing() {
     let seen = one.machine().generations().await.expect("generations");
     one.machine().note_reviewed(seen).await.expect("a review");
     assert!(other.sessions().await.expect("a view").is_closed(session));
-    assert_eq!(other.named(vec![place]).await, Ok(vec![false]));
+    assert_eq!(other.are_referenced(vec![place]).await, Ok(vec![false]));
     one.move_locators(nothing).await.expect("a response");
     // If no gateway kept running, the administrator records the restore.
     other.machine().note_restored().await.expect("a note");
@@ -143,7 +144,7 @@ async fn a_catalog_that_has_lost_commits_collects_nothing() {
     // A dump that is restored into another server is detected by the system identifier.
     observer.batch_execute("UPDATE forgetful.identity SET system = system + 1").await.expect("another server");
     for _ in 0..600 {
-        if one.machine().has_forgotten().await.expect("a response") {
+        if one.machine().has_unreviewed_loss().await.expect("a response") {
             return;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -171,9 +172,9 @@ async fn needs_no_superuser() {
     }
     assert!(names(&catalog, bucket).await.contains("a"));
     catalog.reap(Reap { limit: 10 }).await.expect("a round");
-    catalog.machine().forget_lanes().await.expect("a round");
+    catalog.machine().expire_lanes().await.expect("a round");
     catalog.machine().note_restored().await.expect("a note");
-    assert!(catalog.machine().has_forgotten().await.expect("a response"));
+    assert!(catalog.machine().has_unreviewed_loss().await.expect("a response"));
     let now = catalog.machine().generations().await.expect("generations");
     catalog.machine().note_reviewed(now).await.expect("a review");
     catalog.close_session(session).await.expect("a close");

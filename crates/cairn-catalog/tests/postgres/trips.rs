@@ -7,7 +7,7 @@ use cairn_catalog::postgres::{PostgresCatalog, PostgresSettings, migrate};
 use cairn_catalog::prelude::*;
 use cairn_catalog::{
     BucketPart, CatalogError, CompleteUpload, CopyPart, CopyVersion, CreateBucket, CreateUpload, DeleteTarget, DeleteVersion,
-    DeleteVersions, ListBuckets, ListIncomplete, ListObjects, ListParts, ListScope, NamedPart, NewBlob, NewContent, PutPart,
+    DeleteVersions, ListBuckets, ListIncomplete, ListObjects, ListParts, ListScope, ListedPart, NewBlob, NewContent, PutPart,
     PutVersion, SourceVersion, UploadName, WriteCondition, Written,
 };
 use cairn_testkit::catalog_conformance::{attributes, etag, key, replica};
@@ -317,7 +317,7 @@ async fn multipart(trips: &mut Trips, bucket: BucketId) {
                     let request =
                         PutPart { session, upload: upload.clone(), part_number, content, etag: etag(1), checksum: None };
                     let sequence = trips.catalog.put_part(request).await.expect("a part").sequence;
-                    parts.push(NamedPart { part_number, sequence });
+                    parts.push(ListedPart { part_number, sequence });
                 }
                 trips.begin();
                 if most == 1 {

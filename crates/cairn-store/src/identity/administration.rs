@@ -262,7 +262,7 @@ impl Store {
         Ok(self.core.with_retries(change).await?)
     }
 
-    // -- tenants ----------------------------------------------------------------------------------------------------------------------
+    // -- tenants ----------------------------------------------------------------------------------------------------------------
 
     /// Creates a tenant. A store's first tenant is its default. Errors: [`AdministrationError::Exists`].
     pub async fn create_tenant(&self, name: TenantName, uid: Option<String>) -> AdministrationResult<Tenant> {
@@ -306,7 +306,7 @@ impl Store {
         Ok(convert::page(page, tenant))
     }
 
-    // -- accounts ---------------------------------------------------------------------------------------------------------------------
+    // -- accounts ---------------------------------------------------------------------------------------------------------------
 
     /// Creates an account with a random id. Errors: [`AdministrationError::NotFound`] (the tenant).
     pub async fn create_account(&self, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
@@ -350,7 +350,7 @@ impl Store {
         Ok(convert::page(page, account))
     }
 
-    // -- access keys ------------------------------------------------------------------------------------------------------------------
+    // -- access keys ------------------------------------------------------------------------------------------------------------
 
     /// Creates a key and returns its new credentials, which cannot be retrieved later. Errors: [`AdministrationError::NotFound`]
     /// (the account).
@@ -509,7 +509,7 @@ impl Store {
         }
     }
 
-    // -- the master key ---------------------------------------------------------------------------------------------------------------
+    // -- the master key ---------------------------------------------------------------------------------------------------------
 
     /// The id of the master key that encrypts new secrets.
     #[must_use]
@@ -565,7 +565,7 @@ impl Store {
         }
     }
 
-    // -- buckets ----------------------------------------------------------------------------------------------------------------------
+    // -- buckets ----------------------------------------------------------------------------------------------------------------
 
     /// Returns a bucket by name, bypassing the cache.
     pub async fn find_bucket(&self, tenant: TenantId, name: &BucketName) -> AdministrationResult<Option<Bucket>> {

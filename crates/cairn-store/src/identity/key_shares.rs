@@ -87,7 +87,7 @@ pub struct Recovered {
     pub zones: ZoneSet,
 }
 
-// -- arithmetic in GF(256), modulus x^8 + x^4 + x^3 + x + 1 -----------------------------------------------------------------------------
+// -- arithmetic in GF(256), modulus x^8 + x^4 + x^3 + x + 1 ---------------------------------------------------------------------
 
 fn multiply(one: u8, other: u8) -> u8 {
     let (mut one, mut product) = (one, 0_u8);
@@ -110,7 +110,7 @@ fn invert(value: u8) -> u8 {
     power
 }
 
-// -- sharing ------------------------------------------------------------------------------------------------------------------------------
+// -- sharing --------------------------------------------------------------------------------------------------------------------
 
 /// Splits a key into one share for each zone, in zone order. Each generation must be used only once.
 #[must_use]
@@ -184,7 +184,7 @@ pub fn removable(shares: &[KeyShare], key: MasterKeyId) -> BTreeSet<u64> {
     shares.iter().map(|share| share.generation).filter(|generation| Some(*generation) < newest).collect()
 }
 
-// -- files --------------------------------------------------------------------------------------------------------------------------------
+// -- files ----------------------------------------------------------------------------------------------------------------------
 
 impl KeyShare {
     /// Encodes the share's file.

@@ -207,7 +207,7 @@ impl Store {
             parts: request
                 .parts
                 .into_iter()
-                .map(|(part_number, revision)| catalog::NamedPart { part_number, sequence: revision })
+                .map(|(part_number, revision)| catalog::ListedPart { part_number, sequence: revision })
                 .collect(),
             // The caller has validated the sizes of exactly these part revisions.
             part_length_min: 0,

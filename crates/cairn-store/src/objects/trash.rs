@@ -69,7 +69,7 @@ impl Trash {
 
     async fn remove(&self, bucket: &FoundBucket, shutdown: &watch::Receiver<bool>) -> CatalogResult<()> {
         // This comes first, so that a partly deleted bucket cannot be restored.
-        match with_timeout(self.deadline, self.catalog.give_up_bucket(bucket.id)).await {
+        match with_timeout(self.deadline, self.catalog.mark_bucket_for_purge(bucket.id)).await {
             Ok(()) => {}
             Err(CatalogError::NotFound(_) | CatalogError::NoSuchBucket) => return Ok(()),
             Err(error) => return Err(error),

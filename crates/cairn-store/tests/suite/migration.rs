@@ -166,7 +166,7 @@ async fn an_interrupted_migration_resumes() {
     let world = World::new().await;
     fill(&world).await;
     let other = Other::new(&world).await;
-    other.zones[1].inject(Rule::on(Operation::Write, Fault::Error(ZoneError::Offline("test".to_owned()))));
+    other.zones[1].inject(Rule::on(Operation::Write, Fault::Error(ZoneError::Away("test".to_owned()))));
     let mut copied = 0;
     for seconds in [0.0002, 0.05, 0.4] {
         let target = other.start(false);

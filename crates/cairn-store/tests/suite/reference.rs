@@ -122,9 +122,9 @@ impl Side {
         }
     }
 
-    fn told<T>(&self, response: StoreResult<T>, tell: impl FnOnce(T) -> String) -> String {
+    fn describe<T>(&self, response: StoreResult<T>, show: impl FnOnce(T) -> String) -> String {
         match response {
-            Ok(response) => tell(response),
+            Ok(response) => show(response),
             Err(error) => self.error(&error),
         }
     }
@@ -314,7 +314,7 @@ impl Side {
             }
             Step::Abort { upload } => {
                 let Some((_, upload)) = self.upload(*upload) else { return "none".to_owned() };
-                self.told(self.store.abort_upload(upload).await, |()| "aborted".to_owned())
+                self.describe(self.store.abort_upload(upload).await, |()| "aborted".to_owned())
             }
             Step::List { prefix, delimiter, limit } => {
                 let first = NAMES.get(*prefix).and_then(|name| name.chars().next());
@@ -327,9 +327,9 @@ impl Side {
     fn keep_part(&mut self, place: usize, response: StoreResult<Part>) -> String {
         match response {
             Ok(part) => {
-                let told = format!("part {} {} {}", part.part_number, part.length, part.etag);
+                let text = format!("part {} {} {}", part.part_number, part.length, part.etag);
                 self.parts.insert((place, part.part_number), part);
-                told
+                text
             }
             Err(error) => self.error(&error),
         }
@@ -338,13 +338,13 @@ impl Side {
     /// All listings, page by page.
     async fn list(&self, prefix: &str, delimiter: Option<String>, limit: u32) -> String {
         let (bucket, prefix) = (self.bucket.id, prefix.to_owned());
-        let mut told: Vec<String> = Vec::new();
+        let mut text: Vec<String> = Vec::new();
         let mut after = None;
         for _ in 0..ALL {
             let (prefix, delimiter) = (prefix.clone(), delimiter.clone());
             let page = self.store.list_objects(ListObjects { bucket, prefix, delimiter, after, limit }).await.unwrap();
             for entry in &page.entries {
-                told.push(match entry {
+                text.push(match entry {
                     ListEntry::Item(object) => format!("{} {} {}; ", object.key, object.length, object.etag),
                     ListEntry::Prefix(prefix) => format!("{prefix} …; "),
                 });
@@ -356,14 +356,14 @@ impl Side {
             if !page.is_truncated {
                 break;
             }
-            told.push("| ".to_owned());
+            text.push("| ".to_owned());
         }
         let mut after = None;
         for _ in 0..ALL {
             let (prefix, delimiter) = (prefix.clone(), delimiter.clone());
             let page = self.store.list_versions(ListVersions { bucket, prefix, delimiter, after, limit }).await.unwrap();
             for entry in &page.entries {
-                told.push(match entry {
+                text.push(match entry {
                     ListEntry::Item(version) => {
                         let object = version.object.as_ref().map(|object| (object.length, object.etag));
                         format!("{} {} {} {object:?}; ", version.key, self.called(version.version_id), version.is_latest)
@@ -378,14 +378,14 @@ impl Side {
             if !page.is_truncated {
                 break;
             }
-            told.push("| ".to_owned());
+            text.push("| ".to_owned());
         }
         let mut after = None;
         for _ in 0..ALL {
             let (prefix, delimiter) = (prefix.clone(), delimiter.clone());
             let page = self.store.list_uploads(ListUploads { bucket, prefix, delimiter, after, limit }).await.unwrap();
             for entry in &page.entries {
-                told.push(match entry {
+                text.push(match entry {
                     ListEntry::Item(upload) => {
                         format!("{} {:?}; ", upload.name.key, self.uploads.iter().position(|known| *known == upload.name))
                     }
@@ -399,16 +399,16 @@ impl Side {
             if !page.is_truncated {
                 break;
             }
-            told.push("| ".to_owned());
+            text.push("| ".to_owned());
         }
         for upload in &self.uploads {
             let parts = self.store.list_parts(ListParts { upload: upload.clone(), after: 0, limit: ALL }).await;
-            told.push(self.told(parts, |parts| {
+            text.push(self.describe(parts, |parts| {
                 let parts = parts.entries.into_iter();
                 parts.map(|part| format!("{} {} {}", part.part_number, part.length, part.etag)).collect::<Vec<_>>().join(", ")
             }));
         }
-        told.concat()
+        text.concat()
     }
 }
 

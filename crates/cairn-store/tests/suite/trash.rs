@@ -122,6 +122,6 @@ async fn expired_buckets_do_not_hide_restorable_ones() {
         world.store.trash_bucket(bucket).await.unwrap();
     }
     let both = world.store.trash(None, 2).await.unwrap().entries;
-    world.catalog.give_up_bucket(both[0].id).await.unwrap();
+    world.catalog.mark_bucket_for_purge(both[0].id).await.unwrap();
     assert_eq!(world.store.trash(None, 1).await.unwrap().entries.first().map(|found| found.id), Some(both[1].id));
 }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use cairn_catalog::{
-    AddLocators, AddLocatorsBatch, AddOutcome, AdvanceRebuild, CatalogError, ChunkPlace, ClearLocators, ClearLocatorsBatch,
-    CloseSilentSessions, ConfirmDeletions, ListBlobs, ListCondemned, ListIncomplete, MoveLocator, MoveLocatorsBatch, NewBlob,
-    NewContent, OpenSession, RetireIncarnation,
+    AddLocators, AddLocatorsBatch, AddOutcome, AdvanceRebuild, CatalogError, ChunkLocation, ClearLocators, ClearLocatorsBatch,
+    CloseSilentSessions, ConfirmDeletions, ListBlobs, ListIncomplete, ListPendingDeletion, MoveLocator, MoveLocatorsBatch,
+    NewBlob, NewContent, OpenSession, RetireIncarnation,
 };
 use cairn_types::records::{Replica, ZoneSet};
 use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, ZoneIndex};
@@ -42,7 +42,7 @@ async fn condemned(world: &World<'_>, zones: ZoneSet) -> Vec<BlobId> {
     let mut found = Vec::new();
     let mut from = None;
     loop {
-        let page = world.catalog.condemned_blobs(ListCondemned { zones, from, limit: 2 }).await.unwrap();
+        let page = world.catalog.blobs_pending_deletion(ListPendingDeletion { zones, from, limit: 2 }).await.unwrap();
         found.extend(page.blobs.iter().map(|(id, _)| *id));
         match page.next {
             Some(next) => from = Some(next),
@@ -353,8 +353,8 @@ pub async fn references_chunks_by_their_exact_locators(world: &World<'_>) {
     let blob = world.blob(&[1, 1], &[0, 1]);
     let id = commit(world, "a", blob.clone()).await.unwrap();
     let named = async |blob: BlobId, ordinal: u32, zone: ZoneIndex, replica: Replica| {
-        let place = ChunkPlace { chunk: ChunkId { blob, ordinal }, zone, replica };
-        world.catalog.named(vec![place]).await.unwrap()[0]
+        let place = ChunkLocation { chunk: ChunkId { blob, ordinal }, zone, replica };
+        world.catalog.are_referenced(vec![place]).await.unwrap()[0]
     };
     let place = blob.content.chunks[1].replicas[0].clone().unwrap();
     assert!(named(id, 1, ZONE_A, place.clone()).await);
@@ -383,7 +383,7 @@ pub async fn scans_all_blobs_after_a_zone_loses_its_data(world: &World<'_>) {
     };
     expect_refused(begin(ZONE_B, 0).await);
     expect_refused(begin(ZoneIndex(3), 1).await);
-    if world.subject.begins_lives_on_request() {
+    if world.subject.starts_incarnations_on_request() {
         let view = begin(ZONE_B, 1).await.unwrap();
         assert_eq!(view, world.catalog.zones().await.unwrap());
     } else {

@@ -71,9 +71,9 @@ pub async fn keeps_access_keys(world: &World<'_>) {
     for bad in ["", "a b", "é", &"x".repeat(129)] {
         expect_refused(catalog.create_access_key(key_request(world, bad)).await);
     }
-    let mut nobody = key_request(world, "AKIA2");
-    nobody.account = AccountId([0; 32]);
-    expect_error(catalog.create_access_key(nobody).await, &CatalogError::NotFound("account"));
+    let mut unknown = key_request(world, "AKIA2");
+    unknown.account = AccountId([0; 32]);
+    expect_error(catalog.create_access_key(unknown).await, &CatalogError::NotFound("account"));
     let mut nowhere = key_request(world, "AKIA2");
     nowhere.grants[0].scope = GrantScope::Bucket(BucketId(u64::MAX));
     expect_error(catalog.create_access_key(nowhere).await, &CatalogError::NoSuchBucket);
@@ -133,8 +133,8 @@ pub async fn limits_the_buckets_of_a_tenant(world: &World<'_>) {
     expect_error(create("seven").await, &full);
     limit(None).await.unwrap();
     create("seven").await.unwrap();
-    let nobody = LimitTenant { tenant: TenantId(u64::MAX >> 1), buckets_max: None };
-    expect_error(catalog.limit_tenant(nobody).await, &CatalogError::NotFound("tenant"));
+    let unknown = LimitTenant { tenant: TenantId(u64::MAX >> 1), buckets_max: None };
+    expect_error(catalog.limit_tenant(unknown).await, &CatalogError::NotFound("tenant"));
 }
 
 /// A bucket name is unique within its tenant. After a deletion it can be reused, with a new id.
@@ -166,8 +166,8 @@ pub async fn keeps_names_of_buckets_in_their_tenants(world: &World<'_>) {
     assert_eq!(catalog.bucket(world.bucket).await, Ok(None));
     let again = catalog.create_bucket(request.clone()).await.unwrap();
     assert_ne!(again.id, world.bucket);
-    let nobody = CreateBucket { owner: AccountId([0; 32]), name: "other".parse().unwrap(), ..request.clone() };
-    expect_error(catalog.create_bucket(nobody).await, &CatalogError::NotFound("account"));
+    let unknown = CreateBucket { owner: AccountId([0; 32]), name: "other".parse().unwrap(), ..request.clone() };
+    expect_error(catalog.create_bucket(unknown).await, &CatalogError::NotFound("account"));
     let nowhere = CreateBucket { tenant: TenantId(999), ..request };
     expect_error(catalog.create_bucket(nowhere).await, &CatalogError::NotFound("tenant"));
 }

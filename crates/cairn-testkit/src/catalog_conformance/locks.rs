@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_catalog::{
     BucketPart, BucketSetting, CatalogError, CatalogResult, ChangeVersion, CompleteUpload, ConfigureBucket, CopyVersion,
-    CreateBucket, CreateUpload, DeleteBucket, DeleteTarget, DeleteVersion, DeleteVersions, Deleted, ListBuckets, NamedPart,
+    CreateBucket, CreateUpload, DeleteBucket, DeleteTarget, DeleteVersion, DeleteVersions, Deleted, ListBuckets, ListedPart,
     NewContent, PutPart, RestoreBucket, SetVersioning, UploadName, WriteCondition, Written,
 };
 use cairn_types::records::{
@@ -126,7 +126,7 @@ async fn upload(world: &World<'_>, name: &str) -> CatalogResult<Written> {
     let part = world.catalog.put_part(part).await?;
     let request = CompleteUpload {
         upload,
-        parts: vec![NamedPart { part_number: 1, sequence: part.sequence }],
+        parts: vec![ListedPart { part_number: 1, sequence: part.sequence }],
         part_length_min: 0,
         object_length_max: u64::MAX,
         etag: etag(2),
@@ -267,15 +267,15 @@ pub async fn restores_a_bucket_from_the_trash(world: &World<'_>) {
     let written = locked.put("a", 1, "x").await;
     let until = lock_of(&locked, "a").await.and_then(|lock| lock.retention).expect("a retention").until;
     match catalog.trash_bucket(locked.bucket).await {
-        Err(CatalogError::ObjectLock(LockRefusal::Locked { until: Some(told) })) => {
-            assert!(told >= until && told.since(until) < DAY, "until {until:?}, and {told:?} is told");
+        Err(CatalogError::ObjectLock(LockRefusal::Locked { until: Some(reported) })) => {
+            assert!(reported >= until && reported.since(until) < DAY, "until {until:?}, but {reported:?} is reported");
         }
         other => panic!("retained, not {other:?}"),
     }
     assert!(delete(&locked, "a", written.version_id, true).await.unwrap().changed);
-    expect_error(catalog.give_up_bucket(locked.bucket).await, &CatalogError::NotFound("bucket"));
+    expect_error(catalog.mark_bucket_for_purge(locked.bucket).await, &CatalogError::NotFound("bucket"));
     catalog.trash_bucket(locked.bucket).await.unwrap();
-    catalog.give_up_bucket(locked.bucket).await.unwrap();
+    catalog.mark_bucket_for_purge(locked.bucket).await.unwrap();
     let gone = RestoreBucket { bucket: locked.bucket, name: None };
     expect_error(catalog.restore_bucket(gone).await, &CatalogError::NotFound("bucket"));
     catalog.delete_bucket(DeleteBucket { bucket: locked.bucket, abort_uploads: true }).await.unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::Table;
 use cairn_catalog::state::tables;
-use cairn_catalog::{CatalogError, GivenNumbers, ImportRows, ImportedRow, ListRows, NewContent, OpenSession};
+use cairn_catalog::{AssignedNumbers, CatalogError, ImportRows, ImportedRow, ListRows, NewContent, OpenSession};
 use cairn_types::SessionId;
 use cairn_types::codec::Record;
 use cairn_types::records::{BlobRecord, BucketTagsRecord, Tags, UsageRecord, VersionRow, Versioning};
@@ -92,9 +92,9 @@ pub async fn rows_are_imported_unchanged(world: &World<'_>) {
     assert_eq!(rows(world, tables::INCOMPLETE, 10).await.len(), 0);
 
     // Numbers.
-    let given = catalog.given_numbers().await.unwrap();
+    let given = catalog.assigned_numbers().await.unwrap();
     assert!(given.session >= world.session.0);
-    let elsewhere = GivenNumbers { sequence: given.sequence + 10_000_000, session: given.session + 1000 };
+    let elsewhere = AssignedNumbers { sequence: given.sequence + 10_000_000, session: given.session + 1000 };
     import(world, vec![ImportedRow::Numbers(elsewhere)]).await.unwrap();
     assert!(world.put("later", 2, "text").await.sequence > elsewhere.sequence);
     let session = catalog.open_session(OpenSession { gateway: "later".to_owned() }).await.unwrap();
@@ -108,7 +108,7 @@ pub async fn rows_are_imported_unchanged(world: &World<'_>) {
 pub async fn nothing_changes_during_a_write_freeze(world: &World<'_>) {
     let catalog = &world.catalog;
     world.put("before", 1, "text").await;
-    let standstill = catalog.stand_still().await.unwrap();
+    let standstill = catalog.freeze_writes().await.unwrap();
     let request = || world.put_request("meanwhile", 2, NewContent::Inline(Bytes::from_static(b"x")));
     let refused = catalog.put_version(request()).await;
     assert!(matches!(refused, Err(CatalogError::Unavailable(_))), "{refused:?}");
@@ -125,7 +125,7 @@ pub async fn nothing_changes_during_a_write_freeze(world: &World<'_>) {
     });
     let writes: Vec<_> = writes.collect();
     tokio::task::yield_now().await;
-    let _standstill = catalog.stand_still().await.unwrap();
+    let _standstill = catalog.freeze_writes().await.unwrap();
     let there = |number| async move { world.get(&format!("racing {number}"), None).await.is_ok() };
     let mut at_first = Vec::new();
     for number in 0..20 {

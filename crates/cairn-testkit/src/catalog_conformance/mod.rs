@@ -45,7 +45,7 @@ pub trait Subject: Send + Sync {
     fn pass(&self, duration: Duration) -> BoxFuture<'_, ()>;
     /// Whether [`cairn_catalog::ChunkCatalog::retire_incarnation`] starts new incarnations. In the embedded backend only the log
     /// may do that (L7).
-    fn begins_lives_on_request(&self) -> bool {
+    fn starts_incarnations_on_request(&self) -> bool {
         true
     }
     /// Starts a zone's next incarnation and returns once it is active. The backend chooses its number.
@@ -226,7 +226,7 @@ impl<'a> World<'a> {
         let request = CreateAccount { id: account, tenant, name: "tester".to_owned() };
         catalog.create_account(request).await.expect("an account");
         // The embedded backend has already initialized its zones.
-        if subject.begins_lives_on_request() {
+        if subject.starts_incarnations_on_request() {
             for zone in ZoneIndex::ALL {
                 let first = RetireIncarnation { zone, incarnation: Incarnation(1), spares_last_copies: false };
                 catalog.retire_incarnation(first).await.expect("a zone's first life");

@@ -6,8 +6,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use cairn_catalog::{
     CatalogError, CatalogResult, ConfirmDeletions, CopyPart, CopyVersion, DeleteTarget, DeleteVersion, DeleteVersions, Deleted,
-    ListBlobs, ListCondemned, ListEntry, ListObjects, ListPosition, ListScope, ListUploads, ListVersions, ListedRow, NamedPart,
-    NewContent, PutPart, SetVersioning, SourceVersion, UploadName, UploadPosition, VersionPosition, WriteCondition,
+    ListBlobs, ListEntry, ListObjects, ListPendingDeletion, ListPosition, ListScope, ListUploads, ListVersions, ListedPart,
+    ListedRow, NewContent, PutPart, SetVersioning, SourceVersion, UploadName, UploadPosition, VersionPosition, WriteCondition,
 };
 use cairn_types::records::{Versioning, ZoneSet};
 use cairn_types::{BlobId, VersionId};
@@ -415,9 +415,9 @@ impl Run<'_> {
     async fn complete(&mut self, upload: u8, parts: u8, condition: u8) {
         let Some(upload) = choose(&self.model.uploads, upload).cloned() else { return };
         let chosen: Vec<_> = upload.parts.iter().filter(|(number, _)| parts & (1 << (**number % 8)) != 0).collect();
-        let named: Vec<NamedPart> = chosen
+        let named: Vec<ListedPart> = chosen
             .iter()
-            .map(|(number, _)| NamedPart { part_number: **number, sequence: self.parts[&(upload.id.0, **number)] })
+            .map(|(number, _)| ListedPart { part_number: **number, sequence: self.parts[&(upload.id.0, **number)] })
             .collect();
         let mut request = completion(&self.upload_name(&upload), &named, self.number);
         request.etag = etag(self.number);
@@ -442,7 +442,7 @@ impl Run<'_> {
         self.wrote(&upload.key, result, check.map(|()| object));
     }
 
-    // -- comparisons --------------------------------------------------------------------------------------------------------------
+    // -- comparisons ------------------------------------------------------------------------------------------------------------
 
     fn position(number: u8) -> ListPosition {
         let text = POSITIONS[usize::from(number) % POSITIONS.len()].to_owned();
@@ -557,8 +557,8 @@ impl Run<'_> {
         }
         self.world.subject.pass(self.world.catalog.limits().garbage_grace).await;
         loop {
-            let request = ListCondemned { zones: ZoneSet::ALL, from: None, limit: 3 };
-            let page = self.world.catalog.condemned_blobs(request).await.unwrap();
+            let request = ListPendingDeletion { zones: ZoneSet::ALL, from: None, limit: 3 };
+            let page = self.world.catalog.blobs_pending_deletion(request).await.unwrap();
             let confirmed = page.blobs.iter().map(|(id, _)| (*id, ZoneSet::ALL)).collect();
             self.world.catalog.confirm_deletions(ConfirmDeletions { confirmed }).await.unwrap();
             if page.next.is_none() {

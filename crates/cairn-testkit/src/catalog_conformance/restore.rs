@@ -1,6 +1,6 @@
 //! The behaviour of a catalog that may have lost commits (rule P5).
 
-use cairn_catalog::{CatalogError, ChunkPlace, Generations, MoveLocatorsBatch, OpenSession};
+use cairn_catalog::{CatalogError, ChunkLocation, Generations, MoveLocatorsBatch, OpenSession};
 use cairn_types::{BlobId, ChunkId, ZoneIndex};
 
 use super::{World, replica};
@@ -14,8 +14,8 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     catalog.close_session(world.session).await.unwrap();
     assert!(catalog.sessions().await.unwrap().is_closed(world.session));
     let chunk = ChunkId { blob: BlobId { session: world.session, counter: 1 }, ordinal: 0 };
-    let place = ChunkPlace { chunk, zone: ZoneIndex(0), replica: replica(1, "somewhere") };
-    assert_eq!(catalog.named(vec![place.clone()]).await, Ok(vec![false]));
+    let place = ChunkLocation { chunk, zone: ZoneIndex(0), replica: replica(1, "somewhere") };
+    assert_eq!(catalog.are_referenced(vec![place.clone()]).await, Ok(vec![false]));
     match catalog.note_restored().await {
         Err(CatalogError::Refused(_)) => {
             assert!(matches!(catalog.note_reviewed(new).await, Err(CatalogError::Refused(_))));
@@ -30,7 +30,7 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     assert_eq!(catalog.zones().await.unwrap().generation, catalog.sessions().await.unwrap().generation);
     for _ in 0..2 {
         assert!(!catalog.sessions().await.unwrap().is_closed(world.session));
-        assert_eq!(catalog.named(vec![place.clone()]).await, Ok(vec![true]), "every chunk must count as referenced");
+        assert_eq!(catalog.are_referenced(vec![place.clone()]).await, Ok(vec![true]), "every chunk must count as referenced");
         // A review of the earlier generation has no effect.
         catalog.note_reviewed(new).await.unwrap();
     }
@@ -43,6 +43,6 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     catalog.note_reviewed(restored).await.unwrap();
     assert!(!catalog.generations().await.unwrap().may_lack());
     assert!(catalog.sessions().await.unwrap().is_closed(world.session));
-    assert_eq!(catalog.named(vec![place]).await, Ok(vec![false]));
+    assert_eq!(catalog.are_referenced(vec![place]).await, Ok(vec![false]));
     catalog.move_locators(nothing).await.unwrap();
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use cairn_catalog::state::{Table, tables};
 use cairn_catalog::{
     BUCKET_CONFIG_LENGTH_MAX, BucketSetting, CatalogError, CatalogResult, ChangeVersion, ConfigureBucket, CreateUpload,
-    DeleteBucket, ListRows, NamedPart, NewContent, UploadName, Written,
+    DeleteBucket, ListRows, ListedPart, NewContent, UploadName, Written,
 };
 use cairn_types::codec::{Field, Problem, Record};
 use cairn_types::records::{
@@ -108,7 +108,7 @@ pub async fn writes_format_1_until_finalized(world: &World<'_>) {
 
     let unknown = world.catalog.raise_format(StoreFormat(StoreFormat::CURRENT.0 + 1)).await;
     assert!(matches!(unknown, Err(CatalogError::Refused(_))), "{unknown:?}");
-    let freeze = world.catalog.stand_still().await.unwrap();
+    let freeze = world.catalog.freeze_writes().await.unwrap();
     assert!(matches!(world.catalog.raise_format(StoreFormat::V2).await, Err(CatalogError::Unavailable(_))));
     drop(freeze);
     assert_eq!(formats().await, (StoreFormat::V1, StoreFormat::V1));
@@ -167,7 +167,7 @@ pub async fn keeps_extended_attributes(world: &World<'_>) {
     let part = uploads::put_part(world, &upload, 1, NewContent::Inline(Bytes::from_static(b"part"))).await.unwrap();
     world
         .catalog
-        .complete_upload(uploads::completion(&upload, &[NamedPart { part_number: 1, sequence: part.sequence }], 1))
+        .complete_upload(uploads::completion(&upload, &[ListedPart { part_number: 1, sequence: part.sequence }], 1))
         .await
         .unwrap();
     assert_eq!(motto_of(world, "parts", None).await.as_deref(), Some("in parts"));

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use cairn_catalog::{
     CatalogError, CatalogResult, CompleteUpload, CopyPart, CopyVersion, CreateUpload, DeleteBucket, FoundContent,
-    FoundUploadPart, GetVersion, ListParts, ListPosition, ListUploads, ManifestParts, ManifestPosition, NamedPart, NewContent,
+    FoundUploadPart, GetVersion, ListParts, ListPosition, ListUploads, ListedPart, ManifestParts, ManifestPosition, NewContent,
     PutPart, UploadName, UploadPosition, UploadState, WriteCondition, Written,
 };
 use cairn_types::records::{StorageClass, UploadAttributes, UsageRecord, Versioning};
@@ -50,14 +50,14 @@ pub async fn put_part(
     world.catalog.put_part(request).await
 }
 
-async fn put_text(world: &World<'_>, upload: &UploadName, part_number: u32, text: &'static str) -> NamedPart {
+async fn put_text(world: &World<'_>, upload: &UploadName, part_number: u32, text: &'static str) -> ListedPart {
     let part = put_part(world, upload, part_number, NewContent::Inline(Bytes::from_static(text.as_bytes()))).await.unwrap();
-    NamedPart { part_number, sequence: part.sequence }
+    ListedPart { part_number, sequence: part.sequence }
 }
 
 /// A completion of these parts, without size limits.
 #[must_use]
-pub fn completion(upload: &UploadName, parts: &[NamedPart], number: u64) -> CompleteUpload {
+pub fn completion(upload: &UploadName, parts: &[ListedPart], number: u64) -> CompleteUpload {
     CompleteUpload {
         upload: upload.clone(),
         parts: parts.to_vec(),
@@ -69,7 +69,7 @@ pub fn completion(upload: &UploadName, parts: &[NamedPart], number: u64) -> Comp
     }
 }
 
-async fn complete(world: &World<'_>, upload: &UploadName, parts: &[NamedPart], number: u64) -> CatalogResult<Written> {
+async fn complete(world: &World<'_>, upload: &UploadName, parts: &[ListedPart], number: u64) -> CatalogResult<Written> {
     world.catalog.complete_upload(completion(upload, parts, number)).await
 }
 
@@ -86,7 +86,7 @@ pub async fn turns_parts_into_an_object(world: &World<'_>) {
     assert_eq!(world.object_names("", None).await, Vec::<String>::new());
     let usage = world.catalog.usage(world.bucket).await.unwrap();
     assert_eq!((usage.uploads, usage.parts, usage.part_bytes, usage.objects), (1, 3, 128, 0));
-    let parts = [first, NamedPart { part_number: 4, sequence: middle.sequence }, last];
+    let parts = [first, ListedPart { part_number: 4, sequence: middle.sequence }, last];
     let written = complete(world, &upload, &parts, 7).await.unwrap();
     assert_eq!(written.length, 128);
     let mut expected = Content::of_bytes(b"start");
@@ -124,7 +124,7 @@ pub async fn refuses_wrong_completions(world: &World<'_>) {
     let one = put_text(world, &upload, 1, "12345").await;
     let two = put_text(world, &upload, 2, "123").await;
     let three = put_text(world, &upload, 3, "1").await;
-    let missing = NamedPart { part_number: 7, sequence: 1 };
+    let missing = ListedPart { part_number: 7, sequence: 1 };
     expect_error(complete(world, &upload, &[two, one], 1).await, &CatalogError::InvalidPartOrder);
     expect_error(complete(world, &upload, &[one, one], 1).await, &CatalogError::InvalidPartOrder);
     expect_error(complete(world, &upload, &[one, missing], 1).await, &CatalogError::InvalidPart(7));
@@ -194,7 +194,7 @@ pub async fn replaces_and_drops_parts(world: &World<'_>) {
     assert_eq!(world.references(ids[0]).await, None);
     let usage = world.catalog.usage(world.bucket).await.unwrap();
     assert_eq!((usage.parts, usage.part_bytes), (2, 50));
-    complete(world, &upload, &[NamedPart { part_number: 1, sequence: part.sequence }], 1).await.unwrap();
+    complete(world, &upload, &[ListedPart { part_number: 1, sequence: part.sequence }], 1).await.unwrap();
     world.reap().await;
     assert_eq!(world.references(ids[1]).await, Some(1));
     assert_eq!(world.references(ids[2]).await, None);
@@ -242,7 +242,7 @@ pub async fn copies_parts(world: &World<'_>) {
         put_text(world, &upload, 1, "abcde").await,
         {
             let part = put_part(world, &upload, 2, NewContent::Blobs(vec![own])).await.unwrap();
-            NamedPart { part_number: 2, sequence: part.sequence }
+            ListedPart { part_number: 2, sequence: part.sequence }
         },
         put_text(world, &upload, 3, "vwxyz").await,
     ];
@@ -258,7 +258,7 @@ pub async fn copies_parts(world: &World<'_>) {
             etag: etag(u64::from(part_number)),
             checksum: None,
         };
-        world.catalog.copy_part(request).await.map(|part| NamedPart { part_number, sequence: part.sequence })
+        world.catalog.copy_part(request).await.map(|part| ListedPart { part_number, sequence: part.sequence })
     };
     let named = [
         copy(1, world.source("simple", &simple), 90..110).await.unwrap(),
@@ -294,7 +294,7 @@ pub async fn shares_parts_between_copies(world: &World<'_>) {
     let blob = world.blob(&[10], &[0, 1, 2]);
     let id = blob.id;
     let part = put_part(world, &upload, 1, NewContent::Blobs(vec![blob])).await.unwrap();
-    let parts = [NamedPart { part_number: 1, sequence: part.sequence }, put_text(world, &upload, 2, "text").await];
+    let parts = [ListedPart { part_number: 1, sequence: part.sequence }, put_text(world, &upload, 2, "text").await];
     let written = complete(world, &upload, &parts, 1).await.unwrap();
     let request = CopyVersion {
         session: world.session,
@@ -330,9 +330,9 @@ pub async fn keeps_objects_of_ten_thousand_parts(world: &World<'_>) {
         let blob = world.blob(&CHUNKS, &[0, 1, 2]);
         *last_blob.lock().unwrap() = Some(blob.id);
         let part = put_part(world, &upload, part_number, NewContent::Blobs(vec![blob]));
-        part.map(move |part| NamedPart { part_number, sequence: part.unwrap().sequence })
+        part.map(move |part| ListedPart { part_number, sequence: part.unwrap().sequence })
     });
-    let parts: Vec<NamedPart> = putting.buffered(64).collect().await;
+    let parts: Vec<ListedPart> = putting.buffered(64).collect().await;
     let last_blob = last_blob.into_inner().unwrap().unwrap();
     let page = world.catalog.list_parts(ListParts { upload: upload.clone(), after: PARTS - 3, limit: 1000 }).await.unwrap();
     assert_eq!((page.entries.len(), page.is_truncated), (3, false));

@@ -5,8 +5,8 @@
 //! hold its thread indefinitely. A point read is therefore a separate task that the caller can abandon ([`PointReadPool`]). Point
 //! reads never occupy the runtime's last thread; a read that would need it runs on a blocking thread.
 //!
-//! [`MonitoredSnapshot`] distinguishes a failure of a zone's key-value store from an error in the rows. After a failure, the query is
-//! retried in another zone.
+//! [`MonitoredSnapshot`] distinguishes a failure of a zone's key-value store from an error in the rows. After a failure, the
+//! query is retried in another zone.
 //!
 //! A scan that waits for a permit holds no snapshot, lock or thread, and it does not start if its caller has gone. A running scan
 //! is bounded by its page size. If it stops making progress, it is abandoned and the page is read from another zone.
@@ -46,10 +46,10 @@ pub(super) fn is_point_read(query: &Query) -> bool {
         | Query::Bucket(_)
         | Query::BucketByName(_)
         | Query::Usage(_)
-        | Query::GivenNumbers(())
+        | Query::AssignedNumbers(())
         | Query::Time(()) => true,
         Query::Blobs(ids) => ids.len() <= POINTS_MAX,
-        Query::Named(places) => places.len() <= POINTS_MAX,
+        Query::AreReferenced(places) => places.len() <= POINTS_MAX,
         Query::ManifestParts(request) => request.limit as usize <= POINTS_MAX,
         Query::ListObjects(_)
         | Query::ListVersions(_)
@@ -58,7 +58,7 @@ pub(super) fn is_point_read(query: &Query) -> bool {
         | Query::ListUploads(_)
         | Query::BlobPage(_)
         | Query::IncompleteBlobs(_)
-        | Query::CondemnedBlobs(_)
+        | Query::BlobsPendingDeletion(_)
         | Query::Sessions(())
         | Query::Leases(())
         | Query::ListTenants(_)

@@ -51,7 +51,7 @@ fn session_of(command: &Command) -> Option<SessionId> {
         | Command::CreateBucket(_)
         | Command::DeleteBucket(_)
         | Command::TrashBucket(_)
-        | Command::GiveUpBucket(_)
+        | Command::MarkBucketForPurge(_)
         | Command::RestoreBucket(_)
         | Command::SetVersioning(_)
         | Command::ConfigureBucket(_)

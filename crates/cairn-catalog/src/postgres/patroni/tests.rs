@@ -1,4 +1,4 @@
-use super::super::settings::{Life, Place};
+use super::super::settings::{Endpoint, ServerInstance};
 use super::*;
 
 const PREFIX: &str = "/service/cairn/";
@@ -80,15 +80,15 @@ async fn the_leader_is_matched_by_address() {
     for none in [&[][..], &["10.0.0.1:2379"], &["ftp://10.0.0.1"], &["http://"]] {
         assert!(patroni(none).is_err(), "{none:?}");
     }
-    let socket = Place { host: "/run/postgresql".to_owned(), port: 5432, address: None };
-    let primary = Primary { place: socket, life: Life { system: 1, timeline: 1, started_us: 1 } };
+    let socket = Endpoint { host: "/run/postgresql".to_owned(), port: 5432, address: None };
+    let primary = Primary { endpoint: socket, instance: ServerInstance { system: 1, timeline: 1, started_us: 1 } };
     let at = patroni(&["http://127.0.0.1:9"]).expect("a witness");
-    assert!(at.keeps_its_right(primary).await.is_err(), "it has no address");
+    assert!(at.leader_lease_remaining(primary).await.is_err(), "it has no address");
 }
 
 #[test]
 fn an_invalid_port_is_not_replaced_by_the_default() {
-    let port = |text| Endpoint::of(text).ok().map(|endpoint| endpoint.port);
+    let port = |text| EtcdEndpoint::of(text).ok().map(|endpoint| endpoint.port);
     assert_eq!(["http://etcd", "https://[::1]", "http://[::1]:7/"].map(port), [Some(2379), Some(2379), Some(7)]);
     assert_eq!(["http://etcd:99999", "http://etcd:238o", "http://me@etcd:1", "http://:1"].map(port), [None; 4]);
 }

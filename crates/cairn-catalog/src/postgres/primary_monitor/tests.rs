@@ -1,23 +1,23 @@
 use super::*;
 use crate::postgres::ConnectionString;
 
-const INSTANCE: Life = Life { system: 1, timeline: 1, started_us: 1 };
+const INSTANCE: ServerInstance = ServerInstance { system: 1, timeline: 1, started_us: 1 };
 
-fn primary(host: &str, life: Life) -> Arc<Primary> {
-    Arc::new(Primary { place: Place { host: host.to_owned(), port: 5432, address: None }, life })
+fn primary(host: &str, instance: ServerInstance) -> Arc<Primary> {
+    Arc::new(Primary { endpoint: Endpoint { host: host.to_owned(), port: 5432, address: None }, instance })
 }
 
 fn monitor() -> Arc<PrimaryMonitor> {
     PrimaryMonitor::new(&PostgresSettings::new(ConnectionString::new("host=a")))
 }
 
-fn beat(sent: Instant, life: Life) -> Beat {
+fn beat(sent: Instant, instance: ServerInstance) -> Beat {
     let time = cairn_types::CatalogTime(0);
-    Beat { sent, primary: primary("a", life), writes_from: sent, incarnations: None, epoch: 0, time }
+    Beat { sent, primary: primary("a", instance), writes_from: sent, incarnations: None, epoch: 0, time }
 }
 
-fn grant_lease(monitor: &PrimaryMonitor, sent: Instant, life: Life) {
-    monitor.last.send_replace(Some(beat(sent, life)));
+fn grant_lease(monitor: &PrimaryMonitor, sent: Instant, instance: ServerInstance) {
+    monitor.last.send_replace(Some(beat(sent, instance)));
 }
 
 /// P4: a paused process finds a response and an expired lease at once. The server may have been replaced before it responded.
@@ -25,7 +25,7 @@ fn grant_lease(monitor: &PrimaryMonitor, sent: Instant, life: Life) {
 async fn a_response_after_the_lease_is_discarded() {
     let monitor = monitor();
     let now = Instant::now();
-    let other = Life { timeline: 2, ..INSTANCE };
+    let other = ServerInstance { timeline: 2, ..INSTANCE };
     grant_lease(&monitor, now + Duration::from_mins(10), INSTANCE);
     assert_eq!(monitor.under_lease(INSTANCE, false, async { 5 }).await, Ok(5));
     assert_eq!(monitor.under_lease(other, false, async { 5 }).await, Err(NOT_PROVEN), "a server without a lease");
@@ -69,21 +69,21 @@ async fn a_write_in_flight_fails_when_the_standbys_are_gone() {
 /// without a witness neither is used.
 #[tokio::test]
 async fn a_timeline_number_does_not_identify_a_server() {
-    let (one, other) = (Life { timeline: 2, ..INSTANCE }, Life { timeline: 2, started_us: 2, ..INSTANCE });
+    let (one, other) = (ServerInstance { timeline: 2, ..INSTANCE }, ServerInstance { timeline: 2, started_us: 2, ..INSTANCE });
     let monitor = monitor();
     grant_lease(&monitor, Instant::now() + Duration::from_mins(10), one);
     assert_eq!(monitor.under_lease(one, false, async { 5 }).await, Ok(5));
     assert_eq!(monitor.under_lease(other, false, async { 5 }).await, Err(NOT_PROVEN));
-    monitor.observe(&primary("a", one).place, Some(one));
+    monitor.observe(&primary("a", one).endpoint, Some(one));
     assert!(monitor.verified_primary().is_some() && !monitor.is_replaced(&primary("a", one)), "a server does not replace itself");
-    monitor.observe(&primary("b", other).place, Some(other));
+    monitor.observe(&primary("b", other).endpoint, Some(other));
     assert!(monitor.verified_primary().is_none(), "there are two primaries");
     assert!(monitor.is_replaced(&primary("a", one)) && monitor.is_replaced(&primary("b", other)));
     // As soon as one of them is a standby, the other is usable.
-    monitor.observe(&primary("b", other).place, None);
+    monitor.observe(&primary("b", other).endpoint, None);
     assert!(!monitor.is_replaced(&primary("a", one)));
     // A server of another cluster behind a stale DNS name is ignored.
-    monitor.observe(&primary("c", INSTANCE).place, Some(Life { system: 9, timeline: 7, started_us: 1 }));
+    monitor.observe(&primary("c", INSTANCE).endpoint, Some(ServerInstance { system: 9, timeline: 7, started_us: 1 }));
     assert!(!monitor.is_replaced(&primary("a", one)));
 }
 
@@ -91,17 +91,17 @@ async fn a_timeline_number_does_not_identify_a_server() {
 #[tokio::test(start_paused = true)]
 async fn a_later_timeline_is_ignored_after_its_server_is_demoted() {
     let monitor = monitor();
-    let mistake = primary("b", Life { timeline: 2, started_us: 2, ..INSTANCE });
-    monitor.observe(&mistake.place, Some(mistake.life));
+    let mistake = primary("b", ServerInstance { timeline: 2, started_us: 2, ..INSTANCE });
+    monitor.observe(&mistake.endpoint, Some(mistake.instance));
     let held = primary("a", INSTANCE);
     assert!(monitor.is_replaced(&held));
     for _ in 0..59 {
-        monitor.observe(&mistake.place, None);
+        monitor.observe(&mistake.endpoint, None);
         assert!(monitor.is_replaced(&held), "other gateways may still use the promoted server");
         tokio::time::advance(Duration::from_secs(1)).await;
     }
     tokio::time::advance(Duration::from_secs(2)).await;
-    monitor.observe(&mistake.place, None);
+    monitor.observe(&mistake.endpoint, None);
     assert!(!monitor.is_replaced(&held));
 }
 
@@ -120,11 +120,11 @@ async fn the_write_delay_follows_the_gateways_own_clock() {
         assert_eq!(fresh.writes_from(&primary("a", INSTANCE), seconds(age), start + seconds(4)), start + seconds(5));
     }
     // A restart at the same endpoint is not a promotion. The same timeline at another endpoint may be one.
-    let again = Life { started_us: 9, ..INSTANCE };
+    let again = ServerInstance { started_us: 9, ..INSTANCE };
     assert_eq!(fresh.writes_from(&primary("a", again), seconds(60), start + seconds(6)), start + seconds(5));
-    let elsewhere = Life { started_us: 10, ..INSTANCE };
+    let elsewhere = ServerInstance { started_us: 10, ..INSTANCE };
     assert_eq!(fresh.writes_from(&primary("b", elsewhere), seconds(60), start + seconds(7)), start + seconds(12));
     // A gateway that used the previous timeline always waits, whatever age the database reports.
-    let next = Life { timeline: 2, started_us: 11, ..INSTANCE };
+    let next = ServerInstance { timeline: 2, started_us: 11, ..INSTANCE };
     assert_eq!(fresh.writes_from(&primary("b", next), seconds(3600), start + seconds(20)), start + seconds(25));
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cairn_catalog::state::{Answer, Command, Outcome, Query};
+use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
 use cairn_catalog::{Backend, BackendCatalog, CatalogError, CatalogFuture, Generations, InMemoryCatalog, Limits};
 use parking_lot::Mutex;
 
@@ -128,7 +128,7 @@ impl Backend for FaultyMachine {
         })
     }
 
-    fn ask(&self, query: Query) -> CatalogFuture<'_, Answer> {
+    fn ask(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
         Box::pin(async move {
             let fault = *self.faults.queries.lock();
             match fault {
