@@ -4,7 +4,7 @@
 #   volume-slots.sh DIRECTORY VOLUME_SIZE_MB weed volume ARGUMENTS...
 #
 # Vacuum copies a volume and starts only if the volume's whole size is free. -max=0 hands that space out as slots.
-# -minFreeSpace does not help: it makes every volume read-only, and the master does not vacuum read-only volumes.
+# -minFreeSpace does not help: it is checked only once a minute, and older masters skip the volumes that it makes read-only.
 set -eu
 directory=$1
 volume_mb=$2

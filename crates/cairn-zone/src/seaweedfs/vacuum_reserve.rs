@@ -36,7 +36,7 @@ impl VacuumReserve {
         // A volume takes writes until the master sees that it is full, so it ends up somewhat above the limit.
         let slot_bytes = volume_bytes_max.saturating_add(volume_bytes_max / 10).max(1);
         let largest = slots.volume_sizes.iter().copied().fold(slot_bytes, u64::max);
-        // Below 1 % of free space SeaweedFS turns all volumes read-only, and the master does not vacuum those.
+        // Below 1 % of free space SeaweedFS turns all volumes read-only, and older masters do not vacuum those.
         let needed_bytes = sum(disks.iter().map(|disk| largest.max(disk.all / 100)));
         let free_bytes = sum(disks.iter().map(|disk| disk.free));
         let growth_bytes = sum(slots.volume_sizes.iter().map(|size| slot_bytes.saturating_sub(*size)));

@@ -57,7 +57,7 @@ pub fn vacuum(zone: &impl Display, reserves: Result<Vec<VacuumReserve>, ZoneErro
             format!("{found} Its disk has room for {slots_max} slots."),
             "Once the disk is full, vacuum fails and deleting objects frees no space. The zone then refuses writes for good.",
             "Restart the volume server with -max set to the number of slots that its disk has room for. If that is 0, or fewer than \
-             its volumes, enlarge the disk or lower the master's -volumeSizeLimitMB. Do not use -minFreeSpace: it stops vacuum.",
+             its volumes, enlarge the disk or lower the master's -volumeSizeLimitMB. -minFreeSpace does not reserve this space.",
         )
     };
     match reserves {
