@@ -1,4 +1,4 @@
-# The service alone. `cargo xtask image` makes what is copied here: one static program, and whom it is to trust.
+# The image holds only the static binary and the CA certificates. `cargo xtask image` prepares both.
 FROM scratch
 COPY cairn /usr/bin/cairn
 COPY ca-certificates.crt /etc/ssl/certs/ca-certificates.crt

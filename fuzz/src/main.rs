@@ -1,6 +1,7 @@
-//! libFuzzer over one target, which `CAIRN_FUZZ_TARGET` names; without it, says which there are. Where `CAIRN_FUZZ_SEEDS` names a directory,
-//! the target's seeds and regressions are put there first, to be given as a corpus. Where `CAIRN_FUZZ_CPU_SECONDS` is a number, it ends once it
-//! has used so much processor time, and says so: how busy the machine is makes no difference to how much is tried.
+//! Runs libFuzzer on the target that `CAIRN_FUZZ_TARGET` names. Without that variable, it lists the targets.
+//!
+//! - `CAIRN_FUZZ_SEEDS`: a directory that first receives the target's seeds and regression inputs, for use as a corpus.
+//! - `CAIRN_FUZZ_CPU_SECONDS`: stops after this much CPU time, so that the machine's load does not affect how much is tested.
 
 #![no_main]
 
@@ -12,14 +13,14 @@ use cairn_fuzz::{Target, all, exercise};
 
 static TARGET: OnceLock<Target> = OnceLock::new();
 
-/// Interrupts this program, as whoever sits before it would, once it has used so many seconds of processor time.
+/// Reports the CPU time and sends SIGINT to this process once it has used `seconds` of it.
 fn end_after(seconds: u64) {
     let used = || rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).tv_sec as u64;
     std::thread::spawn(move || {
         while used() < seconds {
             std::thread::sleep(Duration::from_millis(100));
         }
-        // In one write: libFuzzer is writing there too.
+        // A single write, because libFuzzer also writes to standard error.
         let line = format!("\nstat::cpu_seconds: {}\n", used());
         eprint!("{line}");
         let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::INT);
