@@ -93,7 +93,7 @@ async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: C
                 }
             }
             9 => match move_some(&zone, &model).await {
-                Err(message) if message.contains("away") => return Ok(()),
+                Err(message) if message.contains("the zone is unavailable") => return Ok(()),
                 result => result?,
             },
             6..9 => {
@@ -139,7 +139,7 @@ async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: C
                 };
                 if let Some((number, write)) = write {
                     match check_one(&*zone, &model, number, &write).await {
-                        Err(message) if message.contains("away") => return Ok(()),
+                        Err(message) if message.contains("the zone is unavailable") => return Ok(()),
                         result => result?,
                     }
                 }
@@ -310,7 +310,7 @@ fn run(seed: u64, options: Options) -> Result<(u64, u64), String> {
             };
             match check_all(&zone, &model).await {
                 // Power failed during the check.
-                Err(message) if message.contains("away") || message.contains("dead") => {}
+                Err(message) if message.contains("the zone is unavailable") || message.contains("dead") => {}
                 result => result?,
             }
             let failing = random.random_bool(0.2).then(|| machine.disk.fail_sync_and_forget(Path::new(DIRECTORY), 30));
