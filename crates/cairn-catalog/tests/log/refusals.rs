@@ -49,7 +49,8 @@ fn tear(content: &mut [u8]) {
 fn newer(files: &mut BTreeMap<PathBuf, Vec<u8>>) {
     let text = String::from_utf8(files[Path::new("identity")].clone()).unwrap();
     let (body, _) = text.rsplit_once("\ncrc32c ").unwrap();
-    let body = body.replace("\"format\": 1,", "\"format\": 2,\n  \"of-later\": true,");
+    let format = Identity::decode(text.as_bytes()).unwrap().format;
+    let body = body.replace(&format!("\"format\": {format},"), "\"format\": 99,\n  \"of-later\": true,");
     let text = format!("{body}\ncrc32c {:08x}\n", crc32c::crc32c(body.as_bytes()));
     assert!(Identity::decode(text.as_bytes()).is_err());
     files.insert("identity".into(), text.into_bytes());
@@ -116,13 +117,13 @@ fn a_refused_start_changes_nothing() {
         files.remove(Path::new("identity"));
         world.disk.restore(&path(1), &files);
     });
-    refused(&["1 can", "gland: refused: the file identity cannot be read: its format is 2", "newer version"], |world, zones| {
+    refused(&["1 can", "gland: refused: the file identity cannot be read: its format is 99", "newer version"], |world, zones| {
         world.wipe(0);
         let mut files = zones[1].clone();
         newer(&mut files);
         world.disk.restore(&path(1), &files);
     });
-    refused(&["none holds a readable zone", "refused: the file identity cannot be read: its format is 2"], |world, zones| {
+    refused(&["none holds a readable zone", "refused: the file identity cannot be read: its format is 99"], |world, zones| {
         for (zone, files) in zones.iter().enumerate() {
             let mut files = files.clone();
             newer(&mut files);
