@@ -181,7 +181,7 @@ fn mutate<P: Input, Q: Input, B: Input, H: Handler<Call<P, Q, B>>>(
         entry.log(&outcome);
         drop(mutation_guard);
         if operation.removes_bucket {
-            open.front.until_deletions_are_known().await;
+            open.front.wait_for_cache_expiry().await;
         }
         outcome
     });

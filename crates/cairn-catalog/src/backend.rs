@@ -205,7 +205,7 @@ impl<Machine: Backend> ChunkCatalog for BackendCatalog<Machine> {
         blob_page = BlobPage(request: ListBlobs) -> BlobPage<BlobId>;
         incomplete_blobs = IncompleteBlobs(request: ListIncomplete) -> BlobPage<IncompletePosition>;
         are_referenced = AreReferenced(places: Vec<ChunkLocation>) -> Vec<bool>;
-        blobs_pending_deletion = BlobsPendingDeletion(request: ListPendingDeletion) -> BlobPage<CondemnedPosition>;
+        blobs_pending_deletion = BlobsPendingDeletion(request: ListPendingDeletion) -> BlobPage<PendingDeletionPosition>;
         zones = Zones() -> ZoneView;
     }
 }

@@ -72,7 +72,7 @@ pub trait ObjectStore: Send + Sync + 'static {
 
     /// Waits until every gateway's cache has dropped the buckets that were just deleted. Call it before acknowledging a deletion.
     /// Otherwise the client could recreate the bucket while another gateway still sends its requests to the old one.
-    fn until_deletions_are_known(&self) -> BoxFuture<'_, ()> {
+    fn wait_for_cache_expiry(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }
 

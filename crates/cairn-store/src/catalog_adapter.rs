@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_catalog::{
     AddLocatorsBatch, AdvanceRebuild, Catalog, CatalogError, CatalogFuture, CatalogResult, ChunkLocation, ClearLocatorsBatch,
-    CloseSilentSessions, CondemnedPosition, ConfirmDeletions, IncompletePosition, ListBlobs, ListIncomplete, ListPendingDeletion,
-    MoveLocatorsBatch, OpenSession, ReleaseLease, SaveNote, TakeLease,
+    CloseSilentSessions, ConfirmDeletions, IncompletePosition, ListBlobs, ListIncomplete, ListPendingDeletion, MoveLocatorsBatch,
+    OpenSession, PendingDeletionPosition, ReleaseLease, SaveNote, TakeLease,
 };
 use cairn_replica::catalog_port::{
     AddLocators, AddOutcome, Blob, BlobCatalog, BlobPage, ClearLocators, DuePage, Incarnations, MoveLocator, PortError,
@@ -136,17 +136,17 @@ fn decode_incomplete(bytes: &Bytes) -> PortResult<IncompletePosition> {
     if rest.is_empty() { Ok(IncompletePosition { missing, blob }) } else { Err(foreign_cursor()) }
 }
 
-fn encode_condemned(position: CondemnedPosition) -> Bytes {
-    let CondemnedPosition { remaining, due, blob } = position;
+fn encode_condemned(position: PendingDeletionPosition) -> Bytes {
+    let PendingDeletionPosition { remaining, due, blob } = position;
     [&[remaining.bits()][..], &due.0.to_be_bytes(), &blob.encode()].concat().into()
 }
 
-fn decode_condemned(bytes: &Bytes) -> PortResult<CondemnedPosition> {
+fn decode_condemned(bytes: &Bytes) -> PortResult<PendingDeletionPosition> {
     let mut rest = bytes.as_ref();
     let remaining = take_zones(&mut rest)?;
     let due = CatalogTime(u64::from_be_bytes(take(&mut rest)?));
     let blob = BlobId::decode(&take(&mut rest)?);
-    if rest.is_empty() { Ok(CondemnedPosition { remaining, due, blob }) } else { Err(foreign_cursor()) }
+    if rest.is_empty() { Ok(PendingDeletionPosition { remaining, due, blob }) } else { Err(foreign_cursor()) }
 }
 
 impl BlobCatalog for CatalogAdapter {

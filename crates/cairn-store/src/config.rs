@@ -23,9 +23,9 @@ pub struct StoreConfig {
     /// at once. Ignored for a shared catalog.
     pub sole_writer: bool,
     /// How long a request waits for a quorum of zones, a session or the catalog, before it fails with a retryable error.
-    pub patience: Duration,
+    pub request_timeout: Duration,
     /// The shorter wait that applies while fewer than two zones are online, when nothing can be stored.
-    pub patience_without_quorum: Duration,
+    pub request_timeout_without_quorum: Duration,
     /// The timeout of one catalog call by a background job or heartbeat.
     pub catalog_deadline: Duration,
     /// The initial retry backoff. It doubles up to [`StoreConfig::retry_pause_max`].
@@ -82,7 +82,7 @@ pub struct TrashConfig {
     /// The retention in the trash, in catalog time (T1).
     pub keep_for: Duration,
     /// How often the trash is checked for expired buckets.
-    pub look_every: Duration,
+    pub check_interval: Duration,
 }
 
 /// The limits of the settings cache (R3).
@@ -104,8 +104,8 @@ impl Default for StoreConfig {
             gateway: "gateway".to_owned(),
             database: 0,
             sole_writer: true,
-            patience: Duration::from_secs(30),
-            patience_without_quorum: Duration::from_secs(5),
+            request_timeout: Duration::from_secs(30),
+            request_timeout_without_quorum: Duration::from_secs(5),
             catalog_deadline: Duration::from_secs(10),
             retry_pause: Duration::from_millis(10),
             retry_pause_max: Duration::from_millis(500),
@@ -137,7 +137,7 @@ impl Default for ReaperConfig {
 
 impl Default for TrashConfig {
     fn default() -> Self {
-        Self { keep_for: Duration::from_hours(7 * 24), look_every: Duration::from_mins(10) }
+        Self { keep_for: Duration::from_hours(7 * 24), check_interval: Duration::from_mins(10) }
     }
 }
 

@@ -1,7 +1,7 @@
 //! What all operations share: catalog calls with retries, the replica layer and the writer session.
 //!
 //! [`CatalogError::Busy`] and [`CatalogError::Unavailable`] guarantee that nothing changed, so the call is retried until
-//! [`StoreConfig::patience`] runs out, or sooner if fewer than two zones are online. A call that hangs is abandoned at that
+//! [`StoreConfig::request_timeout`] runs out, or sooner if fewer than two zones are online. A call that hangs is abandoned at that
 //! deadline, and the outcome of a hung change is reported as unknown.
 
 use std::future::Future;
@@ -41,8 +41,8 @@ impl RetryBudget {
     pub(crate) fn new(config: &StoreConfig) -> Self {
         let now = Instant::now();
         Self {
-            until: now + config.patience,
-            until_without_quorum: now + config.patience_without_quorum,
+            until: now + config.request_timeout,
+            until_without_quorum: now + config.request_timeout_without_quorum,
             pause: config.retry_pause,
             pause_max: config.retry_pause_max,
         }

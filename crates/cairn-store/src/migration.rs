@@ -98,7 +98,7 @@ impl std::fmt::Display for Side {
 
 /// The phase of a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MoveStep {
+pub enum MigrationPhase {
     /// The first pass copies everything.
     Copying,
     /// Everything has been copied once, and further passes copy the changes.
@@ -111,9 +111,9 @@ pub enum MoveStep {
 
 /// The progress or result of a migration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MoveReport {
+pub struct MigrationReport {
     /// The current phase.
-    pub step: MoveStep,
+    pub step: MigrationPhase,
     /// The number of completed passes.
     pub passes: u64,
     /// The number of rows that the current pass has compared.
@@ -129,26 +129,26 @@ pub struct MoveReport {
     /// Their total size in bytes.
     pub bytes_copied: u64,
     /// The duration of the write freeze.
-    pub stood_still: Duration,
+    pub frozen_for: Duration,
     /// The error that currently blocks progress, if any.
     pub problem: Option<String>,
 }
 
 /// A migration from one store to another.
-pub struct Move {
+pub struct StoreMigration {
     from: Arc<Store>,
     to: Arc<Store>,
-    report: Mutex<MoveReport>,
+    report: Mutex<MigrationReport>,
     /// Whether the cutover has been requested.
     ending: watch::Sender<bool>,
 }
 
-impl Move {
+impl StoreMigration {
     /// Prepares a migration. `to` must serve no clients and run no background jobs ([`crate::StoreConfig::works`]).
     #[must_use]
     pub fn new(from: Arc<Store>, to: Arc<Store>) -> Arc<Self> {
-        let report = MoveReport {
-            step: MoveStep::Copying,
+        let report = MigrationReport {
+            step: MigrationPhase::Copying,
             passes: 0,
             rows_compared: 0,
             rows_changed: 0,
@@ -156,7 +156,7 @@ impl Move {
             pass_took: Duration::ZERO,
             blobs_copied: 0,
             bytes_copied: 0,
-            stood_still: Duration::ZERO,
+            frozen_for: Duration::ZERO,
             problem: None,
         };
         Arc::new(Self { from, to, report: Mutex::new(report), ending: watch::Sender::new(false) })
@@ -164,7 +164,7 @@ impl Move {
 
     /// The current progress.
     #[must_use]
-    pub fn report(&self) -> MoveReport {
+    pub fn report(&self) -> MigrationReport {
         self.report.lock().clone()
     }
 
@@ -227,8 +227,8 @@ impl Move {
         self.save_note_with_retries(Side::Source, NOTE_MIGRATED).await;
         self.save_note_with_retries(Side::Target, "").await;
         let mut report = self.report.lock();
-        report.stood_still += began.elapsed();
-        (report.step, report.problem) = (MoveStep::Done, None);
+        report.frozen_for += began.elapsed();
+        (report.step, report.problem) = (MigrationPhase::Done, None);
         true
     }
 
@@ -262,7 +262,7 @@ impl Move {
                     }
                 }
             }
-            self.report.lock().step = MoveStep::Following;
+            self.report.lock().step = MigrationPhase::Following;
             tokio::select! {
                 _ = ending.wait_for(|ending| *ending) => {}
                 () = tokio::time::sleep(PASS_INTERVAL) => {}
@@ -289,7 +289,7 @@ impl Move {
         }
         let began = Instant::now();
         let freeze = catalog.freeze_writes().await.map_err(source_error)?;
-        self.report.lock().step = MoveStep::Ending;
+        self.report.lock().step = MigrationPhase::Ending;
         // From here on no gateway can open a session, and every gateway needs one.
         let session = self.from.core.replicator.session().map_or(0, |session| session.id().0);
         let converge = async {
@@ -303,7 +303,7 @@ impl Move {
                 "the write freeze took too long. Writes have resumed, and you can try to finish again".to_owned(),
             )),
         };
-        self.report.lock().stood_still = began.elapsed();
+        self.report.lock().frozen_for = began.elapsed();
         if let Err(error) = converged {
             self.save_note_with_retries(Side::Source, "").await;
             return Err(error);
@@ -608,7 +608,7 @@ async fn note(catalog: &dyn Catalog, text: &str) -> Result<(), CatalogError> {
 
 /// A store's migration state, from its note.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Moved {
+pub enum MigrationState {
     /// No migration: the store may be served.
     No,
     /// The store is the target of an unfinished migration.
@@ -623,22 +623,22 @@ pub enum Moved {
 ///
 /// # Errors
 /// Those of [`cairn_catalog::SessionCatalog::note`].
-pub async fn moved(catalog: &dyn Catalog) -> Result<Moved, CatalogError> {
+pub async fn moved(catalog: &dyn Catalog) -> Result<MigrationState, CatalogError> {
     let Some(found) = catalog.note(MIGRATION_NOTE.to_owned()).await?.filter(|found| !found.text.is_empty()) else {
-        return Ok(Moved::No);
+        return Ok(MigrationState::No);
     };
     let text = String::from_utf8_lossy(&found.text).into_owned();
     Ok(match text.strip_prefix(NOTE_CUTOVER_PREFIX) {
         // An embedded store has one process at a time, so the process that ran the cutover has exited.
-        Some(_) if !catalog.is_shared() => Moved::No,
+        Some(_) if !catalog.is_shared() => MigrationState::No,
         Some(session) => {
             let (now, open) = (catalog.time().await?, catalog.sessions().await?.open);
             let cutover_session = open.iter().find(|(open, _)| open.0.to_string() == session);
             let is_alive = cutover_session.is_some_and(|(_, record)| now.since(record.heartbeat) < CUTOVER_SESSION_TIMEOUT);
-            if is_alive { Moved::Ending } else { Moved::No }
+            if is_alive { MigrationState::Ending } else { MigrationState::No }
         }
-        None if text == NOTE_MIGRATED => Moved::Away,
-        None => Moved::Filling,
+        None if text == NOTE_MIGRATED => MigrationState::Away,
+        None => MigrationState::Filling,
     })
 }
 
@@ -646,7 +646,7 @@ pub async fn moved(catalog: &dyn Catalog) -> Result<Moved, CatalogError> {
 ///
 /// # Errors
 /// Those of [`cairn_catalog::SessionCatalog::save_note`].
-pub async fn forget_move(catalog: &dyn Catalog) -> Result<(), CatalogError> {
+pub async fn clear_migration_state(catalog: &dyn Catalog) -> Result<(), CatalogError> {
     // This runs at every start, which rarely has anything to clear.
     let is_noted = catalog.note(MIGRATION_NOTE.to_owned()).await?.is_some_and(|found| !found.text.is_empty());
     if is_noted { note(catalog, "").await } else { Ok(()) }

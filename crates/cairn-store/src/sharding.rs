@@ -8,7 +8,7 @@
 //! two commits to create and two to delete, the body first in both cases:
 //!
 //! - A body without a name is an empty, unreachable bucket that a crashed gateway left, and costs one row. If it is not empty,
-//!   the first database has lost its name, and [`DividedStore::tidy`] restores it.
+//!   the first database has lost its name, and [`ShardedStore::reconcile`] restores it.
 //! - A name without a body belongs to a deleted bucket and can be reused. A missing body is trusted only if its database has lost
 //!   no commits (P5).
 
@@ -37,7 +37,7 @@ use crate::store::Store;
 const ROWS_PAGE: u32 = 1000;
 
 /// One shard: a catalog database with its store.
-pub struct Division {
+pub struct Shard {
     /// The shard's store.
     pub store: Arc<Store>,
     /// Whether new buckets may be assigned to this shard.
@@ -45,15 +45,15 @@ pub struct Division {
 }
 
 /// Routes each request to the shard of its bucket.
-pub struct DividedStore {
+pub struct ShardedStore {
     /// Database 0. The others follow in the order of their numbers.
-    first: Division,
-    additional: Vec<Division>,
+    first: Shard,
+    additional: Vec<Shard>,
 }
 
-/// The result of [`DividedStore::tidy`].
+/// The result of [`ShardedStore::reconcile`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tidied {
+pub struct Reconciled {
     /// The number of names of deleted buckets that were freed.
     pub freed: u64,
     /// The number of buckets whose lost name was restored.
@@ -62,19 +62,19 @@ pub struct Tidied {
     pub nameless: u64,
 }
 
-impl DividedStore {
+impl ShardedStore {
     /// Whether the first database may have lost commits, including bucket names, that have not been reviewed (P5).
-    pub async fn may_lack_names(&self) -> bool {
+    pub async fn may_have_lost_names(&self) -> bool {
         may_lack(&self.first.store).await.unwrap_or(true)
     }
 
     /// Takes the shards in the order of their database numbers.
     #[must_use]
-    pub fn new(first: Division, additional: Vec<Division>) -> Arc<Self> {
+    pub fn new(first: Shard, additional: Vec<Shard>) -> Arc<Self> {
         Arc::new(Self { first, additional })
     }
 
-    fn shard(&self, database: usize) -> Option<&Division> {
+    fn shard(&self, database: usize) -> Option<&Shard> {
         match database.checked_sub(1) {
             None => Some(&self.first),
             Some(index) => self.additional.get(index),
@@ -185,10 +185,10 @@ impl DividedStore {
     ///
     /// # Errors
     /// If a database does not respond. The repairs made until then stay.
-    pub async fn tidy(&self) -> StoreResult<Tidied> {
+    pub async fn reconcile(&self) -> StoreResult<Reconciled> {
         let first = &self.first.store;
         let has_lost_commits = may_lack(first).await?;
-        let mut tidied = Tidied::default();
+        let mut tidied = Reconciled::default();
         // Names are read first, because a bucket that is created meanwhile gets its body first.
         let mut names = buckets_of(first).await?;
         names.retain(|id, _| id.database() != 0);
@@ -217,7 +217,7 @@ impl DividedStore {
         id: BucketId,
         record: &BucketRecord,
         has_lost_commits: bool,
-        tidied: &mut Tidied,
+        tidied: &mut Reconciled,
     ) -> StoreResult<()> {
         let versions = ListVersions { bucket: id, prefix: String::new(), delimiter: None, after: None, limit: 1 };
         match self.of(id)?.list_versions(versions).await {
@@ -307,7 +307,7 @@ macro_rules! forward {
     };
 }
 
-impl ObjectStore for DividedStore {
+impl ObjectStore for ShardedStore {
     fn access_key<'a>(&'a self, access_key_id: &'a str) -> BoxFuture<'a, StoreResult<Option<Arc<AccessKey>>>> {
         self.first.store.access_key(access_key_id)
     }
@@ -324,8 +324,8 @@ impl ObjectStore for DividedStore {
         Box::pin(self.delete(bucket))
     }
 
-    fn until_deletions_are_known(&self) -> BoxFuture<'_, ()> {
-        self.first.store.until_deletions_are_known()
+    fn wait_for_cache_expiry(&self) -> BoxFuture<'_, ()> {
+        self.first.store.wait_for_cache_expiry()
     }
 
     fn list_buckets(&self, request: ListBuckets) -> BoxFuture<'_, StoreResult<Page<Arc<Bucket>>>> {

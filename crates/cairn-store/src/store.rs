@@ -141,7 +141,7 @@ pub struct ReplicaCounts {
 
 impl Store {
     /// Starts the background jobs, and opens a writer session as soon as the catalog allows. Call it within a Tokio runtime.
-    /// Requests are accepted at once, and wait up to [`StoreConfig::patience`] until they can be served.
+    /// Requests are accepted at once, and wait up to [`StoreConfig::request_timeout`] until they can be served.
     #[must_use]
     pub fn start(parts: StoreParts) -> Arc<Self> {
         let StoreParts { catalog, zones, random, keys, mut config } = parts;

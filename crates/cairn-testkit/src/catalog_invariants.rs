@@ -312,7 +312,7 @@ impl Checker {
             }
             let missing = blob.content.missing(&incarnations);
             if let Some(state) = blob.condemned {
-                let position = cairn_catalog::CondemnedPosition { remaining: state.remaining, due: state.due, blob: *id };
+                let position = cairn_catalog::PendingDeletionPosition { remaining: state.remaining, due: state.due, blob: *id };
                 condemned.insert(tables::condemned_key(position));
                 if state.remaining.is_empty() {
                     self.violations.push(format!("{id:?} is pending deletion in no zone"));

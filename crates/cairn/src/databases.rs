@@ -9,7 +9,7 @@ use cairn_disk::Environment;
 use cairn_replica::works::Work;
 use cairn_store::api::ObjectStore;
 use cairn_store::secrets::KeyRing;
-use cairn_store::sharding::{DividedStore, Division, Tidied};
+use cairn_store::sharding::{Reconciled, Shard, ShardedStore};
 use cairn_store::{Store, StoreConfig, StoreParts};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -24,7 +24,7 @@ const RECONCILE_INTERVAL: Duration = Duration::from_secs(3600);
 /// The stores of all databases, and the router in front of them.
 pub struct Databases {
     first: Arc<Store>,
-    further: Vec<Arc<Store>>,
+    additional: Vec<Arc<Store>>,
     front: Arc<dyn ObjectStore>,
     stop: watch::Sender<bool>,
     reconciler: Option<JoinHandle<()>>,
@@ -34,8 +34,8 @@ impl Databases {
     /// Starts the stores of the additional databases. `config` is that of the first store.
     pub fn start(environment: &Environment, engines: &Engines, first: &Arc<Store>, keys: &KeyRing, config: &StoreConfig) -> Self {
         let stop = watch::Sender::new(false);
-        let further: Vec<Arc<Store>> = (1..)
-            .zip(engines.further())
+        let additional: Vec<Arc<Store>> = (1..)
+            .zip(engines.additional())
             .map(|(database, engines)| {
                 let parts = StoreParts {
                     catalog: engines.catalog.clone(),
@@ -52,20 +52,20 @@ impl Databases {
         // Clustered mode always uses the router, so that a gateway notices a database that other gateways added and it does not
         // know.
         if !engines.catalog().is_shared() {
-            return Self { first: first.clone(), further, front: first.clone(), stop, reconciler: None };
+            return Self { first: first.clone(), additional, front: first.clone(), stop, reconciler: None };
         }
-        let divisions = further.iter().zip(engines.further());
-        let divisions = divisions.map(|(store, engines)| Division { store: store.clone(), takes_buckets: engines.takes_buckets });
+        let divisions = additional.iter().zip(engines.additional());
+        let divisions = divisions.map(|(store, engines)| Shard { store: store.clone(), takes_buckets: engines.takes_buckets });
         let divided =
-            DividedStore::new(Division { store: first.clone(), takes_buckets: engines.takes_buckets() }, divisions.collect());
+            ShardedStore::new(Shard { store: first.clone(), takes_buckets: engines.takes_buckets() }, divisions.collect());
         let reconciler =
-            (!further.is_empty()).then(|| tokio::spawn(reconcile_names(first.clone(), divided.clone(), stop.subscribe())));
-        Self { first: first.clone(), further, front: divided, stop, reconciler }
+            (!additional.is_empty()).then(|| tokio::spawn(reconcile_names(first.clone(), divided.clone(), stop.subscribe())));
+        Self { first: first.clone(), additional, front: divided, stop, reconciler }
     }
 
     /// The stores of the additional catalog databases.
     pub fn additional(&self) -> &[Arc<Store>] {
-        &self.further
+        &self.additional
     }
 
     /// The store that serves S3 requests.
@@ -83,9 +83,10 @@ impl Databases {
             front: self.front.clone(),
             additional,
         };
-        let further = self.further.iter().zip(engines.further());
-        let further = further.map(|(store, engines)| one(store, engines.catalog.clone(), clustered_backend(engines), Vec::new()));
-        one(&self.first, engines.catalog(), engines.below(), further.collect())
+        let additional = self.additional.iter().zip(engines.additional());
+        let additional =
+            additional.map(|(store, engines)| one(store, engines.catalog.clone(), clustered_backend(engines), Vec::new()));
+        one(&self.first, engines.catalog(), engines.below(), additional.collect())
     }
 
     /// Stops all stores. The first one stops last, because the others depend on it.
@@ -94,15 +95,15 @@ impl Databases {
         if let Some(reconciler) = self.reconciler {
             let _ = reconciler.await;
         }
-        futures::future::join_all(self.further.iter().map(|store| store.stop(at_most))).await;
+        futures::future::join_all(self.additional.iter().map(|store| store.stop(at_most))).await;
         self.first.stop(at_most).await;
     }
 }
 
 /// Reconciles bucket names with the buckets in other databases. One gateway does this for all.
-async fn reconcile_names(first: Arc<Store>, divided: Arc<DividedStore>, mut stop: watch::Receiver<bool>) {
+async fn reconcile_names(first: Arc<Store>, divided: Arc<ShardedStore>, mut stop: watch::Receiver<bool>) {
     // After a restore, recover lost names at once, before a client can take them.
-    let mut pause = if divided.may_lack_names().await { Duration::ZERO } else { RECONCILE_DELAY };
+    let mut pause = if divided.may_have_lost_names().await { Duration::ZERO } else { RECONCILE_DELAY };
     loop {
         tokio::select! {
             biased;
@@ -117,11 +118,11 @@ async fn reconcile_names(first: Arc<Store>, divided: Arc<DividedStore>, mut stop
         let tidied = tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => return,
-            tidied = divided.tidy() => tidied,
+            tidied = divided.reconcile() => tidied,
         };
         match tidied {
-            Ok(Tidied { freed: 0, named: 0, nameless: 0 }) => {}
-            Ok(Tidied { freed, named, nameless }) => {
+            Ok(Reconciled { freed: 0, named: 0, nameless: 0 }) => {}
+            Ok(Reconciled { freed, named, nameless }) => {
                 tracing::warn!(freed, named, nameless, "reconciled bucket names across the catalog databases");
             }
             Err(error) => tracing::warn!(%error, "cannot reconcile bucket names across the catalog databases"),

@@ -145,10 +145,10 @@ impl Engines {
     }
 
     /// The engines of the additional catalog databases, in the order of their numbers (ADR 16).
-    pub fn further(&self) -> &[clustered::Engines] {
+    pub fn additional(&self) -> &[clustered::Engines] {
         match self {
             Self::Directories(_) => &[],
-            Self::Clusters(engines, _) => &engines.further,
+            Self::Clusters(engines, _) => &engines.additional,
         }
     }
 
@@ -171,7 +171,7 @@ impl Engines {
 /// Derives the store's deadlines from the primary wait. The S3 layer has no deadline of its own for the store, and readiness
 /// lasts as long as the writer session is in use.
 pub(crate) fn clustered_store_config(primary_wait: Duration) -> StoreConfig {
-    let mut config = StoreConfig { patience: primary_wait, ..StoreConfig::default() };
+    let mut config = StoreConfig { request_timeout: primary_wait, ..StoreConfig::default() };
     config.session.silence_max = primary_wait;
     config.session_silence_max = SILENCE_MIN.max(primary_wait + SILENCE_MARGIN);
     config.replicator.chunk_cache_memory = memory::for_chunks(memory::usable());

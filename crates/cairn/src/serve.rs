@@ -11,7 +11,7 @@ use cairn_catalog::{Catalog, SaveNote};
 use cairn_disk::Environment;
 use cairn_s3::{Config, GrantAuthorizer, Limits, S3Service, Server};
 use cairn_store::administration::AdministrationError;
-use cairn_store::migration::{self, Moved};
+use cairn_store::migration::{self, MigrationState};
 use cairn_store::secrets::KeyRing;
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_types::ZoneIndex;
@@ -176,20 +176,20 @@ fn listen(address: SocketAddr, connections_max: u32) -> std::io::Result<TcpListe
 async fn check_migration_state(catalog: &dyn Catalog, is_forced: bool) -> Result<(), ServeError> {
     let unknown = |error| ServeError(format!("cannot read the migration state from the catalog: {error}"));
     let mut moved = migration::moved(catalog).await.map_err(unknown)?;
-    while moved == Moved::Ending {
+    while moved == MigrationState::Ending {
         tracing::warn!("a migration of this store is in its final step; waiting for the outcome");
         tokio::time::sleep(Duration::from_secs(5)).await;
         moved = migration::moved(catalog).await.map_err(unknown)?;
     }
     let message = match moved {
         // A migration that was cancelled in its final step may have left its marker behind.
-        Moved::No | Moved::Ending => return migration::forget_move(catalog).await.map_err(unknown),
-        _ if is_forced => return migration::forget_move(catalog).await.map_err(unknown),
-        Moved::Away => {
+        MigrationState::No | MigrationState::Ending => return migration::clear_migration_state(catalog).await.map_err(unknown),
+        _ if is_forced => return migration::clear_migration_state(catalog).await.map_err(unknown),
+        MigrationState::Away => {
             "this store was migrated with `cairn admin migrate`. Start Cairn with the target's configuration. The old data is \
              still here: `--serve-migrated` serves it, without anything that was written to the target since."
         }
-        Moved::Filling => {
+        MigrationState::Filling => {
             "this store is the target of an unfinished migration. Run `cairn admin migrate status` on the source. If it reports \
              the migration as complete, all data is here: start once with `--serve-migrated`."
         }
@@ -203,7 +203,7 @@ const TRASH_PURGE_INTERVAL_MIN: Duration = Duration::from_secs(5);
 /// The configuration of each catalog database's store. Together they use the memory that a single one would.
 fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options: &ServeOptions) -> StoreConfig {
     let mut config = engines.store_config();
-    let databases = 1 + engines.further().len();
+    let databases = 1 + engines.additional().len();
     config.replicator.preference = preference;
     if let Some(bytes) = options.chunk_cache_size {
         config.replicator.chunk_cache_memory = usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -213,7 +213,7 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     config.scrub.bytes_per_second = options.scrub_rate;
     config.scrub.pause = options.scrub_interval;
     config.trash.keep_for = options.trash_retention;
-    config.trash.look_every = options.trash_retention.clamp(TRASH_PURGE_INTERVAL_MIN, config.trash.look_every);
+    config.trash.check_interval = options.trash_retention.clamp(TRASH_PURGE_INTERVAL_MIN, config.trash.check_interval);
     config.replicator.chunk_cache_memory /= databases;
     config.replicator.write_memory /= databases;
     config.replicator.read_memory /= databases;
@@ -249,7 +249,7 @@ async fn open_store(
     // would become valid again.
     if engines.catalog().is_shared() && !creates_root_key(&store, &*engines.catalog()).await.map_err(failed)? {
         let known = match &root {
-            Some(root) => store.opens_everything(&root.credentials).await.map_err(failed)?,
+            Some(root) => store.is_root_key(&root.credentials).await.map_err(failed)?,
             None => false,
         };
         if root.is_some() && !known {

@@ -37,7 +37,7 @@ async fn catalog_of(open: &Database) -> ApiResult<CatalogStatus> {
     let seen = open.catalog.generations().await.map_err(failed)?;
     let primary = match &open.below.form {
         Mode::Directories(_) => None,
-        Mode::Clusters { catalog, .. } => catalog.machine().believed_primary().map(|primary| api::CatalogPrimary {
+        Mode::Clusters { catalog, .. } => catalog.machine().verified_primary().map(|primary| api::CatalogPrimary {
             host: primary.endpoint.host,
             port: primary.endpoint.port,
             timeline: primary.instance.timeline,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cairn_catalog::Catalog;
 use cairn_disk::Environment;
 use cairn_store::Store;
-use cairn_store::migration::{Move, MoveReport, MoveStep};
+use cairn_store::migration::{MigrationPhase, MigrationReport, StoreMigration};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -23,9 +23,9 @@ pub struct Migration {
     configuration: PathBuf,
     began: Instant,
     /// Set while the destination is open. It keeps the destination's directories locked.
-    running: Mutex<Option<Arc<Move>>>,
+    running: Mutex<Option<Arc<StoreMigration>>>,
     /// The final report.
-    last: Mutex<Option<MoveReport>>,
+    last: Mutex<Option<MigrationReport>>,
     ended: Mutex<Option<Ended>>,
     ending: watch::Sender<bool>,
     stop: watch::Sender<bool>,
@@ -114,9 +114,9 @@ impl Migration {
         match self.running.lock().as_ref().map(|running| running.report().step) {
             None if self.last.lock().is_some() => MigrationState::Finishing,
             None => MigrationState::Opening,
-            Some(MoveStep::Copying) => MigrationState::Copying,
-            Some(MoveStep::Following) => MigrationState::Following,
-            Some(MoveStep::Ending | MoveStep::Done) => MigrationState::Finishing,
+            Some(MigrationPhase::Copying) => MigrationState::Copying,
+            Some(MigrationPhase::Following) => MigrationState::Following,
+            Some(MigrationPhase::Ending | MigrationPhase::Done) => MigrationState::Finishing,
         }
     }
 
@@ -125,7 +125,7 @@ impl Migration {
         let report = self.running.lock().as_ref().map(|running| running.report()).or_else(|| self.last.lock().clone());
         let seconds = ended.as_ref().map_or_else(|| self.began.elapsed().as_secs(), |ended| ended.seconds);
         let problem = ended.and_then(|ended| ended.problem).or_else(|| report.as_ref()?.problem.clone());
-        let of = |read: fn(&MoveReport) -> u64| report.as_ref().map_or(0, read);
+        let of = |read: fn(&MigrationReport) -> u64| report.as_ref().map_or(0, read);
         api::Migration {
             state: self.state(),
             configuration: self.configuration.display().to_string(),
@@ -136,7 +136,7 @@ impl Migration {
             rows_changed_last: of(|report| report.rows_changed_last),
             blobs_copied: of(|report| report.blobs_copied),
             bytes_copied: of(|report| report.bytes_copied),
-            stood_still_ms: of(|report| u64::try_from(report.stood_still.as_millis()).unwrap_or(u64::MAX)),
+            stood_still_ms: of(|report| u64::try_from(report.frozen_for.as_millis()).unwrap_or(u64::MAX)),
             problem,
         }
     }
@@ -169,7 +169,7 @@ impl Migration {
                 return Err(error);
             }
         };
-        let moving = Move::new(from, store.clone());
+        let moving = StoreMigration::new(from, store.clone());
         let begun = match check_clock(&*engines.catalog()).await {
             Ok(()) => moving.begin(name).await.map_err(|error| error.to_string()),
             Err(error) => Err(error),

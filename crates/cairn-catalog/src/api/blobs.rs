@@ -37,7 +37,7 @@ pub trait ChunkCatalog {
 
     /// Lists blobs whose grace period has ended in catalog time (T1) and whose deletion one of the given zones has not confirmed
     /// (B5).
-    fn blobs_pending_deletion(&self, request: ListPendingDeletion) -> CatalogFuture<'_, BlobPage<CondemnedPosition>>;
+    fn blobs_pending_deletion(&self, request: ListPendingDeletion) -> CatalogFuture<'_, BlobPage<PendingDeletionPosition>>;
 
     /// Records that zones have deleted these blobs. The third confirmation removes the blob's record (B5). A blob that is
     /// unknown, not pending deletion or still in its grace period is skipped.
@@ -187,14 +187,14 @@ pub struct ListPendingDeletion {
     /// Lists only blobs whose deletion one of these zones has not confirmed.
     pub zones: ZoneSet,
     /// The position at which to resume.
-    pub from: Option<CondemnedPosition>,
+    pub from: Option<PendingDeletionPosition>,
     /// The maximum number of blobs.
     pub limit: u32,
 }
 
 /// A position in the deletion queue, which is ordered by unconfirmed zones and then by due time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CondemnedPosition {
+pub struct PendingDeletionPosition {
     /// The zones that have not confirmed the deletion.
     pub remaining: ZoneSet,
     /// The end of the grace period, after which the chunks may be deleted.

@@ -75,7 +75,7 @@ impl PostgresMachine {
     }
 
     /// The verified primary (P4). While it is `None`, requests wait.
-    pub fn believed_primary(&self) -> Option<super::settings::Primary> {
+    pub fn verified_primary(&self) -> Option<super::settings::Primary> {
         self.inner.pool.verified_primary().map(|primary| (*primary).clone())
     }
 

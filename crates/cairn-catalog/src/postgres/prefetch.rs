@@ -30,7 +30,7 @@ impl Prefetch {
 
     /// Adds the first rows with this key prefix.
     fn with_prefix(&mut self, table: Table, prefix: &[u8], limit: i64) {
-        let span = Span { table, from: prefix.to_vec(), to: tables::behind_all(prefix) };
+        let span = Span { table, from: prefix.to_vec(), to: tables::prefix_end(prefix) };
         // Fetching a range twice would duplicate its rows.
         if !self.ranges.iter().any(|range| range.span == span) {
             self.ranges.push(MissingRange { span, from: prefix.to_vec(), limit });
@@ -283,7 +283,7 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
             let owner = all.upload(&request.upload);
             let mut from = tables::part_key(owner, request.after).to_vec();
             from.push(0);
-            let span = Span { table: tables::PARTS, from: from.clone(), to: tables::behind_all(&tables::owner_key(owner)) };
+            let span = Span { table: tables::PARTS, from: from.clone(), to: tables::prefix_end(&tables::owner_key(owner)) };
             let limit = i64::from(request.limit.min(limits.page_length_max)) + 2;
             all.ranges.push(MissingRange { span, from, limit });
         }

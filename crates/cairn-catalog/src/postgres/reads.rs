@@ -13,7 +13,7 @@ use super::failure::Failure;
 use super::machine::Inner;
 use super::pool::PooledConnection;
 use crate::state::listing::{first_key, object_key, text};
-use crate::state::tables::{behind_all, bucket_key, current_key, read_current_key};
+use crate::state::tables::{bucket_key, current_key, prefix_end, read_current_key};
 use crate::state::{Query, QueryResult};
 use crate::{
     CatalogError, CatalogResult, FoundContent, FoundExtents, FoundVersion, GetVersion, ListEntry, ListObjects, ListedObject, Page,
@@ -104,7 +104,7 @@ async fn list_objects(
     let head = current_key(scope.bucket, scope.prefix.as_bytes());
     let from = first_key(scope, request.after.as_ref()).filter(|_| limit > 0).map(|from| current_key(scope.bucket, &from));
     let head_bytes = head.as_ref();
-    let to = behind_all(&head).unwrap_or_default();
+    let to = prefix_end(&head).unwrap_or_default();
     // One extra row shows whether more follow.
     let row_limit = i32::try_from(limit + 1).unwrap_or(i32::MAX);
     let delimiter = scope.delimiter.as_deref().filter(|delimiter| !delimiter.is_empty()).unwrap_or_default().as_bytes();

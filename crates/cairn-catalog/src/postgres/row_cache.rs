@@ -53,7 +53,7 @@ pub(super) struct MissingRange {
 /// The parts of an upload or manifest.
 fn parts_of(owner: ManifestId) -> Span {
     let prefix = tables::owner_key(owner);
-    Span { table: tables::PARTS, from: prefix.to_vec(), to: tables::behind_all(&prefix) }
+    Span { table: tables::PARTS, from: prefix.to_vec(), to: tables::prefix_end(&prefix) }
 }
 
 /// The rows and ranges to fetch.

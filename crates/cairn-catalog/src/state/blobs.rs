@@ -18,8 +18,8 @@ use super::tables::{
 };
 use super::transaction::Transaction;
 use crate::{
-    AddLocators, AddLocatorsBatch, AddOutcome, CatalogError, CatalogResult, ClearLocators, ClearLocatorsBatch, CondemnedPosition,
-    ConfirmDeletions, IncompletePosition, Limits, MoveLocator, MoveLocatorsBatch, NewBlob, NewContent,
+    AddLocators, AddLocatorsBatch, AddOutcome, CatalogError, CatalogResult, ClearLocators, ClearLocatorsBatch, ConfirmDeletions,
+    IncompletePosition, Limits, MoveLocator, MoveLocatorsBatch, NewBlob, NewContent, PendingDeletionPosition,
 };
 use cairn_types::records::{AbandonedRecord, ManifestId, PartRecord};
 
@@ -63,7 +63,9 @@ pub(super) fn write_blob(
     let indexed = |blob: &BlobRecord| match blob.condemned {
         None => (!blob.indexed_missing.is_empty())
             .then(|| (INCOMPLETE, incomplete_key(IncompletePosition { missing: blob.indexed_missing, blob: id }))),
-        Some(Condemned { due, remaining }) => Some((CONDEMNED, condemned_key(CondemnedPosition { remaining, due, blob: id }))),
+        Some(Condemned { due, remaining }) => {
+            Some((CONDEMNED, condemned_key(PendingDeletionPosition { remaining, due, blob: id })))
+        }
     };
     let old = before.and_then(indexed);
     let mut new = None;

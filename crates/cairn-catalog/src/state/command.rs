@@ -11,12 +11,12 @@ use super::{blobs, directory, listing, migration, notes, queries, sessions, upgr
 use crate::{
     AccessKeyName, AddLocatorsBatch, AddOutcome, AdoptTenant, AdvanceRebuild, AssignedNumbers, BlobPage, CatalogError,
     CatalogResult, ChangeVersion, Changed, ChunkLocation, ClearLocatorsBatch, CloseSilentSessions, CompleteUpload,
-    CondemnedPosition, ConfigureBucket, ConfirmDeletions, CopyPart, CopyVersion, CreateAccessKey, CreateAccount, CreateBucket,
-    CreateTenant, CreateUpload, DeleteBucket, DeleteVersion, DeleteVersions, Deleted, FoundAccessKey, FoundAccount, FoundBlob,
-    FoundBucket, FoundNote, FoundTenant, FoundUpload, FoundUploadPart, FoundVersion, GetVersion, ImportRows, IncompletePosition,
-    LimitTenant, Limits, ListAccessKeys, ListAfter, ListBlobs, ListBuckets, ListIncomplete, ListObjects, ListParts,
-    ListPendingDeletion, ListRows, ListUploads, ListVersions, ManifestPage, ManifestParts, MoveLocatorsBatch, ObjectPage,
-    OpenSession, Page, PutPart, PutVersion, Reap, Reaped, RebuildProgress, ReleaseLease, RestoreBucket, RetireIncarnation,
+    ConfigureBucket, ConfirmDeletions, CopyPart, CopyVersion, CreateAccessKey, CreateAccount, CreateBucket, CreateTenant,
+    CreateUpload, DeleteBucket, DeleteVersion, DeleteVersions, Deleted, FoundAccessKey, FoundAccount, FoundBlob, FoundBucket,
+    FoundNote, FoundTenant, FoundUpload, FoundUploadPart, FoundVersion, GetVersion, ImportRows, IncompletePosition, LimitTenant,
+    Limits, ListAccessKeys, ListAfter, ListBlobs, ListBuckets, ListIncomplete, ListObjects, ListParts, ListPendingDeletion,
+    ListRows, ListUploads, ListVersions, ManifestPage, ManifestParts, MoveLocatorsBatch, ObjectPage, OpenSession, Page,
+    PendingDeletionPosition, PutPart, PutVersion, Reap, Reaped, RebuildProgress, ReleaseLease, RestoreBucket, RetireIncarnation,
     RowPage, SaveNote, SessionView, SetVersioning, SourceVersion, TakeLease, UpdateAccessKey, UploadName, UploadPage,
     UploadState, VersionPage, Written, ZoneView,
 };
@@ -120,7 +120,7 @@ operations! {
     BlobPage(ListBlobs) -> BlobPage<BlobId>;
     IncompleteBlobs(ListIncomplete) -> BlobPage<IncompletePosition>;
     AreReferenced(Vec<ChunkLocation>) -> Vec<bool>;
-    BlobsPendingDeletion(ListPendingDeletion) -> BlobPage<CondemnedPosition>;
+    BlobsPendingDeletion(ListPendingDeletion) -> BlobPage<PendingDeletionPosition>;
     Sessions(()) -> SessionView;
     Leases(()) -> Vec<(String, LeaseRecord)>;
     Note(String) -> Option<FoundNote>;

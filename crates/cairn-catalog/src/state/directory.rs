@@ -10,7 +10,7 @@ use super::bucket_config;
 use super::reader::{StateReader, Table, queue_with_prefix, record, rows_with_prefix};
 use super::tables::{
     ACCESS_KEYS, ACCOUNT_BUCKETS, ACCOUNT_KEYS, ACCOUNTS, BUCKET_NAMES, BUCKETS, CURRENT, Key, NONCURRENT, RETAINED,
-    TENANT_ACCOUNTS, TENANT_NAMES, TENANTS, UPLOADS, USAGE, account_key, behind_all, bucket_key, bucket_name_key, number_value,
+    TENANT_ACCOUNTS, TENANT_NAMES, TENANTS, UPLOADS, USAGE, account_key, bucket_key, bucket_name_key, number_value, prefix_end,
     read_number, read_retained_key, read_upload_key, tenant_key,
 };
 use super::transaction::Transaction;
@@ -59,7 +59,7 @@ fn page<T>(
         Some(after) if after >= prefix => Bound::Excluded(after),
         _ => Bound::Included(prefix),
     };
-    let end = behind_all(prefix);
+    let end = prefix_end(prefix);
     let to = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     let mut entries = Vec::new();
     for row in reader.range(table, from, to) {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cairn_types::records::{InlineId, ManifestId, ZoneSet};
 use cairn_types::{AccountId, BlobId, BucketId, CatalogTime, SessionId, TenantId, ZoneIndex};
 
-use crate::{CatalogError, CatalogResult, CondemnedPosition, IncompletePosition};
+use crate::{CatalogError, CatalogResult, IncompletePosition, PendingDeletionPosition};
 
 /// Builds a row key.
 #[derive(Default)]
@@ -68,7 +68,7 @@ impl Key {
 
 /// The smallest byte string after all that start with `prefix`; `None` if there is none.
 #[must_use]
-pub fn behind_all(prefix: &[u8]) -> Option<Vec<u8>> {
+pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte != 255)?;
     let mut end = prefix.get(..=last)?.to_vec();
     if let Some(byte) = end.last_mut() {
@@ -212,18 +212,18 @@ pub fn read_incomplete_key(row: &[u8]) -> CatalogResult<IncompletePosition> {
 
 /// The key of a row in `CONDEMNED`.
 #[must_use]
-pub fn condemned_key(position: CondemnedPosition) -> Bytes {
+pub fn condemned_key(position: PendingDeletionPosition) -> Bytes {
     Key::of(&[position.remaining.bits()]).then_number(position.due.0).then(&position.blob.encode()).bytes()
 }
 
 /// The inverse of [`condemned_key`].
-pub fn read_condemned_key(row: &[u8]) -> CatalogResult<CondemnedPosition> {
+pub fn read_condemned_key(row: &[u8]) -> CatalogResult<PendingDeletionPosition> {
     let read = || {
         let (bits, rest) = row.split_first()?;
         let mut parts = Parts(rest);
         let due = CatalogTime(parts.number()?);
         let blob = BlobId::decode(parts.rest().try_into().ok()?);
-        Some(CondemnedPosition { remaining: ZoneSet::from_bits(*bits)?, due, blob })
+        Some(PendingDeletionPosition { remaining: ZoneSet::from_bits(*bits)?, due, blob })
     };
     read().ok_or_else(|| invalid_key("blobs pending deletion"))
 }

@@ -14,7 +14,7 @@ use cairn_types::{BucketId, ObjectKey, VersionId};
 use super::directory::bucket_record;
 use super::reader::{RowIterator, StateReader, skip_within};
 use super::tables::{
-    CURRENT, NONCURRENT, UPLOADS, behind_all, current_key, noncurrent_key, read_current_key, read_noncurrent_key,
+    CURRENT, NONCURRENT, UPLOADS, current_key, noncurrent_key, prefix_end, read_current_key, read_noncurrent_key,
     read_upload_key, rows_from_key, rows_of_key, upload_key,
 };
 use super::uploads::{found, read_upload_id};
@@ -55,10 +55,10 @@ pub(crate) fn first_key(scope: &ListScope, after: Option<&ListPosition>) -> Opti
     let from = match after {
         None => return Some(prefix.to_vec()),
         // A common prefix at or before the position is omitted, with all its keys.
-        Some(ListPosition::Prefix(shown)) => behind_all(folder(scope, shown.as_bytes()).unwrap_or(shown.as_bytes()))?,
+        Some(ListPosition::Prefix(shown)) => prefix_end(folder(scope, shown.as_bytes()).unwrap_or(shown.as_bytes()))?,
         Some(ListPosition::Key(key)) => {
             if let Some(folder) = folder(scope, key.as_bytes()) {
-                behind_all(folder)?
+                prefix_end(folder)?
             } else {
                 next_key(key.as_bytes())
             }
@@ -89,7 +89,7 @@ fn page<'a, Row, T>(
             }
             if let Some(folder) = folder(scope, &key) {
                 entries.push(ListEntry::Prefix(text(folder)?));
-                rest = behind_all(folder).map(|end| rows(&end));
+                rest = prefix_end(folder).map(|end| rows(&end));
                 break;
             }
             entries.push(ListEntry::Item(show(&key, row)?));
@@ -193,7 +193,7 @@ fn older_rows<'a>(
         rows.push(Ok((key.to_vec(), VersionRowOfKey { is_latest: true, row })));
     }
     let from = noncurrent_key(bucket, key, sequence);
-    let end = behind_all(&rows_of_key(bucket, key));
+    let end = prefix_end(&rows_of_key(bucket, key));
     let others = reader.range(NONCURRENT, Bound::Excluded(&from), end.as_deref().map_or(Bound::Unbounded, Bound::Excluded));
     let others = map_rows(others, move |key, row| {
         let (_, key, sequence) = read_noncurrent_key(key)?;

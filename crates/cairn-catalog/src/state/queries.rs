@@ -11,15 +11,15 @@ use super::blobs::{blob, inline};
 use super::directory::bucket_record;
 use super::reader::{StateReader, Table, record};
 use super::tables::{
-    BLOBS, CONDEMNED, INCOMPLETE, MANIFESTS, PARTS, behind_all, blob_key, condemned_key, incomplete_key, owner_key, part_key,
+    BLOBS, CONDEMNED, INCOMPLETE, MANIFESTS, PARTS, blob_key, condemned_key, incomplete_key, owner_key, part_key, prefix_end,
     read_blob_key, read_condemned_key, read_incomplete_key, read_part_key,
 };
 use super::uploads::{get as upload, part, read_upload_id};
 use super::versions::{Located, Stored, current, extents_of, locate, newest_noncurrent, not_a_marker, source};
 use crate::{
-    BlobPage, CatalogError, CatalogResult, CondemnedPosition, FoundBlob, FoundContent, FoundExtents, FoundPart, FoundUploadPart,
-    FoundVersion, GetVersion, IncompletePosition, ListBlobs, ListIncomplete, ListParts, ListPendingDeletion, ManifestPage,
-    ManifestPart, ManifestParts, ManifestPosition, Page, SourceVersion,
+    BlobPage, CatalogError, CatalogResult, FoundBlob, FoundContent, FoundExtents, FoundPart, FoundUploadPart, FoundVersion,
+    GetVersion, IncompletePosition, ListBlobs, ListIncomplete, ListParts, ListPendingDeletion, ManifestPage, ManifestPart,
+    ManifestParts, ManifestPosition, Page, PendingDeletionPosition, SourceVersion,
 };
 use cairn_types::records::{ManifestId, PartRecord, ZoneSet};
 
@@ -166,7 +166,7 @@ pub(super) fn list_parts(
     let (_, number) = read_upload_id(request.upload.upload_id);
     let owner = ManifestId(number);
     let from = part_key(owner, request.after);
-    let end = behind_all(&owner_key(owner));
+    let end = prefix_end(&owner_key(owner));
     let limit = request.limit.min(limit_max) as usize;
     let mut entries = Vec::new();
     for row in reader.range(PARTS, Bound::Excluded(&from), end.as_deref().map_or(Bound::Unbounded, Bound::Excluded)) {
@@ -273,10 +273,10 @@ pub(super) fn condemned(
     limit_max: u32,
     now: CatalogTime,
     request: &ListPendingDeletion,
-) -> CatalogResult<BlobPage<CondemnedPosition>> {
+) -> CatalogResult<BlobPage<PendingDeletionPosition>> {
     let limit = request.limit.clamp(1, limit_max) as usize;
     let read = |key: &[u8]| read_condemned_key(key).map(|position| (position.blob, position));
     // The rows are sorted by due time.
-    let due = |position: &CondemnedPosition| position.due <= now;
+    let due = |position: &PendingDeletionPosition| position.due <= now;
     indexed_blobs(reader, CONDEMNED, request.zones, request.from.map(condemned_key).as_deref(), limit, read, due)
 }

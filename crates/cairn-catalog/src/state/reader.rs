@@ -33,7 +33,7 @@ pub fn record<R: Record>(reader: &(impl StateReader + ?Sized), table: Table, key
 
 /// The rows whose keys start with `prefix`, in order.
 pub fn rows_with_prefix<'a>(reader: &'a (impl StateReader + ?Sized), table: Table, prefix: &[u8]) -> RowIterator<'a> {
-    let end = super::tables::behind_all(prefix);
+    let end = super::tables::prefix_end(prefix);
     let to = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     reader.range(table, Bound::Included(prefix), to)
 }
@@ -45,7 +45,7 @@ pub fn queue_with_prefix<'a>(reader: &'a (impl StateReader + ?Sized), table: Tab
 
 /// The rows from `from` on whose keys start with `prefix` ([`StateReader::skip_to`]).
 pub fn skip_within<'a>(reader: &'a (impl StateReader + ?Sized), table: Table, prefix: &[u8], from: &[u8]) -> RowIterator<'a> {
-    let end = super::tables::behind_all(prefix);
+    let end = super::tables::prefix_end(prefix);
     reader.skip_to(table, from, end.as_deref().map_or(Bound::Unbounded, Bound::Excluded))
 }
 

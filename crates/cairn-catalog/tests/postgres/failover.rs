@@ -387,12 +387,12 @@ async fn two_servers_on_the_same_timeline_are_distinguished() {
     witness.elect(Some(one.host()));
     catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     let is_at =
-        |server: &Server| catalog.machine().believed_primary().is_some_and(|primary| primary.endpoint.host == server.host());
+        |server: &Server| catalog.machine().verified_primary().is_some_and(|primary| primary.endpoint.host == server.host());
     assert!(is_at(one) && catalog.machine().verified_timeline() == Some(2));
     // The witness confirms an instance with another start time, which is not this server.
-    let instance = catalog.machine().believed_primary().expect("a server").instance;
+    let instance = catalog.machine().verified_primary().expect("a server").instance;
     witness.restrict_to(Some(ServerInstance { started_us: instance.started_us + 1, ..instance }));
-    until("the end of the lease", async || catalog.machine().believed_primary().is_none()).await;
+    until("the end of the lease", async || catalog.machine().verified_primary().is_none()).await;
     witness.restrict_to(None);
     witness.elect(Some(other.host()));
     until("the other one", async || is_at(other)).await;

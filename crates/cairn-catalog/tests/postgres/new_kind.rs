@@ -13,9 +13,9 @@ use cairn_catalog::{Catalog, Limits, RetireIncarnation};
 use cairn_disk::Environment;
 use cairn_store::administration::Credentials;
 use cairn_store::api::{Bucket, CreateBucket, ObjectOwnership, ObjectStore, StoreError};
-use cairn_store::migration::Move;
+use cairn_store::migration::StoreMigration;
 use cairn_store::secrets::{KeyRing, MasterKey};
-use cairn_store::sharding::{DividedStore, Division};
+use cairn_store::sharding::{Shard, ShardedStore};
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::catalog_conformance::upgrade::{Motto, put_motto};
 use cairn_testkit::sim_environment::SimRandom;
@@ -94,7 +94,7 @@ async fn motto(front: &dyn ObjectStore) -> Option<String> {
 /// Migrates a store, then starts the target as a new process.
 async fn migrate_to(source: Running, target: &Database) -> Running {
     let filling = target.start(StoreConfig { works: false, ..StoreConfig::default() }).await;
-    let migration = Move::new(source.store.clone(), filling.store.clone());
+    let migration = StoreMigration::new(source.store.clone(), filling.store.clone());
     migration.begin("source").await.unwrap();
     migration.end();
     let (_stop, stopped) = tokio::sync::watch::channel(false);
@@ -148,8 +148,8 @@ async fn survives_a_restart_in_an_additional_database() {
             let shard = shard.start(StoreConfig { database: 1, ..StoreConfig::default() }).await;
             first.store.finalize_if_new().await.unwrap();
             first.store.propagate_format(std::slice::from_ref(&shard.store)).await.unwrap();
-            let division = |running: &Running, takes_buckets| Division { store: running.store.clone(), takes_buckets };
-            let front = DividedStore::new(division(&first, false), vec![division(&shard, true)]);
+            let division = |running: &Running, takes_buckets| Shard { store: running.store.clone(), takes_buckets };
+            let front = ShardedStore::new(division(&first, false), vec![division(&shard, true)]);
             if is_new {
                 let bucket = create_bucket(&first.store, &*front).await;
                 assert_eq!((bucket.id.database(), motto(&*front).await), (1, None));

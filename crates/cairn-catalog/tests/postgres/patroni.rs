@@ -178,7 +178,7 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
         assert!(attempt < 240, "the standbys did not join the quorum: {}", logs());
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    let old = catalog.machine().believed_primary().expect("a primary");
+    let old = catalog.machine().verified_primary().expect("a primary");
     let leader = members.iter().find(|member| member.host == old.endpoint.host).expect("its member");
     // While Patroni renews the lock, its remaining time exceeds a heartbeat's lease.
     let remaining = witness.leader_lease_remaining(old.clone()).await.expect("the remaining time");
@@ -205,7 +205,7 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     let ago = answered.elapsed();
     assert!(last < Duration::from_secs(3) + ago, "{last:?} were left {ago:?} ago, but the lock has expired");
     for attempt in 0.. {
-        let verified = catalog.machine().believed_primary();
+        let verified = catalog.machine().verified_primary();
         assert_ne!(verified, Some(old.clone()), "the gateway uses a primary whose lock has expired");
         if verified.is_some() {
             break;

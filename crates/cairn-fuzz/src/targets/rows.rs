@@ -46,7 +46,7 @@ fn keys(input: &[u8]) {
 fn key_seeds() -> Vec<Vec<u8>> {
     let (bucket, blob) = (BucketId(7), BlobId { session: SessionId(3), counter: 9 });
     let (owner, due) = (ManifestId(77), CatalogTime(1_767_225_600_123));
-    let position = cairn_catalog::CondemnedPosition { remaining: ZoneSet::ALL, due, blob };
+    let position = cairn_catalog::PendingDeletionPosition { remaining: ZoneSet::ALL, due, blob };
     let rows = [
         tables::current_key(bucket, b"a/b"),
         tables::noncurrent_key(bucket, b"a\0b\0\0", 5),
@@ -75,7 +75,7 @@ fn order(input: &[u8]) {
         assert!(!row(other, 1).starts_with(&tables::rows_of_key(bucket, one)), "the rows of two keys interleave");
     }
     if other.starts_with(one) {
-        let behind = tables::behind_all(one);
+        let behind = tables::prefix_end(one);
         assert!(behind.is_none_or(|behind| other < behind.as_slice()), "a key sorts after the upper bound of its prefix");
     }
 }

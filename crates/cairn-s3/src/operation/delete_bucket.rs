@@ -10,7 +10,7 @@ use crate::http::response::{self, S3Response};
 pub(super) async fn run(call: &Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let deleted = call.store().delete_bucket(bucket.id).await;
     if matches!(deleted, Ok(()) | Err(StoreError::NoSuchBucket)) {
-        call.store().until_deletions_are_known().await;
+        call.store().wait_for_cache_expiry().await;
     }
     deleted.map_err(|error| match error {
         StoreError::BucketNotEmpty if bucket.versioning != Versioning::Unversioned => S3Error::with_message(

@@ -138,7 +138,7 @@ impl Call<'_> {
         let found = self.allowed_bucket(operation.action(self.query.has("versionId"))).await;
         // A client that retries DeleteBucket treats NoSuchBucket as success, so every gateway must know of the deletion first.
         if operation == Operation::DeleteBucket && found.as_ref().is_err_and(|error| error.code() == &code::NO_SUCH_BUCKET) {
-            self.store().until_deletions_are_known().await;
+            self.store().wait_for_cache_expiry().await;
         }
         let bucket = found?;
         info.bucket = self.shared.metrics.buckets.slot(&bucket);

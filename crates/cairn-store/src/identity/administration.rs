@@ -482,7 +482,7 @@ impl Store {
     }
 
     /// Whether these credentials match an enabled root key.
-    pub async fn opens_everything(&self, credentials: &Credentials) -> AdministrationResult<bool> {
+    pub async fn is_root_key(&self, credentials: &Credentials) -> AdministrationResult<bool> {
         let root = Grant { scope: GrantScope::Store, access: Access::Administer };
         let name = catalog::AccessKeyName { access_key_id: credentials.access_key_id.clone() };
         let found = self.core.query(|catalog| catalog.access_key(name.clone())).await.map_err(query_error)?;

@@ -293,7 +293,7 @@ impl ObjectStore for Store {
         })
     }
 
-    fn until_deletions_are_known(&self) -> BoxFuture<'_, ()> {
+    fn wait_for_cache_expiry(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             if self.core.catalog.is_shared() {
                 tokio::time::sleep(self.core.config.settings.confirmed_for_max).await;

@@ -149,7 +149,7 @@ impl Trash {
             tokio::select! {
                 biased;
                 _ = shutdown.wait_for(|stop| *stop) => return,
-                () = tokio::time::sleep(self.config.look_every) => {}
+                () = tokio::time::sleep(self.config.check_interval) => {}
             }
         }
     }

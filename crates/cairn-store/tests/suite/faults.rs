@@ -188,7 +188,7 @@ async fn requests_dropped_at_any_moment_leave_nothing() {
 #[tokio::test(start_paused = true)]
 async fn what_a_dead_process_left_is_collected() {
     let mut config = quick();
-    config.patience = Duration::from_secs(5);
+    config.request_timeout = Duration::from_secs(5);
     let mut world = World::with(config, crate::common::limits()).await;
     let kept = sample(9 * MIB, 1);
     world.put("kept", &kept).await.unwrap();
@@ -353,7 +353,7 @@ async fn every_gateway_sees_a_recreated_bucket_as_the_new_one() {
         } else {
             world.store.delete_bucket(old).await.unwrap();
         }
-        world.store.until_deletions_are_known().await;
+        world.store.wait_for_cache_expiry().await;
         let new = world.store.create_bucket(new_bucket("bucket", world.account)).await.unwrap().id;
         assert_eq!(other.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap().id, new, "trashed: {is_trashed}");
     }

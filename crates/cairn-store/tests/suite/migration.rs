@@ -12,7 +12,7 @@ use cairn_catalog::state::Command;
 use cairn_catalog::{CatalogError, InMemoryCatalog, OpenSession, RetireIncarnation};
 use cairn_store::administration::Credentials;
 use cairn_store::api::StoreError;
-use cairn_store::migration::{Move, MoveStep, Moved, moved};
+use cairn_store::migration::{MigrationPhase, MigrationState, StoreMigration, moved};
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::catalog_invariants::violations;
@@ -77,7 +77,7 @@ async fn fill(world: &World) {
     world.delete("large/0", None).await;
 }
 
-async fn until(moving: &Move, what: impl Fn(&cairn_store::migration::MoveReport) -> bool) {
+async fn until(moving: &StoreMigration, what: impl Fn(&cairn_store::migration::MigrationReport) -> bool) {
     let end = tokio::time::Instant::now() + Duration::from_secs(3_600);
     while !what(&moving.report()) {
         assert!(tokio::time::Instant::now() < end, "{:?}", moving.report());
@@ -93,9 +93,9 @@ async fn everything_is_migrated_under_load_and_the_source_stays_frozen() {
     let part = world.part(&open_upload, 1, &sample(MIB, 5)).await.unwrap();
     let other = Other::new(&world).await;
     let target = other.start(false);
-    let moving = Move::new(world.store.clone(), target.clone());
+    let moving = StoreMigration::new(world.store.clone(), target.clone());
     moving.begin("here").await.unwrap();
-    assert_eq!(moved(&*other.catalog).await.unwrap(), Moved::Filling);
+    assert_eq!(moved(&*other.catalog).await.unwrap(), MigrationState::Filling);
     let running = tokio::spawn({
         let moving = moving.clone();
         async move { moving.run(never()).await }
@@ -116,12 +116,12 @@ async fn everything_is_migrated_under_load_and_the_source_stays_frozen() {
         }
         tokio::time::sleep(Duration::from_millis(300)).await;
     }
-    until(&moving, |report| report.step == MoveStep::Following).await;
+    until(&moving, |report| report.step == MigrationPhase::Following).await;
     moving.end();
     assert!(running.await.unwrap());
-    assert_eq!(moving.report().step, MoveStep::Done);
-    assert_eq!(moved(&*world.catalog).await.unwrap(), Moved::Away);
-    assert_eq!(moved(&*other.catalog).await.unwrap(), Moved::No);
+    assert_eq!(moving.report().step, MigrationPhase::Done);
+    assert_eq!(moved(&*world.catalog).await.unwrap(), MigrationState::Away);
+    assert_eq!(moved(&*other.catalog).await.unwrap(), MigrationState::No);
 
     // The source rejects writes and still serves reads.
     let refused = world.put("late", &sample(10, 1)).await;
@@ -148,7 +148,7 @@ async fn everything_is_migrated_under_load_and_the_source_stays_frozen() {
     assert!(world.get("large/0").await.is_err());
     assert!(world.get("parts").await.unwrap().len() == 5 * MIB + 9);
     let root = Credentials::existing("root", "a secret of root").unwrap();
-    assert!(world.store.opens_everything(&root).await.unwrap(), "the secret was re-encrypted");
+    assert!(world.store.is_root_key(&root).await.unwrap(), "the secret was re-encrypted");
     world.complete(&open_upload, &[part]).await.unwrap();
     assert!(world.get("open").await.unwrap() == sample(MIB, 5));
     world.put("after", &sample(2 * MIB, 2)).await.unwrap();
@@ -170,7 +170,7 @@ async fn an_interrupted_migration_resumes() {
     let mut copied = 0;
     for seconds in [0.0002, 0.05, 0.4] {
         let target = other.start(false);
-        let moving = Move::new(world.store.clone(), target.clone());
+        let moving = StoreMigration::new(world.store.clone(), target.clone());
         moving.begin("here").await.unwrap();
         let _ = tokio::time::timeout(Duration::from_secs_f64(seconds), moving.run(never())).await;
         copied += moving.report().blobs_copied;
@@ -180,11 +180,11 @@ async fn an_interrupted_migration_resumes() {
     }
     other.zones[1].heal();
     let target = other.start(false);
-    let moving = Move::new(world.store.clone(), target.clone());
+    let moving = StoreMigration::new(world.store.clone(), target.clone());
     moving.begin("here").await.unwrap();
     moving.end();
     assert!(moving.run(never()).await);
-    assert_eq!(moving.report().step, MoveStep::Done, "{:?}", moving.report());
+    assert_eq!(moving.report().step, MigrationPhase::Done, "{:?}", moving.report());
     copied += moving.report().blobs_copied;
     assert!(copied < 40, "{copied}: blobs must not be copied twice");
     let snapshot = other.catalog.machine().snapshot().unwrap();
@@ -194,10 +194,10 @@ async fn an_interrupted_migration_resumes() {
 #[tokio::test(start_paused = true)]
 async fn a_target_that_is_not_empty_is_refused() {
     let (world, another) = (World::new().await, World::new().await);
-    let moving = Move::new(world.store.clone(), another.store.clone());
+    let moving = StoreMigration::new(world.store.clone(), another.store.clone());
     let refused = moving.begin("here").await.unwrap_err().to_string();
     assert!(refused.contains("is not empty"), "{refused}");
-    assert_eq!(moved(&*another.catalog).await.unwrap(), Moved::No);
+    assert_eq!(moved(&*another.catalog).await.unwrap(), MigrationState::No);
 }
 
 /// The response to the cutover's note is lost. Writes must stay frozen until it is known whether the note was stored.
@@ -207,13 +207,13 @@ async fn a_lost_response_at_the_cutover_keeps_the_source_frozen() {
         let world = World::new().await;
         fill(&world).await;
         let other = Other::new(&world).await;
-        let moving = Move::new(world.store.clone(), other.start(false));
+        let moving = StoreMigration::new(world.store.clone(), other.start(false));
         moving.begin("here").await.unwrap();
         let is_last = |command: &Command| matches!(command, Command::SaveNote(note) if note.text.as_ref() == b"moved");
         world.faults.on_commands(fault, 3, is_last);
         moving.end();
         assert!(moving.run(never()).await);
-        assert_eq!(moved(&*world.catalog).await.unwrap(), Moved::Away);
+        assert_eq!(moved(&*world.catalog).await.unwrap(), MigrationState::Away);
         drop(moving);
         assert!(world.put("late", &sample(10, 1)).await.is_err(), "writes stay frozen");
         let session = world.catalog.open_session(OpenSession { gateway: "another".to_owned() }).await;
@@ -228,7 +228,7 @@ async fn the_cutover_is_refused_while_another_gateway_can_write() {
     fill(&world).await;
     let another = world.catalog.open_session(OpenSession { gateway: "another".to_owned() }).await.unwrap();
     let other = Other::new(&world).await;
-    let moving = Move::new(world.store.clone(), other.start(false));
+    let moving = StoreMigration::new(world.store.clone(), other.start(false));
     moving.begin("here").await.unwrap();
     let running = tokio::spawn({
         let moving = moving.clone();
@@ -238,7 +238,7 @@ async fn the_cutover_is_refused_while_another_gateway_can_write() {
     until(&moving, |report| report.problem.as_ref().is_some_and(|problem| problem.contains("another gateway can still write")))
         .await;
     world.put("on", &sample(10, 1)).await.unwrap();
-    assert_eq!(moved(&*world.catalog).await.unwrap(), Moved::No);
+    assert_eq!(moved(&*world.catalog).await.unwrap(), MigrationState::No);
     world.catalog.close_session(another).await.unwrap();
     moving.end();
     assert!(running.await.unwrap());
@@ -249,7 +249,7 @@ async fn the_cutover_is_refused_while_another_gateway_can_write() {
 async fn a_cutover_that_fails_early_leaves_nothing_behind() {
     let world = World::new().await;
     let other = Other::new(&world).await;
-    let moving = Move::new(world.store.clone(), other.start(false));
+    let moving = StoreMigration::new(world.store.clone(), other.start(false));
     moving.begin("here").await.unwrap();
     let is_first = |command: &Command| matches!(command, Command::SaveNote(note) if note.text.starts_with(b"ending"));
     world.faults.on_commands(CatalogFault::UnknownDone, 1, is_first);
@@ -259,7 +259,7 @@ async fn a_cutover_that_fails_early_leaves_nothing_behind() {
         async move { moving.run(never()).await }
     });
     until(&moving, |report| report.problem.is_some()).await;
-    until(&moving, |report| report.step == MoveStep::Following).await;
+    until(&moving, |report| report.step == MigrationPhase::Following).await;
     assert!(world.catalog.open_session(OpenSession { gateway: "another".to_owned() }).await.is_ok());
     running.abort();
 }

@@ -12,7 +12,7 @@ use cairn_store::api::{
     ObjectOwnership, ObjectStore, PutObject, SourceVersion, StorageClass, StoreError, StoreResult, UploadName, Versioning,
     WriteCondition,
 };
-use cairn_store::sharding::{DividedStore, Division, Tidied};
+use cairn_store::sharding::{Reconciled, Shard, ShardedStore};
 use cairn_store::{Store, StoreConfig};
 use cairn_testkit::faulty_zone::FaultyZone;
 use cairn_types::{Incarnation, ObjectMetadata, TenantId, ZoneIndex};
@@ -27,7 +27,7 @@ struct Two {
     catalog: Arc<InMemoryCatalog>,
     faults: Arc<Faults>,
     second: Arc<Store>,
-    front: Arc<DividedStore>,
+    front: Arc<ShardedStore>,
 }
 
 impl Two {
@@ -42,8 +42,8 @@ impl Two {
         let faults = Arc::new(Faults::default());
         let config = StoreConfig { database: 1, ..quick() };
         let second = start(&catalog, &faults, &zones, &first.random, &config);
-        let division = |store: &Arc<Store>, takes_buckets| Division { store: store.clone(), takes_buckets };
-        let front = DividedStore::new(division(&first.store, false), vec![division(&second, true)]);
+        let division = |store: &Arc<Store>, takes_buckets| Shard { store: store.clone(), takes_buckets };
+        let front = ShardedStore::new(division(&first.store, false), vec![division(&second, true)]);
         Self { first, catalog, faults, second, front }
     }
 
@@ -198,7 +198,7 @@ async fn a_bucket_exists_only_with_its_name() {
     two.put(&far, "a", &sample(10, 3)).await.unwrap();
     assert_eq!(two.create("far").await, Err(StoreError::BucketExists { owner: two.first.account }));
     // Empty buckets without names are left alone.
-    assert_eq!(two.front.tidy().await.unwrap(), Tidied::default());
+    assert_eq!(two.front.reconcile().await.unwrap(), Reconciled::default());
     assert_eq!(two.listed().await, ["bucket", "far"]);
 }
 
@@ -223,10 +223,10 @@ async fn a_name_whose_bucket_was_removed_is_free() {
     two.faults.may_lack.store(true, Ordering::SeqCst);
     assert!(matches!(two.create("three").await, Err(StoreError::Unavailable(_))));
     assert!(matches!(two.front.bucket(TenantId::DEFAULT, "three").await, Err(StoreError::Unavailable(_))));
-    assert_eq!(two.front.tidy().await.unwrap(), Tidied::default());
+    assert_eq!(two.front.reconcile().await.unwrap(), Reconciled::default());
     assert_eq!(two.listed().await, ["bucket", "one", "three"]);
     two.faults.may_lack.store(false, Ordering::SeqCst);
-    assert_eq!(two.front.tidy().await.unwrap(), Tidied { freed: 1, ..Tidied::default() });
+    assert_eq!(two.front.reconcile().await.unwrap(), Reconciled { freed: 1, ..Reconciled::default() });
     assert_eq!(two.listed().await, ["bucket", "one"]);
 }
 
@@ -243,11 +243,11 @@ async fn names_that_the_first_database_has_lost_are_restored() {
         two.first.store.delete_bucket(bucket.id).await.unwrap();
     }
     let other = two.create("taken").await.unwrap();
-    assert_eq!(two.front.tidy().await.unwrap(), Tidied { freed: 0, named: 1, nameless: 1 });
+    assert_eq!(two.front.reconcile().await.unwrap(), Reconciled { freed: 0, named: 1, nameless: 1 });
     assert_eq!(two.listed().await, ["bucket", "full", "taken"]);
     // An empty bucket may never have had a name, unless the first database is known to have lost commits.
     two.first.faults.may_lack.store(true, Ordering::SeqCst);
-    assert_eq!(two.front.tidy().await.unwrap(), Tidied { freed: 0, named: 1, nameless: 1 });
+    assert_eq!(two.front.reconcile().await.unwrap(), Reconciled { freed: 0, named: 1, nameless: 1 });
     assert_eq!(two.listed().await, ["bucket", "empty", "full", "taken"]);
     let found = two.find("full").await.unwrap();
     assert_eq!(two.get(&found, "a").await.unwrap(), bytes);
@@ -274,7 +274,7 @@ async fn an_offline_database_affects_only_its_own_buckets() {
 async fn a_gateway_reports_a_missing_database() {
     let two = Two::new().await;
     let far = two.create("far").await.unwrap();
-    let older = DividedStore::new(Division { store: two.first.store.clone(), takes_buckets: true }, Vec::new());
+    let older = ShardedStore::new(Shard { store: two.first.store.clone(), takes_buckets: true }, Vec::new());
     assert!(matches!(older.bucket(TenantId::DEFAULT, "far").await, Err(StoreError::Unavailable(_))));
     assert!(matches!(older.delete_bucket(far.id).await, Err(StoreError::Unavailable(_))));
     assert_eq!(older.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap().id, two.first.bucket.id);

@@ -35,7 +35,7 @@ async fn retain(world: &World, bucket: BucketId, name: &str, duration: Duration)
 /// Advances catalog time, which follows the wall clock here, and lets the store check its trash.
 async fn pass(world: &World, duration: Duration) {
     world.clock.jump_wall(i64::try_from(duration.as_secs()).unwrap());
-    tokio::time::sleep(world.config.trash.look_every * 2).await;
+    tokio::time::sleep(world.config.trash.check_interval * 2).await;
 }
 
 async fn exists(world: &World, bucket: BucketId) -> bool {

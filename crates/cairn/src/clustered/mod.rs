@@ -50,7 +50,7 @@ pub struct Engines {
     /// How long requests wait for a primary.
     pub primary_wait: Duration,
     /// For the first database: the engines of the additional ones, in the order of their numbers.
-    pub further: Vec<Self>,
+    pub additional: Vec<Self>,
     /// Set once the store is open. From then on one gateway renews the seals for all.
     serving: watch::Sender<Option<Arc<Store>>>,
     stop: watch::Sender<bool>,
@@ -61,9 +61,9 @@ impl Engines {
     /// Opens the store in these databases, or creates it. Waits, with warnings, while a database is unavailable, and fails on
     /// errors that waiting cannot fix.
     pub async fn open(environment: &Environment, settings: ClusteredSettings) -> Result<Self, ServeError> {
-        let (database, further) = (settings.database.clone(), settings.further.clone());
+        let (database, additional) = (settings.database.clone(), settings.additional.clone());
         let mut first = Self::open_one(environment, &settings, database, None, &[]).await?;
-        if let Err(error) = first.open_additional(environment, &settings, further).await {
+        if let Err(error) = first.open_additional(environment, &settings, additional).await {
             first.close().await;
             return Err(error);
         }
@@ -88,11 +88,11 @@ impl Engines {
         for (number, database) in (1..).zip(databases) {
             let mut known = vec![self.store];
             known.extend(listed.iter().copied());
-            known.extend(self.further.iter().map(|further| further.store));
+            known.extend(self.additional.iter().map(|additional| additional.store));
             let member = Member { listed_store: listed.get(number - 1).copied(), number, first: self };
             let opened = Self::open_one(environment, settings, database, Some(member), &known).await?;
             let joined = membership::join((&*self.catalog, self.store), number, (&*opened.catalog, opened.store)).await;
-            self.further.push(opened);
+            self.additional.push(opened);
             joined?;
         }
         Ok(())
@@ -156,7 +156,18 @@ impl Engines {
             })
             .collect();
         supervisors.push(following);
-        Ok(Self { catalog, store, slots, states, takes_buckets, primary_wait, further: Vec::new(), serving, stop, supervisors })
+        Ok(Self {
+            catalog,
+            store,
+            slots,
+            states,
+            takes_buckets,
+            primary_wait,
+            additional: Vec::new(),
+            serving,
+            stop,
+            supervisors,
+        })
     }
 
     /// The zones, as the replication layer takes them.
@@ -171,7 +182,7 @@ impl Engines {
 
     /// Releases the clusters. This writes nothing.
     pub async fn close(mut self) {
-        let mut all = std::mem::take(&mut self.further);
+        let mut all = std::mem::take(&mut self.additional);
         all.push(self);
         for engines in &all {
             engines.serving.send_replace(None);

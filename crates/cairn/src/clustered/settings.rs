@@ -48,7 +48,7 @@ pub struct ClusteredSettings {
     /// The first catalog database.
     pub database: Database,
     /// The additional databases, in the order of their numbers.
-    pub further: Vec<Database>,
+    pub additional: Vec<Database>,
     /// The catalog's limits.
     pub limits: Limits,
     /// The zones, in index order.
@@ -77,7 +77,11 @@ impl ClusteredSettings {
                 postgres: postgres(connection, &options.postgresql)?,
                 takes_buckets: options.postgresql.new_buckets,
             },
-            further: options.file_databases.iter().map(|of_it| further(of_it, &options.postgresql)).collect::<Result<_, _>>()?,
+            additional: options
+                .file_databases
+                .iter()
+                .map(|of_it| additional(of_it, &options.postgresql))
+                .collect::<Result<_, _>>()?,
             limits,
             zones,
             keys: KeyRing::new(master_key(key_file)?),
@@ -114,7 +118,7 @@ fn master_key(file: &Path) -> Result<MasterKey, ServeError> {
 }
 
 /// An additional database inherits every setting that it omits from the first one.
-fn further(database: &DatabaseSettings, first: &PostgresqlOptions) -> Result<Database, ServeError> {
+fn additional(database: &DatabaseSettings, first: &PostgresqlOptions) -> Result<Database, ServeError> {
     let DatabaseSettings {
         connection,
         password_file,

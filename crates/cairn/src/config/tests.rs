@@ -281,8 +281,8 @@ fn the_primary_wait_sets_the_deadlines_of_every_database_and_of_the_store() {
         let store = crate::foundation::clustered_store_config(options.postgresql.primary_wait);
         let waits = [
             settings.database.postgres.wait_max,
-            settings.further[0].postgres.wait_max,
-            store.patience,
+            settings.additional[0].postgres.wait_max,
+            store.request_timeout,
             store.session.silence_max,
         ];
         assert_eq!((waits, store.session_silence_max.as_secs()), ([Duration::from_secs(seconds); 4], closed_after));

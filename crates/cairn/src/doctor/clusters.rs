@@ -30,8 +30,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Runs all checks of a clustered store.
 pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec<Finding> {
     let mut findings = database(&settings.database.postgres).await;
-    for further in &settings.further {
-        findings.extend(database(&further.postgres).await);
+    for additional in &settings.additional {
+        findings.extend(database(&additional.postgres).await);
     }
     // All three zones use one test store, so a second zone on the same cluster finds the first one's collection.
     let mut id = [0; 16];

@@ -271,7 +271,7 @@ fn zones(text: &mut Exposition, open: &Database, status: &api::StoreStatus, stor
 fn catalog(text: &mut Exposition, open: &Database) {
     let has_primary = open.databases().all(|database| match &database.below.form {
         Mode::Directories(_) => true,
-        Mode::Clusters { catalog, .. } => catalog.machine().believed_primary().is_some(),
+        Mode::Clusters { catalog, .. } => catalog.machine().verified_primary().is_some(),
     });
     text.single(&CATALOG_PRIMARY, u8::from(has_primary));
     let Some(log) = open.below.log() else { return };

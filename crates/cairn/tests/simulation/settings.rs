@@ -84,7 +84,7 @@ const GARBAGE_GRACE: Duration = Duration::from_secs(15);
 
 pub fn store() -> StoreConfig {
     let mut config = StoreConfig {
-        patience: Duration::from_secs(5),
+        request_timeout: Duration::from_secs(5),
         catalog_deadline: Duration::from_secs(4),
         session_silence_max: Duration::from_secs(8),
         manifest_page: 2,
