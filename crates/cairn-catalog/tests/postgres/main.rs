@@ -7,7 +7,6 @@ mod failover;
 mod fence;
 mod gateways;
 mod inspect;
-mod new_kind;
 mod patroni;
 mod plans;
 mod proxy;

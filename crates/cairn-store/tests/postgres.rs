@@ -1,5 +1,9 @@
 //! A kind of bucket configuration that only tests register survives restarts, sharding and migration, on both backends.
 
+#[path = "../../cairn-catalog/tests/postgres/server.rs"]
+#[allow(dead_code, reason = "shared with the catalog's tests")]
+mod server;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +12,7 @@ use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions}
 use cairn_catalog::embedded::log::replicated::{Replicated, Settings, ZoneLocation};
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
-use cairn_catalog::postgres::{PostgresSettings, migrate};
+use cairn_catalog::postgres::{PostgresCatalog, PostgresMachine, PostgresSettings, migrate};
 use cairn_catalog::{Catalog, Limits, RetireIncarnation};
 use cairn_disk::Environment;
 use cairn_store::administration::Credentials;
@@ -23,7 +27,6 @@ use cairn_types::{Incarnation, StoreFormat, TenantId, ZoneIndex};
 use cairn_zone::Zone;
 use cairn_zone::memory::MemoryZone;
 
-use crate::gateways::gateway;
 use crate::server::server;
 
 enum Database {
@@ -54,7 +57,9 @@ impl Database {
             }
             Self::Postgres(settings) => {
                 migrate(settings).await.unwrap();
-                let catalog: Arc<dyn Catalog> = gateway(PostgresSettings::clone(settings));
+                let machine =
+                    PostgresMachine::new(PostgresSettings::clone(settings), Limits::default(), environment.clock.clone());
+                let catalog: Arc<dyn Catalog> = Arc::new(PostgresCatalog::new(machine));
                 for zone in ZoneIndex::ALL {
                     let first = RetireIncarnation { zone, incarnation: Incarnation(1), spares_last_copies: false };
                     catalog.retire_incarnation(first).await.unwrap();
