@@ -156,6 +156,14 @@ impl SettingsCache {
         if let Some(confirmed) = self.confirmed_within(self.config.refresh_after) {
             return Ok(confirmed);
         }
+        // One deadline covers the queue and the query. The margin lets the catalog's own error reach the first request.
+        let timeout = core.config.request_timeout + core.config.retry_pause_max;
+        let refreshed = tokio::time::timeout(timeout, self.refresh(core)).await;
+        refreshed.unwrap_or_else(|_| Err(StoreError::Unavailable("the catalog did not confirm settings in time".to_owned())))
+    }
+
+    /// Confirms the epoch with the catalog. One request at a time does this, and the others use its result.
+    async fn refresh(&self, core: &Core) -> StoreResult<Confirmed> {
         let _refreshing = match self.refreshing.try_lock() {
             Ok(guard) => guard,
             Err(_) => match self.confirmed_within(self.config.confirmed_for_max) {

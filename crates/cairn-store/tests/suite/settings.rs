@@ -186,3 +186,15 @@ async fn tenants_and_accounts_are_administered() {
     assert_eq!(store.list_tenants(None, 10).await.unwrap().entries.len(), 1);
     assert_eq!(store.usage(world.bucket.id).await.unwrap().objects, 0);
 }
+
+/// R3: requests queue for one confirmation. During an outage each must fail by its own deadline, not by the sum of those before it.
+#[tokio::test(start_paused = true)]
+async fn queued_requests_fail_within_one_timeout_while_the_catalog_is_offline() {
+    let world = World::new().await;
+    world.faults.on_all(crate::common::faulty_catalog::Fault::Offline);
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let began = tokio::time::Instant::now();
+    let results = futures::future::join_all((0..10).map(|_| world.store.access_key("root"))).await;
+    assert!(results.iter().all(|result| matches!(result, Err(StoreError::Unavailable(_)))), "{results:?}");
+    assert!(began.elapsed() <= world.config.request_timeout + Duration::from_secs(1), "{:?}", began.elapsed());
+}
