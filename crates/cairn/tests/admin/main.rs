@@ -448,7 +448,7 @@ async fn requests_to_the_api_are_bounded_and_checked() {
         ("{", "invalid request body"),
         (r#"{"name":"a","name":"b"}"#, "duplicate"),
         (r#"{"name":"a","quota":1}"#, "unknown field"),
-        (r#"{"name":"A"}"#, "a tenant's name"),
+        (r#"{"name":"A"}"#, "a tenant name must have"),
     ] {
         let (status, response) = post("/v1/tenants", body);
         assert!(
