@@ -31,7 +31,13 @@ async fn send(client: Client, request: Request<Body>) -> Result<Response<Body>, 
     let is_watch = uri.query().is_some_and(|query| query.split('&').any(|parameter| parameter == "watch=true"));
     let exchange = async {
         let (parts, body) = client.send(request).await?.into_parts();
-        let body = if is_watch { body } else { body.collect_bytes().await?.into() };
+        let body = match (is_watch, parts.status.is_success()) {
+            (true, true) => body,
+            // kube parses each line of a watch as an event and backs off after each one that fails. A pretty-printed error
+            // would stall the watch for minutes.
+            (true, false) => body.collect_bytes().await?.into_iter().filter(|byte| *byte != b'\n').collect::<Vec<_>>().into(),
+            (false, _) => body.collect_bytes().await?.into(),
+        };
         Ok(Response::from_parts(parts, body))
     };
     let timed_out = |_| format!("{method} {} timed out after {} s", uri.path(), REQUEST_TIMEOUT.as_secs());
@@ -85,6 +91,18 @@ mod tests {
             let error = timeout(REQUEST_TIMEOUT * 2, secrets.get(name)).await.expect("the request hangs").unwrap_err();
             assert!(error.to_string().contains(&format!("GET /api/v1/namespaces/shop/secrets/{name} timed out")), "{error}");
         }
+    }
+
+    #[tokio::test]
+    async fn refused_watch_is_a_single_error() {
+        let server = tower::service_fn(|_: Request<Body>| async {
+            let status =
+                serde_json::json!({ "kind": "Status", "status": "Failure", "message": "no", "reason": "Forbidden", "code": 403 });
+            Response::builder().status(403).body(Body::from(serde_json::to_vec_pretty(&status).unwrap()))
+        });
+        let secrets: Api<Secret> = Api::default_namespaced(with_timeouts(Client::new(server, "shop")));
+        let events: Vec<_> = secrets.watch(&kube::api::WatchParams::default(), "1").await.unwrap().collect().await;
+        assert!(matches!(&events[..], [Err(kube::Error::Api(status))] if status.code == 403), "{events:?}");
     }
 
     #[tokio::test(start_paused = true)]
