@@ -1,4 +1,4 @@
-//! What the admin server needs from the storage engines. The binary implements the traits.
+//! What the admin server needs from the storage engines. The binary implements the traits for a migration's destination.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,6 +10,8 @@ use cairn_catalog::embedded::log::replicated::Replicated;
 use cairn_catalog::embedded::log::supervisor;
 use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_catalog::postgres::PostgresCatalog;
+use cairn_engines::clustered::{ClusterState, Phase};
+use cairn_engines::embedded::ZoneSlot;
 use cairn_store::Store;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{StoreId, ZoneIndex};
@@ -24,6 +26,12 @@ pub trait ZoneHandle: Zone {
     fn retired_directories(&self) -> Vec<String>;
 }
 
+impl ZoneHandle for ZoneSlot {
+    fn retired_directories(&self) -> Vec<String> {
+        self.kept_aside()
+    }
+}
+
 /// A zone's SeaweedFS cluster, as of its last health check.
 pub trait Cluster: Send + Sync {
     /// One of `Opening`, `Serving`, `Unreachable` and `Unproven`.
@@ -36,6 +44,33 @@ pub trait Cluster: Send + Sync {
     fn missing_volumes(&self) -> BTreeSet<u32>;
     /// Declares missing volumes permanently lost. Fails for any other volume.
     fn abandon_volumes<'a>(&'a self, volumes: &'a BTreeSet<u32>) -> BoxFuture<'a, Result<(), String>>;
+}
+
+impl Cluster for ClusterState {
+    fn phase(&self) -> api::ZonePhase {
+        match ClusterState::phase(self) {
+            Phase::Opening => api::ZonePhase::Opening,
+            Phase::Serving => api::ZonePhase::Serving,
+            Phase::Unreachable(reason) => api::ZonePhase::Unreachable { reason },
+            Phase::Unproven(reason) => api::ZonePhase::Unproven { reason },
+        }
+    }
+
+    fn phase_duration(&self) -> Duration {
+        self.lasts()
+    }
+
+    fn notices(&self) -> Vec<String> {
+        ClusterState::notices(self)
+    }
+
+    fn missing_volumes(&self) -> BTreeSet<u32> {
+        self.missing()
+    }
+
+    fn abandon_volumes<'a>(&'a self, volumes: &'a BTreeSet<u32>) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(self.give_up(volumes))
+    }
 }
 
 /// Reads and validates the configuration file of a migration's destination store. Opens nothing.

@@ -10,11 +10,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn::embedded::{EngineSettings, Engines};
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_catalog::prelude::*;
 use cairn_catalog::{CloseSilentSessions, NewContent, OpenSession, PutVersion, VersionAttributes, WriteCondition};
 use cairn_disk::Environment;
+use cairn_engines::embedded::{EngineSettings, Engines};
 use cairn_store::administration::Credentials;
 use cairn_store::api::{CreateBucket, ObjectOwnership, ObjectStore, Versioning};
 use cairn_store::{Store, StoreConfig, StoreParts};
@@ -116,7 +116,7 @@ async fn put_objects(environment: &Environment, engines: &Engines, command: &Com
 /// Creates the bucket and its owner, the root account, as a gateway would.
 async fn bucket(environment: &Environment, engines: &Engines, command: &CommandLine) -> Result<BucketId, String> {
     let name = command.bucket.as_str();
-    let keys = cairn::master_key::load_or_make(environment, engines).await.map_err(to_message)?;
+    let keys = cairn_engines::master_key::load_or_make(environment, engines).await.map_err(to_message)?;
     let store = Store::start(StoreParts {
         catalog: engines.catalog.clone(),
         zones: engines.zones(),

@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::{Disk, LockGuard, RealDisk};
+use cairn_engines::ServeError;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ZoneIndex, ZoneName};
 
 use crate::cli::{DEFAULT_ZONES, ServeOptions};
 use crate::config::ZoneSettings;
-use crate::serve::ServeError;
 
 /// The locked data directory of this process.
 pub struct DataDirectory {

@@ -10,6 +10,10 @@ use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_catalog::embedded::machine::ReadSettings;
 use cairn_catalog::{Catalog, Limits};
 use cairn_disk::Environment;
+use cairn_engines::ServeError;
+use cairn_engines::clustered::settings::ClusteredSettings;
+use cairn_engines::embedded::EngineSettings;
+use cairn_engines::{clustered, embedded, master_key};
 use cairn_store::secrets::KeyRing;
 use cairn_store::{Store, StoreConfig};
 use cairn_types::ZoneName;
@@ -18,10 +22,7 @@ use cairn_zone::Zone;
 
 use crate::admin::{clustered_backend, embedded_backend};
 use crate::cli::ServeOptions;
-use crate::clustered::settings::ClusteredSettings;
-use crate::embedded::EngineSettings;
-use crate::serve::ServeError;
-use crate::{clustered, data_directory, embedded, master_key, memory};
+use crate::{clustered_options, data_directory, memory};
 
 /// The disk space that an empty zone needs, mostly for preallocated log files.
 const NEW_ZONE_BYTES: u64 = 100 << 20;
@@ -44,7 +45,7 @@ impl Foundation {
     /// Derives the settings from the options and the data directory.
     pub fn of(data: &Path, options: &ServeOptions) -> Result<Self, ServeError> {
         let limits = Limits { garbage_grace: options.garbage_grace_period, ..Limits::default() };
-        if let Some(settings) = ClusteredSettings::of(options, limits.clone())? {
+        if let Some(settings) = clustered_options::settings(options, limits.clone())? {
             return Ok(Self::Clusters(Box::new(settings)));
         }
         let reads = ReadSettings {

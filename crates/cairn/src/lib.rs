@@ -1,29 +1,26 @@
 //! The `cairn` binary as a library: option parsing, wiring, telemetry and shutdown.
 //!
-//! The binary only calls [`run`]. [`embedded`] and [`master_key`] work on any [`Environment`](cairn_disk::Environment), so that
-//! tests can run a whole store on a simulated machine.
+//! The binary only calls [`run`].
 
 mod access_log;
 mod admin;
 mod banner;
 mod cli;
-pub mod clustered;
+mod clustered_options;
 mod config;
 mod data_directory;
 mod databases;
 mod doctor;
-pub mod embedded;
 mod foundation;
 pub mod fuzz;
 mod limits;
 mod logging;
-pub mod master_key;
 mod memory;
 mod metrics;
 mod open_files;
 mod operator;
 mod root_key;
-pub mod serve;
+mod serve;
 mod tls;
 
 use std::process::ExitCode;

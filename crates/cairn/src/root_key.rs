@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 use cairn_config::file::{Cause, FileError, read_text};
 use cairn_config::variable;
 use cairn_disk::Random;
+use cairn_engines::ServeError;
 use cairn_store::administration::Credentials;
-
-use crate::serve::ServeError;
 
 const ID_VARIABLE: &str = "CAIRN_ROOT_ACCESS_KEY_ID";
 pub const SECRET_VARIABLE: &str = "CAIRN_ROOT_SECRET_ACCESS_KEY";

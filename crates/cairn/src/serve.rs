@@ -9,6 +9,7 @@ use bytes::Bytes;
 use cairn_admin_server::{Admin, Listeners};
 use cairn_catalog::{Catalog, SaveNote};
 use cairn_disk::Environment;
+use cairn_engines::ServeError;
 use cairn_s3::{Config, GrantAuthorizer, Limits, S3Service, Server};
 use cairn_store::administration::AdministrationError;
 use cairn_store::migration::{self, MigrationState};
@@ -32,11 +33,6 @@ use crate::metrics::Metrics;
 use crate::open_files;
 use crate::root_key::{self, RootKey};
 use crate::tls::{Certificates, Files, Purpose, Tls};
-
-/// Why the gateway failed to start or had to stop. The message gives the cause, the state of the data and the next step.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct ServeError(pub String);
 
 /// How many seconds a gateway waits for the root key that another gateway is creating.
 const ROOT_KEY_WAIT_SECONDS: u32 = 30;

@@ -9,7 +9,7 @@ const LAYERS: &[&[&str]] = &[
     &["cairn-zone", "cairn-catalog"],
     &["cairn-replica"],
     &["cairn-store"],
-    &["cairn-s3"],
+    &["cairn-s3", "cairn-engines"],
     &["cairn-operator", "cairn-admin-server"],
     &["cairn"],
 ];

@@ -1,20 +1,16 @@
 //! Implements the admin server's backend traits for this binary's engines.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
-use cairn_admin_api::ZonePhase;
-use cairn_admin_server::{Backend, Cluster, Destination, DestinationEngines, Mode, ZoneHandle};
+use cairn_admin_server::{Backend, Destination, DestinationEngines, Mode};
 use cairn_catalog::Catalog;
 use cairn_disk::Environment;
+use cairn_engines::{clustered, embedded};
 use cairn_store::{Store, StoreParts};
 use futures::future::BoxFuture;
 
-use crate::clustered::{self, ClusterState, Phase};
 use crate::data_directory::DataDirectory;
-use crate::embedded::{self, ZoneSlot};
 use crate::foundation::{Engines, Foundation};
 
 /// The admin server's view of an embedded store.
@@ -27,39 +23,6 @@ pub fn clustered_backend(engines: &clustered::Engines) -> Backend {
     let states = engines.states.clone().map(|state| state as _);
     let form = Mode::Clusters { store: engines.store, catalog: engines.catalog.clone(), states };
     Backend { slots: engines.slots.clone().map(|slot| slot as _), form }
-}
-
-impl ZoneHandle for ZoneSlot {
-    fn retired_directories(&self) -> Vec<String> {
-        self.kept_aside()
-    }
-}
-
-impl Cluster for ClusterState {
-    fn phase(&self) -> ZonePhase {
-        match ClusterState::phase(self) {
-            Phase::Opening => ZonePhase::Opening,
-            Phase::Serving => ZonePhase::Serving,
-            Phase::Unreachable(reason) => ZonePhase::Unreachable { reason },
-            Phase::Unproven(reason) => ZonePhase::Unproven { reason },
-        }
-    }
-
-    fn phase_duration(&self) -> Duration {
-        self.lasts()
-    }
-
-    fn notices(&self) -> Vec<String> {
-        ClusterState::notices(self)
-    }
-
-    fn missing_volumes(&self) -> BTreeSet<u32> {
-        self.missing()
-    }
-
-    fn abandon_volumes<'a>(&'a self, volumes: &'a BTreeSet<u32>) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(self.give_up(volumes))
-    }
 }
 
 /// Reads the configuration file of a migration's destination store.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use cairn_admin_api::tokens::HOW_TO_MAKE;
 use cairn_admin_server::network::{Settings, TokenSource, Tokens};
+use cairn_engines::ServeError;
 
 use crate::cli::ServeOptions;
-use crate::serve::ServeError;
 use crate::tls::{Certificates, Files, Purpose};
 
 /// Holds the tokens, as an alternative to a token file.

@@ -3,7 +3,6 @@ use std::time::Duration;
 use super::reference::PAGE;
 use super::renamed::RENAMED;
 use super::*;
-use crate::clustered::settings::ClusteredSettings;
 
 const OPERATOR: &str = "operator --admin-endpoint https://a.invalid --s3-endpoint https://s.invalid";
 
@@ -277,7 +276,7 @@ fn the_primary_wait_sets_the_deadlines_of_every_database_and_of_the_store() {
     ] {
         let file = format!("[postgresql]\nconnection = \"host=a\"\n{wait}\n[[{list}]]\nconnection = \"host=b\"\n{zones}");
         let options = serve("", &[("CAIRN_MASTER_KEY_FILE", key.path().to_str().unwrap())], file).unwrap();
-        let settings = ClusteredSettings::of(&options, cairn_catalog::Limits::default()).unwrap().unwrap();
+        let settings = crate::clustered_options::settings(&options, cairn_catalog::Limits::default()).unwrap().unwrap();
         let store = crate::foundation::clustered_store_config(options.postgresql.primary_wait);
         let waits = [
             settings.database.postgres.wait_max,

@@ -9,6 +9,7 @@ use cairn_admin_client::Client;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::{self, IDENTITY_FORMAT, Inspection};
+use cairn_engines::embedded::space::DELETION_RESERVE_BYTES;
 use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
 use tokio_rustls::rustls::pki_types::CertificateDer;
@@ -16,7 +17,6 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 
 use super::{Finding, certificate, clusters, disk};
 use crate::cli::ServeOptions;
-use crate::embedded::space::DELETION_RESERVE_BYTES;
 use crate::foundation::Foundation;
 use crate::tls::{Certificates, Files, Purpose};
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_catalog::postgres::{PostgresSettings, Replication, inspect};
 use cairn_disk::Environment;
+use cairn_engines::clustered::settings::{ClusteredSettings, ClusteredZone};
 use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, StoreId, ZoneIndex};
 use cairn_zone::seaweedfs::memory::ClusterRecordStore;
 use cairn_zone::seaweedfs::{Opening, SeaweedZone, Settings};
@@ -14,7 +15,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Finding, headroom};
-use crate::clustered::settings::{ClusteredSettings, ClusteredZone};
 
 /// Size of the test chunk.
 const TEST_CHUNK_BYTES: usize = 64 * 1024;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use cairn_admin_client::Client;
 use cairn_admin_client::endpoint::{Endpoint as AdminEndpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_config::value::{choice, duration_in, listen_address};
+use cairn_engines::ServeError;
 use cairn_operator::{ApiGroup, Endpoint, Failpoint, Metrics, OperatorError, Settings, definition};
 use clap::Args;
 use tokio::sync::watch;
@@ -19,7 +20,7 @@ use self::gateway::GatewayClient;
 use crate::cli::days;
 use crate::config::Sources;
 use crate::logging::LogFormat;
-use crate::serve::{ServeError, bind};
+use crate::serve::bind;
 
 /// The options of `cairn operator`.
 #[derive(Debug, Clone, Args)]

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn::embedded::{EngineSettings, Supervision};
 use cairn_catalog::Limits;
 use cairn_catalog::embedded::log::applier::ApplierSettings;
 use cairn_catalog::embedded::log::replicated::{Settings, ZoneLocation};
@@ -12,6 +11,7 @@ use cairn_catalog::embedded::log::sequencer::SequencerSettings;
 use cairn_catalog::embedded::log::supervisor::SupervisorSettings;
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_catalog::embedded::machine::ReadSettings;
+use cairn_engines::embedded::{EngineSettings, Supervision};
 use cairn_store::StoreConfig;
 use cairn_testkit::sim_engine::SimEngine;
 

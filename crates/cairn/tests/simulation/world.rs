@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn::embedded::Engines;
 use cairn_disk::{Clock, Environment};
+use cairn_engines::embedded::Engines;
 use cairn_store::administration::Credentials;
 use cairn_store::api::{CreateBucket, ObjectOwnership, ObjectStore, StoreError, Versioning};
 use cairn_store::{Store, StoreParts};
@@ -278,7 +278,7 @@ impl World {
         let environment = environment_with(&self.disk, clock.clone(), self.seed ^ (self.process << 32), executor);
         let settings = settings::engines(self.engine.boot(&self.disk));
         let engines = Engines::open(&environment, &places(), settings).await.map_err(|error| error.to_string())?;
-        let keys = cairn::master_key::load_or_make(&environment, &engines).await.map_err(|error| error.to_string())?;
+        let keys = cairn_engines::master_key::load_or_make(&environment, &engines).await.map_err(|error| error.to_string())?;
         let store = Store::start(StoreParts {
             catalog: engines.catalog.clone(),
             zones: engines.zones(),

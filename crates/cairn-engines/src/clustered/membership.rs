@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::with_retries;
-use crate::serve::ServeError;
+use crate::ServeError;
 
 /// The note in the first database with the store ids of the others, in the order of their numbers.
 const LIST_NOTE: &str = "databases";

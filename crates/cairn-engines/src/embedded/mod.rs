@@ -20,7 +20,7 @@ use cairn_types::ids::ZONE_COUNT;
 use cairn_zone::Zone;
 use tokio::sync::{oneshot, watch};
 
-use crate::serve::ServeError;
+use crate::ServeError;
 pub use slot::ZoneSlot;
 
 /// The settings of all engines.

@@ -27,8 +27,8 @@ use tokio::task::JoinHandle;
 use self::settings::{ClusteredSettings, ClusteredZone, Database};
 use self::supervisor::ClusterSupervisor;
 pub use self::supervisor::{ClusterState, Phase};
+use crate::ServeError;
 use crate::embedded::ZoneSlot;
-use crate::serve::ServeError;
 
 /// The retry interval during startup while the catalog or a cluster is unavailable.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);

@@ -17,8 +17,8 @@ use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::ZoneSet;
 
+use crate::ServeError;
 use crate::embedded::Engines;
-use crate::serve::ServeError;
 
 /// How long startup waits for the zones' directories.
 const WAIT_MAX: Duration = Duration::from_secs(30);

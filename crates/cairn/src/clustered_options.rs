@@ -8,8 +8,9 @@ use cairn_catalog::Limits;
 use cairn_catalog::postgres::{ConnectionString, Patroni, PatroniSettings, PostgresSettings, Replication, TlsSettings};
 use cairn_config::file::{read_pem, read_secret_line};
 use cairn_config::tls;
+use cairn_engines::ServeError;
+use cairn_engines::clustered::settings::{ClusteredSettings, ClusteredZone, Database};
 use cairn_store::secrets::{KeyRing, MASTER_KEY_LENGTH, MasterKey};
-use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_zone::seaweedfs::{Cluster, Settings, SigningKeys, Tls};
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -17,78 +18,39 @@ use zeroize::Zeroizing;
 
 use crate::cli::{PostgresqlOptions, PostgresqlReplication, ServeOptions};
 use crate::config::{ClusterSettings, DatabaseSettings, TlsFiles, ZoneSettings};
-use crate::serve::ServeError;
 
 /// The default distance between a SeaweedFS server's HTTP port and its gRPC port.
 const GRPC_OFFSET: u16 = 10_000;
 /// How often a gateway probes each cluster.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A zone and its cluster.
-pub struct ClusteredZone {
-    /// The zone's name.
-    pub name: ZoneName,
-    /// The masters as configured, for messages.
-    pub masters: String,
-    /// How to reach the cluster.
-    pub cluster: Cluster,
-}
-
-/// A catalog database.
-#[derive(Clone)]
-pub struct Database {
-    /// How to reach the database.
-    pub postgres: PostgresSettings,
-    /// Whether new buckets are placed in it.
-    pub takes_buckets: bool,
-}
-
-/// The settings of all engines.
-pub struct ClusteredSettings {
-    /// The first catalog database.
-    pub database: Database,
-    /// The additional databases, in the order of their numbers.
-    pub additional: Vec<Database>,
-    /// The catalog's limits.
-    pub limits: Limits,
-    /// The zones, in index order.
-    pub zones: [ClusteredZone; ZONE_COUNT],
-    /// The master key that encrypts the secrets in the catalog.
-    pub keys: KeyRing,
-    /// The settings of the SeaweedFS engine.
-    pub chunks: Settings,
-    /// How often each cluster is probed.
-    pub probe_interval: Duration,
-}
-
-impl ClusteredSettings {
-    /// Returns `None` in embedded mode. Reads files but contacts no server.
-    pub fn of(options: &ServeOptions, limits: Limits) -> Result<Option<Self>, ServeError> {
-        let Some(connection) = &options.postgresql.connection else { return Ok(None) };
-        let zones = options.file_zones.iter().map(zone).collect::<Result<Vec<_>, _>>()?;
-        let zones = <[ClusteredZone; ZONE_COUNT]>::try_from(zones).map_err(|_| {
-            ServeError("a catalog on PostgreSQL needs three zones with SeaweedFS masters in the configuration file".to_owned())
-        })?;
-        let key_file = options.master_key_file.as_deref().ok_or_else(|| {
-            ServeError("all gateways of a clustered store share one master key; set --master-key-file".to_owned())
-        })?;
-        Ok(Some(Self {
-            database: Database {
-                postgres: postgres(connection, &options.postgresql)?,
-                takes_buckets: options.postgresql.new_buckets,
-            },
-            additional: options
-                .file_databases
-                .iter()
-                .map(|of_it| additional(of_it, &options.postgresql))
-                .collect::<Result<_, _>>()?,
-            limits,
-            zones,
-            keys: KeyRing::new(master_key(key_file)?),
-            chunks: Settings::default(),
-            probe_interval: PROBE_INTERVAL,
-        }))
-    }
+/// Returns `None` in embedded mode. Reads files but contacts no server.
+pub fn settings(options: &ServeOptions, limits: Limits) -> Result<Option<ClusteredSettings>, ServeError> {
+    let Some(connection) = &options.postgresql.connection else { return Ok(None) };
+    let zones = options.file_zones.iter().map(zone).collect::<Result<Vec<_>, _>>()?;
+    let zones = <[ClusteredZone; ZONE_COUNT]>::try_from(zones).map_err(|_| {
+        ServeError("a catalog on PostgreSQL needs three zones with SeaweedFS masters in the configuration file".to_owned())
+    })?;
+    let key_file = options
+        .master_key_file
+        .as_deref()
+        .ok_or_else(|| ServeError("all gateways of a clustered store share one master key; set --master-key-file".to_owned()))?;
+    Ok(Some(ClusteredSettings {
+        database: Database {
+            postgres: postgres(connection, &options.postgresql)?,
+            takes_buckets: options.postgresql.new_buckets,
+        },
+        additional: options
+            .file_databases
+            .iter()
+            .map(|database| additional(database, &options.postgresql))
+            .collect::<Result<_, _>>()?,
+        limits,
+        zones,
+        keys: KeyRing::new(master_key(key_file)?),
+        chunks: Settings::default(),
+        probe_interval: PROBE_INTERVAL,
+    }))
 }
 
 fn secret(purpose: &str, file: &Path) -> Result<Zeroizing<String>, ServeError> {

@@ -10,7 +10,7 @@ use cairn_types::{StoreId, ZoneName};
 use serde::{Deserialize, Serialize};
 
 use super::with_retries;
-use crate::serve::ServeError;
+use crate::ServeError;
 
 const NAME: &str = "store";
 /// The format version that is written.

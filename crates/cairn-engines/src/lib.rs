@@ -1,0 +1,13 @@
+//! Opens and supervises the catalog and the three zones of each deployment mode. This crate takes settings, not options.
+//!
+//! [`embedded`] and [`master_key`] work on any [`Environment`](cairn_disk::Environment), so that tests can run a whole store on a
+//! simulated machine.
+
+pub mod clustered;
+pub mod embedded;
+pub mod master_key;
+
+/// Why the gateway failed to start or had to stop. The message gives the cause, the state of the data and the next step.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ServeError(pub String);
