@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_types::BucketName;
 use cairn_types::object::InvalidBucketName;
+use cairn_types::{Backoff, BucketName};
 use k8s_openapi::api::core::v1::{Namespace, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
@@ -42,8 +42,8 @@ const SHORT_RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 const STARTUP_SPACING: Duration = Duration::from_millis(30);
 /// The delay after the API server failed to write a Cozystack Secret, which may still hold a replaced key.
 const COPY_RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// The longest backoff after failures.
-const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The backoff after failures, before jitter.
+const BACKOFF: Backoff = Backoff { min: Duration::from_millis(250), max: Duration::from_secs(60) };
 /// The HTTP status of a JSON patch whose `test` operation fails.
 const UNPROCESSABLE: u16 = 422;
 /// Long enough for the watch to deliver the current version of a resource.
@@ -189,7 +189,7 @@ pub fn after_failure(bucket: &Bucket, failure: &Failure, operator: &Operator) ->
 
 /// Exponential backoff from 250 ms, shortened by up to half with jitter derived from the UID.
 fn backoff(failures: u32, uid: &str) -> Duration {
-    let whole = Duration::from_millis(250).saturating_mul(1 << failures.min(10).saturating_sub(1)).min(BACKOFF_MAX);
+    let whole = BACKOFF.nth(failures.saturating_sub(1));
     let share = uid.bytes().fold(failures, |sum, byte| sum.wrapping_mul(31).wrapping_add(u32::from(byte))) % 1000;
     whole.mul_f64(1.0 - f64::from(share) / 2000.0)
 }
@@ -728,7 +728,7 @@ mod tests {
     #[test]
     fn backoff_grows_and_has_jitter() {
         assert!(backoff(1, "a") <= Duration::from_millis(250) && backoff(1, "a") >= Duration::from_millis(125));
-        assert!(backoff(30, "a") <= BACKOFF_MAX && backoff(30, "a") >= BACKOFF_MAX / 2);
+        assert!(backoff(30, "a") <= BACKOFF.max && backoff(30, "a") >= BACKOFF.max / 2);
         assert_ne!(backoff(5, "0f1e"), backoff(5, "0f1f"));
     }
 }

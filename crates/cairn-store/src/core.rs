@@ -12,7 +12,7 @@ use std::time::Duration;
 use cairn_catalog::{Catalog, CatalogError, CatalogFuture, CatalogResult};
 use cairn_disk::Random;
 use cairn_replica::{Replicator, WriterSession};
-use cairn_types::{SessionId, ZoneIndex};
+use cairn_types::{Backoff, SessionId, ZoneIndex};
 use tokio::time::Instant;
 
 use crate::api::{StoreError, StoreResult};
@@ -34,7 +34,7 @@ pub(crate) struct RetryBudget {
     /// The deadline while fewer than two zones are online.
     until_without_quorum: Instant,
     pause: Duration,
-    pause_max: Duration,
+    backoff: Backoff,
 }
 
 impl RetryBudget {
@@ -44,7 +44,7 @@ impl RetryBudget {
             until: now + config.request_timeout,
             until_without_quorum: now + config.request_timeout_without_quorum,
             pause: config.retry_pause,
-            pause_max: config.retry_pause_max,
+            backoff: Backoff { min: config.retry_pause, max: config.retry_pause_max },
         }
     }
 
@@ -54,7 +54,7 @@ impl RetryBudget {
         if wake > self.until {
             return false;
         }
-        self.pause = (self.pause * 2).min(self.pause_max);
+        self.pause = self.backoff.after(self.pause);
         tokio::time::sleep_until(wake).await;
         true
     }

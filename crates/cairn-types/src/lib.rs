@@ -3,6 +3,7 @@
 //! This crate contains only values: no I/O, clock or randomness. Every constructed value is valid, and parsing untrusted bytes
 //! returns an error instead of panicking.
 
+mod backoff;
 pub mod codec;
 mod format;
 pub mod frame;
@@ -11,6 +12,7 @@ pub mod object;
 pub mod records;
 pub mod time;
 
+pub use backoff::Backoff;
 pub use format::StoreFormat;
 pub use ids::{BlobId, BucketId, ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex, ZoneName};
 pub use object::{

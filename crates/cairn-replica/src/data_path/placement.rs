@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
+use cairn_types::{Backoff, ZoneIndex};
 use cairn_zone::{Placed, ZoneError};
 
 use crate::zones::circuit_breaker::Admission;
@@ -130,7 +130,7 @@ impl Placement {
         *slot = match response {
             Response::Placed(placed) => Slot::Placed(placed),
             Response::Failed => {
-                let pause = self.config.retry_after_min.saturating_mul(1 << attempt.min(16)).min(self.config.retry_after_max);
+                let pause = Backoff { min: self.config.retry_after_min, max: self.config.retry_after_max }.nth(attempt);
                 Slot::Waiting { attempt: attempt + 1, at: now + pause }
             }
             Response::Full => Slot::Full,

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_types::frame::{ChunkShape, FRAME_DATA_LENGTH, Span};
-use cairn_types::{ChunkId, ZoneIndex};
+use cairn_types::{Backoff, ChunkId, ZoneIndex};
 use cairn_zone::ZoneError;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, Stream, StreamExt};
@@ -256,14 +256,15 @@ async fn fetch_from_zones(
 ) -> Result<Fetched, ReadError> {
     let mut blob = Arc::clone(&request.blob);
     let mut has_moved = false;
-    let mut pause = replicator.config.read_pause;
+    let backoff = Backoff { min: replicator.config.read_pause, max: Duration::MAX };
+    let mut pause = backoff.min;
     // A chunk is lost only if every round finds every copy corrupt. A bit flip in transit while other zones are offline is not a
     // loss.
     let mut outcome = None;
     for round in 0..replicator.config.read_rounds_max.max(1) {
         if round > 0 && !std::mem::take(&mut has_moved) {
             tokio::time::sleep(pause).await;
-            pause *= 2;
+            pause = backoff.after(pause);
             // A repair or rebuild may have moved the copies since the record was read.
             match replicator.catalog.blob(blob.id).await {
                 Ok(Some(fresh)) => blob = fresh,

@@ -9,6 +9,8 @@
 
 use std::time::Duration;
 
+use cairn_types::Backoff;
+
 /// When a circuit breaker trips and how often it probes.
 #[derive(Debug, Clone)]
 pub struct CircuitBreakerConfig {
@@ -130,7 +132,7 @@ impl CircuitBreaker {
     }
 
     fn longer(&self, pause: Duration) -> Duration {
-        (pause * 2).min(self.config.probe_after_max)
+        Backoff { min: self.config.probe_after_min, max: self.config.probe_after_max }.after(pause)
     }
 
     fn trip(&mut self, now: Duration, pause: Duration) {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use cairn_disk::zone_directory::{self, Identity, Inspection, ZoneDirectory, ZoneLock, ZoneState};
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::{Incarnation, StoreId};
+use cairn_types::{Backoff, Incarnation, StoreId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -176,7 +176,8 @@ impl<M: Machine> Supervisor<M> {
     /// Supervises the zone until the sequencer stops.
     pub(super) async fn run(mut self, first: Task) {
         let mut task = first;
-        let mut pause = self.settings.retry_min;
+        let backoff = Backoff { min: self.settings.retry_min, max: self.settings.retry_max };
+        let mut pause = backoff.min;
         loop {
             let began = Instant::now();
             let zone = self.place.names[self.place.zone.get()].clone();
@@ -208,9 +209,9 @@ impl<M: Machine> Supervisor<M> {
                     rebuild = Some(Task::NewIncarnation("its segments have lost data".to_owned(), Some(next)));
                 }
                 Ok(Ended::Away(reason)) => {
-                    if began.elapsed() >= self.settings.retry_max {
+                    if began.elapsed() >= backoff.max {
                         // It was healthy until now, so reset the backoff.
-                        pause = self.settings.retry_min;
+                        pause = backoff.min;
                     }
                     self.publish(ZonePhase::Away(reason), None);
                 }
@@ -235,7 +236,7 @@ impl<M: Machine> Supervisor<M> {
                     () = self.events.closed() => return,
                     () = tokio::time::sleep(pause) => {}
                 }
-                pause = (pause * 2).min(self.settings.retry_max);
+                pause = backoff.after(pause);
                 self.probe().await
             };
         }

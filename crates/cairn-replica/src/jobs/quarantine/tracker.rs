@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cairn_types::{BlobId, Incarnation, SessionId};
+use cairn_types::{Backoff, BlobId, Incarnation, SessionId};
 
 use crate::catalog_port::SessionView;
 
@@ -179,7 +179,7 @@ impl Tracker {
     /// Schedules another scan of a volume, with backoff.
     pub(super) fn back_off(&mut self, volume: u32, now: Duration, limits: &ScanLimits) {
         if let Some(state) = self.known.get_mut(&volume) {
-            state.pause = (state.pause * 2).clamp(limits.pause_min.min(limits.pause_max), limits.pause_max);
+            state.pause = Backoff { min: limits.pause_min, max: limits.pause_max }.after(state.pause);
             state.not_before = now + state.pause;
         }
     }

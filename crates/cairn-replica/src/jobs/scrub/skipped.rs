@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::{BlobId, ZoneIndex};
+use cairn_types::{Backoff, BlobId, ZoneIndex};
 
 use crate::catalog_port::ZoneSet;
 
@@ -78,7 +78,7 @@ impl Skipped {
         if let Some(again) = of_zone.again.take() {
             // The zone has failed again, so merge the ranges and back off.
             of_zone.range = Some(again.with(rest));
-            of_zone.pause = (of_zone.pause * 2).clamp(PAUSE_MIN.min(pause_max), pause_max);
+            of_zone.pause = Backoff { min: PAUSE_MIN, max: pause_max }.after(of_zone.pause);
             of_zone.not_before = now + of_zone.pause;
         } else if rest.is_none() {
             of_zone.pause = Duration::ZERO;

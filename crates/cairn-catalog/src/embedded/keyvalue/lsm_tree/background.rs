@@ -3,16 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use ::lsm_tree::{AbstractTree, compaction::CompactionStrategy};
+use cairn_types::Backoff;
 
 use super::{Inner, WAIT, guarded, tombstones::Strategies};
 use crate::embedded::keyvalue::KeyValueError;
 
-/// The backoff after an error.
-const RETRY: Duration = Duration::from_secs(1);
-
-/// While errors persist and nothing needs flushing, the backoff doubles up to this multiple of [`RETRY`]. A failing compaction
-/// may fill the disk or read the whole store on every attempt.
-const RETRY_FACTOR_MAX: u32 = 64;
+/// The backoff while errors persist and nothing needs flushing. A failing compaction may fill the disk or read the whole store on
+/// every attempt.
+const BACKOFF: Backoff = Backoff { min: Duration::from_secs(1), max: Duration::from_secs(64) };
 
 /// Why the last round of background work failed.
 pub(super) struct Failure {
@@ -59,7 +57,7 @@ impl Inner {
         let strategies = Strategies::new(&self.options);
         // After idle compaction there is nothing to do until more work is requested or disk space runs low.
         let mut is_compacted = false;
-        let mut retry_factor = 1;
+        let mut pause = BACKOFF.min;
         loop {
             let is_idle = {
                 let mut background = self.background.lock();
@@ -87,19 +85,20 @@ impl Inner {
             self.changed.notify_all();
             if let Some(error) = failure {
                 tracing::error!(directory = %self.directory.display(), %error, "the key-value store cannot flush or compact");
-                self.wait_to_retry(retry_factor);
-                retry_factor = RETRY_FACTOR_MAX.min(2 * retry_factor);
+                self.wait_to_retry(pause);
+                pause = BACKOFF.after(pause);
                 self.background.lock().wanted = true;
             } else if is_idle {
                 // Reset only here: a successful flush does not show that idle compaction works.
-                retry_factor = 1;
+                pause = BACKOFF.min;
             }
         }
     }
 
-    fn wait_to_retry(&self, factor: u32) {
-        for _ in 0..factor {
-            if !self.sleep(RETRY) || self.has_sealed().unwrap_or(false) {
+    /// Waits for `pause`, but checks every second whether something needs flushing.
+    fn wait_to_retry(&self, pause: Duration) {
+        for _ in 0..pause.as_secs() {
+            if !self.sleep(Duration::from_secs(1)) || self.has_sealed().unwrap_or(false) {
                 return;
             }
         }
